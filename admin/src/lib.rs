@@ -100,7 +100,9 @@ impl Admin {
     /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health`, `/v1/ready` and the static files of the
     /// live page. Surrounding white space is ignored.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
-        (self.token, self.token_source, self.needs_token) = (Some(token.as_ref().trim().to_owned()), None, true);
+        self.token = Some(token.as_ref().trim().to_owned());
+        self.token_source = None;
+        self.needs_token = true;
         self
     }
 
@@ -115,7 +117,9 @@ impl Admin {
     /// Serves without a token on any address, and through proxies. Every client that reaches the API can start, stop
     /// and call children.
     pub fn without_token(mut self) -> Self {
-        (self.token, self.token_source, self.needs_token) = (None, None, false);
+        self.token = None;
+        self.token_source = None;
+        self.needs_token = false;
         self
     }
 

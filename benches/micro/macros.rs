@@ -89,7 +89,8 @@ pub(crate) fn calls(c: &mut Criterion) {
         let ordinary = hub.get_or_start::<Ordinary>("b", ()).await.unwrap();
         (node, hub, by_hand, ordinary)
     });
-    let (stored_by_hand, stored) = (hub.durable_ref::<ByHand>("a").unwrap(), hub.durable_ref::<Stored>("b").unwrap());
+    let stored_by_hand = hub.durable_ref::<ByHand>("a").unwrap();
+    let stored = hub.durable_ref::<Stored>("b").unwrap();
     let mut group = c.benchmark_group("call");
     group.bench_function("ordinary, by hand", |b| b.iter(|| runtime.block_on(by_hand.call(Sum::Add(1))).unwrap()));
     group.bench_function("ordinary, by the macro", |b| b.iter(|| runtime.block_on(ordinary.add(1)).unwrap()));

@@ -178,7 +178,8 @@ impl Checker {
     /// # Errors
     /// The first promise that the part breaks.
     pub fn judge(&mut self, part: &Part) -> Result<(), Violation> {
-        let (ids, unknown) = (BTreeSet::from_iter(part.children.keys().chain(self.children.keys())), Child::default());
+        let ids = BTreeSet::from_iter(part.children.keys().chain(self.children.keys()));
+        let unknown = Child::default();
         for id in ids {
             let child = self.children.get(id).unwrap_or(&unknown);
             let listed = part.judge(id, &child.instances, &mut self.verdict);

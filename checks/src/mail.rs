@@ -53,7 +53,8 @@ impl Mail {
             Event::Accepted { operation } => self.message(operation).accepted_at = Some(now),
             Event::Delivered { operation } => {
                 let message = self.message(operation);
-                (message.is_delivered, message.is_at_risk) = (true, false);
+                message.is_delivered = true;
+                message.is_at_risk = false;
             }
             Event::Overflowed { instance, operation } => {
                 let since = self.serving_since.get(instance).copied().unwrap_or(now);
@@ -108,7 +109,8 @@ impl Mail {
     }
 
     pub(crate) fn check_at_rest(&self, calls: &Calls, starts: &Starts, verdict: &mut Verdict) {
-        let (mut unhandled, dropped) = (0, self.dropped);
+        let mut unhandled = 0;
+        let dropped = self.dropped;
         for (&operation, cast) in self.messages.iter().filter(|(_, it)| it.accepted_at.is_some() && !it.is_at_risk) {
             let is_handled = calls.was_handled(operation);
             if cast.is_delivered && calls.has_taker(operation, starts) {

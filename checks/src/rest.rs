@@ -89,7 +89,8 @@ impl Part {
 
     /// Judges one child, and returns the start that the part declares.
     pub(crate) fn judge(&self, id: &ChildId, instances: &Instances, verdict: &mut Verdict) -> Option<u64> {
-        let (child, nothing) = (self.children.get(id), Lookup::default());
+        let child = self.children.get(id);
+        let nothing = Lookup::default();
         let on = |node| child.and_then(|child| child.lookups.get(node)).unwrap_or(&nothing);
         let first = self.nodes.first()?;
         let lookup = on(first);
@@ -111,7 +112,8 @@ impl Part {
             verdict.check(Check::Truth, is_true, || {
                 let does =
                     instance.serving_as.as_ref().map(|(role, token)| format!("serves ({role:?}, token {token})"));
-                let (start, does) = (instance.start, does.unwrap_or_else(|| "handles no messages".to_owned()));
+                let start = instance.start;
+                let does = does.unwrap_or_else(|| "handles no messages".to_owned());
                 format!("{pid} of start {start} {does}, but {first} lists {}", lookup.describe())
             });
         }

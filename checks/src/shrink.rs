@@ -5,7 +5,8 @@
 pub fn remove_needless<T: Clone>(events: &mut Vec<T>, mut fails: impl FnMut(&[T]) -> Option<bool>) -> bool {
     let mut chunk = events.len().div_ceil(2);
     while chunk > 0 {
-        let (before, mut end) = (events.len(), events.len());
+        let before = events.len();
+        let mut end = events.len();
         // Remove events starting from the end, because later events cannot have caused earlier ones.
         while end > 0 {
             let start = end.saturating_sub(chunk);

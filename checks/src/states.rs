@@ -55,7 +55,8 @@ impl States {
             state.operations.extend(operations);
         } else {
             verdict.check(Check::State, !state.has_adopted, || format!("{instance} adopts a second state"));
-            (state.operations, state.has_adopted) = (operations, true);
+            state.operations = operations;
+            state.has_adopted = true;
         }
     }
 
@@ -63,7 +64,8 @@ impl States {
     pub(crate) fn serves(&mut self, instance: &Pid, start: u64, stands: bool, verdict: &mut Verdict) {
         let next = LastServing { instance: instance.clone(), start, has_ended: false, is_lost: false };
         let Some(last) = self.last_serving.replace(next).filter(|last| last.instance != *instance) else { return };
-        let (empty, before) = (BTreeSet::new(), &last.instance);
+        let empty = BTreeSet::new();
+        let before = &last.instance;
         let [old, new] =
             [before, instance].map(|pid| self.by_instance.get(pid).map_or(&empty, |state| &state.operations));
         if last.start == start {
@@ -88,7 +90,10 @@ impl States {
 
     pub(crate) fn ended(&mut self, instance: &Pid, by_itself: bool) {
         match self.last_serving.as_mut().filter(|last| last.instance == *instance) {
-            Some(last) => (last.has_ended, last.is_lost) = (true, last.is_lost || by_itself),
+            Some(last) => {
+                last.has_ended = true;
+                last.is_lost = last.is_lost || by_itself;
+            }
             None => drop(self.by_instance.remove(instance)),
         }
     }

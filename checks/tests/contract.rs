@@ -8,8 +8,10 @@ const OF_MAIL: [Check; 4] = [Counted, Mailbox, Ordered, Whole];
 /// The other checks that are off after `change`, on a hub with a quorum and cold handover.
 fn disabled(faults: Faults, change: fn(&mut Premises)) -> Vec<Check> {
     let mut premises = Premises::new(faults);
-    (premises.has_quorum, premises.moves_are_cold) = (true, true);
-    (premises.some_hand_over, premises.all_hand_over) = (true, true);
+    premises.has_quorum = true;
+    premises.moves_are_cold = true;
+    premises.some_hand_over = true;
+    premises.all_hand_over = true;
     change(&mut premises);
     let enabled = premises.checks();
     Check::ALL.iter().copied().filter(|check| !enabled.contains(check) && !OF_MAIL.contains(check)).collect()
@@ -67,7 +69,10 @@ fn a_loss_is_planned_only_if_enough_informed_nodes_stay() {
 fn each_check_of_mail_has_its_premises() {
     let disabled = |change: fn(&mut Premises)| {
         let mut it = Premises::new(Faults::Planned);
-        (it.all_hand_over, it.moves_are_whole, it.accounts_for_casts, it.reports_room) = (true, true, true, true);
+        it.all_hand_over = true;
+        it.moves_are_whole = true;
+        it.accounts_for_casts = true;
+        it.reports_room = true;
         change(&mut it);
         Vec::from_iter(OF_MAIL.into_iter().filter(|check| !it.checks().contains(check)))
     };

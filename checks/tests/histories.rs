@@ -225,7 +225,8 @@ fn a_successor_stands_by_at_rest_only_for_the_state_of_a_locked_member() {
         ("ended a1; began b1 1; serves b1 1", &["1"], true, false),
         ("began b1 1", &["1", "a1"], true, false),
     ] {
-        let (mut checker, mut part) = (Checker::new([Check::Truth]), part(&child, lookup));
+        let mut checker = Checker::new([Check::Truth]);
+        let mut part = part(&child, lookup);
         assert!(holds(&mut checker, &format!("{STARTED}; {history}")));
         if is_locked {
             part.may_await_state(&child);

@@ -56,7 +56,8 @@ impl Authority {
                     .hint("an authority needs two files: its certificate and its signing key")
             })
         };
-        let (certificate, key) = (read(CERTIFICATE_FILE, pem_certificates)?, read(KEY_FILE, pem_key)?);
+        let certificate = read(CERTIFICATE_FILE, pem_certificates)?;
+        let key = read(KEY_FILE, pem_key)?;
         let key = key_pair(&key).ok_or_else(|| {
             let path = dir.join(KEY_FILE);
             let path = path.display();

@@ -43,7 +43,8 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     };
     let files = tls_file_paths(&out);
     let (trusted, adds) = trust_bundle_with(&files.authority, &authority.certificate)?;
-    let (list, signer) = (files.authority.display(), args.authority.display());
+    let list = files.authority.display();
+    let signer = args.authority.display();
     if args.trust_only {
         if !files.authority.exists() {
             return Err(
@@ -72,7 +73,9 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     Tls::new(files.clone(), identity.clone()).map_err(Failure::failed)?;
     line(format_args!("{}: {identity}, good for {} days", files.certificate.display(), args.days));
     line(format_args!("signed by {}: keep {} there, away from nodes", args.authority.display(), authority::KEY_FILE));
-    let (name, cluster, out) = (&args.name, &args.cluster, out.display());
+    let name = &args.name;
+    let cluster = &args.cluster;
+    let out = out.display();
     line(format_args!("next: process-hub node --name {name} --cluster {cluster} --tls {out} ..."));
     Ok(())
 }

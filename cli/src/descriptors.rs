@@ -22,7 +22,8 @@ pub(crate) fn raise() {
     // if it is too low.
     let _ =
         limits_to_try(limit).find(|current| setrlimit(Resource::Nofile, Rlimit { current: *current, ..limit }).is_ok());
-    let (most, needed) = (soft_limit(), needed());
+    let most = soft_limit();
+    let needed = needed();
     if most < needed {
         tracing::info!(
             most,
@@ -35,7 +36,8 @@ pub(crate) fn raise() {
 
 /// Warns if the gateway's connections could take the descriptors that the node needs for its peers and its store.
 pub(crate) fn warn_if_short_of(connections: usize) {
-    let (most, needed) = (soft_limit(), needed().saturating_add(connections as u64));
+    let most = soft_limit();
+    let needed = needed().saturating_add(connections as u64);
     if most < needed {
         tracing::warn!(most, needed, "the gateway can use up this process's files: lower its `limits.connections`");
     }

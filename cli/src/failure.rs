@@ -47,7 +47,8 @@ impl Failure {
 
     /// The node answered with an error: it rejected the request, or the operation failed.
     pub(crate) fn from_node(error: ErrorRow) -> Self {
-        let (child, handled) = (error.child, error.may_have_been_handled);
+        let child = error.child;
+        let handled = error.may_have_been_handled;
         Self { code: error.code, child, handled, is_from_node: true, ..Self::failed(error.message).hint(error.hint) }
     }
 
@@ -106,10 +107,9 @@ impl Failure {
 
     /// Serializes the failure in the JSON format of the admin API's errors.
     pub(crate) fn to_json(&self) -> String {
-        let (code, message) = (self.code.clone(), self.message.clone());
         let error = ErrorRow {
-            code,
-            message,
+            code: self.code.clone(),
+            message: self.message.clone(),
             hint: self.hint.clone().unwrap_or_default(),
             child: self.child.clone(),
             may_have_been_handled: self.handled,

@@ -115,7 +115,8 @@ fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
 
 /// Reads the file, and replaces the tokens by those that it lists.
 fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
-    let (text, mut values) = (read(path)?, ValueResolver::default());
+    let text = read(path)?;
+    let mut values = ValueResolver::default();
     let file = parse(&text, &mut values);
     let file = file
         .map_err(|problem| invalid_file_error(path, file_type::explain_parse_error(Type::Gateway, &text, problem)))?;
@@ -152,7 +153,8 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
     let [chain, key] = read_chain_and_key(&paths)?;
     let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))?;
     for file in watched {
-        let (tls, paths) = (tls.clone(), paths.clone());
+        let tls = tls.clone();
+        let paths = paths.clone();
         reload_on_change(file, move || {
             let [chain, key] = read_chain_and_key(&paths)?;
             tls.renew(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))
@@ -174,7 +176,8 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
     if !has_store {
         return Err(Failure::usage("--gateway serves durable children, and the node has no store").hint("give --store"));
     }
-    let (watched, tokens) = (WatchedFile::new(path), Tokens::default());
+    let watched = WatchedFile::new(path);
+    let tokens = Tokens::default();
     let file = load(path, &tokens)?;
     file.origins.iter().try_for_each(|text| origin(text).map(drop)).map_err(|error| invalid_file_error(path, error))?;
     let tls = file.tls.as_ref().map(|files| tls(path, files)).transpose()?;
@@ -194,7 +197,9 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         Some(exposed) => return Err(Failure::usage(exposed).hint("beyond loopback, the tokens must be private")),
         None => {}
     }
-    let (path, current, fixed) = (path.to_owned(), tokens.clone(), file.fixed.clone());
+    let path = path.to_owned();
+    let current = tokens.clone();
+    let fixed = file.fixed.clone();
     reload_on_change(watched, move || {
         if load(&path, &current)?.fixed != fixed {
             tracing::warn!(?path, "the gateway applies only changed tokens: restart the node for the other changes");

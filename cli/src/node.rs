@@ -244,7 +244,10 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             return;
         }
     };
-    let (mut started, mut existed, mut failed, mut late) = (0, 0, 0, 0);
+    let mut started = 0;
+    let mut existed = 0;
+    let mut failed = 0;
+    let mut late = 0;
     for batch in specs.chunks(START_BATCH_SIZE) {
         let mut start = hub
             .start_children(batch.iter().cloned())

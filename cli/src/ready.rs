@@ -24,7 +24,9 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
             Err(_) => return,
         }
     }
-    let (member, listen, locked) = (node.member(), node.listens_at(), locked.join(","));
+    let member = node.member();
+    let listen = node.listens_at();
+    let locked = locked.join(",");
     let waits = if locked.is_empty() { String::new() } else { format!(" locked={locked}") };
     line(format_args!("ready listen={listen} admin={admin} boot={} node={}{waits}", member.boot, member.node));
     if locked.is_empty() {

@@ -77,6 +77,7 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
 pub(crate) fn register(hub: HubBuilder, store: Option<&AnyStore>, args: &NodeArgs) -> HubBuilder {
     let Some(store) = store else { return hub };
     let mut budget = Budget::default();
-    (budget.children, budget.bytes) = (args.awake_children as usize, (args.awake_mb as usize).saturating_mul(1 << 20));
+    budget.children = args.awake_children as usize;
+    budget.bytes = (args.awake_mb as usize).saturating_mul(1 << 20);
     hub.state_store(store.clone()).durable_budget(budget).durable::<Tally>()
 }

@@ -104,8 +104,11 @@ impl Client {
         if let Some(part) = path.iter().find(|part| ["", ".", ".."].contains(part) || part.contains(char::is_control)) {
             return Err(Error::invalid(format!("{part:?} cannot be part of a URL: use another id or name")));
         }
-        let (deadline, mut at) = (Instant::now() + self.timeout, self.current_gateway.load(Ordering::Relaxed));
-        let (mut limit, mut pause, mut may_have_taken_effect) = (FIRST_ATTEMPT_TIMEOUT, FIRST_BACKOFF, false);
+        let deadline = Instant::now() + self.timeout;
+        let mut at = self.current_gateway.load(Ordering::Relaxed);
+        let mut limit = FIRST_ATTEMPT_TIMEOUT;
+        let mut pause = FIRST_BACKOFF;
+        let mut may_have_taken_effect = false;
         let mut not_before = vec![Instant::now(); self.gateways.len()];
         loop {
             let mut url = self.gateways[at].clone();
@@ -125,7 +128,8 @@ impl Client {
             if !error.is_transient {
                 return Err(error);
             }
-            let (now, count) = (Instant::now(), self.gateways.len());
+            let now = Instant::now();
+            let count = self.gateways.len();
             not_before[at] = now + error.retry_after.min(self.timeout);
             let next = (1..=count).map(|step| (at + step) % count).min_by_key(|&next| not_before[next].max(now));
             let next = next.unwrap_or(at);

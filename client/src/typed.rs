@@ -91,7 +91,8 @@ impl<K> Remote<K> {
         call: Call<K, B, R>,
         body: &B,
     ) -> Result<R, Error> {
-        let (Child { client, kind, id }, key) = (&self.0, checked_key(key)?);
+        let Child { client, kind, id } = &self.0;
+        let key = checked_key(key)?;
         client.post(&[kind.as_str(), id.as_str(), "call", call.0], Some(key), body, Expects::Reply).await
     }
 

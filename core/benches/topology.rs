@@ -151,7 +151,10 @@ impl Bench {
 
     fn take(&mut self) -> (Duration, Duration, usize, usize) {
         let taken = (self.spent, self.longest, self.steps, self.starts);
-        (self.spent, self.longest, self.steps, self.starts) = (Duration::ZERO, Duration::ZERO, 0, 0);
+        self.spent = Duration::ZERO;
+        self.longest = Duration::ZERO;
+        self.steps = 0;
+        self.starts = 0;
         taken
     }
 }

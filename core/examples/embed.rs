@@ -132,7 +132,8 @@ fn enter(servers: &mut [Server], rooms: &[ChildId]) -> Outcome<u64> {
 
 fn play(data: &Path) -> Outcome<()> {
     let rooms = (1..=6).map(|n| ChildId::new(format!("room{n}"))).collect::<Result<Vec<_>, _>>()?;
-    let (mut servers, kind) = (start(&["n1", "n2", "n3"], data)?, Kind::new("room")?);
+    let mut servers = start(&["n1", "n2", "n3"], data)?;
+    let kind = Kind::new("room")?;
     let started = servers[0].node.start(rooms.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), [])));
     assert!(matches!(reply(&mut servers, started)?, Reply::Start(Ok(_))));
     assert_eq!(enter(&mut servers, &rooms)?, 6);

@@ -106,7 +106,8 @@ mod tests {
     #[test]
     fn intermittent_problems_are_rate_limited() {
         let mut trouble = Trouble::default();
-        let (mut begins, mut ends) = (0, 0);
+        let mut begins = 0;
+        let mut ends = 0;
         for second in 0..300 {
             begins += usize::from(trouble.happened(Time::from_millis(second * 1_000)).is_some());
             ends += usize::from(trouble.over(Time::from_millis(second * 1_000 + 500)).is_some());

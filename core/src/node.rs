@@ -153,7 +153,8 @@ impl Node {
         if now < self.now {
             self.check_clock(now);
         }
-        (self.now, self.last_step_was_call) = (self.now.max(now), false);
+        self.now = self.now.max(now);
+        self.last_step_was_call = false;
         let begin = effects.len();
         self.check_input(&input);
         self.feed_search(&input);

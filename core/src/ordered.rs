@@ -78,7 +78,8 @@ mod tests {
         let both = |keys: [u8; 2]| -> (OrderedSet<u8>, OrderedMap<u8, ()>) {
             (Ordered(keys.into_iter().collect()), Ordered(keys.map(|key| (key, ())).into_iter().collect()))
         };
-        let ((set, map), (other_set, other_map)) = (both([1, 2]), both([2, 1]));
+        let (set, map) = both([1, 2]);
+        let (other_set, other_map) = both([2, 1]);
         let hasher = BuildHasherDefault::<ShortKeyHasher>::default();
         assert!(set != other_set && hasher.hash_one(&set) != hasher.hash_one(&other_set));
         assert!(map != other_map && hasher.hash_one(&map) != hasher.hash_one(&other_map));

@@ -289,7 +289,8 @@ impl EffectTracker {
         let is_over = |sign: &PendingEvidence| matches!(sign, PendingEvidence::Cancelled(until) if *until <= now);
         self.late.retain(|key, (sign, _)| !is_over(sign) && describe_unanswered(hubs, key, sign).is_some());
         for (id, hub) in hubs {
-            let (supervisor, of) = (hub.supervisor(), |sequence| Subject::Instance(id.clone(), sequence));
+            let supervisor = hub.supervisor();
+            let of = |sequence| Subject::Instance(id.clone(), sequence);
             let starts = supervisor.starting().take(SAMPLE_SIZE).filter(|sequence| !supervisor.is_altering(*sequence));
             let starts =
                 starts.map(|sequence| ((Awaited::Start, of(sequence)), LONG_TIMEOUT, PendingEvidence::Starting));

@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn a_small_map_acts_like_a_tree() {
         let entries = [(3_u8, 'a'), (1, 'b'), (3, 'c'), (2, 'd'), (5, 'e')];
-        let (mut map, mut tree) = (SmallMap::from_iter(entries), BTreeMap::from_iter(entries));
+        let mut map = SmallMap::from_iter(entries);
+        let mut tree = BTreeMap::from_iter(entries);
         assert_eq!(map.get_key_value(&3), Some((&3, &'c')), "the last duplicate wins");
         assert_eq!(map.get_key_value(&4), None);
         assert_eq!(map.insert(1, 'f'), tree.insert(1, 'f'));

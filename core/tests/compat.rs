@@ -29,7 +29,8 @@ fn check_frozen_form(packet: &Packet) {
     let is_of_hub = matches!(frozen, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. });
     assert_eq!(frozen.is_urgent(), packet.is_urgent() && !is_of_hub);
     for version in VERSIONS {
-        let (mut old, mut new) = (Vec::new(), Vec::new());
+        let mut old = Vec::new();
+        let mut new = Vec::new();
         let written = packet.encode_frame(version, &mut new);
         assert_eq!((&wire::encode_frame(version, &frozen, &mut old), &old), (&written, &new));
         if version < frozen.since() {
@@ -74,7 +75,9 @@ fn a_newer_message_travels_in_an_envelope() {
 /// not change.
 #[test]
 fn newer_inputs_keep_their_recorded_bytes() {
-    let (hub, id, second) = (hub_id, RequestId(4), Duration::from_secs(1));
+    let hub = hub_id;
+    let id = RequestId(4);
+    let second = Duration::from_secs(1);
     let mut options = HubOptions::default();
     options.max_protocol = 2;
     let mut moving = HubOptions::default();
@@ -89,9 +92,13 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let member =
         || process_hub_core::id::Member { node: crate::world::node("n2"), boot: process_hub_core::id::Boot(7) };
     let mut sending = driver::SendOptions::call(second);
-    (sending.waits_for_room, sending.kind, sending.trace) = (true, Some(spec("c").kind), Some(trace()));
+    sending.waits_for_room = true;
+    sending.kind = Some(spec("c").kind);
+    sending.trace = Some(trace());
     let mut belongings = Box::<driver::Belongings>::default();
-    (belongings.timers, belongings.watches, belongings.events) = ("t".into(), "w".into(), "e".into());
+    belongings.timers = "t".into();
+    belongings.watches = "w".into();
+    belongings.events = "e".into();
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()).into(), options) },
         driver::Input::Request {
@@ -197,7 +204,8 @@ fn an_old_driver_limits_the_protocol() {
 #[test]
 fn the_frozen_host_runs_like_the_current_one() {
     let bytes: Vec<u8> = (0..=255).cycle().step_by(7).take(2_000).collect();
-    let (mut old_draw, mut new_draw) = (Draw::new(&bytes), Draw::new(&bytes));
+    let mut old_draw = Draw::new(&bytes);
+    let mut new_draw = Draw::new(&bytes);
     let mut old = Host::in_hub(old_draw.config(), &mut old_draw);
     let mut new = driver::testing::Host::in_hub(new_draw.config(), &mut new_draw);
     while old_draw.act(&mut old) {

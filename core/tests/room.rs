@@ -46,13 +46,13 @@ fn origin() -> Member {
 /// The messages that need the most memory per encoded byte.
 fn costliest_messages() -> Vec<(&'static str, Vec<u8>)> {
     let fields = vec![("".into(), "".into()); limits::BATCH / 2 + 1];
-    let (attributes, memory) = (Attributes::default(), WireMemory::default());
-    let (phase, minted) = (Phase::Ready, Boot(1));
+    let attributes = Attributes::default();
+    let memory = WireMemory::default();
     let hello = Hello {
         config: 0,
         terms: fields.into(),
-        phase,
-        minted,
+        phase: Phase::Ready,
+        minted: Boot(1),
         position: None,
         told: (0, 0),
         answer: false,
@@ -106,9 +106,11 @@ fn change_metadata(count: usize) -> usize {
     let began = Instant::now();
     let room = peak_bytes(|| {
         for at in 0..count {
-            let (id, change) = (world::id(format!("c{at}")), MetadataChange::new().set("tag", "blue"));
-            let (hub, timeout) = (world::hub_id(), Duration::from_secs(5));
-            let request = world.request("n1", Request::ChangeMetadata { hub, id, change, timeout });
+            let id = world::id(format!("c{at}"));
+            let change = MetadataChange::new().set("tag", "blue");
+            let hub = world::hub_id();
+            let request =
+                world.request("n1", Request::ChangeMetadata { hub, id, change, timeout: Duration::from_secs(5) });
             assert_eq!(world.replies.remove(&request), Some(Reply::MetadataChanged(Ok(()))));
         }
     });

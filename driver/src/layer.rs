@@ -304,7 +304,8 @@ impl Layer {
 
     /// The output of `future`, or `None` if it takes longer than `limit`.
     pub async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
-        let (mut future, mut timer) = (pin!(future), None);
+        let mut future = pin!(future);
+        let mut timer = None;
         poll_fn(|cx| match future.as_mut().poll(cx) {
             Poll::Ready(output) => Poll::Ready(Some(output)),
             Poll::Pending => {

@@ -51,7 +51,8 @@ impl Layer {
     }
 
     pub(crate) fn service_called(&self, name: &ChildId, call: CallKey, payload: Bytes, trace: Option<Trace>) {
-        let (layer, hub) = (self.clone(), self.hub().shared().clone());
+        let layer = self.clone();
+        let hub = self.hub().shared().clone();
         let handler = hub.services.0.read().unwrap_or_else(PoisonError::into_inner).get(name.as_str()).cloned();
         let responder = Responder::new(move |reply| {
             hub.report(Pid::SERVICES, Report::ServiceReply(ChildEvent::Replied { call, reply }))

@@ -79,7 +79,8 @@ impl Child for Reader {
 
     async fn begin_serving(&mut self, cause: ServeCause, ctx: &mut Context<Self>) {
         self.device.notes.add(format!("{cause:?}"));
-        let (socket, sender) = (Socket::open(self.device.clone()), ctx.self_sender());
+        let socket = Socket::open(self.device.clone());
+        let sender = ctx.self_sender();
         let read = |socket: Socket| async {
             sleep(TICK).await;
             Some((socket.read(), socket))
@@ -127,7 +128,8 @@ impl Child for Reader {
 }
 
 async fn cluster(migration: Migration, device: &Arc<Device>) -> Vec<(NodeHandle, Hub)> {
-    let (network, mut nodes) = (Network::default(), Vec::new());
+    let network = Network::default();
+    let mut nodes = Vec::new();
     let config = HubConfig { migration: migration.with_handover(), ..config() };
     for name in ["n1", "n2"] {
         let node = node(&network, name, &["n1"]).await;
@@ -262,7 +264,8 @@ mod alone {
 
     #[test]
     fn a_cancelled_task_is_dropped_and_delivers_nothing_even_if_it_has_finished() {
-        let (mut child, device) = (idle(), Arc::<Device>::default());
+        let mut child = idle();
+        let device = Arc::<Device>::default();
         let socket = Socket::open(device.clone());
         let hung = async move { Some(pending::<u64>().await + socket.read()) };
         let key = child.with(|_, ctx| ctx.spawn_cancellable(hung, Idle::push));
@@ -294,7 +297,8 @@ mod alone {
         async fn broken() -> u64 {
             panic!("broken")
         }
-        let (mut first, mut second) = (idle(), idle());
+        let mut first = idle();
+        let mut second = idle();
         first.with(|_, ctx| ctx.attach_stream(stream::once(broken()), Idle::push));
         second.with(|_, ctx| ctx.attach_task(broken(), |_, _, _| {}));
         for child in [first, second] {

@@ -160,7 +160,8 @@ async fn closures_from_tasks_and_timers_run_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn task_panics_fail_the_whole_instance() {
-    let (node, resource) = (node(&Network::default(), "n1", &[]).await, Arc::new(()));
+    let node = node(&Network::default(), "n1", &[]).await;
+    let resource = Arc::new(());
     let hub = node.hub(config()).child::<Worker>().resource(resource.clone()).start().await.unwrap();
     let worker = hub.get_or_start::<Worker>("w", ()).await.unwrap();
     worker.ask(Trick::HoldResource).await.unwrap();

@@ -85,7 +85,8 @@ impl Child for Lot {
     }
 
     async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
-        let (release, as_new) = (ctx.resource::<Release>()?, state.read::<NewLot>().map(drop));
+        let release = ctx.resource::<Release>()?;
+        let as_new = state.read::<NewLot>().map(drop);
         match &*release {
             Release::NewField => as_new,
             Release::OneOdd(odd) if odd.get_or_init(|| ctx.id().clone()) == ctx.id() => as_new,

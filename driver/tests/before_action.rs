@@ -59,7 +59,8 @@ async fn filled(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeH
 }
 
 fn migrations() -> [Migration; 5] {
-    let (cold, hot) = (Migration::cold_swap(), Migration::hot_swap());
+    let cold = Migration::cold_swap();
+    let hot = Migration::hot_swap();
     [cold.clone(), cold.with_handover(), hot.clone(), hot.with_handover(), Migration::Autonomous]
 }
 
@@ -73,7 +74,8 @@ async fn starts_wait_only_for_handlers_that_ask_for_it() {
     hub.hooks().cancel(HookKind::PreChildrenStart, ["takes 1"]).await.unwrap();
 
     // The handler takes longer than alter handlers may, and they still run after it.
-    let (notes, slow) = (Notes::default(), Duration::from_secs(9));
+    let notes = Notes::default();
+    let slow = Duration::from_secs(9);
     let altered = notes.clone();
     let alter = HookHandler::alter("notes", move |_, spec| {
         altered.add("child_data_alter");
@@ -115,8 +117,10 @@ async fn a_hanging_handler_delays_only_its_own_batch() {
 async fn children_serve_until_the_handler_of_their_move_ends() {
     for migration in migrations() {
         let nodes = filled(&Network::default(), 2, HubConfig { migration: migration.clone(), ..config() }).await;
-        let (hub, notes) = (&nodes[0].1, Notes::default());
-        let (count, served) = (local(hub), notes.clone());
+        let hub = &nodes[0].1;
+        let notes = Notes::default();
+        let count = local(hub);
+        let served = notes.clone();
         let flush = HookHandler::new("flush", move |hub: Hub, event| {
             let served = served.clone();
             async move {
@@ -140,9 +144,11 @@ async fn children_serve_until_the_handler_of_their_move_ends() {
 #[tokio::test(start_paused = true)]
 async fn handlers_of_a_join_precede_its_moves() {
     for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover()] {
-        let (network, config) = (Network::default(), HubConfig { migration, ..config() });
+        let network = Network::default();
+        let config = HubConfig { migration, ..config() };
         let nodes = filled(&network, 1, config.clone()).await;
-        let (hub, notes) = (&nodes[0].1, Notes::default());
+        let hub = &nodes[0].1;
+        let notes = Notes::default();
         for kind in [HookKind::PreNodeJoin, HookKind::PreRedistribution, HookKind::PreChildrenRedistribution] {
             hub.hooks().register(kind, [notes.counting(1).before_action()]).await.unwrap();
         }
@@ -167,8 +173,10 @@ async fn handlers_of_a_join_precede_its_moves() {
 #[tokio::test(start_paused = true)]
 async fn handlers_of_a_loss_precede_the_takeover_but_not_other_starts() {
     let nodes = filled(&Network::default(), 2, config()).await;
-    let (hub, notes) = (&nodes[0].1, Notes::default());
-    let (count, own) = (local(hub), hub.children().local().lookups().into_keys().next().unwrap());
+    let hub = &nodes[0].1;
+    let notes = Notes::default();
+    let count = local(hub);
+    let own = hub.children().local().lookups().into_keys().next().unwrap();
     hub.hooks().register(HookKind::PreNodeLeave, [notes.counting(4).before_action()]).await.unwrap();
     nodes[1].0.shutdown().await;
     until("the node is lost", || hub.members().len() == 1).await;
@@ -187,7 +195,8 @@ async fn handlers_of_a_loss_precede_the_takeover_but_not_other_starts() {
 async fn hanging_handlers_delay_neither_leases_nor_locks() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     let nodes = filled(&Network::default(), 3, HubConfig { partition, ..config() }).await;
-    let (hub, notes) = (&nodes[0].1, Notes::default());
+    let hub = &nodes[0].1;
+    let notes = Notes::default();
     for (_, hub) in &nodes {
         hub.hooks().register(HookKind::PreNodeLeave, [hanging(20)]).await.unwrap();
         hub.hooks().register(HookKind::QuorumLost, [notes.counting(0)]).await.unwrap();

@@ -67,7 +67,8 @@ async fn spin_until(mut done: impl AsyncFnMut() -> bool) {
 
 async fn successor_runs_beside_it(on_blocked: OnBlocked) -> bool {
     log::listen();
-    let (runtime, barrier) = (OneThreadMore(TestRuntime::current(), Arc::default()), Arc::new(Barrier::new(2)));
+    let runtime = OneThreadMore(TestRuntime::current(), Arc::default());
+    let barrier = Arc::new(Barrier::new(2));
     let node = driver::start(options("n1", &[]), runtime.clone(), Network::default()).await.unwrap();
     let builder = node.hub(config()).child::<Blocker>().resource(barrier.clone());
     let hub = builder.on_blocked(on_blocked).start().await.unwrap();

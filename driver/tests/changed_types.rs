@@ -104,7 +104,8 @@ async fn add_one(hub: &Hub, child: &str) -> u32 {
 
 #[tokio::test(start_paused = true)]
 async fn state_survives_an_upgrade_and_rollback() {
-    let (network, migration) = (Network::default(), HOT.with_handover());
+    let network = Network::default();
+    let migration = HOT.with_handover();
     let (_n1, old) = open::<First>(&network, "n1", &migration).await;
     old.start_child(ChildSpec::of::<First>("old", First { total: 10 }).unwrap()).await.unwrap().unwrap();
     let args = Second { region: "eu".into(), total: 20 };
@@ -199,7 +200,8 @@ async fn children_stay_if_owner_cannot_read_arguments() {
 
 #[tokio::test(start_paused = true)]
 async fn placement_skips_nodes_that_cannot_read_arguments() {
-    let (network, migration) = (Network::default(), Migration::cold_swap().with_handover());
+    let network = Network::default();
+    let migration = Migration::cold_swap().with_handover();
     let (_n1, first) = open::<First>(&network, "n1", &migration).await;
     let (_n2, broken) = open::<Broken>(&network, "n2", &migration).await;
     let (n3, _) = open::<First>(&network, "n3", &migration).await;

@@ -13,7 +13,8 @@ const SOON: Duration = Duration::from_secs(1);
 #[tokio::test(start_paused = true)]
 async fn old_sending_methods_reach_their_target() {
     let nodes = cluster(&Network::default(), 1).await;
-    let (hub, child) = (&nodes[0].1, id("c"));
+    let hub = &nodes[0].1;
+    let child = id("c");
     let pid = hub.get_or_start::<Counter>("c", 0).await.unwrap().pid().unwrap();
     let instance = Target::Pid(child.clone(), pid.clone());
     hub.cast::<Counter>(&child, Ask::Add(1)).await.unwrap();
@@ -34,7 +35,8 @@ async fn old_sending_methods_reach_their_target() {
 #[tokio::test(start_paused = true)]
 async fn old_lookups_respect_their_scope() {
     let nodes = cluster(&Network::default(), 2).await;
-    let (hub, other) = (&nodes[0].1, &nodes[1].1);
+    let hub = &nodes[0].1;
+    let other = &nodes[1].1;
     for n in 0..20 {
         hub.get_or_start::<Counter>(format!("c{n}"), 0).await.unwrap();
     }

@@ -82,7 +82,8 @@ async fn busy_children_defer_moves_within_the_limit() {
     for migration in waiting_migrations() {
         for (takes, waits) in [(Duration::from_secs(12), 12), (LONG, LIMIT.as_secs())] {
             let (nodes, child) = busy(migration.clone(), takes).await;
-            let (hub, to) = (&nodes[0].1, name(&nodes[1].1));
+            let hub = &nodes[0].1;
+            let to = name(&nodes[1].1);
             let meanwhile = async {
                 sleep(Duration::from_secs(10)).await;
                 assert!(hub.operator().explain(child.id()).await.unwrap().obstacles.contains(&Obstacle::Deferred));
@@ -109,7 +110,8 @@ async fn leaves_await_busy_children_until_the_deadline() {
 async fn a_leave_that_loses_its_taker_logs_its_wait() {
     log::listen();
     let (nodes, _) = busy(Migration::cold_swap().with_handover(), Duration::from_secs(5)).await;
-    let (taker, waits) = (nodes[1].1.operator(), || log::about("the leave waits for another node"));
+    let taker = nodes[1].1.operator();
+    let waits = || log::about("the leave waits for another node");
     let meanwhile = async {
         sleep(Duration::from_secs(3)).await;
         assert_eq!(waits(), [""; 0]);
@@ -127,7 +129,8 @@ async fn a_leave_that_loses_its_taker_logs_its_wait() {
 async fn cancelled_moves_reset_the_deferral() {
     for migration in waiting_migrations() {
         let (nodes, child) = busy(migration.clone(), LONG).await;
-        let (hub, pid) = (&nodes[0].1, child.pid());
+        let hub = &nodes[0].1;
+        let pid = child.pid();
         assert_eq!(hub.operator().drain(Duration::from_secs(20)).await, Ok(1));
         hub.operator().undrain().await.unwrap();
         sleep(LIMIT).await;
@@ -151,8 +154,10 @@ async fn stops_and_overlapping_moves_ignore_deferrals() {
 async fn random_joins_and_drains_cut_no_job_short() {
     for (seed, migration) in (0..).zip(waiting_migrations()) {
         let draw = |nth: u64, below: u64| xxh3_64_with_seed(&nth.to_le_bytes(), seed) % below;
-        let (network, config) = (Network::slow(Duration::from_millis(3)), HubConfig { migration, ..config() });
-        let (mut nodes, mut children) = (Vec::<(NodeHandle, Hub)>::new(), Vec::new());
+        let network = Network::slow(Duration::from_millis(3));
+        let config = HubConfig { migration, ..config() };
+        let mut nodes = Vec::<(NodeHandle, Hub)>::new();
+        let mut children = Vec::new();
         for round in 0..4 {
             for (nth, child) in (round * 100..).zip(&children) {
                 ChildRef::<Worker>::call(child, Duration::from_millis(draw(nth, 20_000))).await.unwrap();

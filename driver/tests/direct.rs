@@ -177,7 +177,8 @@ async fn direct_routes_close_with_the_quorum() {
     let mut nodes = cluster_of::<Probe>(&Network::default(), 2, HubConfig { partition, ..config() }).await;
     let host = nodes[0].1.get_or_start::<Probe>("p", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
-    let (hub, child) = (&nodes[0].1, nodes[0].1.child_ref("p").unwrap());
+    let hub = &nodes[0].1;
+    let child = nodes[0].1.child_ref("p").unwrap();
     sleep(Duration::from_secs(30)).await;
     assert!(is_direct(&child).await);
     nodes[1].0.shutdown().await;

@@ -67,7 +67,8 @@ fn counter(name: &str) -> ChildSpec {
 }
 
 async fn member(network: &Network, name: &str) -> (NodeHandle, Hub, Arc<ByName>) {
-    let (node, strategy) = (node(network, name, &["n1"]).await, Arc::new(ByName::default()));
+    let node = node(network, name, &["n1"]).await;
+    let strategy = Arc::new(ByName::default());
     let hub = node.hub(config()).child::<Counter>().distribution(strategy.clone()).start().await.unwrap();
     hub.ready().await.unwrap();
     (node, hub, strategy)
@@ -98,7 +99,8 @@ async fn children_init_refuses_every_kind_of_start() {
     for (name, why) in
         [("refused", "not this one"), ("panics", "panicked: no idea"), ("hangs", "it took longer than 10s")]
     {
-        let (start, refusal) = (hub.start_children(["good", name].map(counter)), StartError::Distribution(why.into()));
+        let start = hub.start_children(["good", name].map(counter));
+        let refusal = StartError::Distribution(why.into());
         assert_eq!(start.clone().await.unwrap_err(), refusal);
         assert_eq!(start.clone().initiate().await.unwrap_err(), refusal);
         assert_eq!(start.submit().await.unwrap().await.unwrap_err(), refusal);
@@ -116,7 +118,8 @@ async fn children_init_refuses_every_kind_of_start() {
 
 #[tokio::test(start_paused = true)]
 async fn children_init_checks_static_children() {
-    let (node, strategy) = (node(&Network::default(), "n1", &[]).await, Arc::new(ByName::default()));
+    let node = node(&Network::default(), "n1", &[]).await;
+    let strategy = Arc::new(ByName::default());
     let builder = node.hub(config()).child::<Counter>().distribution(strategy.clone());
     let hub = builder.static_children(["good", "refused"].map(counter)).start().await.unwrap();
     until("both are checked", || strategy.checked.load(Ordering::Relaxed) == 2).await;

@@ -177,7 +177,8 @@ impl Child for Noting {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn children_end_before_the_recorder_closes() {
-    let (child_ended, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(None)));
+    let child_ended = Arc::new(AtomicBool::new(false));
+    let seen = Arc::new(Mutex::new(None));
     *ENDED.lock().unwrap() = Some(child_ended.clone());
     let mut options = options("n1", &[]);
     options.record = Some(Sink::new(Hanging { child_ended, seen: seen.clone() }));
@@ -291,7 +292,8 @@ async fn cancelled_leaves_still_end_the_node() {
 /// A busy member sends its first frame long after its proof. A discarded handshake would only be repeated.
 #[tokio::test(start_paused = true)]
 async fn busy_members_keep_their_handshakes_and_spend_no_accept_rate() {
-    let (network, mut options) = (Network::default(), options("n1", &[]));
+    let network = Network::default();
+    let mut options = options("n1", &[]);
     options.limits.accepts_per_second = 2;
     let cookie = options.cookies[0].clone();
     let n1 = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
@@ -299,7 +301,8 @@ async fn busy_members_keep_their_handshakes_and_spend_no_accept_rate() {
     for name in ["n2", "n3", "n4", "n5"] {
         let member = Member { node: name.parse().unwrap(), boot: Boot(1) };
         let config = HandshakeConfig::new(member, name, "default", &cookie).unwrap();
-        let (mut stream, mut out) = (network.open("n1").unwrap(), Vec::new());
+        let mut stream = network.open("n1").unwrap();
+        let mut out = Vec::new();
         let mut opening = Opening::dialled(config, [7; 32], &mut out).unwrap();
         loop {
             stream.write_all(&std::mem::take(&mut out)).await.unwrap();

@@ -30,7 +30,8 @@ async fn awaited_start_takes_at_most_five_frames() {
     }
     sleep(Duration::from_millis(100)).await;
     let (frames, inputs) = counts(&nodes);
-    let (frames, inputs) = (frames - before.0, inputs - before.1);
+    let frames = frames - before.0;
+    let inputs = inputs - before.1;
     assert!(frames <= 5 * TIMES && inputs <= 10 * TIMES, "{frames} frames and {inputs} inputs for {TIMES} starts");
 }
 

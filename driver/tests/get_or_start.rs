@@ -58,7 +58,8 @@ async fn children_start_once_during_a_join() {
     let network = Network::slow(Duration::from_millis(3));
     let mut hubs: Vec<_> = cluster_of::<Counter>(&network, 3, config()).await.into_iter().map(|(_, hub)| hub).collect();
     hubs.push(hub_with(&node(&network, "n4", &["n1"]).await, config()).await);
-    let (mut callers, mut watchers) = (JoinSet::new(), JoinSet::new());
+    let mut callers = JoinSet::new();
+    let mut watchers = JoinSet::new();
     for mut events in hubs.iter().map(Hub::events) {
         watchers.spawn(async move {
             let mut specs = Vec::new();
@@ -78,7 +79,8 @@ async fn children_start_once_during_a_join() {
         }
         sleep(Duration::from_millis(1)).await;
     }
-    let (calls, mut first) = (callers.join_all().await.len(), BTreeMap::new());
+    let calls = callers.join_all().await.len();
+    let mut first = BTreeMap::new();
     for spec in watchers.join_all().await.concat() {
         assert_eq!(*first.entry(spec.id.clone()).or_insert(spec.clone()), spec);
     }

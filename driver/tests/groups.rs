@@ -81,7 +81,9 @@ fn sensor(name: &str, millis: Option<u64>) -> ChildSpec {
 
 /// Starts three nodes with `count` sensors whose readings take 10 ms. Also returns the first node's group of them.
 async fn hall(count: usize) -> (Vec<(NodeHandle, Hub)>, Group<Sensor>, Arc<Busy>) {
-    let (network, busy, mut nodes) = (Network::slow(Duration::from_millis(1)), Arc::<Busy>::default(), Vec::new());
+    let network = Network::slow(Duration::from_millis(1));
+    let busy = Arc::<Busy>::default();
+    let mut nodes = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let node = node(&network, name, &["n1"]).await;
         let hub = node.hub(config()).resource(busy.clone()).child::<Sensor>().child::<Counter>().start().await.unwrap();
@@ -196,13 +198,15 @@ impl Child for Joiner {
 
 #[tokio::test(start_paused = true)]
 async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
-    let (network, mut nodes) = (Network::slow(Duration::from_millis(1)), Vec::new());
+    let network = Network::slow(Duration::from_millis(1));
+    let mut nodes = Vec::new();
     for name in ["n1", "n2"] {
         let node = node(&network, name, &["n1"]).await;
         nodes.push((node.hub(config()).child::<Joiner>().start().await.unwrap(), node));
     }
     until("all are ready", || nodes.iter().all(|(hub, _)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
-    let (hub, mut replies) = (&nodes[0].0, Vec::new());
+    let hub = &nodes[0].0;
+    let mut replies = Vec::new();
     for (name, changes) in [("plain", 0), ("changed", 2)] {
         let child = hub.get_or_start::<Joiner>(name, ()).await.unwrap();
         for _ in 0..changes {

@@ -137,7 +137,8 @@ async fn send_numbers(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Call
 async fn nothing_is_lost_or_done_twice(migration: Migration) {
     let network = Network::default();
     let nodes = cluster(&network, 3, &migration).await;
-    let (first, second) = (nodes[0].1.clone(), &nodes[1].1);
+    let first = nodes[0].1.clone();
+    let second = &nodes[1].1;
     first.start_children(ledgers(24, Behaviour::Willing)).await.unwrap();
     let book = Arc::new(Mutex::new(CallLog::default()));
     let spawn_caller = |n: usize| {
@@ -225,7 +226,8 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
     ] {
         let is_hot = migration == Migration::hot_swap();
         let nodes = cluster(&Network::default(), 2, &migration.with_handover()).await;
-        let (first, second) = (&nodes[0].1, &nodes[1].1);
+        let first = &nodes[0].1;
+        let second = &nodes[1].1;
         second.operator().set_weight(0).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         first.start_children(ledgers(3, behaviour)).await.unwrap();
@@ -275,7 +277,8 @@ async fn drains_work_while_rebalancing_is_paused() {
     let network = Network::default();
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 2, &migration).await;
-    let (first, second) = (&nodes[0].1, &nodes[1].1);
+    let first = &nodes[0].1;
+    let second = &nodes[1].1;
     first.start_children(ledgers(20, Behaviour::Willing)).await.unwrap();
     first.operator().pause().await.unwrap();
     assert!(here(second) > 2);

@@ -20,7 +20,8 @@ async fn member(network: &Network, name: &str, is_picky: bool) -> (NodeHandle, H
 #[tokio::test(start_paused = true)]
 async fn child_that_keeps_failing_moves() {
     let network = Network::default();
-    let ((_n1, hub), _n2) = (member(&network, "n1", false).await, member(&network, "n2", false).await);
+    let (_n1, hub) = member(&network, "n1", false).await;
+    let _n2 = member(&network, "n2", false).await;
     hub.start_children([ChildSpec::of::<Counter>("c", 0).unwrap()]).await.unwrap();
     let pid = || hub.child(&id("c")).pid();
     let first = pid().unwrap().node;
@@ -52,7 +53,8 @@ async fn joining_node_gets_only_children_whose_precondition_it_meets() {
 async fn start_that_waits_moves_when_its_node_gives_up() {
     let network = Network::default();
     let nodes = [member(&network, "n1", false).await, member(&network, "n2", false).await];
-    let (hub, slow) = (&nodes[0].1, id("slow"));
+    let hub = &nodes[0].1;
+    let slow = id("slow");
     let started = hub.start_children([ChildSpec::of::<Slow>("slow", Some(2_000)).unwrap()]);
     let give_up = async {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;

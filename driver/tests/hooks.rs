@@ -19,17 +19,21 @@ use crate::support::{self, Ask, Counter, Network, cluster, cluster_of, id, node,
 impl Notes {
     /// A handler that logs its id and the event's key.
     fn handler(&self, id: &str) -> HookHandler {
-        let (notes, name) = (self.clone(), id.to_owned());
+        let notes = self.clone();
+        let name = id.to_owned();
         HookHandler::new(id, move |_, event: HookEvent| {
-            let (notes, name) = (notes.clone(), name.clone());
+            let notes = notes.clone();
+            let name = name.clone();
             async move { notes.add(format!("{name} {}", event.key())) }
         })
     }
 
     fn alter(&self, id: &str) -> HookHandler {
-        let (notes, name) = (self.clone(), id.to_owned());
+        let notes = self.clone();
+        let name = id.to_owned();
         HookHandler::alter(id, move |_, mut spec: ChildSpec| {
-            let (notes, name) = (notes.clone(), name.clone());
+            let notes = notes.clone();
+            let name = name.clone();
             async move {
                 notes.add(format!("{name} child_data_alter"));
                 let before = match spec.metadata.get("by") {
@@ -190,7 +194,8 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
 #[tokio::test(start_paused = true)]
 async fn alter_handlers_see_the_nodes_of_all_copies() {
     let config = HubConfig { redundancy: Redundancy::replication(2), ..config() };
-    let (nodes, notes) = (cluster_of::<Counter>(&Network::default(), 3, config).await, Notes::default());
+    let nodes = cluster_of::<Counter>(&Network::default(), 3, config).await;
+    let notes = Notes::default();
     for (_, hub) in &nodes {
         let notes = notes.clone();
         let alter = HookHandler::alter_with_nodes("rank", move |hub: Hub, spec: ChildSpec, nodes| {

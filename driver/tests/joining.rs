@@ -78,12 +78,13 @@ impl Transport for Proxied {
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<DuplexStream>, ConnectError> {
         let (stream, near) = tokio::io::duplex(64 << 10);
-        let (header, limit) = (self.header, self.closes_after.lock().unwrap().unwrap_or(u64::MAX));
+        let header = self.header;
+        let limit = self.closes_after.lock().unwrap().unwrap_or(u64::MAX);
         if let Some(mut far) = self.backend(addr) {
             tokio::spawn(async move {
                 let _ = far.write_all(header).await;
-                let ((mut requests, mut to_near), (answers, mut to_far)) =
-                    (tokio::io::split(near), tokio::io::split(far));
+                let (mut requests, mut to_near) = tokio::io::split(near);
+                let (answers, mut to_far) = tokio::io::split(far);
                 let mut answers = answers.take(limit);
                 tokio::select! {
                     biased;
@@ -139,7 +140,8 @@ async fn a_first_node_is_soon_ready() {
 /// Each node has a link to the node that last answered at the balancer, so the core dials no further.
 #[tokio::test(start_paused = true)]
 async fn pairs_that_have_formed_apart_merge() {
-    let (network, mut nodes) = (Proxied::default(), Vec::new());
+    let network = Proxied::default();
+    let mut nodes = Vec::new();
     for pair in [["a", "b"], ["c", "d"]] {
         // Each pair has a balancer of its own at first.
         let side = Proxied { network: network.network.clone(), ..Proxied::default() };

@@ -129,7 +129,8 @@ async fn nodes_log_how_many_children_come_and_go() {
     let local = || hub.children().local().running().len();
     until("all is in place", || nodes[0].1.members().len() == 3 && local() > 5).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let (share, lines) = (local(), log::about("children have moved"));
+    let share = local();
+    let lines = log::about("children have moved");
     assert_eq!(lines.len(), 3, "{lines:#?}");
     let number = |line: &str, name: &str| -> usize {
         let (_, rest) = line.split_once(&format!(" {name}=")).unwrap_or_else(|| panic!("{name} is not in {line}"));

@@ -17,7 +17,8 @@ async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(
     let mut nodes = Vec::new();
     for name in ["n1", "n2"] {
         let mut options = options(name, &["n1"]);
-        (options.limits.outbound_bytes, options.limits.write_timeout) = (outbound, write_timeout);
+        options.limits.outbound_bytes = outbound;
+        options.limits.write_timeout = write_timeout;
         let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
         let hub = node.hub(config()).child::<Counter>().child::<Meter>().start().await.unwrap();
         nodes.push((node, hub));
@@ -93,7 +94,8 @@ async fn queues_for_slow_peers_are_bounded() {
     network.stall(true);
     let calls: Vec<_> = (0..20)
         .map(|_| {
-            let (hub, there) = (nodes[0].1.clone(), there.clone());
+            let hub = nodes[0].1.clone();
+            let there = there.clone();
             let call = async move { hub.child(&there).typed::<Meter>().call("x".repeat(400 << 10)).await };
             tokio::spawn(call)
         })
@@ -102,7 +104,8 @@ async fn queues_for_slow_peers_are_bounded() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(nodes[0].0.stats().messages_dropped > 0, "{:?}", nodes[0].0.stats());
     network.stall(false);
-    let (mut answered, mut refused) = (0, 0);
+    let mut answered = 0;
+    let mut refused = 0;
     for call in calls {
         match call.await.unwrap() {
             Ok(len) => answered += usize::from(len == 400 << 10),
@@ -131,9 +134,11 @@ async fn a_node_with_a_long_backlog_keeps_a_new_link() {
         Ok(())
     };
     let network = Network::default();
-    let (busy, mut senders) = (node(&network, "busy", &[]).await, Vec::new());
+    let busy = node(&network, "busy", &[]).await;
+    let mut senders = Vec::new();
     for name in (0..SENDERS).map(|number| format!("n{number}")) {
-        let (sender, config) = (node(&network, &name, &["busy"]).await, HubConfig::new(name.parse().unwrap()));
+        let sender = node(&network, &name, &["busy"]).await;
+        let config = HubConfig::new(name.parse().unwrap());
         busy.hub(config.clone()).child::<Counter>().precondition::<Counter>(takes_time).start().await.unwrap();
         senders.push((hub_with(&sender, config).await, sender));
     }

@@ -10,7 +10,8 @@ async fn filters_apply_to_every_result() {
     let hub = &nodes[0].1;
     let specs = (0..60).map(|n| {
         let mut spec = ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap();
-        let (tag, zone) = (["even", "odd"][n % 2], ["west", "east", "north"][n % 3]);
+        let tag = ["even", "odd"][n % 2];
+        let zone = ["west", "east", "north"][n % 3];
         spec.metadata = Metadata::new().with("tag", tag).with("zone", zone);
         spec
     });
@@ -21,7 +22,8 @@ async fn filters_apply_to_every_result() {
     assert_eq!((both.count(), both.running().len(), both.lookups().len()), (10, 10, 10));
     assert_eq!(both.copies_by_node().values().sum::<usize>(), 10);
 
-    let (local, node) = (hub.children().local(), &hub.member().node);
+    let local = hub.children().local();
+    let node = &hub.member().node;
     let here = hub.children().copies_by_node()[node];
     assert!(here < 60);
     assert_eq!((local.count(), local.running().len()), (here, here));
@@ -35,7 +37,8 @@ async fn fixed_pids_never_reach_a_successor() {
     let hub = &nodes[0].1;
     let child = hub.get_or_start::<Counter>("c", 0).await.unwrap();
     let pid = child.pid().unwrap();
-    let (typed, raw) = (child.clone().with_pid(pid.clone()), hub.child(&id("c")).raw().with_pid(pid.clone()));
+    let typed = child.clone().with_pid(pid.clone());
+    let raw = hub.child(&id("c")).raw().with_pid(pid.clone());
     // The byte 1 is the bincode encoding of `Ask::Get`.
     let get = || vec![1].into();
     assert_eq!(typed.clone().call(Ask::Get).await.unwrap().1, pid.to_string());

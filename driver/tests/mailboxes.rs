@@ -87,7 +87,9 @@ impl Child for Desk {
 
 /// Two nodes, so that a child is local to one of them and remote to the other.
 async fn pair(is_direct: bool) -> (Vec<(NodeHandle, Hub)>, Handled) {
-    let (network, handled, mut nodes) = (Network::slow(millis(2)), Handled::default(), Vec::new());
+    let network = Network::slow(millis(2));
+    let handled = Handled::default();
+    let mut nodes = Vec::new();
     for name in ["n1", "n2"] {
         let node = node(&network, name, &["n1"]).await;
         let hub = node.hub(HubConfig { migration: Migration::hot_swap().with_handover(), ..config() });
@@ -204,7 +206,8 @@ async fn messages_after_get_or_start_are_handled_once_around_the_removal() {
     let (nodes, handled) = pair(true).await;
     // Each child gets its message at another millisecond around the end of its idle time.
     let race = async |number: u64| {
-        let (hub, name) = (&nodes[number as usize % 2].1, format!("d{number}"));
+        let hub = &nodes[number as usize % 2].1;
+        let name = format!("d{number}");
         let first = hub.get_or_start::<Desk>(&name, ()).await.unwrap().pid();
         sleep(IDLE * 5 / 4 - millis(20) + millis(number / 12)).await;
         let desk = hub.get_or_start::<Desk>(&name, ()).await.unwrap();

@@ -105,7 +105,8 @@ async fn an_address_keeps_its_written_form_and_its_pid() {
 #[tokio::test(start_paused = true)]
 async fn the_stream_has_the_same_events_and_ends_with_the_node() {
     let (node, hub) = cluster(&Network::default(), 1).await.remove(0);
-    let (streamed, mut plain) = (tokio::spawn(hub.events().collect::<Vec<_>>()), hub.events());
+    let streamed = tokio::spawn(hub.events().collect::<Vec<_>>());
+    let mut plain = hub.events();
     for name in ["a", "b"] {
         sleep(SECOND).await;
         hub.get_or_start::<Counter>(name, 0).await.unwrap();

@@ -97,10 +97,13 @@ impl Cluster {
     }
 
     async fn with_protocol(migration: Migration, mailbox: usize, protocol: u16) -> Self {
-        let (network, office, mut nodes) = (Network::slow(millis(2)), Shared::default(), Vec::new());
+        let network = Network::slow(millis(2));
+        let office = Shared::default();
+        let mut nodes = Vec::new();
         for name in ["n1", "n2", "n3"] {
             let mut options = options(name, &["n1"]);
-            (options.mailbox_capacity, options.max_protocol) = (mailbox, protocol);
+            options.mailbox_capacity = mailbox;
+            options.max_protocol = protocol;
             let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
             let hub = node.hub(HubConfig { migration: migration.clone(), ..config() });
             let hub = hub.resource(office.clone()).child::<Clerk>().start().await.unwrap();
@@ -153,7 +156,8 @@ impl Cluster {
 
 /// Puts `count` confirmed casts into a local mailbox, behind `first`.
 async fn fill(clerk: ChildRef<Clerk>, first: Job, count: u64, size: usize) {
-    let (clerk, padding) = (ChildRef::with_backpressure(clerk), Bytes::from(vec![7; size]));
+    let clerk = ChildRef::with_backpressure(clerk);
+    let padding = Bytes::from(vec![7; size]);
     clerk.cast(first).await.unwrap();
     for number in 0..count {
         clerk.cast(Job::Note(number, padding.clone())).await.unwrap();
@@ -223,8 +227,8 @@ async fn one_senders_casts_keep_their_order_through_fifty_moves() {
     for (migration, is_confirmed) in ordered_migrations().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
         let cluster = Cluster::new(migration, 1_024).await;
         cluster.office.lock().unwrap().work_time = millis(if is_confirmed { 6 } else { 0 });
-        let (clerk, moves) =
-            (if is_confirmed { cluster.patient(2) } else { cluster.plain(2) }, std::cell::Cell::new(0));
+        let clerk = if is_confirmed { cluster.patient(2) } else { cluster.plain(2) };
+        let moves = std::cell::Cell::new(0);
         let send = async {
             let mut sent = 0;
             while moves.get() < 50 {
@@ -301,7 +305,8 @@ async fn a_starting_child_can_cast_to_itself() {
 async fn senders_get_their_turns_and_send_each_message_once() {
     let cluster = Cluster::new(hot(), 16).await;
     cluster.office.lock().unwrap().work_time = millis(50);
-    let (before, padding) = (cluster.total("bytes_sent"), Bytes::from(vec![7; 4_000]));
+    let before = cluster.total("bytes_sent");
+    let padding = Bytes::from(vec![7; 4_000]);
     for from in [0, 1] {
         let caller = async |_| {
             for _ in 0..10 {

@@ -179,7 +179,8 @@ async fn hanging_lookups_are_not_repeated() {
 /// Starts a node of this name that listens at `addr`, with the incarnation `boot`.
 async fn process(network: &Network, name: &str, addr: &str, boot: u64, join: &[&str]) -> NodeHandle {
     let mut options = options(name, join);
-    (options.listen, options.boot) = (Addr::new(addr), Some(Boot(boot)));
+    options.listen = Addr::new(addr);
+    options.boot = Some(Boot(boot));
     driver::start(options, TestRuntime::current(), network.clone()).await.unwrap()
 }
 

@@ -94,7 +94,8 @@ async fn migrated_guided_children_await_their_new_node() {
     let network = Network::default();
     let guided = HubConfig { distribution: Distribution::Guided, ..config() };
     let nodes = cluster_with(&network, 3, guided).await;
-    let (first, child) = (&nodes[0].1, id("c0"));
+    let first = &nodes[0].1;
+    let child = id("c0");
     first.start_children(counters(1)).child_mapping([(child.clone(), [name("n2")])]).await.unwrap();
     assert_eq!(first.operator().migrate(&child, &name("n3"), Duration::from_secs(5)).await.unwrap().node, name("n3"));
     nodes[2].0.shutdown().await;
@@ -220,9 +221,11 @@ async fn idle_frames(synchronization: Synchronization, size: usize) -> u64 {
 async fn members_compare_once_a_sync_interval() {
     let pubsub = |sync_interval| Synchronization::PubSub { sync_interval };
     let gossip = |sync_interval| Synchronization::Gossip { sync_interval, recipients: 3 };
-    let (hour, moment) = (Duration::from_secs(3_600), Duration::from_millis(100));
+    let hour = Duration::from_secs(3_600);
+    let moment = Duration::from_millis(100);
     for (rarely, often) in [(pubsub(hour), pubsub(moment)), (gossip(hour), gossip(moment))] {
-        let (rarely, often) = (idle_frames(rarely, 2).await, idle_frames(often, 2).await);
+        let rarely = idle_frames(rarely, 2).await;
+        let often = idle_frames(often, 2).await;
         assert!(often >= rarely + 100, "{often} frames against {rarely}");
     }
 }
@@ -231,7 +234,8 @@ async fn members_compare_once_a_sync_interval() {
 #[ignore = "long"]
 async fn gossip_traffic_grows_with_recipients() {
     let gossip = |recipients| Synchronization::Gossip { sync_interval: Duration::from_millis(100), recipients };
-    let (one, four) = (idle_frames(gossip(1), 5).await, idle_frames(gossip(4), 5).await);
+    let one = idle_frames(gossip(1), 5).await;
+    let four = idle_frames(gossip(4), 5).await;
     assert!(four > one + 200, "{four} frames against {one}");
 }
 

@@ -49,7 +49,8 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
                 tokio::spawn(async move { caller.child(&id("s")).typed::<Slow>().call(()).await })
             })
             .collect();
-        let (mut answered, mut refused) = (0, 0);
+        let mut answered = 0;
+        let mut refused = 0;
         for call in calls {
             match call.await.unwrap() {
                 Ok(_) => answered += 1,

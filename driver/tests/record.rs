@@ -219,7 +219,9 @@ fn small() -> Vec<u8> {
     let beginning = Beginning { config: config.clone(), boot: Boot(7), seed: 9 };
     let mut node = Node::new(config, Boot(7), 9).unwrap();
     let hub = HubConfig { clock_drift_ppm: 200, ..HubConfig::new(HubId::new("demo").unwrap()) };
-    let (mut bytes, mut fingerprint, mut effects) = (Vec::new(), Fingerprint::default(), Effects::new());
+    let mut bytes = Vec::new();
+    let mut fingerprint = Fingerprint::default();
+    let mut effects = Effects::new();
     let inputs = [(5, Input::Request { id: RequestId(1), request: Request::open_hub(hub) }), (9, Input::Tick)];
     for (now, input) in inputs {
         RecordedStep::open(Time(now), &input, &mut bytes).unwrap();

@@ -46,7 +46,8 @@ impl SavedStore for Disk {
             disk.refuses -= 1;
             return Err(part);
         }
-        let (hub, last) = (part.hub().clone(), part.is_last());
+        let hub = part.hub().clone();
+        let last = part.is_last();
         if part.is_first() {
             disk.begun.remove(&hub);
             disk.lost.remove(&hub);
@@ -262,7 +263,8 @@ async fn restored_children_start_as_recovered() {
     let disk = Disk::default();
     for (boot, cause) in [(1, "New"), (2, "Recovered")] {
         let mut options = options("n1", &[]);
-        (options.store, options.boot) = (Some(Store::new(disk.clone())), Some(driver::core::id::Boot(boot)));
+        options.store = Some(Store::new(disk.clone()));
+        options.boot = Some(driver::core::id::Boot(boot));
         let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
         let hub = node.hub(crate::support::config()).child::<Why>().start().await.unwrap();
         hub.ready().await.unwrap();
@@ -275,7 +277,8 @@ async fn restored_children_start_as_recovered() {
 async fn saves_wait_for_the_disk() {
     use driver::SaveError;
 
-    let (disk, soon) = (Disk::default(), Duration::from_millis(200));
+    let disk = Disk::default();
+    let soon = Duration::from_millis(200);
     let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
     for (count, loses, timeout) in [(1, 0, soon), (2, 0, soon), (3, 2, Duration::from_secs(5))] {
         disk.0.lock().unwrap().loses = loses;
@@ -319,7 +322,8 @@ async fn durable_requests_wait_for_the_disk() {
 
 /// Returns a disk whose save of the hub `demo` has about 40 parts, and the number of saved children.
 async fn large_disk() -> (Disk, usize) {
-    let (disk, count) = (Disk::default(), 500);
+    let disk = Disk::default();
+    let count = 500;
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     let large = Metadata::new().with("large", &"x".repeat(15 << 10));
     hub.start_children(counters(0..count).map(|spec| spec.metadata(large.clone()))).await.unwrap();

@@ -60,7 +60,8 @@ impl Pair {
         sleep(Duration::from_secs(30)).await;
         let host = nodes[0].1.child(&id("p")).pid().unwrap().node;
         nodes.sort_by_key(|(node, _)| node.member().node == host);
-        let ((host, _), (caller, hub)) = (nodes.remove(1), nodes.remove(0));
+        let (host, _) = nodes.remove(1);
+        let (caller, hub) = nodes.remove(0);
         let pair = Self { caller, host, child: hub.child_ref("p").unwrap(), hub };
         assert!(pair.is_direct(&pair.child).await);
         pair
@@ -85,7 +86,8 @@ impl Pair {
 async fn messages_keep_their_order_across_both_paths() {
     let pair = Pair::plain().await;
     // Casts and calls with a short timeout go through the caller's driver.
-    let (child, hurried) = (&pair.child, pair.child.clone().with_timeout(Duration::from_millis(50)));
+    let child = &pair.child;
+    let hurried = pair.child.clone().with_timeout(Duration::from_millis(50));
     for at in (0..500).step_by(5) {
         let replies = tokio::join!(
             child.call(Do::Count(at)),
@@ -151,7 +153,8 @@ async fn calls_end_with_either_node() {
 #[tokio::test(start_paused = true)]
 async fn only_calls_by_name_reach_the_next_instance() {
     let pair = Pair::plain().await;
-    let (child, pinned) = (&pair.child, pair.child.clone().with_pid(pair.child.pid().unwrap()));
+    let child = &pair.child;
+    let pinned = pair.child.clone().with_pid(pair.child.pid().unwrap());
     assert!(pair.is_direct(&pinned).await);
     let (panicked, by_name, by_pid) =
         tokio::join!(child.call(Do::Panic), child.call(Do::Count(0)), pinned.call(Do::Count(1)));
@@ -173,7 +176,8 @@ async fn a_full_mailbox_rejects_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn shortcuts_close_with_the_quorum() {
-    let (network, partition) = (Network::slow(Duration::from_millis(1)), "static:2".parse::<Partition>().unwrap());
+    let network = Network::slow(Duration::from_millis(1));
+    let partition = "static:2".parse::<Partition>().unwrap();
     let pair = Pair::new(&network, HubConfig { partition, ..config() }).await;
     network.stall(true);
     until("the hub is locked", || pair.hub.is_locked()).await;

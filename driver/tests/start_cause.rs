@@ -43,7 +43,8 @@ async fn causes(hub: &Hub, ids: &[ChildId]) -> Vec<String> {
 }
 
 async fn check_start_causes(migration: Migration) {
-    let (network, config) = (Network::slow(Duration::from_millis(2)), HubConfig { migration, ..config() });
+    let network = Network::slow(Duration::from_millis(2));
+    let config = HubConfig { migration, ..config() };
     let nodes = cluster_of::<Why>(&network, 3, config.clone()).await;
     let hub = &nodes[0].1;
     let all: Vec<_> = (0..40).map(|n| id(&format!("c{n}"))).collect();

@@ -39,7 +39,8 @@ impl Child for Poller {
 
 /// Three nodes that list the same 24 children.
 async fn cluster(database: &Arc<Database>, restart: Restart, latency_ms: u64) -> Vec<Hub> {
-    let (network, mut hubs) = (Network::slow(Duration::from_millis(latency_ms)), Vec::new());
+    let network = Network::slow(Duration::from_millis(latency_ms));
+    let mut hubs = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let config = HubConfig { partition: "majority:3".parse().unwrap(), ..config() };
         let specs = (0..24).map(|n| ChildSpec { restart, ..ChildSpec::of::<Poller>(format!("p{n}"), ()).unwrap() });

@@ -79,7 +79,8 @@ async fn dropping_a_migration_cancels_only_the_wait() {
 async fn a_node_is_cordoned_drained_and_taken_back() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
-    let (first, second) = (&nodes[0].1, &nodes[1].1);
+    let first = &nodes[0].1;
+    let second = &nodes[1].1;
     first.start_children(counters(60)).await.unwrap();
     second.operator().cordon().await.unwrap();
     until("all nodes know of the cordon", || {
@@ -199,7 +200,8 @@ async fn after_a_shutdown_nothing_is_steered() {
 async fn a_hub_is_left_while_its_node_stays() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
-    let (first, second) = (&nodes[0].1, &nodes[1].1);
+    let first = &nodes[0].1;
+    let second = &nodes[1].1;
     let other = nodes[1].0.hub(HubConfig::new(driver::core::id::HubId::new("other").unwrap()));
     let other = other.child::<Counter>().start().await.unwrap();
     other.start_children(counters(5)).await.unwrap();

@@ -70,7 +70,8 @@ async fn two(network: &Network) -> (Vec<(NodeHandle, Hub)>, Vec<ChildRef<Table>>
 
 /// Reads a stream to its end. Returns how many rows came, in order, and the error that followed them, if any.
 async fn read(mut rows: ReplyStream<(u64, String)>) -> (u64, Option<StreamError>) {
-    let (mut count, mut error) = (0, None);
+    let mut count = 0;
+    let mut error = None;
     while let Some(row) = rows.next().await {
         assert_eq!(error, None, "nothing follows an error");
         match row {

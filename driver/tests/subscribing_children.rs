@@ -68,7 +68,8 @@ impl Child for Listener {
 }
 
 async fn listening(config: HubConfig, quirk: Option<Quirk>, listener: Listener) -> (Nodes, ChildRef<Ticker>) {
-    let (network, mut nodes) = (Network::slow(Duration::from_millis(5)), Nodes::new());
+    let network = Network::slow(Duration::from_millis(5));
+    let mut nodes = Nodes::new();
     for (name, join) in [("n1", &[][..]), ("n2", &["n1"]), ("n3", &["n1"])] {
         let node = node(&network, name, join).await;
         let hub = node.hub(config.clone()).child::<Ticker>().child::<Listener>().start().await.unwrap();

@@ -111,7 +111,8 @@ async fn an_event_crosses_to_a_node_once() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_subscriber_gets_a_gap_and_delays_no_other() {
     let (_nodes, radios) = three(&slow()).await;
-    let (mut stalled, mut quick) = (radios[1].subscribe().await.unwrap(), radios[1].subscribe().await.unwrap());
+    let mut stalled = radios[1].subscribe().await.unwrap();
+    let mut quick = radios[1].subscribe().await.unwrap();
     for round in 0..10 {
         radios[0].call(Order::Play(1_000, 1)).await.unwrap();
         for expected in round * 1_000 + 1..=round * 1_000 + 1_000 {

@@ -30,7 +30,8 @@ struct Cluster {
 
 impl Cluster {
     async fn new(settings: &[(&str, &str)]) -> Self {
-        let (network, mut config) = (Network::slow(Duration::from_millis(2)), config());
+        let network = Network::slow(Duration::from_millis(2));
+        let mut config = config();
         settings.iter().for_each(|(option, value)| config.set(option, value).unwrap());
         let mut nodes = Vec::new();
         for name in ["n1", "n2", "n3"] {

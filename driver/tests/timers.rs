@@ -59,8 +59,10 @@ impl Child for Lot {
 
 /// Moves a lot among three nodes, whose clocks and wall clocks are 6 s apart. Returns the lot's deadline too.
 async fn moved(migration: Migration, start: Duration, moves: usize) -> (Vec<NodeHandle>, ChildRef<Lot>, Instant) {
-    let (network, config) = (Network::slow(LATENCY), HubConfig { migration, ..config() });
-    let (mut nodes, mut hubs) = (Vec::new(), Vec::new());
+    let network = Network::slow(LATENCY);
+    let config = HubConfig { migration, ..config() };
+    let mut nodes = Vec::new();
+    let mut hubs = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let node = node(&network, name, &["n1"]).await;
         hubs.push(node.hub(config.clone()).child::<Lot>().start().await.unwrap());

@@ -48,7 +48,8 @@ impl Child for Actor {
     }
 
     async fn handle(&mut self, acts: Vec<Act>, ctx: &mut Context<Self>) -> Vec<EndReason> {
-        let (hub, me) = (ctx.hub().clone(), ctx.id().to_string());
+        let hub = ctx.hub().clone();
+        let me = ctx.id().to_string();
         for act in acts {
             match act {
                 Act::Watch(name) => ctx.watch(&actor(&hub, &name)),
@@ -130,7 +131,8 @@ async fn a_watch_from_start_passes_over_moves_and_reports_once() {
 #[tokio::test(start_paused = true)]
 async fn each_of_a_thousand_short_jobs_reports_its_reason() {
     let nodes = three(Migration::hot_swap()).await;
-    let (hub, jobs) = (&nodes[0].1, (0..1_000).map(|n| spec(n.to_string(), [Act::EndSoon(n)])));
+    let hub = &nodes[0].1;
+    let jobs = (0..1_000).map(|n| spec(n.to_string(), [Act::EndSoon(n)]));
     let (result, watches) = hub.start_children(jobs).watched().await.unwrap();
     assert_eq!(watches.len(), 1_000);
     for ((job, pids), watch) in result.started.iter().zip(watches) {
@@ -146,7 +148,8 @@ async fn each_of_a_thousand_short_jobs_reports_its_reason() {
 async fn watchers_that_move_while_their_targets_end_learn_each_reason_once() {
     for swap in [Migration::hot_swap(), Migration::cold_swap()] {
         let nodes = three(swap).await;
-        let (hub, leaver) = (&nodes[0].1, &nodes[2].0);
+        let hub = &nodes[0].1;
+        let leaver = &nodes[2].0;
         let pairs =
             (0..484).flat_map(|n| [spec(format!("t{n}"), []), spec(format!("w{n}"), [Act::Watch(format!("t{n}"))])]);
         hub.start_children(pairs).await.unwrap();
@@ -167,7 +170,8 @@ async fn watchers_that_move_while_their_targets_end_learn_each_reason_once() {
 #[tokio::test(start_paused = true)]
 async fn guests_that_enter_during_their_start_count_as_running() {
     let nodes = three(Migration::hot_swap()).await;
-    let (hub, names) = (&nodes[0].1, (0..30).map(|n| format!("guest{n}")));
+    let hub = &nodes[0].1;
+    let names = (0..30).map(|n| format!("guest{n}"));
     hub.start_children([spec("room", [])]).await.unwrap();
     sleep(SECOND).await;
     hub.start_children(names.clone().map(|it| spec(it, [Act::Enter("room".into()), Act::Sleep(3_000)]))).await.unwrap();

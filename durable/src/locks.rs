@@ -42,7 +42,8 @@ impl Drop for Stopwatch {
             let took = began.elapsed();
             HOLDS.with_borrow_mut(|holds| {
                 if let Some((count, time)) = holds.as_mut().map(|holds| holds.entry(key).or_default()) {
-                    (*count, *time) = (*count + 1, *time + took);
+                    *count += 1;
+                    *time = *time + took;
                 }
             });
         }

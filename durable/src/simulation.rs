@@ -214,7 +214,9 @@ pub fn observe(hub: HubBuilder, store: impl StateStore, observer: Arc<dyn Observ
         return hub;
     }
     hub.extension(|setup: &mut Setup| {
-        (setup.store, setup.observer, setup.sizes) = (Some(AnyStore::new(store)), Some(observer), sizes)
+        setup.store = Some(AnyStore::new(store));
+        setup.observer = Some(observer);
+        setup.sizes = sizes;
     })
 }
 

@@ -49,7 +49,8 @@ impl<D: Durable> TestChild<D> {
     #[track_caller]
     pub fn new(id: &str) -> Self {
         or_panic(Typed::<D>(PhantomData).check());
-        let (address, (env, record, rows, events)) = (Address::new(0, or_panic(ChildId::new(id))), Default::default());
+        let address = Address::new(0, or_panic(ChildId::new(id)));
+        let (env, record, rows, events) = Default::default();
         Self { address, env, record, rows, events, principal: None, kind: PhantomData }
             .at(UNIX_EPOCH + Duration::from_millis(START_MS))
     }
@@ -210,7 +211,8 @@ impl<D: Durable> TestChild<D> {
         let id = or_panic(oldest.ok_or_else(|| format!("{self:?} awaits no result from `{name}`")));
         decode(&self.handle_result(id, |pending| {
             if let Err(failure) = &result {
-                (pending.error, pending.perhaps) = (failure.text().to_owned(), failure.may_have_taken_effect());
+                pending.error = failure.text().to_owned();
+                pending.perhaps = failure.may_have_taken_effect();
             }
             pending.end(result.map_err(|failure| failure.kind()), 0);
         }))
@@ -225,7 +227,8 @@ impl<D: Durable> TestChild<D> {
 
     #[track_caller]
     fn run(&self, work: Work) -> (Option<State>, Vec<Order>, Bytes) {
-        let (env, rows) = (Env::Test(self.env.clone()), Some(Source::Test(self.rows.clone())));
+        let env = Env::Test(self.env.clone());
+        let rows = Some(Source::Test(self.rows.clone()));
         let principal = self.principal.clone().filter(|_| matches!(work, Work::Handle(_)));
         let job = Job { principal, ..Job::new(&self.record, work) };
         let problem = match run::<D>(env, &self.address, job, rows).now_or_never() {
@@ -240,8 +243,10 @@ impl<D: Durable> TestChild<D> {
     /// Runs a callback, applies its effects, and returns its reply.
     #[track_caller]
     fn turn(&mut self, work: Work) -> Bytes {
-        let ((state, orders, reply), wall_ms) = (self.run(work), self.wall_ms());
-        let (rows, deletes) = (Arc::make_mut(&mut self.rows), orders.contains(&Order::Delete));
+        let (state, orders, reply) = self.run(work);
+        let wall_ms = self.wall_ms();
+        let rows = Arc::make_mut(&mut self.rows);
+        let deletes = orders.contains(&Order::Delete);
         self.record.state = state.or(self.record.state.take());
         for order in orders {
             match order.clone() {

@@ -199,7 +199,8 @@ impl<D: Durable> Turn<D> {
 
     fn post<R: Durable>(&mut self, id: &str, message: &R::Message) -> Result<(ChildId, Bytes), DurableError> {
         self.env.require_kind(R::KIND)?;
-        let (id, message) = (ChildId::new(id).map_err(invalid)?, encode_request::<R, _>(message).map_err(invalid)?);
+        let id = ChildId::new(id).map_err(invalid)?;
+        let message = encode_request::<R, _>(message).map_err(invalid)?;
         self.orders.push(Order::Send { kind: R::KIND.into(), id: id.clone(), message: message.clone() });
         Ok((id, message))
     }

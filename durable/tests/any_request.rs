@@ -11,7 +11,8 @@ const REQUESTS: &[u8] = include_bytes!("../../fuzz/seeds/durable_operations/each
 
 #[tokio::test]
 async fn mutated_requests_are_answered_or_rejected() {
-    let (mut target, mut random) = (body::Target::start().await, ChaCha8Rng::seed_from_u64(1));
+    let mut target = body::Target::start().await;
+    let mut random = ChaCha8Rng::seed_from_u64(1);
     assert_eq!(target.run(REQUESTS).await, 6);
     let mut readable = 0;
     while readable < 40 {

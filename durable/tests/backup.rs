@@ -47,7 +47,8 @@ impl Durable for Book {
     }
 
     async fn query_rows(self, (): (), rows: &Rows) -> String {
-        let (first, last) = (rows.log(LINES).range(.., 1).await, rows.log(LINES).last(1).await);
+        let first = rows.log(LINES).range(.., 1).await;
+        let last = rows.log(LINES).last(1).await;
         let marks = rows.map(MARKS).range(.., 9).await.into_iter().map(|(mark, ())| mark);
         let ends = first.into_iter().chain(last).map(|(number, line)| (number, line.len()));
         format!("{:?} {:?}", Vec::from_iter(ends), Vec::from_iter(marks))
@@ -96,7 +97,8 @@ async fn export(archive: &Archive, kind: &str) -> (Vec<(ChildId, Bytes)>, u64) {
     while let Some(next) = page.next.take() {
         let more = archive.export(kind, Some(&next)).await.unwrap();
         page.records.extend(more.records);
-        (page.digest, page.next) = (page.digest.wrapping_add(more.digest), more.next);
+        page.digest = page.digest.wrapping_add(more.digest);
+        page.next = more.next;
     }
     (page.records, page.digest)
 }
@@ -154,7 +156,8 @@ async fn rows_are_imported_whole_or_the_child_refuses_calls() {
 
 #[tokio::test]
 async fn children_of_all_sizes_keep_their_rows_in_shared_reads() {
-    let (dir, other) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let other = tempdir().unwrap();
     let (_node, hub, _) = library(&dir).await;
     for (at, (lines, bytes)) in [(0, 0), (1, 1), (256, 1), (700, 1), (3, 40_000), (2, 1)].into_iter().enumerate() {
         for id in [format!("a{at}"), format!("c{at}")] {
@@ -167,13 +170,15 @@ async fn children_of_all_sizes_keep_their_rows_in_shared_reads() {
 
 #[tokio::test]
 async fn keys_fold_into_one_record_and_other_rows_are_refused_by_name() {
-    let (dir, other) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let other = tempdir().unwrap();
     let (_node, hub, _) = library(&dir).await;
     for call in 1..=60 {
         assert_eq!(cart(&hub, "c").ask_once(&format!("key {call}"), add("")).await, Ok(call));
     }
     assert_error(hub.durables().export("book", None).await, ErrorKind::Full, "book `b`: it has maps, logs");
-    let (archive, plain) = (hub.durables().archive().unwrap(), hub.durables().export("cart", None).await.unwrap());
+    let archive = hub.durables().archive().unwrap();
+    let plain = hub.durables().export("cart", None).await.unwrap();
     assert_eq!(plain.records[0].1[..4], *b"PHD\x01");
 
     let (_node, rowless) = start(Rowless(file(&other))).await;
@@ -200,9 +205,10 @@ async fn keys_fold_into_one_record_and_other_rows_are_refused_by_name() {
 async fn maintenance_stops_calls_and_only_a_restore_erases() {
     let dir = tempdir().unwrap();
     let (_node, hub, book) = library(&dir).await;
-    let (durables, ids) = (hub.durables(), ["b".parse().unwrap()]);
-    let (archive, first) =
-        (durables.archive().unwrap(), durables.begin_maintenance(Maintenance::Backup).await.unwrap());
+    let durables = hub.durables();
+    let ids = ["b".parse().unwrap()];
+    let archive = durables.archive().unwrap();
+    let first = durables.begin_maintenance(Maintenance::Backup).await.unwrap();
     assert_eq!(first.kinds, ["book", "cart"]);
     let error = book.clone().with_timeout(Duration::from_secs(1)).call(Change::Mark(8)).await.unwrap_err();
     assert_eq!((error.kind(), error.may_have_taken_effect()), (ErrorKind::Maintenance, false));
@@ -230,8 +236,10 @@ async fn a_snapshot_keeps_the_rows_of_a_child_that_changes() {
     let dir = tempdir().unwrap();
     let (_node, hub, book) = library(&dir).await;
     let archive = hub.durables().archive().unwrap();
-    let (before, snapshot) = (export(&archive, "book").await.0, archive.snapshot().await.unwrap().unwrap());
-    let (mut records, mut next) = (Vec::new(), None::<Bytes>);
+    let before = export(&archive, "book").await.0;
+    let snapshot = archive.snapshot().await.unwrap().unwrap();
+    let mut records = Vec::new();
+    let mut next = None::<Bytes>;
     for mark in 0..3 {
         book.call(Change::Mark(mark)).await.unwrap();
         let page = snapshot.export("book", next.as_deref()).await.unwrap();
@@ -270,7 +278,8 @@ async fn a_kind_that_no_node_has_is_found_until_it_is_purged() {
 
 #[tokio::test]
 async fn a_node_with_other_kinds_and_another_store_takes_no_snapshot() {
-    let (dir, other) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let other = tempdir().unwrap();
     let (n1, hub) = start(file(&dir)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     let n2 = node("n2", Some(&n1)).await;

@@ -36,7 +36,8 @@ async fn unfit_stores_fail_the_start() {
 
 #[tokio::test]
 async fn unfit_settings_fail_the_start() {
-    let (dir, plain) = (tempdir().unwrap(), node("n1", None).await);
+    let dir = tempdir().unwrap();
+    let plain = node("n1", None).await;
     let mut config = HubConfig::new(HubId::new("shop").unwrap());
     assert!(
         plain.hub(config.clone()).durable::<Cart>().start().await.unwrap_err().to_string().contains("need a store")
@@ -129,7 +130,8 @@ async fn a_call_outlasts_a_short_outage() {
 
 #[tokio::test]
 async fn a_node_with_another_store_is_not_ready_until_the_hub_adopts_it() {
-    let (old, new) = (tempdir().unwrap(), tempdir().unwrap());
+    let old = tempdir().unwrap();
+    let new = tempdir().unwrap();
     let (first, hub) = start(file(&old)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     let second = node("n2", Some(&first)).await;

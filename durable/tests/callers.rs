@@ -52,11 +52,13 @@ fn book(hub: &Hub, id: &str) -> DurableRef<Guestbook> {
 
 #[tokio::test]
 async fn a_handler_on_any_node_gets_the_principal_of_its_own_call() {
-    let (first, store) = (node("n1", None).await, Memory::default());
+    let first = node("n1", None).await;
+    let store = Memory::default();
     let hub = open(&first, store.clone()).await;
     let second = node("n2", Some(&first)).await;
     let _other = open(&second, store).await;
-    let (mut hosts, mut number) = (BTreeSet::new(), 0);
+    let mut hosts = BTreeSet::new();
+    let mut number = 0;
     until("both nodes have handled a call", async || {
         number += 1;
         let book = book(&hub, &format!("b{number}"));

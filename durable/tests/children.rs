@@ -25,7 +25,8 @@ async fn everything_survives_a_crash() {
 
 #[tokio::test]
 async fn a_file_of_format_1_opens() {
-    let (dir, fixture) = (tempdir().unwrap(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store-1.sqlite"));
+    let dir = tempdir().unwrap();
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store-1.sqlite");
     std::fs::copy(fixture, dir.path().join("store.db")).unwrap();
     let mut config = HubConfig::new(HubId::new("demo").unwrap());
     config.first_start = true;
@@ -128,8 +129,10 @@ async fn a_deleted_child_is_new_but_keeps_its_keys() {
 
 #[tokio::test]
 async fn an_export_moves_children_to_another_store() {
-    let (old, new) = (tempdir().unwrap(), tempdir().unwrap());
-    let ((_one, from), (_other, to)) = (start(file(&old)).await, start(file(&new)).await);
+    let old = tempdir().unwrap();
+    let new = tempdir().unwrap();
+    let (_one, from) = start(file(&old)).await;
+    let (_other, to) = start(file(&new)).await;
     cart(&from, "a").ask_once("k", add("tea")).await.unwrap();
     cart(&from, "b").ask(add("tea")).await.unwrap();
     cart(&to, "b").ask(add("jam")).await.unwrap();

@@ -76,7 +76,8 @@ fn diary(hub: &Hub, id: &str) -> DurableRef<Diary> {
 fn mentions(dir: &TempDir, table: &str, word: &str) -> usize {
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     let mut statement = database.prepare(&format!("SELECT * FROM {table}")).unwrap();
-    let (columns, mut count) = (statement.column_count(), 0);
+    let columns = statement.column_count();
+    let mut count = 0;
     let mut rows = statement.query([]).unwrap();
     while let Some(row) = rows.next().unwrap() {
         for column in 0..columns {
@@ -105,7 +106,8 @@ async fn an_erasure_leaves_no_text_of_its_children_in_the_store() {
     diary(&hub, "acme:").delete().await.unwrap();
     diary(&hub, "acme2:1").call(("neighbour".into(), 0)).await.unwrap();
 
-    let (durables, mut erasure) = (hub.durables(), Erasure::under("acme:"));
+    let durables = hub.durables();
+    let mut erasure = Erasure::under("acme:");
     assert_error(durables.erase("diary", &Erasure::under("")).await, ErrorKind::Invalid, "empty");
     assert_error(durables.erase("diary", &Erasure::under("acme")).await, ErrorKind::Invalid, "`acme2`");
     let counted = durables.erase("diary", &erasure).await.unwrap();
@@ -138,7 +140,8 @@ async fn maps_and_logs_are_listed_with_their_keys() {
     let log = json!({"log": "lines", "number": 1, "value": "tea", "version": 0});
     let map = json!({"map": "pages", "key": -7, "value": "tea", "version": 0});
     for (name, expected) in [(None, vec![log, map.clone()]), (Some("pages"), vec![map]), (Some("page"), vec![])] {
-        let (mut lines, mut next) = (Vec::new(), Some(Vec::new()));
+        let mut lines = Vec::new();
+        let mut next = Some(Vec::new());
         while let Some(from) = next {
             let page = hub.durables().rows("diary", "d", name, &from).await.unwrap().unwrap();
             lines.extend(page.0);

@@ -55,7 +55,9 @@ async fn next(updates: &mut Subscription<u64>, count: usize) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_subscriber_resumes_after_a_move() {
-    let (old, new, node) = (tempdir().unwrap(), tempdir().unwrap(), node("n1", None).await);
+    let old = tempdir().unwrap();
+    let new = tempdir().unwrap();
+    let node = node("n1", None).await;
     let hub = shop(&node, file(&old)).durable::<Ticker<3_600>>().start().await.unwrap();
     let first = hub.durable_ref::<Ticker<3_600>>("t").unwrap().with_timeout(Duration::from_secs(120));
     let mut updates = first.subscribe().await.unwrap();
@@ -97,7 +99,8 @@ async fn a_slow_subscriber_catches_up_from_the_store() {
     let dir = tempdir().unwrap();
     let (_node, ticker) = ticker::<3_600>(&dir).await;
     ticker.call(1).await.unwrap();
-    let (mut slow, mut prompt) = (ticker.subscribe().await.unwrap(), ticker.subscribe().await.unwrap());
+    let mut slow = ticker.subscribe().await.unwrap();
+    let mut prompt = ticker.subscribe().await.unwrap();
     for _ in 0..6 {
         ticker.call(1_000).await.unwrap();
         next(&mut prompt, 1_000).await;

@@ -68,8 +68,8 @@ pub(crate) async fn arrives_parks_and_moves<S: StateStore>(
 
     let pause = durables.begin_maintenance(Maintenance::Moved).await.unwrap();
     send(&arguments(&item("c", "figs"))).unwrap();
-    let (source, moved) =
-        (durables.archive().unwrap(), Archive::open(target(), &pause.origin, &pause.kinds).await.unwrap());
+    let source = durables.archive().unwrap();
+    let moved = Archive::open(target(), &pause.origin, &pause.kinds).await.unwrap();
     durables.hold_maintenance(pause.token, Maintenance::Moved).await.unwrap();
     assert!(send(&arguments(&item("c", "too late"))).unwrap_err().contains("the hub has moved"));
     assert_eq!(pause.kinds, ["cart", INBOX]);

@@ -58,7 +58,8 @@ async fn start<const INDEX: u32>(store: impl StateStore, orders: &[(&str, &str, 
 
 /// The ids on all pages, which have one child each.
 async fn find(hub: &Hub, search: Search) -> Result<String, DurableError> {
-    let (mut next, mut ids) = (Some(search.limit(1)), Vec::new());
+    let mut next = Some(search.limit(1));
+    let mut ids = Vec::new();
     while let Some(search) = next {
         let page = hub.durables().search("order", &search).await?;
         ids.extend(page.hits.iter().map(|hit| hit.id.to_string()));
@@ -207,7 +208,8 @@ async fn the_index_follows_imports_and_a_move() {
 
 #[tokio::test]
 async fn a_store_without_an_index_fails_the_start() {
-    let (dir, node) = (tempdir().unwrap(), node("n1", None).await);
+    let dir = tempdir().unwrap();
+    let node = node("n1", None).await;
     let error = shop(&node, Rowless(file(&dir))).durable::<Order<1>>().start().await.unwrap_err();
     assert!(error.to_string().contains("kind `order` has an index, but the store has none"), "{error}");
 }

@@ -80,7 +80,8 @@ async fn state(hub: &Hub, id: &str) -> Account {
 
 #[tokio::test]
 async fn a_failed_message_is_parked_reported_and_redelivered() {
-    let (dir, is_fixed) = (tempdir().unwrap(), Arc::default());
+    let dir = tempdir().unwrap();
+    let is_fixed = Arc::default();
     let (_node, hub) = start(&dir, &is_fixed).await;
     account(&hub, "a").call(Change::Pay(vec![1, -1, -2, 2, -3, 3])).await.unwrap();
     until("later messages pass", async || state(&hub, "bank").await.booked == [1, 2, 3]).await;

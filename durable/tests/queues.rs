@@ -169,13 +169,14 @@ async fn an_operator_reaches_spilled_queues_and_a_backup_takes_them_to_any_store
     let dirs = [(); 3].map(|()| tempdir().unwrap());
     let works = Works::open(file(&dirs[0])).await;
     works.fill().await;
-    let (durables, info) = (works.hub.durables(), works.info("w").await);
+    let durables = works.hub.durables();
+    let info = works.info("w").await;
     assert!(info.bytes < 2_000 && info.unlisted_alarms == 200, "{} bytes", info.bytes);
     assert_eq!(durables.drop_message("worker", "w", 300).await, Ok(true));
     assert_eq!(durables.drop_request("worker", "w", &info.pending[9].id).await, Ok(true));
     let records = works.backup().await;
-    let (with_rows, rowless) =
-        (Works::restore(file(&dirs[1]), &records).await, Works::restore(Rowless(file(&dirs[2])), &records).await);
+    let with_rows = Works::restore(file(&dirs[1]), &records).await;
+    let rowless = Works::restore(Rowless(file(&dirs[2])), &records).await;
     futures_util::future::join_all([&works, &with_rows, &rowless].map(|works| works.assert_whole(9, 309))).await;
 }
 
@@ -189,7 +190,8 @@ async fn the_queues_in_a_store_and_a_backup_of_protocol_5_open_whole() {
     let records = old.backup().await;
     old.node.shutdown().await;
 
-    let (opened, restored) = (Works::open(file(&dirs[0])).await, Works::restore(file(&dirs[1]), &records).await);
+    let opened = Works::open(file(&dirs[0])).await;
+    let restored = Works::restore(file(&dirs[1]), &records).await;
     for works in [&opened, &restored] {
         works.call(Task::Alarms(0..1, Some(86_400))).await;
         assert!(works.info("w").await.bytes < 2_000);

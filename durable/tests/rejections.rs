@@ -97,7 +97,8 @@ fn to_bob(key: &str, change: Change) -> String {
 async fn a_rejected_credit_waits_for_an_operator() {
     let dir = tempdir().unwrap();
     let (_node, hub, bob) = start::<false>(file(&dir)).await;
-    let (ann, durables) = (hub.durable_ref::<Account<false>>("ann").unwrap(), hub.durables());
+    let ann = hub.durable_ref::<Account<false>>("ann").unwrap();
+    let durables = hub.durables();
     ann.call(Change::Transfer(30)).await.unwrap().unwrap();
     books(&bob, &[-1]).await;
     until("the node counts the credit", async || durables.backlog().parked == 1).await;
@@ -197,7 +198,8 @@ impl<M: Clone + Default + Serialize + serde::de::DeserializeOwned + Send + 'stat
 
 #[tokio::test]
 async fn a_new_message_keeps_its_place_until_its_release_runs() {
-    let (dir, old) = (tempdir().unwrap(), node("n1", None).await);
+    let dir = tempdir().unwrap();
+    let old = node("n1", None).await;
     let hub = shop(&old, file(&dir)).durable::<Basket<OnlyCheckout>>().start().await.unwrap();
     hub.ready().await.unwrap();
     let both = |id| ["Discount", "Checkout"].map(|name| format!("('shop', 'basket', 'b{id}', NULL, '\"{name}\"')"));

@@ -169,7 +169,8 @@ impl Office {
 #[cfg(feature = "json")]
 #[tokio::test]
 async fn the_inbox_parks_a_result() {
-    let (dir, node) = (tempfile::tempdir().unwrap(), node("n1", None).await);
+    let dir = tempfile::tempdir().unwrap();
+    let node = node("n1", None).await;
     let hub = shop(&node, file(&dir)).durable::<Clerk>().start().await.unwrap();
     hub.ready().await.unwrap();
     let forged = process_hub_durable::Outgoing::new::<Clerk>("shop", "c", &Step::Result("paid".into())).unwrap();

@@ -77,7 +77,10 @@ fn main() -> Result<(), BoxError> {
     let (sender, input_closed) = mpsc::sync_channel(1);
     let of_thread = sender.clone();
     thread::spawn(move || of_thread.send(io::copy(&mut io::stdin(), &mut io::sink())));
-    let (began, mut counter, mut is_waiting, mut should_leave) = (Instant::now(), 0, false, false);
+    let began = Instant::now();
+    let mut counter = 0;
+    let mut is_waiting = false;
+    let mut should_leave = false;
     while !node.has_left() {
         for effect in node.pump(Time::ZERO + began.elapsed(), &mut tls, &mut Counters)? {
             let Effect::Reply { reply, .. } = effect else { continue };
@@ -92,7 +95,8 @@ fn main() -> Result<(), BoxError> {
             node.leave(TIMEOUT);
             is_waiting = true;
         } else if !is_waiting && node.readiness().is_ok() {
-            (counter, is_waiting) = ((counter + 1) % 12, true);
+            counter = (counter + 1) % 12;
+            is_waiting = true;
             let spec =
                 ChildSpec::new(ChildId::new(format!("c{counter}"))?, Kind::new("counter")?, encode_args(&Some(0))?);
             node.call_or_start(spec, encode(&Message::Add(1))?, TIMEOUT);

@@ -80,7 +80,8 @@ impl Disk {
     /// # Errors
     /// When a file is unreadable or damaged, or belongs to another cluster or hub.
     pub fn open(files: &mut dyn Files, cluster: &str, node: &NodeId, hub: &HubId) -> Result<Self, EmbedError> {
-        let (state_name, children_name) = (files::name(hub, files::STATE), files::name(hub, files::CHILDREN));
+        let state_name = files::name(hub, files::STATE);
+        let children_name = files::name(hub, files::CHILDREN);
         // An older copy of the state is no remedy: the node would break the promises that it has made since.
         let remedy = "remove it, start the node while the others are up, and repeat any drain or cordon of this node";
         let state = read(files, (&state_name, cluster), files::read_state, |state| state.hub() == hub, remedy)?;
@@ -158,7 +159,10 @@ impl Disk {
     pub fn poll(&mut self, now: Time, node: &Node, files: &mut dyn Files) {
         self.confirmed = self.state.poll(now, files).or(self.confirmed);
         match node.hub(&self.hub).filter(|_| self.loaded.is_none() && self.restoring.is_empty()) {
-            None => (self.saving, self.has_changed) = (None, false),
+            None => {
+                self.saving = None;
+                self.has_changed = false;
+            }
             Some(hub) => {
                 if let Err(error) = self.save(now, hub) {
                     tracing::error!(hub = %self.hub, error = format!("{error}"), "the children are not saved");
@@ -175,7 +179,8 @@ impl Disk {
         let (mut saving, mut content) = match self.saving.take() {
             Some(unfinished) => unfinished,
             None if self.has_changed && self.save_at() <= now => {
-                (self.saved_digest, self.has_changed) = (print, false);
+                self.saved_digest = print;
+                self.has_changed = false;
                 (hub.begin_saving(), files::begin_children(&self.cluster)?)
             }
             None => return Ok(()),
@@ -183,7 +188,8 @@ impl Disk {
         let Some(part) = hub.save_part(&mut saving) else { return Ok(()) };
         files::write_part(&part, &mut content)?;
         if part.is_last() {
-            (self.saves, self.next_save_at) = (self.saves + 1, now + SAVE_INTERVAL);
+            self.saves += 1;
+            self.next_save_at = now + SAVE_INTERVAL;
             self.children.set(self.saves, content);
         } else {
             self.saving = Some((saving, content));

@@ -246,7 +246,8 @@ impl<C> Embedded<C> {
 
     /// Calls a child on any node. The answer is a [`Reply::Call`].
     pub fn call(&mut self, child: ChildId, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
-        let (hub, to) = (self.hub.clone(), Target::Child(child));
+        let hub = self.hub.clone();
+        let to = Target::Child(child);
         self.request(Request::Call { hub, to, payload: message.into(), timeout })
     }
 

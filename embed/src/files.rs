@@ -86,15 +86,18 @@ impl Writer {
     }
 
     fn finish(&mut self, now: Time, files: &mut dyn Files) -> Option<u64> {
-        let (file, (number, hangs_at)) = (&self.name, self.writing.as_mut()?);
-        let (number, outcome) = (*number, files.outcome(file));
+        let file = &self.name;
+        let (number, hangs_at) = self.writing.as_mut()?;
+        let number = *number;
+        let outcome = files.outcome(file);
         if outcome.is_none() && hangs_at.take_if(|at| *at <= now).is_some() {
             tracing::error!(file, "a file is not saved: its disk hangs, or is too slow");
         }
         let outcome = outcome?;
         self.writing = None;
         if let Err(error) = outcome {
-            (self.due, self.failures) = (now + self.retry_delay, self.failures + 1);
+            self.due = now + self.retry_delay;
+            self.failures += 1;
             if self.failures.is_power_of_two() {
                 tracing::error!(
                     file,
@@ -108,7 +111,8 @@ impl Writer {
         if self.failures > 0 {
             tracing::info!(file, "the file is saved again");
         }
-        (self.due, self.failures) = (now, 0);
+        self.due = now;
+        self.failures = 0;
         self.pending.take_if(|(newest, _)| *newest == number);
         Some(number)
     }

@@ -149,7 +149,8 @@ impl<C> Instances<C> {
             Effect::Serve { hub, sequence, token, .. } => {
                 let key = (hub, sequence);
                 let running = self.all.get_mut(&key)?;
-                (running.instance.token, running.serves) = (token, true);
+                running.instance.token = token;
+                running.serves = true;
                 children.serve(&mut running.child, &running.instance);
                 self.report_watches(children, &key);
                 self.schedule(key);
@@ -157,7 +158,8 @@ impl<C> Instances<C> {
             Effect::SetRole { hub, sequence, role, token, .. } => {
                 let key = (hub, sequence);
                 let running = self.all.get_mut(&key)?;
-                (running.instance.role, running.instance.token) = (role, token);
+                running.instance.role = role;
+                running.instance.token = token;
                 // A passive copy has seen none of the child's messages.
                 running.idle_checks = 0;
                 if running.serves {
@@ -181,7 +183,8 @@ impl<C> Instances<C> {
             }
             Effect::Belongings(belongings) => self.belongings = Some(belongings),
             Effect::GiveState { hub, id, sequence, state, why, .. } => {
-                let (key, belongings) = ((hub, sequence), self.belongings.take());
+                let key = (hub, sequence);
+                let belongings = self.belongings.take();
                 let child = &mut self.all.get_mut(&key)?.child;
                 let result = match why {
                     StateUse::Handover => children
@@ -387,7 +390,8 @@ impl<C> Instances<C> {
             return self.schedule(key);
         }
         let Some(call) = message.call else {
-            let (hub, id) = (key.0, running.instance.spec.id.clone());
+            let hub = key.0;
+            let id = running.instance.spec.id.clone();
             return self.inputs.push_back(Input::Dropped { hub, id, cause: DropCause::MailboxFull, count: 1 });
         };
         self.report(key, ChildEvent::Refused { call });

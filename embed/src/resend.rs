@@ -32,7 +32,8 @@ struct OpenCall {
 
 impl OpenCall {
     fn request(&self, hub: &HubId, now: Time) -> Request {
-        let (to, payload) = (Target::Child(self.spec.id.clone()), self.payload.clone());
+        let to = Target::Child(self.spec.id.clone());
+        let payload = self.payload.clone();
         Request::Call { hub: hub.clone(), to, payload, timeout: self.time_left(now) }
     }
 
@@ -78,7 +79,8 @@ impl Resends {
     ) -> Option<Effect> {
         let Effect::Reply { id, reply } = effect else { return Some(effect) };
         let Some(call) = self.open.get(&id) else { return Some(Effect::Reply { id, reply }) };
-        let (child, timeout) = (call.spec.id.clone(), call.time_left(now));
+        let child = call.spec.id.clone();
+        let timeout = call.time_left(now);
         let reply = match reply {
             Reply::GetOrStart(_) if has_left => Reply::Call(Err(CallError::Gone(child))),
             Reply::GetOrStart(Ok(_)) => {
@@ -101,7 +103,9 @@ impl Resends {
     pub(crate) fn resume(&mut self, now: Time, inputs: &mut VecDeque<Input>) {
         while let Some((_, id)) = self.paused.pop_front_if(|(at, _)| *at <= now) {
             let Some(call) = self.open.get(&id) else { continue };
-            let (hub, spec, timeout) = (self.hub.clone(), call.spec.clone(), call.time_left(now));
+            let hub = self.hub.clone();
+            let spec = call.spec.clone();
+            let timeout = call.time_left(now);
             inputs.push_back(Input::Request { id, request: Request::GetOrStart { hub, spec, timeout } });
         }
     }
@@ -117,7 +121,9 @@ mod tests {
 
     #[test]
     fn cancelled_call_starts_no_child() {
-        let (hub, id, mut inputs) = (HubId::new("h").unwrap(), RequestId(1), VecDeque::new());
+        let hub = HubId::new("h").unwrap();
+        let id = RequestId(1);
+        let mut inputs = VecDeque::new();
         let spec = ChildSpec::new("c".parse().unwrap(), "k".parse().unwrap(), []);
         let missed = Effect::Reply { id, reply: Reply::Call(Err(CallError::NotFound(spec.id.clone()))) };
         let mut resends = Resends::new(hub.clone());

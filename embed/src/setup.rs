@@ -51,8 +51,17 @@ impl Setup {
     /// recorded handshake can be replayed.
     #[must_use]
     pub fn with_seed(node: NodeConfig, hub: HubConfig, cookie: Cookie, boot: Boot, seed: [u8; 32]) -> Self {
-        let (options, cluster) = (HubOptions::default(), "default".into());
-        Self { node, hub, options, cluster, cookie, mailbox_capacity: 1_024, messages_per_pump: 1_024, boot, seed }
+        Self {
+            node,
+            hub,
+            options: HubOptions::default(),
+            cluster: "default".into(),
+            cookie,
+            mailbox_capacity: 1_024,
+            messages_per_pump: 1_024,
+            boot,
+            seed,
+        }
     }
 
     /// Checks all settings, and creates the node and its links, for a custom driver. The hub is not open yet.

@@ -48,7 +48,8 @@ pub(crate) struct Watches {
 impl Watches {
     pub(crate) fn change(&mut self, key: &Key, changes: WatchChanges, is_starting: bool) {
         for (id, is_wanted) in changes.0 {
-            let (name, list) = ((key.0.clone(), id), &mut self.watchers.entry(key.clone()).or_default().list);
+            let name = (key.0.clone(), id);
+            let list = &mut self.watchers.entry(key.clone()).or_default().list;
             list.from_start.extend(is_starting.then(|| name.clone()));
             if is_wanted != list.open.contains_key(&name) {
                 self.replace(key, name, is_wanted.then_some(WatchFrom::Now));

@@ -76,7 +76,8 @@ const QUIRKS: [&str; 8] = [
 
 /// Draws a quirk: a misbehaving child, or a corrupted frame that breaks its link.
 fn quirk(draw: &mut Draw<'_>, nodes: usize) -> serde_json::Value {
-    let (host, nth) = (draw.below(nodes), draw.below(4));
+    let host = draw.below(nodes);
+    let nth = draw.below(4);
     match draw.below(4) {
         0 => {
             json!({ "what": "corrupted", "host": host, "of": format!("n{}", draw.below(nodes) + 1), "nth": 8 * nth })
@@ -241,7 +242,9 @@ impl<'d, 'a> Acts<'d, 'a> {
 
     fn one(&mut self) {
         self.at += self.draw.one(&[0, 1_000, 20_000, 100_000, 400_000, SECOND, 3 * SECOND, 50_000]);
-        let (host, from, to) = (self.draw.below(self.nodes), self.draw.below(self.nodes), self.draw.below(self.nodes));
+        let host = self.draw.below(self.nodes);
+        let from = self.draw.below(self.nodes);
+        let to = self.draw.below(self.nodes);
         let timeout = self.draw.one(&[50_000, 500_000, 2 * SECOND]);
         let child = self.draw.below(CHILDREN);
         let act = match self.draw.below(32) {
@@ -250,7 +253,9 @@ impl<'d, 'a> Acts<'d, 'a> {
                 let restart = self.draw.one(&[Restarts::Permanent, Restarts::Transient, Restarts::Temporary]);
                 let declared = |child| Declared { child, version: self.number(), restart, tagged: false };
                 let children: Vec<Declared> = children.into_iter().map(declared).collect();
-                let (wait, check_existing, rollback) = (self.draw.coin(), self.draw.coin(), self.draw.coin());
+                let wait = self.draw.coin();
+                let check_existing = self.draw.coin();
+                let rollback = self.draw.coin();
                 Act::Start { host, children, wait, timeout, check_existing, rollback, mapped: self.mapped }
             }
             8..10 => {

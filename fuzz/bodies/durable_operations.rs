@@ -43,7 +43,8 @@ pub struct Target {
 impl Target {
     pub async fn start() -> Self {
         let node = process_hub_tcp::Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
-        let (dir, mut config) = (tempfile::tempdir().unwrap(), HubConfig::new(HubId::new("fuzz").unwrap()));
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = HubConfig::new(HubId::new("fuzz").unwrap());
         config.first_start = true;
         let hub = node.hub(config).state_store(Sqlite::open(dir.path().join("store.db"))).durable::<Counter>();
         Self { hub: hub.start().await.unwrap(), inputs: 0, _resources: (node, dir) }

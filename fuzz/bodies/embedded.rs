@@ -108,14 +108,17 @@ impl Sockets for Wire {
 pub fn setup(name: &str, boot: u8) -> Setup {
     let mut hub = HubConfig::new(HubId::new(name).unwrap());
     hub.set("partition", "majority:1").unwrap();
-    (hub.first_start, hub.recovery_grace) = (true, Duration::from_millis(1));
-    let (node, cookie) = (NodeConfig::new(NodeId::new(name).unwrap(), name), Cookie::new("the secret of a fuzzer"));
+    hub.first_start = true;
+    hub.recovery_grace = Duration::from_millis(1);
+    let node = NodeConfig::new(NodeId::new(name).unwrap(), name);
+    let cookie = Cookie::new("the secret of a fuzzer");
     Setup::with_seed(node, hub, cookie.unwrap(), Boot(boot.into()), [boot; 32])
 }
 
 /// Starts a child if needed, and calls it.
 fn assert_serves(node: &mut Embedded<()>, wire: &mut Wire) {
-    let (id, mut start) = (ChildId::new("echo").unwrap(), None);
+    let id = ChildId::new("echo").unwrap();
+    let mut start = None;
     for _ in 0..2_000 {
         if node.readiness().is_ok() && start.is_none() {
             start = Some(node.start([ChildSpec::new(id.clone(), Kind::new("echo").unwrap(), [])]));

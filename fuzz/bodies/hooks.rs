@@ -66,11 +66,15 @@ impl ModelHandler {
     }
 
     fn handler(&self, kind: HookKind, notes: &Notes, other: &ChildSpec) -> HookHandler {
-        let (notes, id, behavior, other) = (notes.clone(), self.id.clone(), self.behavior, other.clone());
+        let notes = notes.clone();
+        let id = self.id.clone();
+        let behavior = self.behavior;
+        let other = other.clone();
         let handler = if self.alters {
             HookHandler::alter(&self.id, move |_, mut spec: ChildSpec| {
                 note(&notes, kind, &id, &by(&spec));
-                let (id, other) = (id.clone(), other.clone());
+                let id = id.clone();
+                let other = other.clone();
                 async move {
                     misbehave(behavior).await;
                     spec.metadata = spec.metadata.clone().with("by", &(by(&spec) + &id));
@@ -149,7 +153,8 @@ impl Reference {
 /// panic.
 pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> ChildSpec) {
     let mut bytes = Unstructured::new(bytes);
-    let (notes, mut reference) = (Notes::default(), Reference::default());
+    let notes = Notes::default();
+    let mut reference = Reference::default();
     let other = child("other");
     for turn in 0..40 {
         if bytes.is_empty() {

@@ -136,7 +136,8 @@ impl Cluster {
         if draw.byte() < 192 {
             config.partition = Partition::Divergence;
         }
-        let (mut network, honest) = (Network::new(0), &HONEST[..2 + draw.below(2)]);
+        let mut network = Network::new(0);
+        let honest = &HONEST[..2 + draw.below(2)];
         draw.note(format!("{honest:?} form a cluster with {:?}.", config.shared_fields()));
         for (seed, me) in (0..).zip(honest) {
             let mut node = NodeConfig::new(name(me), *me);
@@ -224,7 +225,8 @@ impl Cluster {
         self.link(draw, to);
         self.doubt(&message);
         if let Some(member) = self.network.peer(self.hostile, to).cloned() {
-            let (from, sent) = (self.network.machines[self.hostile].member().clone(), message.clone());
+            let from = self.network.machines[self.hostile].member().clone();
+            let sent = message.clone();
             draw.note(fmt::from_fn(move |f| write!(f, "{from} sends {}: {sent:?}", HONEST[to])));
             self.liar(|liar| liar.traffic.push(Traffic::Send(member, message)));
         }
@@ -238,9 +240,13 @@ impl Cluster {
     /// (incarnation numbers) for itself and for that node.
     fn link(&mut self, draw: &mut Draw<'_>, to: usize) {
         if self.network.peer(to, self.hostile).is_none() {
-            let (boot, known) = (draw.boot(), draw.coin().then(|| draw.boot()));
+            let boot = draw.boot();
+            let known = draw.coin().then(|| draw.boot());
             draw.note(format!("n4/{boot} opens a link to {}, which it knows under {known:?}.", HONEST[to]));
-            self.liar(|liar| (liar.member.boot, liar.known) = (boot, known));
+            self.liar(|liar| {
+                liar.member.boot = boot;
+                liar.known = known;
+            });
             self.network.connect(self.hostile, to);
             self.network.run(Duration::ZERO);
         }

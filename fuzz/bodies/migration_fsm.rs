@@ -108,8 +108,15 @@ impl Pair {
             host
         };
         let child = ChildId::new("c").expect("a name");
-        let (hosts, ways) = ([host(0), host(1)], [VecDeque::new(), VecDeque::new()]);
-        let mut pair = Self { migration, child: child.clone(), hosts, linked: false, whole: false, ways };
+        let hosts = [host(0), host(1)];
+        let mut pair = Self {
+            migration,
+            child: child.clone(),
+            hosts,
+            linked: false,
+            whole: false,
+            ways: [VecDeque::new(), VecDeque::new()],
+        };
         pair.next(Next::Link);
         pair.settle(Duration::from_secs(5));
         let children = vec![ChildSpec::new(child.clone(), Kind::new("k").expect("a name"), vec![])];
@@ -137,7 +144,8 @@ impl Pair {
                 self.step(at, 3);
             }
             Next::Cut if self.linked => {
-                (self.linked, self.whole) = (false, false);
+                self.linked = false;
+                self.whole = false;
                 self.ways.iter_mut().for_each(VecDeque::clear);
                 for at in 0..2 {
                     let member = self.hosts[1 - at].node.member().clone();
@@ -151,8 +159,8 @@ impl Pair {
                 let known = [0, 1].map(|at: usize| self.hosts[1 - at].node.known_boot(&name(NAMES[at])));
                 for (at, known) in known.into_iter().enumerate() {
                     let member = self.hosts[1 - at].node.member().clone();
-                    let (addr, dialled) = (NAMES[1 - at].into(), None);
-                    self.hosts[at].step(Input::Link(LinkEvent::Up { member, addr, dialled, known }));
+                    let addr = NAMES[1 - at].into();
+                    self.hosts[at].step(Input::Link(LinkEvent::Up { member, addr, dialled: None, known }));
                 }
             }
             Next::Late(at, span) => {

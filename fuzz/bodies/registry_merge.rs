@@ -61,7 +61,9 @@ pub fn run(bytes: &[u8]) {
     assert_eq!(mixed.digest(), plain.digest(), "the digest does not depend on the order");
 
     // Two replicas each miss different changes, and a third misses all. Anti-entropy must repair all three.
-    let (mut one, mut other, mut third) = (Replica::new("r3"), Replica::new("r4"), Replica::new("r5"));
+    let mut one = Replica::new("r3");
+    let mut other = Replica::new("r4");
+    let mut third = Replica::new("r5");
     for change in &history.changes {
         let who = draw.below(3);
         let change = std::slice::from_ref(change);
@@ -178,7 +180,8 @@ impl Replica {
     fn new(node: &str) -> Self {
         let mut config = HubConfig::new(hub());
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(1) };
-        let (me, now) = (Member { node: name(node), boot: Boot(1) }, Time::from_millis(1));
+        let me = Member { node: name(node), boot: Boot(1) };
+        let now = Time::from_millis(1);
         let hub = Hub::new(config, me.clone(), true, now).expect("in bounds");
         let mut replica = Self { me, hub, now, next_batch: [0; PEERS.len() + 1], sent: Vec::new() };
         (0..PEERS.len()).for_each(|at| replica.welcome(at));

@@ -72,7 +72,8 @@ fn run(args: &[String]) -> Result<String, String> {
         let bytes = std::fs::read(inputs).map_err(|error| format!("cannot read {inputs:?}: {error}\n{USAGE}"))?;
         return check(inputs, &bytes).map(|()| format!("{name}: {inputs} passes"));
     };
-    let (began, mut passed) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut passed = 0;
     for number in numbers.take_while(|_| began.elapsed() < limit) {
         check(&number, &random_input::random_input(number))?;
         passed += 1;

@@ -104,7 +104,8 @@ impl Cluster {
         message: C::Message,
     ) -> C::Reply {
         let spec = ChildSpec::of::<C>(child, args).unwrap_or_else(|error| panic!("cannot start \"{child}\": {error}"));
-        let (id, text) = (spec.id.clone(), text_of(&message));
+        let id = spec.id.clone();
+        let text = text_of(&message);
         self.call_until_answered(id, Some(spec), text, move |child| send::<C>(child, message.clone())).await
     }
 
@@ -122,8 +123,9 @@ impl Cluster {
         lock(&self.world.log).called_children.insert(id.clone());
         let mut via = rng_stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
         via += (self.plan.timing_seed % self.size() as u64) as usize;
-        let (mut timeout, mut deadline, mut tried) =
-            (FIRST_ATTEMPT_TIMEOUT, self.world.now() + WAIT_TIMEOUT, Vec::new());
+        let mut timeout = FIRST_ATTEMPT_TIMEOUT;
+        let mut deadline = self.world.now() + WAIT_TIMEOUT;
+        let mut tried = Vec::new();
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
             via = order.find(|index| self.machines[*index].running_node().is_some()).unwrap_or(via);
@@ -135,7 +137,9 @@ impl Cluster {
             note(format!("A caller sends {text} to {child} through {}.", name(via)));
             let mut expired = self.world.sleep(timeout);
             let target = hub.child(&id).typed::<C>().with_timeout(timeout);
-            let (spec, attempt, started_on) = (on_demand.clone(), attempt(target), &hub);
+            let spec = on_demand.clone();
+            let attempt = attempt(target);
+            let started_on = &hub;
             let mut call = pin!(async move {
                 if let Some(spec) = spec {
                     match started_on.get_or_start_spec::<C>(spec, timeout).await {
@@ -230,7 +234,8 @@ pub(crate) async fn run_staggered<F: Future>(world: &World, futures: Vec<(Durati
         .enumerate()
         .map(|(number, (at, future))| (world.platform.sleep_until(at), at, number, future))
         .peekable();
-    let (mut started, mut outputs) = (Vec::new(), BTreeMap::new());
+    let mut started = Vec::new();
+    let mut outputs = BTreeMap::new();
     poll_fn(|cx| {
         while waiting.peek_mut().is_some_and(|(due, at, ..)| *at <= world.now() || due.as_mut().poll(cx).is_ready()) {
             started.extend(waiting.next().map(|(.., number, future)| (number, Box::pin(future))));

@@ -45,7 +45,8 @@ impl SavedStore for Disk {
         let mut files = lock(&self.files);
         let file = files.entry(part.hub().clone()).or_default();
         if part.is_first() {
-            (file.partial, file.failed) = (Vec::new(), false);
+            file.partial = Vec::new();
+            file.failed = false;
         }
         file.failed |= self.full.is_closed();
         let last = part.is_last();

@@ -60,7 +60,8 @@ pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children:
 /// Finds the lines of traffic that differ only in their numbers from both an earlier and a later line, with no fault
 /// between them. So the report shows when a series begins and ends.
 fn repeats(lines: &[(LineKind, &str)]) -> BTreeSet<usize> {
-    let (mut series, mut faults) = (BTreeMap::<_, Vec<usize>>::new(), 0);
+    let mut series = BTreeMap::<_, Vec<usize>>::new();
+    let mut faults = 0;
     for (at, (kind, text)) in lines.iter().enumerate() {
         faults += usize::from(*kind == LineKind::Fault);
         if *kind == LineKind::Traffic {

@@ -208,7 +208,8 @@ impl Faults {
     /// Only the given families.
     pub fn only(families: impl IntoIterator<Item = Fault>) -> Self {
         let families = families.into_iter().collect();
-        let (window, leave_timeout) = (millis(500)..millis(5_000), millis(15_000));
+        let window = millis(500)..millis(5_000);
+        let leave_timeout = millis(15_000);
         Self {
             families,
             max_faults: 12,

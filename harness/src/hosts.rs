@@ -73,7 +73,8 @@ pub(crate) struct HostMachine {
 
 impl HostMachine {
     pub(crate) fn new(world: &Arc<World>, hosts: &[HostSpec], index: usize) -> Self {
-        let (spec, machine) = (hosts[index].clone(), world.cluster_size + index);
+        let spec = hosts[index].clone();
+        let machine = world.cluster_size + index;
         let backend = world.cluster_size + hosts.len() + hosts[..index].iter().filter_map(HostSpec::backend).count();
         let program_machine = if spec.port.is_some() { backend } else { machine };
         let link_gates = (0..world.cluster_size).map(|_| Gate::default()).collect();
@@ -99,7 +100,9 @@ impl HostMachine {
         let process = Process::new(self.world.clone(), self.machine, 0, Arc::default());
         *lock(&self.process) = Some(process.clone());
         self.world.log(self.machine, Event::Process(What::Boot, "the process starts"));
-        let (program, host, name) = (self.spec.program.clone(), Host(process.clone()), self.name());
+        let program = self.spec.program.clone();
+        let host = Host(process.clone());
+        let name = self.name();
         let run = async move { program(host).await.unwrap_or_else(|error| panic!("the host {name} fails: {error}")) };
         self.world.platform.boot(self.program_machine, Box::pin(async move { process.spawn(run) }));
     }
@@ -128,7 +131,8 @@ impl HostMachine {
         cause: Cause,
         PlannedFault { family, duration: span, machine: node, .. }: PlannedFault,
     ) {
-        let (host, seconds) = (self.name(), span.as_secs_f64());
+        let host = self.name();
+        let seconds = span.as_secs_f64();
         match family {
             Fault::HostCut => {
                 self.log_fault(format!("{} and {host} cannot reach each other for {seconds:.2} s.", name(node)));

@@ -62,7 +62,8 @@ fn takeover_wait(cluster: &Cluster) -> Duration {
 /// settings might otherwise never share a hub.
 async fn complete_rollout(cluster: &Cluster) {
     let any = |has: fn(&Release) -> bool| cluster.machines.iter().any(|machine| has(&lock(&machine.release)));
-    let (upgraded, reconfigured) = (any(|it| it.upgraded), any(|it| it.reconfigured));
+    let upgraded = any(|it| it.upgraded);
+    let reconfigured = any(|it| it.reconfigured);
     for machine in &cluster.machines {
         let has = *lock(&machine.release);
         let lacks = Release {
@@ -107,7 +108,8 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
 /// leave. Returns early if another fault kills the node, since that fault also restarts it.
 async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
     // In the last third the node waits no longer, and its children move or stop.
-    let (deadline, reserve) = (cluster.world.now() + cluster.plan.leave_timeout, cluster.plan.leave_timeout / 3);
+    let deadline = cluster.world.now() + cluster.plan.leave_timeout;
+    let reserve = cluster.plan.leave_timeout / 3;
     let remaining = || deadline.saturating_sub(cluster.world.now());
     let mut is_first = true;
     let obstacle = loop {
@@ -136,7 +138,10 @@ impl Injection<'_> {
     async fn run(self) {
         let Self { cluster, cause, fault: PlannedFault { family, machine: index, peer, detail_seed: choice, .. } } =
             self;
-        let (machine, node, other, store) = (self.machine(), name(index), name(peer), &cluster.world.store_faults);
+        let machine = self.machine();
+        let node = name(index);
+        let other = name(peer);
+        let store = &cluster.world.store_faults;
         match family {
             Fault::Crash | Fault::Restart => self.crash().await,
             Fault::PowerLoss => self.power_loss().await,
@@ -261,7 +266,8 @@ impl Injection<'_> {
     }
 
     async fn crash(&self) {
-        let (machine, node) = (self.machine(), name(self.fault.machine));
+        let machine = self.machine();
+        let node = name(self.fault.machine);
         if machine.process().is_none() {
             return;
         }
@@ -356,7 +362,8 @@ impl Injection<'_> {
     /// faults; nothing changes then.
     async fn run_operator_command(&self) {
         let Some(hub) = self.target_hub() else { return };
-        let (node, span) = (&hub.member().node, self.fault.duration);
+        let node = &hub.member().node;
+        let span = self.fault.duration;
         let end = self.cluster.world.sleep(span);
         let has_several = self.cluster.latest_incarnation(self.fault.machine).hubs.len() > 1;
         let place = if has_several { format!("{node} in the hub {}", hub.id()) } else { node.to_string() };

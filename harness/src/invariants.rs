@@ -38,7 +38,8 @@ impl Cluster {
     pub async fn quiet(&self) {
         self.faults_over().await;
         let began = self.world.now();
-        let (mut last, mut stable) = (None, 0);
+        let mut last = None;
+        let mut stable = 0;
         loop {
             let waited = self.world.now() - began;
             match self.check(waited > MAX_STABILITY_WAIT).await {

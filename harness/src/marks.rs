@@ -63,15 +63,16 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
 impl Cluster {
     /// Waits for the time of a fault, or for an earlier mark. Returns the fault, moved to the node of that mark.
     pub(crate) async fn wait_for_trigger(&self, cause: Cause, fault: PlannedFault) -> PlannedFault {
-        let (world, plan) = (&self.world, &self.plan);
+        let world = &self.world;
+        let plan = &self.plan;
         let mut due = world.platform.sleep_until(self.began_at() + fault.at);
         if !plan.follows_marks || matches!(fault.family, Fault::Clock | Fault::Join | Fault::Backup | Fault::Move) {
             due.await;
             return fault;
         }
         let lead = fault.at.saturating_sub(plan.window.start) * u32::from(fault.detail_seed.min(1 << 15)) / (1 << 15);
-        let (from, spared) =
-            (self.began_at() + fault.at - lead, plan.spares(fault.family).then_some(plan.spared_machine));
+        let from = self.began_at() + fault.at - lead;
+        let spared = plan.spares(fault.family).then_some(plan.spared_machine);
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         lock(&world.pending_faults)
             .0

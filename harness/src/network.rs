@@ -77,7 +77,9 @@ impl<T: Transport> FaultyTransport<T> {
     }
 
     fn wrap(&self, Connection { stream, peer, channel }: Connection<T::Stream>) -> Connection<Stream<T::Stream>> {
-        let (from, to, world) = (self.machine_at(peer.ip), self.machine, self.world.clone());
+        let from = self.machine_at(peer.ip);
+        let to = self.machine;
+        let world = self.world.clone();
         let resets = world.link(from, to).reset_count.load(Ordering::Relaxed);
         Connection {
             stream: Stream { inner: stream, world, from, to, resets_at_open: resets, stall: None },

@@ -110,7 +110,8 @@ pub(crate) fn spawned_task_panics() -> u64 {
 }
 
 pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
-    let (text, (last, source_location)) = (text(&**panic), last());
+    let text = text(&**panic);
+    let (last, source_location) = last();
     if text.contains(SHUTDOWN_MESSAGE) {
         let text = format!(
             "a task of `tokio::spawn` panicked with \"{last}\", which ends a run on turmoil: if the task may panic, \

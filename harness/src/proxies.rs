@@ -51,7 +51,8 @@ pub(crate) fn install(world: &World) {
     let has_balancer = rng.random_bool(0.7);
     let has_sidecars = !has_balancer || rng.random_bool(0.5);
     let turn = rng.random_bool(0.5).then_some(0);
-    let (avoided, has_booted) = (vec![Duration::ZERO; world.cluster_size], vec![false; world.cluster_size]);
+    let avoided = vec![Duration::ZERO; world.cluster_size];
+    let has_booted = vec![false; world.cluster_size];
     let proxies = Proxies { rng, has_balancer, has_sidecars, last_picked: turn, avoided_until: avoided, has_booted };
     let _ = world.shared::<InstalledProxies>().0.set(Mutex::new(proxies));
     // Half-working links are no planned act.
@@ -100,7 +101,8 @@ pub(crate) struct ProxiedTransport<T> {
 impl<T: Transport> ProxiedTransport<T> {
     /// Behind a balancer, this replaces the addresses to join in `options`.
     pub(crate) fn new(inner: T, process: &Process, options: &mut NodeOptions) -> Self {
-        let (world, machine) = (process.world.clone(), process.machine);
+        let world = process.world.clone();
+        let machine = process.machine;
         let mut this = Self { inner, installed: world.shared(), world, fault: None };
         if this.with_proxies(|proxies| proxies.has_balancer) == Some(true) {
             options.join = vec![Addr::new(BALANCER)];
@@ -108,8 +110,9 @@ impl<T: Transport> ProxiedTransport<T> {
         let now = this.world.now();
         this.fault = this.with_proxies(|proxies| proxies.draw_boot_fault(machine, now)).flatten();
         if let Some(TruncationFault { until, bytes, closes }) = this.fault {
-            let (node, end, seconds) =
-                (name(machine), if closes { "closes" } else { "stalls" }, (until - now).as_secs_f64());
+            let node = name(machine);
+            let end = if closes { "closes" } else { "stalls" };
+            let seconds = (until - now).as_secs_f64();
             let text = format!("For {seconds:.2} s, each new connection of {node} {end} after {bytes} bytes.");
             this.world.log(machine, Event::Fault(text));
         }

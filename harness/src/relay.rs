@@ -65,7 +65,8 @@ impl Relay {
     }
 
     async fn serve<S: AsyncRead + AsyncWrite>(&self, node: S, host: S, has_half_close: bool) {
-        let ((mut from_node, mut to_node), (mut from_host, mut to_host)) = (split(node), split(host));
+        let (mut from_node, mut to_node) = split(node);
+        let (mut from_host, mut to_host) = split(host);
         let vanish_count = || self.faults.vanish_count.load(Ordering::Relaxed);
         let count_at_open = vanish_count();
         let has_vanished = {
@@ -100,14 +101,15 @@ impl Relay {
         mut to: impl AsyncWrite + Unpin,
         is_to_node: bool,
     ) -> io::Result<()> {
-        let (world, mut bytes) = (&self.process.world, Vec::with_capacity(BUFFER_BYTES));
+        let world = &self.process.world;
+        let mut bytes = Vec::with_capacity(BUFFER_BYTES);
         while let Ok(len @ 1..) = from.read_buf(&mut bytes).await {
             let mut sent = 0;
             if is_to_node && self.faults.fragments.is_closed() {
                 sent = lock(&self.faults.rng).random_range(0..len);
                 if sent > 0 {
-                    let (host, part) =
-                        (world.name(self.process.machine), bytes[..sent.min(SHOWN_BYTES)].escape_ascii());
+                    let host = world.name(self.process.machine);
+                    let part = bytes[..sent.min(SHOWN_BYTES)].escape_ascii();
                     let text = format!("A read from {host} gets only {sent} of {len} bytes: \"{part}\".");
                     world.log(self.process.machine, Event::Custom(LineKind::Traffic, text));
                     to.write_all(&bytes[..sent]).await?;

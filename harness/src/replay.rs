@@ -56,7 +56,8 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
             .add_story_line("The nodes' own steps are not shown: this run has no flight records.", LineKind::Scenario);
     }
     for (at, machine, event) in &log.events {
-        (replay.t, replay.lane) = (to_micros(*at), lane(*machine));
+        replay.t = to_micros(*at);
+        replay.lane = lane(*machine);
         replay.replay_event(event);
     }
     let Replay { mut recorder, mut story, line_kinds: sorts, shown_children, t, .. } = replay;
@@ -205,7 +206,8 @@ impl Replay<'_> {
             Effect::Serve { hub, sequence, .. } => {
                 let Some(it) = self.instances.get_mut(&(self.lane, hub, sequence)) else { return };
                 if !std::mem::take(&mut it.standby) {
-                    let (spec, does) = (it.spec.clone(), "serves again (`ServeCause::Resumed`): its move is aborted");
+                    let spec = it.spec.clone();
+                    let does = "serves again (`ServeCause::Resumed`): its move is aborted";
                     self.describe_child(&spec, does, LineKind::Step);
                 }
             }
@@ -223,7 +225,8 @@ impl Replay<'_> {
             }
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 let Some(it) = self.instances.get(&(self.lane, hub.clone(), sequence)) else { return };
-                let (spec, text) = (it.spec.clone(), format_payload(&payload));
+                let spec = it.spec.clone();
+                let text = format_payload(&payload);
                 match call {
                     Some(call) => drop(self.open_call_texts.insert((hub, call), text)),
                     None => drop(self.describe_child(&spec, &format!("receives {text}"), LineKind::Traffic)),

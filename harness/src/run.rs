@@ -77,7 +77,8 @@ impl Outcome {
     pub(crate) fn difference(&self, second: &Self) -> Option<Difference> {
         let transcripts = self.log.transcript.as_ref().zip(second.log.transcript.as_ref());
         transcripts.and_then(|(first, second)| first.difference(second)).or_else(|| {
-            let (first, second) = (self.ended.as_ref().ok()?, second.ended.as_ref().ok()?);
+            let first = self.ended.as_ref().ok()?;
+            let second = second.ended.as_ref().ok()?;
             let sentence = format!("their messages and replies are equal, but they end with {first:?} and {second:?}");
             (first != second).then_some(Difference { sentence, story: Vec::new() })
         })
@@ -86,7 +87,9 @@ impl Outcome {
 
 impl Runner {
     pub(crate) fn run(&self, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
-        let (runner, scenario, case) = (self.clone(), scenario.clone(), case.clone());
+        let runner = self.clone();
+        let scenario = scenario.clone();
+        let case = case.clone();
         // Use a new thread, because simulators and tests keep state in thread-locals.
         let thread = std::thread::spawn(move || runner.run_on_this_thread(scenario, case, purpose));
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -107,11 +110,13 @@ impl Runner {
         let plan = Plan { kept_events: case.kept_events.clone(), timing_seed: case.timing, ..self.plan(case.seed) };
         // A run with faults begins once all nodes are ready. One seed in eight still takes the long way there.
         self.software.starts_quickly = plan.events(false).next().is_some() && case.seed % 8 != 5;
-        let (simulator, setup) = (self.simulator, self.setup(&case, &plan));
+        let simulator = self.simulator;
+        let setup = self.setup(&case, &plan);
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
         let log = Arc::new(Mutex::new(Log { keeps_events: purpose == Purpose::Explain, transcript, ..Log::default() }));
         let ended = Rc::new(RefCell::new(None));
-        let (shared_log, result) = (log.clone(), ended.clone());
+        let shared_log = log.clone();
+        let result = ended.clone();
         let main: Main = Box::new(move |platform| {
             let world = World::new(
                 platform,
@@ -232,7 +237,8 @@ impl Runner {
     }
 
     fn check_panics(&self, cluster: &Cluster) {
-        let (count, (last, place)) = (cluster.panics() + panics::spawned_task_panics(), panics::last());
+        let count = cluster.panics() + panics::spawned_task_panics();
+        let (last, place) = panics::last();
         if count > 0 && !self.may_panic {
             let who = if panics::spawned_task_panics() > 0 {
                 "children, handlers or spawned tasks"

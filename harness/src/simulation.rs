@@ -100,13 +100,14 @@ impl<S: Simulator> Simulation<S> {
             invariants: true,
         };
         let case = std::env::var("SIM_CASE").ok();
-        let (shrink_runs, shrink_time) = (400, Duration::from_secs(60));
-        let (budget, marks) = (Budget { threads: 1, time: Duration::MAX }, BTreeSet::new());
+        let shrink_runs = 400;
+        let shrink_time = Duration::from_secs(60);
+        let budget = Budget { threads: 1, time: Duration::MAX };
         let search = Search {
             runner,
             seeds: seeds(0..16),
             budget,
-            marks,
+            marks: BTreeSet::new(),
             required: BTreeSet::new(),
             usual_seeds: 0..16,
             case,
@@ -192,7 +193,8 @@ impl<S: Simulator> Simulation<S> {
 
     /// Sets the seeds to run. Environment variables override them: see [`seeds()`].
     pub fn seeds(mut self, usual: Range<u64>) -> Self {
-        (self.search.seeds, self.search.usual_seeds) = (seeds(usual.clone()), usual);
+        self.search.seeds = seeds(usual.clone());
+        self.search.usual_seeds = usual;
         self
     }
 
@@ -394,7 +396,8 @@ impl Search {
 
     /// Reports what the passed seeds have tested, and whether that is enough.
     fn conclude(&self, summary: Summary) -> Result<Ran, (Box<Failure>, Payload)> {
-        let (unmet, faults) = (summary.unmet(&self.required), &self.runner.faults);
+        let unmet = summary.unmet(&self.required);
+        let faults = &self.runner.faults;
         let ran = summary.report(*faults != Faults::none());
         let portless = self.runner.software.hosts.iter().filter(|host| host.port.is_none());
         for HostSpec { name, .. } in portless.filter(|_| faults.has(Fault::needs_port)) {

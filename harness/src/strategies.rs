@@ -17,12 +17,15 @@ pub(crate) struct FirstAnswers(BTreeMap<u64, (String, usize)>);
 
 impl FirstAnswers {
     pub(crate) fn check(&mut self, machine: usize, question: &Question<'_>, answer: &dyn Debug) -> Verdict {
-        let (key, answer) = (BuildHasherDefault::<DefaultHasher>::default().hash_one(question), format!("{answer:?}"));
+        let key = BuildHasherDefault::<DefaultHasher>::default().hash_one(question);
+        let answer = format!("{answer:?}");
         let (first, there) = self.0.entry(key).or_insert_with(|| (answer.clone(), machine));
         if *first == answer {
             return Ok(());
         }
-        let (method, there, here) = (method(question), name(*there), name(machine));
+        let method = method(question);
+        let there = name(*there);
+        let here = name(machine);
         let text = format!(
             "{method} is impure: for the same arguments it returns {first} on {there}, and then {answer} on {here}; \
              compute the result from the arguments alone, and raise `version` when the rule changes"

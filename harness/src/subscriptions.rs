@@ -131,7 +131,10 @@ impl Oracle {
                 let got = |problem| format!("gets event {}, {}, {problem}", position.number, format_encoded(event));
                 return problem.map_or(Ok(()), |problem| subscriber.violation(&got(problem)));
             }
-            Seen::Gap => (subscriber.since, subscriber.event_epoch) = (clock, None),
+            Seen::Gap => {
+                subscriber.since = clock;
+                subscriber.event_epoch = None;
+            }
             Seen::Waiting | Seen::Ended => {}
         }
         Ok(())
@@ -225,13 +228,15 @@ impl Observer for Watcher {
     }
 
     fn continued(&self, child: &ChildId, from: Position, epoch: u64) {
-        let (mut oracle, source) = (lock(&self.0.world.subscriptions), (self.1.clone(), child.clone()));
+        let mut oracle = lock(&self.0.world.subscriptions);
+        let source = (self.1.clone(), child.clone());
         oracle.published.entry(source.clone()).or_default().retain(|(of, _), _| *of != epoch);
         oracle.handovers.entry(source).or_default().insert(epoch, from);
     }
 
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64 {
-        let (mut oracle, process) = (lock(&self.0.world.subscriptions), self.0.downgrade());
+        let mut oracle = lock(&self.0.world.subscriptions);
+        let process = self.0.downgrade();
         let subscriber = Subscriber {
             source: (kind.map_or_else(|| self.1.clone(), |kind| Scope::Kind(kind.to_owned())), child.clone()),
             machine: self.0.machine,
@@ -246,7 +251,8 @@ impl Observer for Watcher {
     }
 
     fn polled(&self, subscription: u64, seen: Seen<'_>) {
-        let (world, subscription) = (&self.0.world, subscription as usize);
+        let world = &self.0.world;
+        let subscription = subscription as usize;
         let verdict = lock(&world.subscriptions).record_poll(subscription, seen);
         if lock(&world.log).keeps_events {
             let got = match seen {
@@ -278,8 +284,10 @@ mod tests {
             (&[(1, 1), (1, 2), (1, 3), (2, 3)], false),
             (&[(1, 1), (1, 2), (1, 3), (2, 4)], false),
         ] {
-            let (source, event) = ((Scope::Hub(HubId::new("h").unwrap()), ChildId::new("a").unwrap()), Bytes::new());
-            let (mut oracle, at) = (Oracle::default(), |(epoch, number): (u64, u64)| Position { epoch, number });
+            let source = (Scope::Hub(HubId::new("h").unwrap()), ChildId::new("a").unwrap());
+            let event = Bytes::new();
+            let mut oracle = Oracle::default();
+            let at = |(epoch, number): (u64, u64)| Position { epoch, number };
             for position in [(1, 1), (1, 2), (1, 3), (2, 3), (2, 4)] {
                 oracle.publish(Duration::ZERO, source.clone(), at(position), &event);
             }
@@ -295,9 +303,10 @@ mod tests {
     #[test]
     fn a_subscriber_must_get_the_stored_events_in_order() {
         for (numbers, is_right) in [(&[1, 2][..], true), (&[2], false), (&[1, 1], false), (&[1, 2, 3], false)] {
-            let (id, event) = (ChildId::new("a").unwrap(), Bytes::new());
-            let (source, (machine, process, since, epoch, seen, is_waiting)) =
-                ((Scope::Kind("kind".to_owned()), id.clone()), Default::default());
+            let id = ChildId::new("a").unwrap();
+            let event = Bytes::new();
+            let source = (Scope::Kind("kind".to_owned()), id.clone());
+            let (machine, process, since, epoch, seen, is_waiting) = Default::default();
             let subscribers = vec![Subscriber {
                 source,
                 machine,

@@ -38,7 +38,9 @@ impl Budget {
         let threads = NonZero::new(env_number("SIM_THREADS").unwrap_or(self.threads));
         let threads = threads.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
         let time = env_number("SIM_SECONDS").map_or(self.time, Duration::from_secs);
-        let (began, left, (sender, results)) = (Instant::now(), Mutex::new(seeds.clone()), mpsc::channel());
+        let began = Instant::now();
+        let left = Mutex::new(seeds.clone());
+        let (sender, results) = mpsc::channel();
         let work = |sender: mpsc::Sender<_>| loop {
             let Some(seed) = lock(&left).next() else { return };
             let result = run(seed);
@@ -136,7 +138,8 @@ mod tests {
 
     #[test]
     fn the_lowest_failing_seed_wins_over_a_later_seed_that_runs_beside_it() {
-        let (both, mut passed) = (Barrier::new(2), Vec::new());
+        let both = Barrier::new(2);
+        let mut passed = Vec::new();
         let run = |seed| if seed == 2 || seed == 5 { Err((both.wait(), seed).1) } else { Ok(seed) };
         let budget = Budget { threads: 2, time: Duration::MAX };
         assert_eq!(budget.sweep(0..u64::MAX, run, |seed| passed.push(seed)), Err(2));
@@ -146,7 +149,8 @@ mod tests {
 
     #[test]
     fn a_spent_budget_still_runs_one_seed() {
-        let (budget, mut passed) = (Budget { threads: 1, time: Duration::ZERO }, Vec::new());
+        let budget = Budget { threads: 1, time: Duration::ZERO };
+        let mut passed = Vec::new();
         assert_eq!(budget.sweep(7..u64::MAX, Ok::<_, ()>, |seed| passed.push(seed)), Ok(()));
         assert_eq!(passed, [7]);
     }

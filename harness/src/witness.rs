@@ -39,7 +39,8 @@ impl Deref for Watcher {
 
 impl Watcher {
     pub(crate) fn new(machine: &Arc<Machine>, process: Process, release: Release) -> Self {
-        let (owner, is_recorded) = (Arc::downgrade(machine), machine.software.is_recorded);
+        let owner = Arc::downgrade(machine);
+        let is_recorded = machine.software.is_recorded;
         Self { process, owner, release, is_recorded, opened_hubs: Mutex::new(Some(Vec::new())) }
     }
 
@@ -108,7 +109,9 @@ impl Witness for Watcher {
             ChildEvent::Replied { call, reply: Ok(_) } => {
                 let is_first = lock(&self.world.log).answered_calls.insert((hub.clone(), call.clone()));
                 if !is_first {
-                    let (node, number, caller) = (name(self.machine), call.number, &call.caller.node);
+                    let node = name(self.machine);
+                    let number = call.number;
+                    let caller = &call.caller.node;
                     let text =
                         format!("instance {sequence} on {node} gave a second answer to call {number} of {caller}");
                     self.world.record_violation(Promise::AnsweredOnce, text);

@@ -120,7 +120,8 @@ fn a_wrong_handover_option_gets_one_error() {
 
 #[test]
 fn a_wrong_item_or_option_gets_one_error() {
-    let (name, block) = (r#"kind = "cart""#, "impl Cart {}");
+    let name = r#"kind = "cart""#;
+    let block = "impl Cart {}";
     for (options, item, words) in [
         (name, "struct Cart;", "on the type's `impl` block"),
         (name, "impl Durable for Cart {}", "write a plain `impl` block"),

@@ -15,8 +15,8 @@ fn each_mistake_gets_one_error_at_its_line() -> std::io::Result<()> {
     trybuild::TestCases::new().compile_fail("mistakes/*.rs");
     for entry in std::fs::read_dir("mistakes")? {
         let path = entry?.path().with_extension("rs");
-        let (source, errors) =
-            (std::fs::read_to_string(&path)?, std::fs::read_to_string(path.with_extension("stderr"))?);
+        let source = std::fs::read_to_string(&path)?;
+        let errors = std::fs::read_to_string(path.with_extension("stderr"))?;
         // A comment in the source has some words of the error, on the line above the mistake.
         let expected = source.lines().zip(2..).find_map(|(text, line)| Some((text.split_once("// error: ")?.1, line)));
         let reported: Vec<_> =

@@ -280,7 +280,8 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 fn part_of_chains(text: &str) -> Result<Range<u64>, String> {
     let read = || {
         let (part, parts) = text.split_once('/')?;
-        let (part, parts) = (u64::from(part.parse::<u32>().ok()?), u64::from(parts.parse::<u32>().ok()?));
+        let part = u64::from(part.parse::<u32>().ok()?);
+        let parts = u64::from(parts.parse::<u32>().ok()?);
         (part < parts).then(|| short_chains() * part / parts..short_chains() * (part + 1) / parts)
     };
     read().ok_or_else(|| format!("`{text}` is no part: write K/N with K below N, such as 0/4"))
@@ -549,7 +550,8 @@ fn run_sweep(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bo
     let jobs = jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     // Read the commit first: the source tree may change during a long sweep.
     let commit = commit();
-    let (all, done) = (seeds.end.saturating_sub(seeds.start), AtomicU64::new(0));
+    let all = seeds.end.saturating_sub(seeds.start);
+    let done = AtomicU64::new(0);
     let summary = sweep(seeds, options, jobs, |report| {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(100) {

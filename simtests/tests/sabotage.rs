@@ -49,7 +49,8 @@ fn caught(defect: Sabotage, strategy: &str, by: &CaughtBy) {
     let mut found = BTreeSet::new();
     for seed in 0..1_000 {
         let mut options = base;
-        (options.seed, options.sabotage) = (seed, Some(defect));
+        options.seed = seed;
+        options.sabotage = Some(defect);
         let failed = sweep(seed..seed + 1, &options, 1, |_| {}).failed;
         for violation in failed.iter().flat_map(|report| &report.violations) {
             if found.insert(violation.oracle) {

@@ -49,7 +49,8 @@ pub(crate) fn run_past_panics(seed: u64, main: impl Future<Output = ()> + 'stati
             drop(alive);
         });
         loop {
-            let (main, end) = (main.take(), end.clone());
+            let main = main.take();
+            let end = end.clone();
             let wait = async move {
                 let _task = main.map(madsim::task::spawn_local);
                 end.closed().await;

@@ -29,7 +29,8 @@ impl Madsim {
 
 /// Sleeps with one timer. madsim's own future adds a timer at each poll.
 pub(crate) fn sleep_until(at: Instant) -> impl Future<Output = ()> + Send + 'static {
-    let (mut sleep, mut waker) = (madsim::time::sleep_until(at), None::<Waker>);
+    let mut sleep = madsim::time::sleep_until(at);
+    let mut waker = None::<Waker>;
     poll_fn(move |cx| {
         if !sleep.is_elapsed() && waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             return Poll::Pending;

@@ -83,15 +83,18 @@ mod simulated {
             let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
             // Ignore the result: the move fails if the child is already on that node.
             let _ = cluster.hub(0).operator().migrate(&anna, &second, Duration::from_secs(10)).await;
-            let (hub, child) = (cluster.hub(0), anna.clone());
+            let hub = cluster.hub(0);
+            let child = anna.clone();
             madsim::task::spawn(async move { hub.operator().migrate(&child, &third, Duration::from_secs(10)).await });
-            let (nodes, dies) = (cluster.clone(), thread_rng().gen_range(0..80));
+            let nodes = cluster.clone();
+            let dies = thread_rng().gen_range(0..80);
             madsim::task::spawn(async move {
                 sleep(Duration::from_millis(dies)).await;
                 nodes.kill(1);
             });
             let pay = async |payment| {
-                let (hub, timeout) = (cluster.hub(0), Duration::from_millis(250));
+                let hub = cluster.hub(0);
+                let timeout = Duration::from_millis(250);
                 loop {
                     if let Ok(balance) =
                         hub.child(&anna).typed::<Account>().with_timeout(timeout).call(Pay(payment)).await

@@ -59,7 +59,9 @@ fn agree(cluster: &Cluster, machines: &[usize]) -> bool {
 
 /// Records the events of a machine's hub in `trace`, with their times.
 fn listen(cluster: &Cluster, index: usize, trace: &Trace) {
-    let (mut events, trace, began) = (cluster.hub(index).events(), trace.clone(), Instant::now());
+    let mut events = cluster.hub(index).events();
+    let trace = trace.clone();
+    let began = Instant::now();
     madsim::task::spawn(async move {
         while let Some(event) = events.next().await {
             assert!(!matches!(event, HubEvent::Lagged(_)));
@@ -111,7 +113,8 @@ async fn story() -> Vec<String> {
 #[test]
 fn failover_succeeds_and_is_deterministic() {
     let seed = seed();
-    let (once, again) = (simulate(seed, story), simulate(seed, story));
+    let once = simulate(seed, story);
+    let again = simulate(seed, story);
     assert!(once.len() > 4 * CHILDREN, "the trace was recorded");
     for (line, (once, again)) in once.iter().zip(&again).enumerate() {
         assert_eq!(once, again, "line {line}; MADSIM_TEST_SEED={seed}");

@@ -66,7 +66,8 @@ mod simulated {
         let names: Vec<String> = (0..4).map(|number| format!("till{number}")).collect();
         let tills = names.iter().map(|name| ChildSpec::of::<Till<EVERY>>(name, name.clone()).unwrap());
         cluster.hub(0).start_children(tills).await.unwrap().format().unwrap();
-        let (dies, victim) = (thread_rng().gen_range(5..30), thread_rng().gen_range(1..3));
+        let dies = thread_rng().gen_range(5..30);
+        let victim = thread_rng().gen_range(1..3);
         let mut acknowledged = BTreeMap::<&str, u64>::new();
         for payment in 0..40 {
             if payment == dies {

@@ -19,7 +19,8 @@ const POISON: Ask = Ask::Dawdle(3_600_000);
 /// Connections send to a few children, which also take calls and are deleted. Some transactions are repeated with a key.
 async fn orders(cluster: Arc<Cluster>) {
     let operation = async |number: u64| {
-        let (id, key) = (cluster.pick(("id", number), &["a", "b", "c"]), format!("order {number}"));
+        let id = cluster.pick(("id", number), &["a", "b", "c"]);
+        let key = format!("order {number}");
         match cluster.pick(("operation", number), &[0, 0, 0, 1, 2, 3, 4]) {
             0 => {
                 for part in 1..4 {

@@ -50,7 +50,8 @@ impl<const RELEASE: u32> Durable for Visits<RELEASE> {
     type Reply = u64;
 
     async fn handle(&mut self, visitor: u64, ctx: &mut Turn<Self>) -> u64 {
-        (self.count, self.last) = (self.count + 1, (RELEASE > 1).then_some(visitor));
+        self.count += 1;
+        self.last = (RELEASE > 1).then_some(visitor);
         ctx.set_alarm(format!("bye {visitor}"), Duration::from_secs(1));
         self.count
     }

@@ -108,7 +108,11 @@ async fn scenario(cluster: Arc<Cluster>) {
     cluster.sleep(5 * SECOND).await;
     assert_eq!(count(paused, 3_600 * SECOND), 0);
 
-    change(&cluster, |limits| (limits.rate, limits.is_paused) = (Some(Rate::per_second(10)), false)).await;
+    change(&cluster, |limits| {
+        limits.rate = Some(Rate::per_second(10));
+        limits.is_paused = false;
+    })
+    .await;
     let slowed = Instant::now();
     cluster.sleep(10 * SECOND).await;
     let slow = count(slowed, 10 * SECOND);
@@ -117,7 +121,8 @@ async fn scenario(cluster: Arc<Cluster>) {
     server.is_closed.store(true, Ordering::Relaxed);
     change(&cluster, |limits| limits.rate = None).await;
     cluster.sleep(20 * SECOND).await;
-    let (mut firsts, mut retries) = (BTreeMap::new(), 0);
+    let mut firsts = BTreeMap::new();
+    let mut retries = 0;
     for (at, key) in server.attempts.lock().unwrap().iter() {
         if let Some(first) = firsts.insert(key.clone(), *at) {
             assert!(*at - first >= RETRY_AFTER, "{key} is retried after {:?}", *at - first);

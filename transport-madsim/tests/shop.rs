@@ -62,11 +62,13 @@ async fn orders(cluster: Arc<Cluster>) {
         }
         id
     };
-    let (ids, mut paid) = (cluster.workload(12, place).await, Vec::new());
+    let ids = cluster.workload(12, place).await;
+    let mut paid = Vec::new();
     for id in &ids {
         let order = async || cluster.query_durable::<Order>(id, ()).await.unwrap().unwrap();
         cluster.until_async(&format!("order {id} ends"), async || !order().await.is_open()).await;
-        let (status, taken) = (order().await.status, cluster.shared::<Bank>().taken(id));
+        let status = order().await.status;
+        let taken = cluster.shared::<Bank>().taken(id);
         assert!(taken == if status == Status::Paid { 250 } else { 0 }, "{id} is {status:?}, and has paid {taken}");
         paid.extend((status == Status::Paid).then_some(id.as_str()));
     }

@@ -23,7 +23,8 @@ const SECOND: Duration = Duration::from_secs(1);
 fn under_quorum(simulation: Simulation) -> Simulation {
     simulation.hub(|config| {
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
-        (config.first_start, config.migration) = (true, Migration::cold_swap().with_handover());
+        config.first_start = true;
+        config.migration = Migration::cold_swap().with_handover();
     })
 }
 

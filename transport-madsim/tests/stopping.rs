@@ -150,7 +150,8 @@ fn a_leave_that_a_quorum_refuses_is_never_reported_as_leaving() {
         let hubs = [0, 1].map(|index| cluster.hub(index));
         let shard = hubs[0].durables().shard(Worker::KIND, &"a".parse().unwrap()).unwrap();
         let host = usize::from(hubs[0].child(&shard).pid().unwrap().node.as_str() == "n2");
-        let (node, hub) = (cluster.node(host), &hubs[host]);
+        let node = cluster.node(host);
+        let hub = &hubs[host];
         let watch = async {
             cluster.sleep(5 * SECOND).await;
             assert_eq!((hub.readiness(), hub.durables().readiness()), (Ok(()), Ok(())));

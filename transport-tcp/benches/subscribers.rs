@@ -57,7 +57,8 @@ impl Arrivals {
 
     /// Publishes one burst after another, and returns the number of deliveries per second.
     async fn rate(&self, burst: usize, publish: impl AsyncFn()) -> f64 {
-        let (began, mut bursts) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut bursts = 0;
         while began.elapsed() < RUN {
             publish().await;
             self.1.notified().await;
@@ -68,9 +69,12 @@ impl Arrivals {
 }
 
 async fn of_broadcast(burst: usize) -> f64 {
-    let (sender, arrivals, mut tasks) = (broadcast::Sender::new(4_096), Arc::<Arrivals>::default(), JoinSet::new());
+    let sender = broadcast::Sender::new(4_096);
+    let arrivals = Arc::<Arrivals>::default();
+    let mut tasks = JoinSet::new();
     for _ in 0..SUBSCRIBERS {
-        let (mut receiver, arrivals) = (sender.subscribe(), arrivals.clone());
+        let mut receiver = sender.subscribe();
+        let arrivals = arrivals.clone();
         tasks.spawn(async move {
             loop {
                 for _ in 0..burst {
@@ -87,9 +91,11 @@ async fn of_broadcast(burst: usize) -> f64 {
 }
 
 async fn of_rooms(rooms: &[ChildRef<Room>], burst: usize) -> f64 {
-    let (arrivals, mut tasks) = (Arc::<Arrivals>::default(), JoinSet::new());
+    let arrivals = Arc::<Arrivals>::default();
+    let mut tasks = JoinSet::new();
     for room in rooms.iter().cycle().take(SUBSCRIBERS) {
-        let (mut updates, arrivals) = (room.subscribe().await.unwrap(), arrivals.clone());
+        let mut updates = room.subscribe().await.unwrap();
+        let arrivals = arrivals.clone();
         tasks.spawn(async move {
             loop {
                 for _ in 0..burst {
@@ -106,7 +112,8 @@ async fn of_rooms(rooms: &[ChildRef<Room>], burst: usize) -> f64 {
 
 /// Prints the process's memory while one subscriber on each node never reads.
 async fn stalled(rooms: &[ChildRef<Room>]) {
-    let (mut stalled, mut reader) = (Vec::new(), rooms[1].subscribe().await.unwrap());
+    let mut stalled = Vec::new();
+    let mut reader = rooms[1].subscribe().await.unwrap();
     for room in rooms {
         stalled.push(room.subscribe().await.unwrap());
     }
@@ -124,7 +131,8 @@ async fn stalled(rooms: &[ChildRef<Room>]) {
 
 #[tokio::main]
 async fn main() {
-    let (mut first, mut hubs) = (None, Vec::new());
+    let mut first = None;
+    let mut hubs = Vec::new();
     for n in 1..=3 {
         let node = Node::builder(format!("n{n}")).join(first.clone()).start().await.unwrap();
         first.get_or_insert_with(|| node.listens_at().to_string());
@@ -140,11 +148,14 @@ async fn main() {
     for burst in [1, 100] {
         let mut pairs = Vec::new();
         for _ in 0..5 {
-            let (ours, theirs) = (of_rooms(&rooms, burst).await, of_broadcast(burst).await);
+            let ours = of_rooms(&rooms, burst).await;
+            let theirs = of_broadcast(burst).await;
             pairs.push((ours / theirs, ours / 1e6, theirs / 1e6));
         }
         pairs.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let ((ratio, ours, theirs), low, high) = (pairs[2], pairs[0].0, pairs[4].0);
+        let (ratio, ours, theirs) = pairs[2];
+        let low = pairs[0].0;
+        let high = pairs[4].0;
         println!(
             "bursts of {burst}: {ours:.1} and {theirs:.1} million a second, ratio {ratio:.2} ({low:.2} to {high:.2})"
         );

@@ -67,7 +67,8 @@ async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (mut nodes, mut hubs) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut hubs = Vec::new();
     let mut first: Option<String> = None;
     for (name, zone) in [("a1", "a"), ("a2", "a"), ("b1", "b"), ("b2", "b"), ("c1", "c")] {
         let node = Node::builder(name).labels([format!("zone={zone}")]).join(first.clone()).start().await?;

@@ -26,7 +26,8 @@ impl Tolerate for KeepOldest {
 
     fn holds(&self, members: &[Member], lost: &[Member]) -> bool {
         let age = |member: &&Member| (member.boot, member.node.clone());
-        let (here, there) = (members.iter().min_by_key(age), lost.iter().min_by_key(age));
+        let here = members.iter().min_by_key(age);
+        let there = lost.iter().min_by_key(age);
         match (here, there) {
             (Some(here), Some(there)) => age(&here) < age(&there),
             _ => true,

@@ -61,7 +61,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Ok(leave.await?);
     }
 
-    let (mut scraper, mut page) = (TcpStream::connect(address).await?, String::new());
+    let mut scraper = TcpStream::connect(address).await?;
+    let mut page = String::new();
     scraper.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await?;
     scraper.read_to_string(&mut page).await?;
     for name in ["shop_cents_total", "process_hub_declared_children"] {

@@ -49,7 +49,8 @@ async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (mut nodes, mut hubs) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut hubs = Vec::new();
     let mut first: Option<String> = None;
     for (name, zone) in [("a1", "east"), ("a2", "east"), ("a3", "east"), ("b1", "west"), ("b2", "west"), ("b3", "west")]
     {

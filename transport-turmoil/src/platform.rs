@@ -90,7 +90,8 @@ impl Platform for Hosts {
     }
 
     fn hold(&self, node: usize, host: usize, is_held: bool) {
-        let (node, host) = (self.ips[node], self.ips[host]);
+        let node = self.ips[node];
+        let host = self.ips[host];
         if is_held { turmoil::hold(node, host) } else { turmoil::release(node, host) }
     }
 

@@ -50,7 +50,8 @@ fn a_cluster_starts_with_a_shared_fake() {
 #[test]
 fn guide_snippets_match_this_file() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
-    let (page, code) = (include_str!("../../docs/core/simulate-your-cluster.md"), bare(include_str!("guide.rs")));
+    let page = include_str!("../../docs/core/simulate-your-cluster.md");
+    let code = bare(include_str!("guide.rs"));
     let blocks: Vec<_> = page.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert_eq!(blocks.len(), 3);
     assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());

@@ -102,7 +102,8 @@ fn waiters_wake_in_a_fixed_order() {
     Simulation::of(|hub| hub).nodes(1).seeds(0..1).invariants(false).run(|cluster| async move {
         let (woken, mut order) = tokio::sync::mpsc::unbounded_channel();
         for waiter in 0..20 {
-            let (hub, woken) = (cluster.hub(0), woken.clone());
+            let hub = cluster.hub(0);
+            let woken = woken.clone();
             tokio::spawn(async move {
                 let _ = hub.readiness_when(|now| now == Err(process_hub::NotReady::Leaving)).await;
                 woken.send(waiter).unwrap();
@@ -118,12 +119,14 @@ fn waiters_wake_in_a_fixed_order() {
 
 #[test]
 fn nodes_meet_in_a_plain_turmoil_simulation() {
-    let (mut sim, runtime) = (turmoil::Builder::new().rng_seed(1).build(), Turmoil::seeded(1));
+    let mut sim = turmoil::Builder::new().rng_seed(1).build();
+    let runtime = Turmoil::seeded(1);
     for (name, other) in [("a", "b:1"), ("b", "a:1")] {
         let runtime = runtime.clone();
         sim.client(name, async move {
             let mut options = NodeOptions::new(NodeId::new(name)?, format!("{name}:1"));
-            (options.join, options.cookies) = (vec![other.into()], vec![Cookie::new("only for simulations")?]);
+            options.join = vec![other.into()];
+            options.cookies = vec![Cookie::new("only for simulations")?];
             let node = process_hub::start(options, runtime, TurmoilTcp).await?;
             sleep(Duration::from_secs(3)).await;
             assert_eq!(node.members().len(), 2);

@@ -30,7 +30,8 @@ async fn assert_state_is_kept(cluster: &Cluster) {
 /// takes if `meanwhile` runs a second later.
 async fn leave_without_taker(cluster: &Cluster, meanwhile: impl AsyncFn([usize; 2])) -> Duration {
     let [host, one, other] = open(cluster).await;
-    let (node, began) = (cluster.node(host), tokio::time::Instant::now());
+    let node = cluster.node(host);
+    let began = tokio::time::Instant::now();
     let leave = async { node.try_leave(LEAVE).await.map(|_| began.elapsed()).unwrap() };
     let cordon = async {
         let _ = cluster.hub(host).readiness_when(|now| now == Err(NotReady::Leaving)).await;
@@ -132,7 +133,8 @@ fn a_move_that_loses_its_target_goes_on_at_once() {
         shows().latency(Duration::from_millis(10)..Duration::from_millis(10)).invariants(false).run(
             move |cluster| async move {
                 let [host, one, other] = open(&cluster).await;
-                let (node, began) = (cluster.node(host), tokio::time::Instant::now());
+                let node = cluster.node(host);
+                let began = tokio::time::Instant::now();
                 let leave = async { node.try_leave(LEAVE).await.map(|_| began.elapsed()).unwrap() };
                 let id = "carmen".parse().unwrap();
                 let drain = async {

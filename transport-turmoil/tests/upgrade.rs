@@ -45,7 +45,8 @@ use process_hub::turmoil::{Fault, Faults, Simulation};
 
 #[test]
 fn an_upgrade_and_its_rollback_lose_no_delivery() {
-    let (old, new): (fn(_) -> _, fn(_) -> _) = (deployed::register, hooks::register);
+    let old: fn(_) -> _ = deployed::register;
+    let new: fn(_) -> _ = hooks::register;
     for (from, to) in [(old, new), (new, old)] {
         let faults = Faults::only([Fault::Upgrade]).at_most(2);
         Simulation::of(from).upgrade(to).faults(faults).seeds(1..3).run(|cluster| async move {

@@ -395,7 +395,9 @@ impl History {
             }
             Err(HistoryError::Dangling { place: place(), what: kind, number })
         };
-        let (steps, messages, lanes) = (self.steps.len(), self.messages.len(), self.lanes.len());
+        let steps = self.steps.len();
+        let messages = self.messages.len();
+        let lanes = self.lanes.len();
         for (index, step) in self.steps.iter().enumerate() {
             let place = || format!("step {}", self.first_step.saturating_add(index as u64));
             within(&place, "lane", step.lane.into(), 0, lanes)?;
@@ -425,7 +427,8 @@ impl History {
         if let Some(Beside { parts, history, .. }) = self.beside.as_deref() {
             history.check()?;
             let after = |of: &History| of.first_step.saturating_add(of.steps.len() as u64);
-            let (first, last) = (self.first_step.min(history.first_step), after(self).max(after(history)));
+            let first = self.first_step.min(history.first_step);
+            let last = after(self).max(after(history));
             // The range includes `last`: if one run is a prefix of the other, they diverge just after the shorter run's
             // final step.
             if !(first..=last).contains(parts) {

@@ -123,8 +123,18 @@ impl Recorder {
             state.extend(gone.into_keys().map(|name| (name, None)));
         }
         let text = words::truncate(text.to_owned());
-        let (hub, acts) = (String::new(), Vec::new());
-        let step = Step { t, lane, what: kind, text, message: None, peer: None, hub, seq, acts, state };
+        let step = Step {
+            t,
+            lane,
+            what: kind,
+            text,
+            message: None,
+            peer: None,
+            hub: String::new(),
+            seq,
+            acts: Vec::new(),
+            state,
+        };
         match self.open_step.as_mut().filter(|open| open.step.lane == lane) {
             Some(open) => open.deferred_steps.push(step),
             None => self.push(step),
@@ -138,8 +148,19 @@ impl Recorder {
         let name = &self.history.lanes[to as usize].name;
         let text = if on { format!("frames to {name} are held") } else { format!("frames to {name} flow") };
         let peer = Some(to);
-        let (message, hub, seq, acts, state) = (None, String::new(), None, Vec::new(), Changes::new());
-        self.push(Step { t, lane: from, what: kind, text, message, peer, hub, seq, acts, state });
+        let state = Changes::new();
+        self.push(Step {
+            t,
+            lane: from,
+            what: kind,
+            text,
+            message: None,
+            peer,
+            hub: String::new(),
+            seq: None,
+            acts: Vec::new(),
+            state,
+        });
     }
 
     /// Records a sent message, as part of the sender's current step if there is one. Returns the message's number.
@@ -173,7 +194,9 @@ impl Recorder {
     /// Records that a message was lost.
     pub fn lost(&mut self, t: u64, number: u64, why: &str) {
         if let Some(sent) = self.message(number).filter(|sent| sent.fate == Fate::UnderWay) {
-            (sent.fate, sent.until, sent.why) = (Fate::Lost, Some(t), Some(why.to_owned()));
+            sent.fate = Fate::Lost;
+            sent.until = Some(t);
+            sent.why = Some(why.to_owned());
         }
     }
 
@@ -196,8 +219,8 @@ impl Recorder {
             Input::Child { hub, sequence, .. } => (hub_unless_first(first, hub.as_str().to_owned()), Some(*sequence)),
             _ => (String::new(), None),
         };
-        let (peer, acts, state) = (None, Vec::new(), Changes::new());
-        let step = Step { t, lane, what: kind, text, message, peer, hub, seq, acts, state };
+        let state = Changes::new();
+        let step = Step { t, lane, what: kind, text, message, peer: None, hub, seq, acts: Vec::new(), state };
         self.open_step =
             Some(OpenStep { step, touched: TouchedState::default(), sent: false, deferred_steps: Vec::new() });
     }
@@ -205,11 +228,13 @@ impl Recorder {
     /// Marks a message as handled by the new step, and returns its number. A message that was handled before is
     /// recorded again as a duplicate.
     fn record_arrival(&mut self, t: u64, number: u64, lane: u32, input: &Input) -> Option<u64> {
-        let (step, late_after) = (self.next_step(), self.history.late_after);
+        let step = self.next_step();
+        let late_after = self.history.late_after;
         let copied = match self.message(number) {
             Some(sent) if !matches!(sent.fate, Fate::Arrived | Fate::Late | Fate::Copy) => {
                 sent.fate = if t - sent.t.min(t) > late_after { Fate::Late } else { Fate::Arrived };
-                (sent.until, sent.handled) = (Some(t), Some(step));
+                sent.until = Some(t);
+                sent.handled = Some(step);
                 return Some(number);
             }
             Some(sent) => sent.clone(),
@@ -229,10 +254,22 @@ impl Recorder {
     /// Builds the entry for a duplicate whose original was already dropped from the history.
     fn duplicate_of_dropped(t: u64, from: u32, to: u32, input: &Input) -> Option<Sent> {
         let Input::Message { message, .. } = input else { return None };
-        let (chatter, sort, text) =
-            (words::is_liveness_message(message), words::message_type(message), words::describe_message(message));
-        let (fate, until, why) = (Fate::Copy, None, None);
-        Some(Sent { t, from, to, step: None, fate, until, handled: None, chatter, sort, text, why })
+        let chatter = words::is_liveness_message(message);
+        let sort = words::message_type(message);
+        let text = words::describe_message(message);
+        Some(Sent {
+            t,
+            from,
+            to,
+            step: None,
+            fate: Fate::Copy,
+            until: None,
+            handled: None,
+            chatter,
+            sort,
+            text,
+            why: None,
+        })
     }
 
     /// Replaces the description of the current step. Use it when the caller knows more about the step than its input
@@ -271,7 +308,9 @@ impl Recorder {
     pub fn violation(&mut self, t: u64, lane: Option<u32>, rule: &str, child: Option<&str>, text: &str) {
         self.end(None);
         let step = self.next_step().saturating_sub(1);
-        let (rule, child, text) = (rule.to_owned(), child.map(str::to_owned), text.to_owned());
+        let rule = rule.to_owned();
+        let child = child.map(str::to_owned);
+        let text = text.to_owned();
         self.history.violations.push(Pin { t, step, lane, rule, child, text });
     }
 
@@ -330,7 +369,8 @@ impl Recorder {
         match (step.what, step.seq) {
             (What::Boot, _) => lane.up = true,
             (What::Crash, _) => {
-                (lane.up, lane.paused) = (false, false);
+                lane.up = false;
+                lane.paused = false;
                 lane.instances.clear();
             }
             (What::Pause, _) => lane.paused = true,

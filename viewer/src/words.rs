@@ -18,7 +18,9 @@ const MAX_DESCRIPTION_CHARS: usize = 400;
 /// `batch ack (up to 3)`.
 fn describe_debug(value: &dyn std::fmt::Debug) -> String {
     let debugged = format!("{value:?}");
-    let (mut rest, mut words, mut closers) = (debugged.as_str(), String::new(), Vec::new());
+    let mut rest = debugged.as_str();
+    let mut words = String::new();
+    let mut closers = Vec::new();
     while let Some(first) = rest.chars().next().filter(|_| words.len() <= 4 * MAX_DESCRIPTION_CHARS) {
         let (name, after) = rest.split_at(rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len()));
         rest = if first == '"' {

@@ -118,7 +118,8 @@ fn runs_diverge_at_first_differing_step() {
     shorter.steps.truncate(20);
     assert_eq!(history.parts_from(&shorter), 20, "one run is a prefix of the other");
     let mut forgetful = other.clone();
-    (forgetful.first_step, forgetful.steps) = (10, forgetful.steps.split_off(10));
+    forgetful.first_step = 10;
+    forgetful.steps = forgetful.steps.split_off(10);
     assert_eq!(history.parts_from(&forgetful), *parts, "dropped steps do not matter");
 
     // Step 6 itself is unchanged, but it sends a different message.
@@ -230,7 +231,8 @@ fn each_message_fate_is_recorded() {
 
 #[test]
 fn dropped_steps_fold_into_initial_state() {
-    let (mut all, mut few) = (Watched::new(10_000), Watched::new(7));
+    let mut all = Watched::new(10_000);
+    let mut few = Watched::new(7);
     for watched in [&mut all, &mut few] {
         for number in 1..=20 {
             watched.start(number);
@@ -238,7 +240,8 @@ fn dropped_steps_fold_into_initial_state() {
         }
         watched.recorder.violation(watched.now, Some(0), "S0", Some("c1"), "for a test");
     }
-    let (all, few) = (all.recorder.finish(99_000), few.recorder.finish(99_000));
+    let all = all.recorder.finish(99_000);
+    let few = few.recorder.finish(99_000);
     assert_eq!(few.steps.len(), 7);
     assert_eq!(few.first_step + 7, all.steps.len() as u64, "numbers count from the beginning of the run");
     assert_eq!(few.steps[..], all.steps[all.steps.len() - 7..]);

@@ -31,7 +31,8 @@ async fn change(
     path: Result<Path<(String, String)>, PathRejection>,
     body: LimitedJson<LimitsBody>,
 ) -> Answer<ActivitiesRow> {
-    let (Path((name, activity)), LimitsBody { per_hour, concurrency, paused, reset }) = (path?, body.0);
+    let Path((name, activity)) = path?;
+    let LimitsBody { per_hour, concurrency, paused, reset } = body.0;
     let durables = durables(&node, &name)?;
     let apply = move |limits: &mut Limits| {
         limits.rate = per_hour.map(Rate::per_hour).or(limits.rate.filter(|_| !reset));

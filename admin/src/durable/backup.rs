@@ -84,7 +84,8 @@ async fn export(
     path: KindPath,
     page: Result<Query<Page>, QueryRejection>,
 ) -> Answer<ExportRow> {
-    let (Path((name, kind)), Query(page)) = (path?, page?);
+    let Path((name, kind)) = path?;
+    let Query(page) = page?;
     let malformed =
         |_| ApiError::bad_request("malformed_request", "`after` is no place in an export", "give a page's `next`");
     let after = page.after.map(|after| BASE64URL_NOPAD.decode(after.as_bytes())).transpose().map_err(malformed)?;
@@ -94,7 +95,8 @@ async fn export(
 
 async fn kinds(State(node): State<NodeHandle>, path: HubPath) -> Answer<ArchiveRow> {
     let archive = archive(&node, &path?.0)?;
-    let (kinds, settings) = (archive.kinds().await.map_err(failed)?, archive.settings().await.map_err(failed)?);
+    let kinds = archive.kinds().await.map_err(failed)?;
+    let settings = archive.settings().await.map_err(failed)?;
     Ok(Json(ArchiveRow { kinds, store: archive.identity().map(|identity| identity.to_string()), settings }))
 }
 
@@ -111,7 +113,8 @@ async fn versions(
     path: KindPath,
     page: Result<Query<Page>, QueryRejection>,
 ) -> Answer<VersionsRow> {
-    let (Path((name, kind)), after) = (path?, page?.after.as_deref().map(child_id).transpose()?);
+    let Path((name, kind)) = path?;
+    let after = page?.after.as_deref().map(child_id).transpose()?;
     archive(&node, &name)?.versions(&kind, after.as_ref()).await.map(|page| Json(page.into())).map_err(failed)
 }
 
@@ -133,7 +136,8 @@ async fn check(
 }
 
 async fn erase(State(node): State<NodeHandle>, path: KindPath, body: Batch<EraseBody>) -> Answer<Value> {
-    let (Path((name, kind)), ids) = (path?, body.0.ids.iter().map(|id| child_id(id)).collect::<Result<Vec<_>, _>>()?);
+    let Path((name, kind)) = path?;
+    let ids = body.0.ids.iter().map(|id| child_id(id)).collect::<Result<Vec<_>, _>>()?;
     archive(&node, &name)?.erase(&kind, &ids).await.map(ok).map_err(failed)
 }
 
@@ -149,6 +153,7 @@ async fn retire(State(node): State<NodeHandle>, path: KindPath, body: LimitedJso
     let Some(archive) = archive else { return Ok(Json(RetiredRow { shards, finished: true, next: None })) };
     let purged = tokio::time::timeout(ERASE_FOR, archive.purge(&kind, after.as_ref())).await;
     let purged = purged.ok().transpose().map_err(refused)?;
-    let (finished, next) = (matches!(purged, Some(None)), purged.unwrap_or(after));
+    let finished = matches!(purged, Some(None));
+    let next = purged.unwrap_or(after);
     Ok(Json(RetiredRow { shards, finished, next: next.map(|id| id.to_string()) }))
 }

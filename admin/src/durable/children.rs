@@ -68,8 +68,10 @@ async fn list(
     path: KindPath,
     page: Result<Query<Page>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let (Path((name, kind)), Query(page)) = (path?, page?);
-    let (durables, after) = (durables(&node, &name)?, page.after.as_deref().map(child_id).transpose()?);
+    let Path((name, kind)) = path?;
+    let Query(page) = page?;
+    let durables = durables(&node, &name)?;
+    let after = page.after.as_deref().map(child_id).transpose()?;
     if page.records && (page.states || !page.prefix.is_empty()) {
         return Err(ApiError::bad_request(
             "malformed_request",
@@ -147,8 +149,10 @@ async fn import(
     options: Result<Query<Importing>, QueryRejection>,
     body: Batch<RecordsRow>,
 ) -> Answer<ImportedRow> {
-    let (Path((name, kind)), Query(options)) = (path?, options?);
-    let (archive, records) = (for_import(&node, &name, options.any_kind)?, records(&body.0)?);
+    let Path((name, kind)) = path?;
+    let Query(options) = options?;
+    let archive = for_import(&node, &name, options.any_kind)?;
+    let records = records(&body.0)?;
     archive.import(&kind, &records, options.replace).await.map(|imported| Json(imported.into())).map_err(failed)
 }
 
@@ -185,7 +189,8 @@ async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredR
 /// Explains the place of the child's shard. That needs no store.
 async fn explain(State(node): State<NodeHandle>, path: ChildPath) -> Answer<ExplanationRow> {
     let Path((name, kind, id)) = path?;
-    let (durables, id) = (durables(&node, &name)?, child_id(&id)?);
+    let durables = durables(&node, &name)?;
+    let id = child_id(&id)?;
     let shard = durables.shard(&kind, &id).map_err(failed)?;
     let why = explain_child(&node, &name, shard.as_str()).await?;
     Ok(Json(ExplanationRow { served_by: durables.detour(&kind, &id).map(|node| node.to_string()), ..why }))
@@ -197,7 +202,8 @@ async fn erase(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value>
 }
 
 async fn keep_keys(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<KeepKeysBody>) -> Answer<Value> {
-    let (Path((name, kind)), span) = (path?, body.0.keep_ms.map(Duration::from_millis));
+    let Path((name, kind)) = path?;
+    let span = body.0.keep_ms.map(Duration::from_millis);
     durables(&node, &name)?.keep_keys(&kind, span).await.map(ok).map_err(failed)
 }
 
@@ -220,7 +226,9 @@ async fn call(
     headers: HeaderMap,
     message: Message,
 ) -> Answer<Value> {
-    let (Path((name, kind, id)), key, timeout) = (path?, idempotency_key(&headers)?, wait?.timeout());
+    let Path((name, kind, id)) = path?;
+    let key = idempotency_key(&headers)?;
+    let timeout = wait?.timeout();
     let durables = durables(&node, &name)?;
     let key = match key {
         Some(key) => Some(key.name_at(&durables, &kind, &id).await.map_err(failed)?),
@@ -235,7 +243,8 @@ async fn query(
     wait: Result<Query<Wait>, QueryRejection>,
     query: Message,
 ) -> Answer<Value> {
-    let (Path((name, kind, id)), timeout) = (path?, wait?.timeout());
+    let Path((name, kind, id)) = path?;
+    let timeout = wait?.timeout();
     durables(&node, &name)?.query_json(&kind, &id, &query.0, timeout).await.map(Json).map_err(failed)
 }
 

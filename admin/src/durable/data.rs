@@ -40,7 +40,8 @@ async fn rows(
     path: ChildPath,
     choice: Result<Query<RowChoice>, QueryRejection>,
 ) -> Answer<LinesRow<Value>> {
-    let (Path((name, kind, id)), Query(choice)) = (path?, choice?);
+    let Path((name, kind, id)) = path?;
+    let Query(choice) = choice?;
     child_id(&id)?;
     let invalid =
         |_| ApiError::bad_request("malformed_request", "`after` is invalid", "give the `next` of the previous page");
@@ -87,7 +88,8 @@ async fn delete_each(
 }
 
 async fn change_each(node: NodeHandle, path: KindPath, each: Each, message: Option<Value>) -> Answer<LinesRow<Value>> {
-    let (Path((name, kind)), Each { ids, key, timeout_ms }) = (path?, each);
+    let Path((name, kind)) = path?;
+    let Each { ids, key, timeout_ms } = each;
     if ids.len() > usize::from(MOST_AT_ONCE) {
         let message = format!("the request has {} ids, and the limit is {MOST_AT_ONCE}", ids.len());
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message, "send fewer; nothing was done"));

@@ -43,7 +43,8 @@ async fn messages(
     path: KindPath,
     page: Result<Query<Page>, QueryRejection>,
 ) -> Answer<InboxPageRow> {
-    let (Path((name, kind)), Query(page)) = (path?, page?);
+    let Path((name, kind)) = path?;
+    let Query(page) = page?;
     let messages = durables(&node, &name)?.inbox_messages(&kind, page.parked, page.after).await.map_err(failed)?;
     Ok(Json(InboxPageRow { messages }))
 }

@@ -37,7 +37,8 @@ async fn senders(
     path: KindPath,
     page: Result<Query<Page<String>>, QueryRejection>,
 ) -> Answer<SendersRow> {
-    let (Path((name, kind)), Query(page)) = (path?, page?);
+    let Path((name, kind)) = path?;
+    let Query(page) = page?;
     let due = |text: String| {
         let due = text.split_once(':').and_then(|(at, id)| Some(Due(at.parse::<u64>().ok()?, id.parse().ok()?)));
         due.filter(|due| i64::try_from(due.0).is_ok()).ok_or_else(|| {
@@ -55,7 +56,8 @@ async fn messages(
     path: ChildPath,
     page: Result<Query<Page<u64>>, QueryRejection>,
 ) -> Answer<MessagesRow> {
-    let (Path((name, kind, id)), Query(page)) = (path?, page?);
+    let Path((name, kind, id)) = path?;
+    let Query(page) = page?;
     let messages = durables(&node, &name)?.messages(&kind, &id, page.after).await.map_err(failed)?;
     let row = |it: SentMessage| MessageRow {
         message: it.json().unwrap_or_default(),

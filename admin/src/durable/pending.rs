@@ -18,7 +18,8 @@ use crate::http::params::child_id;
 type RequestPath = Result<Path<(String, String, String, String)>, PathRejection>;
 
 pub(crate) fn routes() -> Router<NodeHandle> {
-    let (dropping, failing) = (|node, path| end(node, path, false), |node, path| end(node, path, true));
+    let dropping = |node, path| end(node, path, false);
+    let failing = |node, path| end(node, path, true);
     Router::new()
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/requests/{request}", delete(dropping))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/requests/{request}/fail", post(failing))

@@ -34,7 +34,8 @@ pub(crate) async fn snapshot(
 ) -> Result<Response, ApiError> {
     let busy =
         |_| ApiError::unavailable("overloaded", "this node serves too many backups", "wait, or ask another node");
-    let (archive, permit) = (archive(&node, &path?.0)?, SNAPSHOTS.try_acquire().map_err(busy)?);
+    let archive = archive(&node, &path?.0)?;
+    let permit = SNAPSHOTS.try_acquire().map_err(busy)?;
     let snapshot = archive.snapshot().await.map_err(failed)?.ok_or_else(|| {
         // Error `no_snapshot` (409): the store has no snapshots, so a [backup](../durable/backup.md#back-up) must pause
         //   the hub

@@ -198,7 +198,8 @@ fn check_clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 
 fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
     let with = |state| list(node.members.iter().filter(|member| member.state == state).map(|member| &member.name));
-    let (down, suspect) = (with(MemberState::Down), with(MemberState::Suspect));
+    let down = with(MemberState::Down);
+    let suspect = with(MemberState::Suspect);
     if !down.is_empty() {
         let remedy = "restart or reconnect them; remove one that is gone for good with `process-hub forget NAME`";
         // Finding `node_down` (error): while a member is down

@@ -145,7 +145,8 @@ fn quorum(row: &HubRow, about: &mut ScopedFindings<'_>) {
 }
 
 fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about: &mut ScopedFindings<'_>) {
-    let (nodes, has_disk) = (row.nodes.len(), node.checkup.as_ref().is_some_and(|it| it.data_dir));
+    let nodes = row.nodes.len();
+    let has_disk = node.checkup.as_ref().is_some_and(|it| it.data_dir);
     // The advised size must still fit when the missing nodes are back.
     let down = node.members.iter().filter(|member| member.state == MemberState::Down).map(|member| &member.name);
     let absent = row.quorum.iter().flat_map(|quorum| &quorum.absent);
@@ -205,7 +206,8 @@ fn shared_settings(settings: &SettingsRow, about: &mut ScopedFindings<'_>) {
         );
     }
     if !settings.overridden.is_empty() {
-        let (names, nodes) = (list(&settings.ordered), list(settings.overridden.keys()));
+        let names = list(&settings.ordered);
+        let nodes = list(settings.overridden.keys());
         // Finding `settings_overridden` (warning): while an operator's order overrides a node's flags
         about.add(
             Warning,

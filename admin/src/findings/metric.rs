@@ -24,6 +24,8 @@ pub(crate) fn as_metric(node: &str, report: Option<Report>) -> String {
     let own = check(report.as_slice(), silence.as_slice(), &[]).into_iter().filter(|it| it.check != "unchecked");
     let lines = BTreeSet::from_iter(own.filter_map(series));
     // Manual: The labels are `hub`, `level`, `check` and `cause`. Only at the admin API's `/metrics`
-    let (name, kind, help) = ("process_hub_finding", "gauge", "1 for each error or warning of this node");
+    let name = "process_hub_finding";
+    let kind = "gauge";
+    let help = "1 for each error or warning of this node";
     format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{}\n", String::from_iter(lines))
 }

@@ -94,12 +94,14 @@ impl Findings {
 impl ScopedFindings<'_> {
     fn add(&mut self, level: Level, check: &'static str, message: impl Into<String>, remedy: impl Into<String>) {
         let mut symptom = Symptom::new(check, "", "", "");
-        (symptom.message, symptom.remedy) = (message.into(), remedy.into());
+        symptom.message = message.into();
+        symptom.remedy = remedy.into();
         self.add_symptom(level, symptom);
     }
 
     fn add_symptom(&mut self, level: Level, Symptom { check, cause, message, remedy, .. }: Symptom) {
-        let (hub, nodes) = (self.hub.map(str::to_owned), BTreeSet::new());
+        let hub = self.hub.map(str::to_owned);
+        let nodes = BTreeSet::new();
         let finding = Finding { level, check, hub, nodes, message, remedy, cause };
         // If several nodes have the same cause and remedy, the first one's message stands for all.
         let is_alike = |it: &Finding| {

@@ -44,7 +44,8 @@ fn node(name: &str, changes: &Value) -> Report {
         *place = value.clone();
     }
     let part = |name: &str| all[name].clone();
-    let (settings, steering) = (from_value(part("settings")).unwrap(), from_value(part("steering")).unwrap());
+    let settings = from_value(part("settings")).unwrap();
+    let steering = from_value(part("steering")).unwrap();
     Report {
         health: from_value(part("health")).unwrap(),
         members: from_value(part("members")).unwrap(),
@@ -199,7 +200,8 @@ fn strategies_are_checked() {
 fn hubs_are_checked() {
     let not_ready = |code| json!({"checkup.hubs.h.not_ready": {"code": code, "message": "m", "hint": "h"}});
     let mut backing_off = not_ready("backing_off");
-    (backing_off["hub.locked"], backing_off["hub.nodes"]) = (json!(true), json!(["n1"]));
+    backing_off["hub.locked"] = json!(true);
+    backing_off["hub.nodes"] = json!(["n1"]);
     let differs = json!([{"setting": "distribution", "here": "guided", "there": "custom"}]);
     assert_rows(&[
         (json!({"hub.nodes": ["n1", "n2"]}), "error split"),

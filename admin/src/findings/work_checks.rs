@@ -95,7 +95,8 @@ fn failing_work(
         _ => return,
     };
     if is_failing(recent) && !is_covered {
-        let (RecentCalls { calls, errors, last_error }, name) = (recent, activity.as_ref().unwrap_or(kind));
+        let RecentCalls { calls, errors, last_error } = recent;
+        let name = activity.as_ref().unwrap_or(kind);
         let example = last_error.as_deref().unwrap_or_default();
         let message =
             format!("{errors} of {calls} recent {sort} of {name} on one node have failed, such as: {example}");

@@ -151,7 +151,8 @@ impl Grant {
 
     /// Checks an id, or the prefix of a search.
     pub(super) fn require(&self, kind: &str, verb: Verb, name: Option<&str>, id: &str) -> Result<(), ApiError> {
-        let (mut prefixes, mut singles) = (Vec::new(), Vec::new());
+        let mut prefixes = Vec::new();
+        let mut singles = Vec::new();
         for ids in self.allowed_ids(kind, verb, name) {
             match ids {
                 Ids::Prefix(prefix) if id.starts_with(prefix.as_str()) => return Ok(()),

@@ -115,8 +115,11 @@ impl Operation {
         endpoint: Endpoint<D, B, R, E>,
     ) -> Self {
         let Endpoint { verb, signature, build, split, .. } = endpoint;
-        let (route, must_exist, is_call) = (signature.name.clone(), signature.must_exist, verb == Verb::Call);
-        let (split, part) = (Arc::new(split), signature.error_statuses.map(|_| "ok"));
+        let route = signature.name.clone();
+        let must_exist = signature.must_exist;
+        let is_call = verb == Verb::Call;
+        let split = Arc::new(split);
+        let part = signature.error_statuses.map(|_| "ok");
         let bare_error = (is_call && part.is_none()).then(|| Arc::new((Once::new(), route.clone())));
         let begin: Begin = Box::new(move |hub, AdmittedRequest { id, principal, key, body }| {
             let mut child = hub.durable_ref::<D>(id).map_err(failed)?;
@@ -129,7 +132,8 @@ impl Operation {
             if let Some(Ok(json)) = key.is_some().then(|| parse::<Value>(body)) {
                 child = child.for_request(&route, &json);
             }
-            let (input, split) = (build(principal, body)?, Arc::clone(&split));
+            let input = build(principal, body)?;
+            let split = Arc::clone(&split);
             check_input_round_trip(&route, &input)?;
             let bare_error = bare_error.clone();
             Ok(Box::pin(async move {

@@ -130,8 +130,9 @@ impl<D: Durable> Exposed<D> {
         let latest = self.routes.iter_mut().rfind(|route| route.name().is_some());
         if let Some(Route { work: Work::Request(operation), .. }) = latest {
             let signature = &mut operation.signature;
-            (signature.body, signature.fields, signature.reply) =
-                (Schema::given(body), Vec::new(), Schema::given(reply));
+            signature.body = Schema::given(body);
+            signature.fields = Vec::new();
+            signature.reply = Schema::given(reply);
         }
         self
     }

@@ -110,8 +110,8 @@ impl Quota {
     }
 
     pub(super) fn take(&self, principal: &Arc<str>) -> Result<Permit, ApiError> {
-        let (Self { name, max_total: most, per_principal, .. }, mut used) =
-            (self, self.used.lock().unwrap_or_else(PoisonError::into_inner));
+        let Self { name, max_total: most, per_principal, .. } = self;
+        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         let refusal = if used.by_principal.get(principal).unwrap_or(&0) >= per_principal {
             let message = format!("this principal has reached its limit of {per_principal} {name}");
             // Error `too_many` (429): the token's principal has used up its

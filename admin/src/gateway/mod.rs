@@ -152,10 +152,13 @@ impl Gateway {
             return Err(GatewayError("`Limits::idle` is zero, so no request could be read: raise it".to_owned()));
         }
         self.check_routes()?;
-        let (handshake, idle) = (self.tls.take().map(Tls::handshake), self.limits.idle.min(MAX_IDLE_TIMEOUT));
-        let protocol = Protocol { handshake, max_head_bytes: Some(MAX_HEAD_BYTES), idle };
-        let (stop, lobby) = (self.stop.clone(), Lobby::new(self.limits.new_connections(), 0));
-        let (cors, probe) = (browsers::cors(&self.origins)?, probe::router(self.hub.clone(), self.probes.clone()));
+        let handshake = self.tls.take().map(Tls::handshake);
+        let protocol =
+            Protocol { handshake, max_head_bytes: Some(MAX_HEAD_BYTES), idle: self.limits.idle.min(MAX_IDLE_TIMEOUT) };
+        let stop = self.stop.clone();
+        let lobby = Lobby::new(self.limits.new_connections(), 0);
+        let cors = browsers::cors(&self.origins)?;
+        let probe = probe::router(self.hub.clone(), self.probes.clone());
         let router = self.into_router().merge(probe).fallback(serving::no_such_route);
         let router = cors.into_iter().fold(router, Router::layer);
         let serving = crate::server::connections::serve(listener, router, lobby, protocol, stopped(stop.clone()));
@@ -167,7 +170,8 @@ impl Gateway {
     }
 
     fn check_routes(&self) -> Result<(), GatewayError> {
-        let (durables, mut paths) = (self.hub.durables(), BTreeSet::new());
+        let durables = self.hub.durables();
+        let mut paths = BTreeSet::new();
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         for route in &self.routes {
             let statuses = route.signature().and_then(|signature| signature.error_statuses).unwrap_or_default();

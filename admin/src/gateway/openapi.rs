@@ -61,7 +61,8 @@ fn body_schema(signature: &Signature, components: &mut Components) -> Value {
     }
     let required =
         signature.fields.iter().filter_map(|(name, is_required, _)| name.as_deref().filter(|_| *is_required));
-    let (mut body, mut flattened) = (object(&Vec::from_iter(required), json!({})), Vec::new());
+    let mut body = object(&Vec::from_iter(required), json!({}));
+    let mut flattened = Vec::new();
     for (name, _, schema) in &signature.fields {
         let schema = schema.add_to(components);
         match name {
@@ -182,14 +183,16 @@ fn operation(route: &Route, components: &mut Components) -> Value {
 /// The conditions of a search are all texts, or all integers.
 fn search() -> Value {
     let conditions = |value: Value| json!({"equal": value, "from": value, "above": value, "to": value, "below": value});
-    let (text, flag) = (short_text(0, r"\x00"), json!({"type": "boolean"}));
+    let text = short_text(0, r"\x00");
+    let flag = json!({"type": "boolean"});
     let mut texts = conditions(text.clone());
     texts["prefix"] = text;
     let integers = conditions(json!({"type": "integer", "format": "int64", "minimum": i64::MIN, "maximum": i64::MAX}));
     let forms = [texts, integers].map(|mut members| {
         members["name"] = json!({"type": "string"});
         members["id_prefix"] = short_text(0, CONTROLS);
-        (members["descending"], members["partial"]) = (flag.clone(), flag.clone());
+        members["descending"] = flag.clone();
+        members["partial"] = flag.clone();
         members["after"] = json!({"type": ["string", "null"], "description": "The `next` of the same search."});
         members["limit"] = json!({"type": "integer", "minimum": 1, "maximum": 1_000});
         json!({"type": "object", "required": ["name"], "properties": members, "additionalProperties": false})
@@ -198,8 +201,10 @@ fn search() -> Value {
 }
 
 pub(super) fn document(hub: &str, routes: &[Route]) -> Value {
-    let (text, flag) = (json!({"type": "string"}), json!({"type": "boolean"}));
-    let (value, cursor) = (named("IndexValue"), json!({"type": ["string", "null"]}));
+    let text = json!({"type": "string"});
+    let flag = json!({"type": "boolean"});
+    let value = named("IndexValue");
+    let cursor = json!({"type": ["string", "null"]});
     let page = json!({"hits": {"type": "array", "items": named("Hit")}, "next": cursor, "partial": flag});
     let hit = json!({"id": text, "values": {"type": "object", "additionalProperties": value}});
     let own = [

@@ -83,7 +83,8 @@ impl Schema {
         let is_body = contract.is_deserialize();
         let mut bounds = RecursiveTransform(move |schema: &mut schemars::Schema| bound_integer(schema, is_body));
         let mut settings = schemars::generate::SchemaSettings::draft2020_12().with_transform(bounds.clone());
-        (settings.definitions_path, settings.contract) = (COMPONENTS.into(), contract);
+        settings.definitions_path = COMPONENTS.into();
+        settings.contract = contract;
         let mut generator = settings.into_generator();
         let mut root = generator.subschema_for::<T>();
         bounds.transform(&mut root);
@@ -95,7 +96,8 @@ impl Schema {
     /// Adds the definitions to the document's `components`, and returns the schema. Equal definitions of one name are
     /// shared. Of two that differ, the later gets a number.
     pub(super) fn add_to(&self, components: &mut Map<String, Value>) -> Value {
-        let (mut root, mut definitions) = (self.root.clone(), self.definitions.clone());
+        let mut root = self.root.clone();
+        let mut definitions = self.definitions.clone();
         while let Some((old, new)) = next_renaming(&definitions, components) {
             let schema = definitions.remove(&old).unwrap_or_default();
             definitions.insert(new.clone(), schema);

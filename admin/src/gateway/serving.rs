@@ -73,7 +73,9 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
     });
     let mut router = Router::new();
     for route in routes {
-        let (path, verb, shared) = (route.path(), route.verb, Arc::new((service.clone(), route)));
+        let path = route.path();
+        let verb = route.verb;
+        let shared = Arc::new((service.clone(), route));
         let serve = |request: Request| async move { shared.0.serve(&shared.1, request).await };
         let methods = if verb == Verb::Subscribe { get(serve) } else { post(serve).layer(from_fn(continue_trace)) };
         router = router.route(&path, methods);
@@ -143,8 +145,8 @@ impl Service {
     async fn admit(&self, parts: &Parts, in_url: Option<&str>) -> Result<(Arc<Grant>, GrantSource), ApiError> {
         let header = single_header(&parts.headers, AUTHORIZATION.as_str())?.and_then(|header| header.split_once(' '));
         let token = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
-        let (granted, visitor) =
-            (self.access.grant(token.or(in_url)).await, parts.extensions.get::<Arc<OpenConnection>>());
+        let granted = self.access.grant(token.or(in_url)).await;
+        let visitor = parts.extensions.get::<Arc<OpenConnection>>();
         // A revoked token must not keep connections open. One request may lack a token, as a preflight does.
         visitor.into_iter().for_each(|visitor| visitor.set_responses_left(if granted.is_ok() { 2 } else { 0 }));
         let (grant, source) = granted?;
@@ -196,7 +198,8 @@ impl Service {
             let id = allowed_child(route, &grant, &mut parts).await?;
             self.warn_of_unnamed_call(route, operation, &grant);
             let key = idempotency_key(&parts.headers)?.map(|key| key.scoped(|name| grant.scoped_key(name)));
-            let (permit, body) = (self.requests.take(&grant.principal)?, self.read(body).await?);
+            let permit = self.requests.take(&grant.principal)?;
+            let body = self.read(body).await?;
             let key = match key {
                 Some(key) => Some(key.name_at(&self.hub.durables(), route.kind, id.as_str()).await.map_err(failed)?),
                 None => None,
@@ -233,7 +236,8 @@ impl Service {
         let Following { after, access_token } = Following::of(&parts.uri)?;
         let (grant, source) = self.admit(parts, access_token.as_deref()).await?;
         let id = allowed_child(route, &grant, parts).await?;
-        let (held, recheck) = ((self.streams.take(&grant.principal)?, busy_guard(parts)), self.limits.recheck);
+        let held = (self.streams.take(&grant.principal)?, busy_guard(parts));
+        let recheck = self.limits.recheck;
         let after = crate::routes::subscribe::resumes_after(&parts.headers, after.as_deref())?;
         let events = follow(self.hub.durables(), id, after).await.map_err(failed)?;
         let events = events.take_until(async move {

@@ -26,7 +26,8 @@ fn acceptor(chain: &[u8], key: &[u8]) -> Result<TlsAcceptor, GatewayError> {
     };
     let no_chain = |cause: &str| unusable(&format!("there is no certificate, because {cause}"));
     let no_key = |cause: &str| unusable(&format!("there is no unencrypted private key, because {cause}"));
-    let (chain, key) = (pem_certificates(chain).map_err(no_chain)?, pem_key(key).map_err(no_key)?);
+    let chain = pem_certificates(chain).map_err(no_chain)?;
+    let key = pem_key(key).map_err(no_key)?;
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.ok().filter(|it| !it.is_empty()).ok_or_else(|| no_chain(DAMAGED_PEM))?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| no_key(DAMAGED_PEM))?;
@@ -57,7 +58,8 @@ impl Tls {
     pub(super) fn handshake(self) -> Handshake {
         let warnings = Arc::new(WarningThrottle::new());
         Arc::new(move |socket, from| {
-            let (accepted, warnings) = (self.0.borrow().accept(socket), warnings.clone());
+            let accepted = self.0.borrow().accept(socket);
+            let warnings = warnings.clone();
             Box::pin(async move { Ok(Box::pin(accepted.await.inspect_err(|it| log(it, from, &warnings))?) as Io) })
         })
     }

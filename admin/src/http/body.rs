@@ -57,7 +57,8 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
         .map_err(|problem| ApiError::bad_request("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
     let parsed = size::in_memory(text);
     if parsed > most_parsed {
-        let (parsed, most) = (parsed.div_ceil(1 << 20), most_parsed >> 20);
+        let parsed = parsed.div_ceil(1 << 20);
+        let most = most_parsed >> 20;
         let message = format!("the body has so many values that it would take {parsed} MiB, and the limit is {most}");
         // Error `too_large` (413): the message or the body is over its limit
         return Err(too_large("too_large", message));

@@ -35,7 +35,9 @@ pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
 }
 
 pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiError> {
-    let (checkup, stats, members) = (node.checkup().await.map_err(|_| closed())?, node.stats(), node.members());
+    let checkup = node.checkup().await.map_err(|_| closed())?;
+    let stats = node.stats();
+    let members = node.members();
     let up = members.iter().filter(|info| info.state == MemberState::Up);
     let mut hubs = BTreeMap::new();
     for (hub, own) in checkup.hubs.into_iter().filter_map(|own| Some((node.get_hub(&own.id)?, own))) {
@@ -99,10 +101,12 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     });
     let durables = hub.durables();
     // In this order, a message never looks more overdue than it is old.
-    let (overdue, backlog) = (durables.overdue(), durables.backlog());
+    let overdue = durables.overdue();
+    let backlog = durables.backlog();
     let rows_held_by =
         checkup.nodes_below(DURABLE_ROWS_SINCE).filter(|_| durables.is_held_back()).map(ToString::to_string).collect();
-    let (layer, store_failure) = (Layer::of(hub), durables.store_failure());
+    let layer = Layer::of(hub);
+    let store_failure = durables.store_failure();
     let mut symptoms = layer.vitals().symptoms(layer.now());
     // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
     symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));

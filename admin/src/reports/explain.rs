@@ -12,7 +12,8 @@ use crate::shared::api::steering::{AvoidedRow, CopyRow, ExplanationRow, Obstacle
 
 /// Explains the place of the child `id` in the hub `name`, with the details that only other nodes know.
 pub(crate) async fn explain_child(node: &NodeHandle, name: &str, id: &str) -> Result<ExplanationRow, ApiError> {
-    let (hub, id) = (hub(node, name)?, child_id(id)?);
+    let hub = hub(node, name)?;
+    let id = child_id(id)?;
     let why = hub.operator().explain(&id).await?;
     let mut row = explanation(&hub, &why);
     row.obstacles.splice(0..0, handover_failed_elsewhere(&hub, &why).await);
@@ -22,7 +23,8 @@ pub(crate) async fn explain_child(node: &NodeHandle, name: &str, id: &str) -> Re
 
 /// Asks the two ends of a move why its handover has failed, since other nodes do not learn of that.
 async fn handover_failed_elsewhere(hub: &Hub, why: &Explanation) -> Option<ObstacleRow> {
-    let (mut from, mut to) = (None, None);
+    let mut from = None;
+    let mut to = None;
     for obstacle in &why.obstacles {
         match obstacle {
             Obstacle::HandoverFailed { .. } => return None,

@@ -16,7 +16,8 @@ pub(crate) fn add_up_work(workloads: Vec<Workload>) -> Vec<WorkTraffic> {
     for Workload { sort, activity, traffic, waiting_ms, is_paused, .. } in workloads {
         let (nodes, longest_ms, paused) = sorts.entry((sort, activity)).or_default();
         nodes.extend(traffic);
-        (*longest_ms, *paused) = (waiting_ms.max(*longest_ms), *paused || is_paused);
+        *longest_ms = waiting_ms.max(*longest_ms);
+        *paused = *paused || is_paused;
     }
     let rows = sorts.into_iter().map(|((sort, activity), (nodes, waiting_ms, paused))| {
         let KindTraffic { now, history, last_error, .. } = add_up("", true, &nodes);
@@ -95,7 +96,8 @@ mod tests {
 
     #[test]
     fn percentiles_and_children_are_those_of_all_nodes() {
-        let (fast, slow) = (json!([[1_000, 980]]), json!([[1_000, 5], [8_000, 5], [64_000, 10]]));
+        let fast = json!([[1_000, 980]]);
+        let slow = json!([[1_000, 5], [8_000, 5], [64_000, 10]]);
         let nodes = json!([
             {"periods": [{"durations": fast, "errors": 0}], "busiest": [["a", 30], ["b", 25]]},
             {"periods": [{"durations": slow, "errors": 10}], "busiest": [["b", 15]], "last_error": "e"},

@@ -35,7 +35,8 @@ pub(crate) async fn start(
     path: Result<Path<String>, PathRejection>,
     body: Result<Batch<StartBody>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let (Path(name), LimitedJson(body)) = (path?, body?);
+    let Path(name) = path?;
+    let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
     let specs = specs(&hub, &body.children)?;
     let mut start = hub.start_children(specs);
@@ -60,7 +61,8 @@ pub(crate) async fn stop(
     path: Result<Path<String>, PathRejection>,
     body: Result<Batch<StopBody>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let (Path(name), LimitedJson(body)) = (path?, body?);
+    let Path(name) = path?;
+    let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
     let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.with_context(format_args!("ids[{at}]")));
     let ids = body.ids.iter().enumerate().map(id).collect::<Result<Vec<_>, _>>()?;
@@ -84,8 +86,10 @@ pub(crate) async fn stop_one(
     path: Result<Path<(String, String)>, PathRejection>,
     wait: Result<Query<WaitParams>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let (Path((name, id)), Query(wait)) = (path?, wait?);
-    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    let Path((name, id)) = path?;
+    let Query(wait) = wait?;
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
     wait_until_registered(&hub, std::slice::from_ref(&id)).await;
     match stop_ids(&hub, vec![id.clone()], wait.wait.unwrap_or(true), wait.timeout_ms).await? {
         None => Ok(initiated()),
@@ -103,8 +107,11 @@ pub(crate) async fn call(
     body: Result<Message, ApiError>,
 ) -> Result<Json<Value>, ApiError> {
     let prepared = async {
-        let (Path((name, id)), Query(wait), LimitedJson(message)) = (path?, wait?, body?);
-        let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+        let Path((name, id)) = path?;
+        let Query(wait) = wait?;
+        let LimitedJson(message) = body?;
+        let hub = hub(&node, &name)?;
+        let id = child_id(&id)?;
         let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
         let kind = kind_of(&hub, &id, timeout).await?;
         // Error `bad_message` (400): the value is too large, or does not fit the kind's type on the node that you ask

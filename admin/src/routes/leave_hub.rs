@@ -19,7 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Leaves the hub if all children move away within `limit`. Otherwise the node stays, and takes children as before.
 pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
-    let (deadline, operator, name) = (Instant::now() + limit, || hub.operator(), &hub.member().node);
+    let deadline = Instant::now() + limit;
+    let operator = || hub.operator();
+    let name = &hub.member().node;
     let running = || hub.children().local().running().len() as u64;
     let is_needed = || hub.members().len() > 1 && operator().margin().is_some_and(|it| it.spare_without(name) < 0);
     if is_needed() && running() == 0 {
@@ -78,7 +80,8 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
 
 /// Whether a leave would count on a peer that takes no children yet, such as one that is joining.
 async fn expects_target(hub: &Hub) -> bool {
-    let (node, has_peer) = (Layer::of(hub).node(), hub.operator().steering().nodes.len() > 1);
+    let node = Layer::of(hub).node();
+    let has_peer = hub.operator().steering().nodes.len() > 1;
     has_peer && node.last_copies().await.is_ok_and(|last| last.iter().all(|it| it.hub != *hub.id()))
 }
 

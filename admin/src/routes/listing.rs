@@ -69,8 +69,10 @@ pub(crate) async fn children(
     path: Result<Path<String>, PathRejection>,
     search: Result<Query<Search>, QueryRejection>,
 ) -> Result<Json<Listing>, ApiError> {
-    let (Path(name), Query(search)) = (path?, search?);
-    let (hub, after) = (hub(&node, &name)?, search.after.as_deref().map(child_id).transpose()?);
+    let Path(name) = path?;
+    let Query(search) = search?;
+    let hub = hub(&node, &name)?;
+    let after = search.after.as_deref().map(child_id).transpose()?;
     let limit = search.limit.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
     let Some(kind) = &search.durable else { return registered(hub, search, after, limit).await.map(Json) };
     if search.node.is_some() || search.running.is_some() || search.shards.is_some() {
@@ -93,7 +95,8 @@ pub(crate) async fn children(
 
 async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usize) -> Result<Listing, ApiError> {
     let node = search.node.as_deref().map(node_id).transpose()?;
-    let (text, mut lowered) = (search.search.to_ascii_lowercase(), String::new());
+    let text = search.search.to_ascii_lowercase();
+    let mut lowered = String::new();
     let filter = move |row: RegistryRow<'_>| {
         let mut has_text = |name: &str| {
             name.clone_into(&mut lowered);

@@ -19,8 +19,10 @@ pub(crate) async fn change(
     path: Result<Path<(String, String)>, PathRejection>,
     body: Result<LimitedJson<MetadataBody>, ApiError>,
 ) -> Result<Json<ChildRow>, ApiError> {
-    let (Path((name, id)), LimitedJson(body)) = (path?, body?);
-    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    let Path((name, id)) = path?;
+    let LimitedJson(body) = body?;
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
     if let Some(key) = body.remove.iter().find(|key| body.set.contains_key(*key)) {
         return Err(ApiError::bad_request(
             "malformed_request",

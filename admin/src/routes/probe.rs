@@ -107,7 +107,8 @@ async fn ready(
 
 /// Names a child of each kind whose states the first unready hub cannot decode, with its error.
 fn undecodable_states(node: &NodeHandle, place: &str) -> Option<ApiError> {
-    let (why, hubs) = (NotReady::UndecodableStates, node.hubs());
+    let why = NotReady::UndecodableStates;
+    let hubs = node.hubs();
     let layer = Layer::of(hubs.iter().find(|hub| hub.readiness() == Err(why))?);
     let symptoms = layer.vitals().symptoms(layer.now()).into_iter().filter(|it| it.check == why.code());
     let details = symptoms.map(|it| it.message).reduce(|all, next| format!("{all}; {next}"))?;

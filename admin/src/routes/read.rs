@@ -36,7 +36,8 @@ pub(crate) async fn child(
     path: Result<Path<(String, String)>, PathRejection>,
 ) -> Result<Json<ChildRow>, ApiError> {
     let Path((name, id)) = path?;
-    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
     let lookup = hub.child(&id).lookup().ok_or_else(|| unknown_child(&hub, &id))?;
     Ok(Json(encode::child(&hub, &lookup, false)))
 }
@@ -58,7 +59,8 @@ pub(crate) async fn registry(
     path: Result<Path<String>, PathRejection>,
     page: Result<Query<Page>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let (Path(name), Query(page)) = (path?, page?);
+    let Path(name) = path?;
+    let Query(page) = page?;
     let hub = hub(&node, &name)?;
     if page.exact
         && let Err(why) = hub.readiness()
@@ -69,7 +71,8 @@ pub(crate) async fn registry(
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), why, hint));
     }
     let after = page.after.as_deref().map(child_id).transpose()?;
-    let (limit, exact) = (page.limit.unwrap_or(usize::MAX), page.exact);
+    let limit = page.limit.unwrap_or(usize::MAX);
+    let exact = page.exact;
     // An export omits shards (the ordinary children that host durable children), because nodes create the shards for
     // their own store themselves.
     let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(process_hub_durable::is_shard));

@@ -64,7 +64,8 @@ pub(crate) async fn unset_setting(
     path: HubPath,
     body: Body<UnsetBody>,
 ) -> Result<Json<SettingsRow>, ApiError> {
-    let (Path(name), LimitedJson(body)) = (path?, body?);
+    let Path(name) = path?;
+    let LimitedJson(body) = body?;
     hub(&node, &name)?.operator().unset_setting(&body.name).await?;
     settings(State(node), Ok(Path(name))).await
 }
@@ -78,7 +79,8 @@ pub(crate) async fn change_setting(
     path: HubPath,
     body: Body<SettingBody>,
 ) -> Result<Json<SettingsRow>, ApiError> {
-    let (Path(name), LimitedJson(body)) = (path?, body?);
+    let Path(name) = path?;
+    let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
     if let Ok(check) = Layer::of(&hub).resource::<SettingCheck>("admin") {
         check.0(&hub, &body.name, &body.value)
@@ -141,7 +143,9 @@ pub(crate) async fn cluster_size(
     query: Result<Query<WaitParams>, QueryRejection>,
     body: Body<SizeBody>,
 ) -> Result<Json<Done>, ApiError> {
-    let (Path(name), Query(query), LimitedJson(body)) = (path?, query?, body?);
+    let Path(name) = path?;
+    let Query(query) = query?;
+    let LimitedJson(body) = body?;
     if !query.force {
         crate::reports::quorum::check_size(&hub(&node, &name)?, body.size)?;
     }
@@ -153,7 +157,8 @@ pub(crate) async fn drain(
     path: HubPath,
     wait: Result<Query<WaitParams>, QueryRejection>,
 ) -> Result<Json<DrainedRow>, ApiError> {
-    let (Path(name), Query(wait)) = (path?, wait?);
+    let Path(name) = path?;
+    let Query(wait) = wait?;
     let hub = hub(&node, &name)?;
     let left = hub.operator().drain(wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT)).await?;
     Ok(drained(&hub, left))
@@ -164,7 +169,8 @@ pub(crate) async fn leave(
     path: HubPath,
     wait: Result<Query<WaitParams>, QueryRejection>,
 ) -> Result<Json<DrainedRow>, ApiError> {
-    let (Path(name), Query(wait)) = (path?, wait?);
+    let Path(name) = path?;
+    let Query(wait) = wait?;
     let hub = hub(&node, &name)?;
     let limit = wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT);
     let left = if wait.force {
@@ -186,12 +192,15 @@ pub(crate) async fn migrate(
     path: Result<Path<(String, String)>, PathRejection>,
     body: Body<MigrateBody>,
 ) -> Result<Json<MigratedRow>, ApiError> {
-    let (Path((name, id)), LimitedJson(body)) = (path?, body?);
-    let (hub, id, to) = (hub(&node, &name)?, child_id(&id)?, node_id(&body.to)?);
+    let Path((name, id)) = path?;
+    let LimitedJson(body) = body?;
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
+    let to = node_id(&body.to)?;
     wait_until_registered(&hub, std::slice::from_ref(&id)).await;
     let pid = hub.operator().migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT)).await?;
-    let (id, node) = (id.to_string(), pid.node.to_string());
-    Ok(Json(MigratedRow { status: Status::Ok, id, node, pid: pid.to_string() }))
+    let node = pid.node.to_string();
+    Ok(Json(MigratedRow { status: Status::Ok, id: id.to_string(), node, pid: pid.to_string() }))
 }
 
 pub(crate) async fn explain(
@@ -207,7 +216,8 @@ pub(crate) async fn plan(
     path: HubPath,
     body: Body<PlanBody>,
 ) -> Result<Json<PlanRow>, ApiError> {
-    let (Path(name), LimitedJson(body)) = (path?, body?);
+    let Path(name) = path?;
+    let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
     let change = match body {
         PlanBody::Join { node, weight, labels } => {

@@ -38,7 +38,8 @@ async fn subscribe_to_child(
     path: Result<Path<(String, String)>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let Path((name, id)) = path?;
-    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
     // Check that the child exists, because a mistyped id would otherwise give a stream that stays empty.
     kind_of(&hub, &id, DEFAULT_CALL_TIMEOUT).await?;
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
@@ -58,8 +59,10 @@ async fn of_durable(
     resume: Result<Query<Resume>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let (Path((name, kind, id)), Query(resume)) = (path?, resume?);
-    let (after, durables) = (resumes_after(&headers, resume.after.as_deref())?, durables(&node, &name)?);
+    let Path((name, kind, id)) = path?;
+    let Query(resume) = resume?;
+    let after = resumes_after(&headers, resume.after.as_deref())?;
+    let durables = durables(&node, &name)?;
     streams.serve_events(client, durable_events::<AnyJson>(&durables, &kind, &id, after).await.map_err(failed)?).await
 }
 

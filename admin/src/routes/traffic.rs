@@ -23,7 +23,8 @@ pub(crate) async fn traffic(
 ) -> Result<Json<TrafficRow>, ApiError> {
     answer_peers(&node);
     let hub = hub(&node, &path?.0)?;
-    let (layer, durables) = (Layer::of(&hub), hub.durables());
+    let layer = Layer::of(&hub);
+    let durables = hub.durables();
     let others = Vec::from_iter(hub.members().iter().map(|it| it.node.clone()).filter(|it| *it != hub.member().node));
     let answers =
         join_all(others.iter().map(|name| peers::ask::<BTreeMap<String, Traffic>>(&hub, name, peers::TRAFFIC)));

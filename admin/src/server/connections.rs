@@ -101,7 +101,8 @@ async fn serve_connection(
     let (client, socket) = Client::of(stream);
     let mut socket = TimeoutStream::new(socket);
     socket.set_write_timeout(Some(CLIENT_TIMEOUT));
-    let (mut socket, is_plain): (Io, _) = (Box::pin(socket), protocol.handshake.is_none());
+    let mut socket: Io = Box::pin(socket);
+    let is_plain = protocol.handshake.is_none();
     if let Some(handshake) = protocol.handshake {
         let Ok(Ok(encrypted)) = timeout(CLIENT_TIMEOUT, handshake(socket, visitor.address())).await else {
             return tracing::debug!(target: LOG, "a client's TLS handshake has not been completed");
@@ -112,12 +113,15 @@ async fn serve_connection(
         let _ = timeout(CLIENT_TIMEOUT, Box::pin(reject_for_unset_clock(socket))).await;
         return;
     }
-    let (router, has_asked) = (TowerToHyperService::new(router), AtomicBool::new(false));
+    let router = TowerToHyperService::new(router);
+    let has_asked = AtomicBool::new(false);
     let service = service_fn(|mut request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(visitor.clone());
         request.extensions_mut().insert(client.clone());
-        let (handler, client, visitor) = (router.call(request), client.clone(), visitor.clone());
+        let handler = router.call(request);
+        let client = client.clone();
+        let visitor = visitor.clone();
         async move {
             // The first bytes of an encrypted answer are not known, so they cannot be sent early.
             let answer = if is_plain { client.run_handler(handler).await } else { handler.await };

@@ -95,7 +95,8 @@ impl Lobby {
                 break lobby_slot.ok();
             }
         };
-        let (state, places) = (Mutex::new(SlotState::Unauthenticated(lobby_slot)), self.slots.clone());
+        let state = Mutex::new(SlotState::Unauthenticated(lobby_slot));
+        let places = self.slots.clone();
         let connection = Arc::new(OpenConnection {
             from,
             opened_at: Instant::now(),
@@ -255,7 +256,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flood_is_evicted_at_once_and_blocks_no_probe() {
         let mut lobby = Lobby::new(LOBBY, 1);
-        let (began, probe, mut crowd) = (Instant::now(), lobby.enter(at("10.0.1.1")).await, Vec::new());
+        let began = Instant::now();
+        let probe = lobby.enter(at("10.0.1.1")).await;
+        let mut crowd = Vec::new();
         for n in 0..LOBBY + 20 {
             crowd.push(lobby.enter(at(&format!("10.0.0.{}", n % 4))).await);
         }
@@ -266,7 +269,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_unauthenticated_connections_are_evicted_after_their_grace() {
         let mut lobby = Lobby::new(2, 0);
-        let (waiting, candidate) = (lobby.enter(at("::1")).await, lobby.enter(at("::1")).await);
+        let waiting = lobby.enter(at("::1")).await;
+        let candidate = lobby.enter(at("::1")).await;
         let waits = tokio::spawn(async move { waiting.acquire_slot().await });
         let began = Instant::now();
         let last = lobby.enter(at("::1")).await;

@@ -9,7 +9,8 @@ pub fn beyond_64_bits(json: &str) -> Option<&str> {
 
 /// The JSON text with `7` in place of each `7.0`, which is an integer to JSON Schema.
 pub fn without_zero_fractions(json: &str) -> String {
-    let (mut plain, mut copied) = (String::new(), 0);
+    let mut plain = String::new();
+    let mut copied = 0;
     for (at, number) in numbers(json) {
         if let Some(whole) = number.trim_end_matches('0').strip_suffix('.').filter(|_| number.ends_with('0')) {
             plain.extend(json.get(copied..at + whole.len()));
@@ -29,7 +30,8 @@ fn numbers(json: &str) -> impl Iterator<Item = (usize, &str)> {
             rest = skip_string(text)?;
         }
         let end = rest.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c)).unwrap_or(rest.len());
-        let (at, (number, after)) = (json.len() - rest.len(), rest.split_at_checked(end)?);
+        let at = json.len() - rest.len();
+        let (number, after) = rest.split_at_checked(end)?;
         rest = after;
         Some((at, number))
     })

@@ -12,7 +12,8 @@ const OBJECT_BYTES: usize = 640;
 /// Estimates the bytes that `json` takes as a [`Value`]. It allocates nothing, and accepts any text.
 #[must_use]
 pub fn in_memory(json: &str) -> usize {
-    let (mut rest, mut bytes) = (json, json.len().saturating_add(VALUE_BYTES));
+    let mut rest = json;
+    let mut bytes = json.len().saturating_add(VALUE_BYTES);
     while let Some((at, mark)) = rest.bytes().enumerate().find(|(_, byte)| b"\",:[{".contains(byte)) {
         rest = &rest[at + 1..];
         let more = match mark {

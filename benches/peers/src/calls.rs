@@ -27,7 +27,8 @@ pub const LARGE_CALLERS: usize = 8;
 pub async fn local() -> Result<()> {
     let node = Node::builder("caller").listen("127.0.0.1:0").start().await?;
     let ours = children(&open(&node).await?).await?;
-    let (mut kameo, mut ractor) = (Vec::new(), Vec::new());
+    let mut kameo = Vec::new();
+    let mut ractor = Vec::new();
     for _ in 0..ACTORS {
         kameo.push(<Echo as Spawn>::spawn(Echo));
         ractor.push(<Echo as ractor::Actor>::spawn(None, Echo, ()).await?.0);
@@ -53,11 +54,13 @@ pub async fn remote() -> Result<()> {
     }
     report("remote-64", median(rounds));
 
-    let (mut large, began) = (JoinSet::new(), Instant::now());
+    let mut large = JoinSet::new();
+    let began = Instant::now();
     for child in ours.iter().skip(1).take(LARGE_CALLERS) {
         let child = child.clone();
         large.spawn(async move {
-            let (payload, mut calls) = (Bytes::from(vec![7; LARGE]), 0_u32);
+            let payload = Bytes::from(vec![7; LARGE]);
+            let mut calls = 0_u32;
             while began.elapsed() < SPAN {
                 child.echo(payload.clone()).await;
                 calls += 1;
@@ -116,7 +119,8 @@ async fn children(hub: &Hub) -> Result<Vec<ChildRef<Echo>>> {
 
 /// Runs one round, and returns its rate in thousands of calls a second.
 async fn rate(actors: &[impl Address], callers: usize) -> f64 {
-    let (began, mut tasks) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut tasks = JoinSet::new();
     for actor in actors.iter().cycle().take(callers) {
         let actor = actor.clone();
         tasks.spawn(async move {
@@ -133,7 +137,8 @@ async fn rate(actors: &[impl Address], callers: usize) -> f64 {
 
 /// The median time of a small call, in microseconds.
 async fn latency(actor: impl Address) -> f64 {
-    let (mut times, end) = (Vec::new(), Instant::now() + SPAN);
+    let mut times = Vec::new();
+    let end = Instant::now() + SPAN;
     while Instant::now() < end {
         let began = Instant::now();
         actor.echo(vec![7; SMALL].into()).await;

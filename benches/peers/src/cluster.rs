@@ -40,7 +40,8 @@ impl Cluster {
 
     /// Starts children through the first node, and returns the seconds until all nodes see all of them.
     fn start_children(&mut self, count: usize) -> Result<f64> {
-        let (began, placed) = (now(), format!("placed {} {count}", self.nodes.len()));
+        let began = now();
+        let placed = format!("placed {} {count}", self.nodes.len());
         self.nodes[0].send(&format!("start {count}"))?;
         let answered = self.nodes[0].line()?.parse()?;
         Ok(ask(&mut self.nodes, &placed)?.into_iter().fold(answered, f64::max) - began)
@@ -102,9 +103,11 @@ pub fn rest(size: usize) -> Result<()> {
     report(&format!("agree-{size}"), began.elapsed().as_secs_f64());
     cluster.start_children(100 * size)?;
     std::thread::sleep(REST);
-    let (began, before) = (Instant::now(), ask(&mut cluster.nodes, "processor")?);
+    let began = Instant::now();
+    let before = ask(&mut cluster.nodes, "processor")?;
     std::thread::sleep(REST);
-    let (span, after) = (began.elapsed(), ask(&mut cluster.nodes, "processor")?);
+    let span = began.elapsed();
+    let after = ask(&mut cluster.nodes, "processor")?;
     let used = after.iter().sum::<f64>() - before.iter().sum::<f64>();
     report(&format!("rest-{size}"), 100.0 * used / size as f64 / span.as_secs_f64());
     Ok(())
@@ -113,7 +116,8 @@ pub fn rest(size: usize) -> Result<()> {
 /// Reports the median time from starting a child on one idle node until another node finds the child. The three nodes
 /// share this process.
 pub async fn visible() -> Result<()> {
-    let (mut nodes, mut hubs): (Vec<NodeHandle>, Vec<Hub>) = (Vec::new(), Vec::new());
+    let mut nodes: Vec<NodeHandle> = Vec::new();
+    let mut hubs: Vec<Hub> = Vec::new();
     for n in 1..=3 {
         let seed = nodes.first().map(|node| node.listens_at().to_string());
         let node = Node::builder(format!("n{n}")).listen("127.0.0.1:0").join(seed).start().await?;
@@ -125,7 +129,8 @@ pub async fn visible() -> Result<()> {
     }
     let mut times = Vec::new();
     for n in 0..300 {
-        let (id, mut events): (ChildId, _) = (format!("c{n}").parse()?, hubs[2].events());
+        let id: ChildId = format!("c{n}").parse()?;
+        let mut events = hubs[2].events();
         let began = Instant::now();
         hubs[0].start_children([ChildSpec::of::<Echo>(id.clone(), ())?]).initiate().await?;
         while let Some(event) = events.next().await {

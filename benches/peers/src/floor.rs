@@ -45,7 +45,9 @@ pub async fn server() -> Result<()> {
 
 /// The microseconds of each echo that these callers get within [`SPAN`].
 async fn times(addr: String, callers: usize, len: usize) -> Result<Vec<f64>> {
-    let (mut streams, mut tasks, mut times) = (Vec::new(), JoinSet::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut tasks = JoinSet::new();
+    let mut times = Vec::new();
     for _ in 0..callers {
         streams.push(TcpStream::connect(addr.as_str()).await?);
     }
@@ -63,7 +65,8 @@ async fn call(mut stream: TcpStream, len: usize, pause: Option<Duration>, end: I
     stream.set_nodelay(true)?;
     let mut message = vec![7; len];
     message[..4].copy_from_slice(&u32::try_from(len)?.to_le_bytes());
-    let (mut buffer, mut times) = (vec![0; LARGE + 1], Vec::new());
+    let mut buffer = vec![0; LARGE + 1];
+    let mut times = Vec::new();
     while Instant::now() < end {
         let began = Instant::now();
         stream.write_all(&message).await?;

@@ -130,7 +130,9 @@ async fn start(hub: Hub, count: usize) -> Result<f64> {
 
 /// Waits until all children run on `nodes` nodes and no longer move. Returns the time of the last change.
 fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
-    let (began, mut counts, mut changed) = (Instant::now(), hub.copies_by_node(), now());
+    let began = Instant::now();
+    let mut counts = hub.copies_by_node();
+    let mut changed = now();
     while counts.len() != nodes || counts.values().sum::<usize>() != children || now() < changed + QUIET.as_secs_f64() {
         if began.elapsed() > LIMIT {
             return Err(format!("after {LIMIT:?} the placement is {counts:?}").into());
@@ -138,7 +140,8 @@ fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
         std::thread::sleep(POLL);
         let latest = hub.copies_by_node();
         if latest != counts {
-            (counts, changed) = (latest, now());
+            counts = latest;
+            changed = now();
         }
     }
     Ok(changed)

@@ -85,7 +85,8 @@ pub fn take_used(task: usize) -> f64 {
 
 pub async fn remote_calls() -> Result<()> {
     let (host, children) = pair(node("caller", None).await?, "timed-node").await?;
-    let (mut host, mut used) = ([host], [[0.0; 2]; 3]);
+    let mut host = [host];
+    let mut used = [[0.0; 2]; 3];
     // The first round only warms up.
     for calls in [CALLS / 10, CALLS] {
         make(&children, CALLERS, calls).await;

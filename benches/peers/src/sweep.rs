@@ -12,7 +12,8 @@ pub fn seeds() -> Result<()> {
     let mut simulator = Command::new(std::env::current_exe()?.with_extension("sim"));
     let began = Instant::now();
     let output = simulator.args(["sweep", "--seeds", &format!("0..{SEEDS}")]).output()?;
-    let (took, summary) = (began.elapsed().as_secs_f64(), String::from_utf8(output.stdout)?);
+    let took = began.elapsed().as_secs_f64();
+    let summary = String::from_utf8(output.stdout)?;
     let inputs = summary.split(", ").find_map(|part| part.strip_suffix(" inputs")?.parse::<f64>().ok());
     let inputs = inputs.filter(|_| output.status.success()).ok_or(format!("the sweep has failed: {summary}"))?;
     report("sweep-seeds", f64::from(SEEDS) / took);

@@ -41,7 +41,10 @@ const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
 ];
 
 pub fn run(mut options: &[&str]) -> Result<()> {
-    let (mut before, mut pairs, mut picture, mut chosen) = (None, 5, None, Vec::new());
+    let mut before = None;
+    let mut pairs = 5;
+    let mut picture = None;
+    let mut chosen = Vec::new();
     loop {
         options = match options {
             [] => break,
@@ -52,7 +55,8 @@ pub fn run(mut options: &[&str]) -> Result<()> {
             _ => return Err(usage().into()),
         };
     }
-    let (now, mut figures) = (std::env::current_exe()?, Figures::new());
+    let now = std::env::current_exe()?;
+    let mut figures = Figures::new();
     for turn in 0..pairs {
         for (_, measurement, sides) in MEASUREMENTS.iter().filter(|(name, ..)| chosen.contains(name)) {
             // Alternate the order, so that neither build always runs on a machine that the other has warmed.

@@ -88,7 +88,8 @@ struct Source<'a> {
 
 impl Source<'_> {
     fn add_to(&self, line: &mut Vec<OsString>) -> Result<File, String> {
-        let (name, mut values) = (input::display_name(self.path), ValueResolver::default());
+        let name = input::display_name(self.path);
+        let mut values = ValueResolver::default();
         let (mut file, flags) = self.parse(&mut values)?;
         for (key, value) in flags {
             let wrong = |problem: &str| format!("{name}: {key}: {problem}");
@@ -121,7 +122,8 @@ impl Source<'_> {
     }
 
     fn parse(&self, values: &mut ValueResolver) -> Result<(File, Table), String> {
-        let (name, text) = (input::display_name(self.path), self.text);
+        let name = input::display_name(self.path);
+        let text = self.text;
         let invalid = |error: toml::de::Error| {
             let line = error.span().map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
             // The usual description quotes the line.
@@ -192,7 +194,8 @@ fn is_shell_script(file: &Table, program: &str, at: &str) -> bool {
 impl File {
     /// Returns the tables, and the flags.
     pub(crate) fn parse(document: Spanned<DeTable<'_>>) -> Result<(Self, Table), toml::de::Error> {
-        let (mut file, mut flags) = (Self::deserialize(Deserializer::from(document.clone()))?, Table::new());
+        let mut file = Self::deserialize(Deserializer::from(document.clone()))?;
+        let mut flags = Table::new();
         for (key, value) in Table::deserialize(Deserializer::from(document))? {
             match (key.as_str(), value) {
                 ("hub", Value::Table(hub)) => file.hub = hub,

@@ -35,7 +35,8 @@ fn the_manual_shows_every_subcommand() {
 fn time_and_size_help_names_units() {
     for command in Cli::command().get_subcommands() {
         for arg in command.get_arguments() {
-            let (name, help) = (arg.get_id().as_str(), arg.get_help().map(ToString::to_string).unwrap_or_default());
+            let name = arg.get_id().as_str();
+            let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
             if ["timeout", "delay", "days", "_mb"].iter().any(|end| name.ends_with(end)) {
                 let has_unit = ["seconds", "days", "mebibytes"].iter().any(|unit| help.contains(unit));
                 assert!(has_unit, "{} {name}: {help}", command.get_name());

@@ -27,7 +27,8 @@ fn row(arg: &Arg) -> String {
 fn tables(command: &Command, shown: &str) -> String {
     let mut tables: Vec<(&str, String)> = Vec::new();
     for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
-        let (heading, row) = (arg.get_help_heading().unwrap_or("Argument"), row(arg));
+        let heading = arg.get_help_heading().unwrap_or("Argument");
+        let row = row(arg);
         if matches!(arg.get_long(), Some("help" | "version")) || shown.contains(&row) {
             continue;
         }
@@ -52,7 +53,8 @@ fn the_reference_is_current() {
     let mut program = super::command().disable_help_subcommand(true);
     program.build();
     let find = |name: &str| program.find_subcommand(name).unwrap();
-    let (common, of_node) = (tables(find("pause"), ""), tables(find("node"), ""));
+    let common = tables(find("pause"), "");
+    let of_node = tables(find("node"), "");
     let old = std::fs::read_to_string(PAGE).unwrap();
     let mut page = format!("{}{GENERATED_MARKER}{common}", old.split_once(GENERATED_MARKER).unwrap().0);
     for (heading, names) in groups::COMMANDS {

@@ -27,7 +27,8 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
     let first = Client::from_args(&args.client)?;
     let others = args.others.iter().map(|address| first.for_peer(address));
     let named = std::iter::once(Ok(first.clone())).chain(others).collect::<Outcome<Vec<_>>>()?;
-    let (mut nodes, mut failures) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut failures = Vec::new();
     fetch_all_reports(&named, &mut nodes, &mut failures);
     if nodes.is_empty() {
         return Err(failures.swap_remove(0).1);
@@ -86,7 +87,8 @@ fn fetch_all_reports(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut
 
 fn fetch_report(client: &Client) -> Outcome<Report> {
     let health = client.health()?;
-    let (asked, checkup) = (SystemTime::now(), none_if_unknown_route::<CheckupRow>(client.get("/v1/checkup"))?);
+    let asked = SystemTime::now();
+    let checkup = none_if_unknown_route::<CheckupRow>(client.get("/v1/checkup"))?;
     let ahead_ms = checkup.as_ref().map(|checkup| checkup.ahead_ms(asked));
     let hub = |row: HubRow| {
         let path = format!("/v1/hubs/{}", encode_segment(&row.name));

@@ -107,7 +107,8 @@ fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
 }
 
 fn delete(child: &DurableId) -> Outcome {
-    let (hub, DurableId { kind, id, .. }) = (resolve_hub(&child.at)?, child);
+    let hub = resolve_hub(&child.at)?;
+    let DurableId { kind, id, .. } = child;
     let (answer, text) = match hub.get::<StoredRow>(&path(child)) {
         Err(failure) if failure.code() == "no_record" => {
             selectors::report_absent(kind, id)?;
@@ -127,7 +128,8 @@ fn delete(child: &DurableId) -> Outcome {
 }
 
 fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) -> Outcome {
-    let (hub, path) = (resolve_hub(&child.at)?, format!("{}/requests/{}", path(child), encode_segment(request)));
+    let hub = resolve_hub(&child.at)?;
+    let path = format!("{}/requests/{}", path(child), encode_segment(request));
     let (answer, verb): (Value, _) = match fails {
         true => (hub.post(&format!("{path}/fail"), &json!({}), WAIT)?, "has failed"),
         false => (hub.delete(&path, &json!({}), WAIT)?, "is dropped"),
@@ -196,7 +198,8 @@ fn list(args: &DurableList) -> Outcome {
         return durable_data::states(&hub, kind, args);
     }
     let prefix = durable_data::parameter("prefix", args.prefix.as_deref());
-    let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(usize::MAX));
+    let mut after = args.after.clone();
+    let mut left = args.limit.unwrap_or(usize::MAX);
     while left > 0 && !is_closed() {
         let from = durable_data::parameter("after", after.as_deref());
         let page: IdsRow =

@@ -18,7 +18,8 @@ fn age(since_ms: u64) -> String {
 }
 
 pub(super) fn inbox(args: &DurableInbox) -> Outcome {
-    let (hub, is_json) = (resolve_hub(&args.at)?, args.at.client.json);
+    let hub = resolve_hub(&args.at)?;
+    let is_json = args.at.client.json;
     if args.sql {
         let schema: InboxSchemaRow = hub.get("/inbox-schema")?;
         if is_json {
@@ -28,13 +29,16 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
         return Ok(());
     }
     let Some(kind) = &args.kind else { return backlog(&hub, is_json) };
-    let (mut after, mut found, mut changed) = (args.number.unwrap_or(0).saturating_sub(1), 0, 0);
+    let mut after = args.number.unwrap_or(0).saturating_sub(1);
+    let mut found = 0;
+    let mut changed = 0;
     while !is_closed() {
         let page: InboxPageRow =
             hub.get(&format!("/inbox/{}?parked={}&after={after}", encode_segment(kind), args.parked))?;
         let chosen: Vec<_> = page.messages.iter().filter(|it| args.number.is_none_or(|n| it.number == n)).collect();
         let Some(last) = chosen.last() else { break };
-        (after, found) = (last.number, found + chosen.len());
+        after = last.number;
+        found = found + chosen.len();
         let body = NumbersBody { numbers: chosen.iter().map(|it| it.number).collect() };
         match (args.retry, args.drop) {
             (true, _) => changed += hub.post::<InboxChangedRow>("/inbox", &body, WAIT)?.changed,
@@ -59,7 +63,8 @@ fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     // An older node lacks this route.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
     flaw.iter().for_each(|flaw| warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy")));
-    let (all, mut rows) = (hub.get::<InboxRow>("/inbox")?, table::borderless(["KIND", "WAITING", "OLDEST", "PARKED"]));
+    let all = hub.get::<InboxRow>("/inbox")?;
+    let mut rows = table::borderless(["KIND", "WAITING", "OLDEST", "PARKED"]);
     if is_json {
         return print_json(&all);
     }
@@ -80,7 +85,8 @@ fn print(row: &InboxMessage, is_json: bool) -> Outcome {
         return print_json(row);
     }
     let InboxMessage { number, id, message, attempts, .. } = row;
-    let (fate, message) = (if row.parked { "parked" } else { "waiting" }, message.replace(['\n', '\r'], " "));
+    let fate = if row.parked { "parked" } else { "waiting" };
+    let message = message.replace(['\n', '\r'], " ");
     line(format_args!("{number} to {id} ({fate}, sent {} ago): {message}", age(row.sent_ms)));
     row.error.iter().for_each(|error| line(format_args!("  attempt {attempts} has failed: {error}")));
     Ok(())

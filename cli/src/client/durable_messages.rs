@@ -14,7 +14,9 @@ use crate::output::{is_closed, line, warn};
 
 /// Prints the children of a kind that have unsent or parked messages, one per line as they arrive.
 pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
-    let (hub, mut query, mut is_empty) = (resolve_hub(args)?, Some(String::new()), true);
+    let hub = resolve_hub(args)?;
+    let mut query = Some(String::new());
+    let mut is_empty = true;
     while let Some(after) = query.filter(|_| !is_closed()) {
         let page: SendersRow = hub.get(&format!("/senders/{}{after}", encode_segment(kind)))?;
         for row in &page.senders {
@@ -64,8 +66,10 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
 
 /// Redelivers or drops messages. It changes nothing if one of them needs `--force`.
 pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
-    let (hub, path) = (resolve_hub(&choice.child.at)?, path(&choice.child.kind, &choice.child.id));
-    let (mut numbers, mut doubtful) = (Vec::from_iter(choice.number), None);
+    let hub = resolve_hub(&choice.child.at)?;
+    let path = path(&choice.child.kind, &choice.child.id);
+    let mut numbers = Vec::from_iter(choice.number);
+    let mut doubtful = None;
     each(&hub, &path, |row| {
         // The node refuses to redeliver an ask, and gives the reason if the operator has named one.
         if row.ask && redelivers {

@@ -13,7 +13,8 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
 
 pub(super) fn limit(args: &DurableLimit) -> Outcome {
-    let (hub, paused) = (resolve_hub(&args.at)?, (args.pause || args.resume).then_some(args.pause));
+    let hub = resolve_hub(&args.at)?;
+    let paused = (args.pause || args.resume).then_some(args.pause);
     let body =
         LimitsBody { per_hour: args.rate.map(Rate::hourly), concurrency: args.concurrency, paused, reset: args.reset };
     let changed = args.activity.as_ref().filter(|_| body != LimitsBody::default());
@@ -38,7 +39,8 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
     for ActivityRow { name, per_hour, concurrency, paused, overridden } in all.activities {
         let rate = per_hour.map_or("-".to_owned(), |attempts| Rate::per_hour(attempts).to_string());
         let concurrency = concurrency.map_or("-".to_owned(), |attempts| attempts.to_string());
-        let (source, state) = (if overridden { "operator" } else { "program" }, if paused { "paused" } else { "on" });
+        let source = if overridden { "operator" } else { "program" };
+        let state = if paused { "paused" } else { "on" };
         rows.add_row([name.as_str(), rate.as_str(), concurrency.as_str(), source, state]);
     }
     table::print(&rows);
@@ -57,13 +59,16 @@ pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
 
 /// The warning for a child with more requests than its node lists.
 fn unlisted(row: &StoredRow) -> Option<String> {
-    let (listed, count) = (row.pending.len(), row.unlisted_pending?);
+    let listed = row.pending.len();
+    let count = row.unlisted_pending?;
     Some(format!("{count} further requests keep their back-offs: repeat the command once these {listed} have ended"))
 }
 
 /// Retries one request, or all listed ones that wait for a retry.
 pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
-    let (hub, path, mut retried) = (resolve_hub(&child.at)?, path(child), Vec::new());
+    let hub = resolve_hub(&child.at)?;
+    let path = path(child);
+    let mut retried = Vec::new();
     let requests = match only {
         Some(request) => vec![request.to_owned()],
         None => {

@@ -18,8 +18,10 @@ fn value(given: Option<&String>) -> Option<IndexValue> {
 
 /// Prints the children with their values, one per line as they arrive.
 pub(super) fn search(args: &DurableSearch) -> Outcome {
-    let (hub, path) = (resolve_hub(&args.at)?, format!("/search/{}", encode_segment(&args.kind)));
-    let (mut after, mut left) = (None::<String>, args.limit.unwrap_or(usize::MAX));
+    let hub = resolve_hub(&args.at)?;
+    let path = format!("/search/{}", encode_segment(&args.kind));
+    let mut after = None::<String>;
+    let mut left = args.limit.unwrap_or(usize::MAX);
     while left > 0 && !is_closed() {
         let search = json!({
             "name": args.name, "equal": value(args.value.as_ref()), "prefix": args.prefix,
@@ -69,8 +71,11 @@ fn explain_no_hit(hub: &HubClient, path: &str, args: &DurableSearch) -> Outcome 
 }
 
 pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
-    let (hub, path) = (resolve_hub(args)?, format!("/reindex/{}", encode_segment(kind)));
-    let (mut next, mut written, mut failed) = (Some(json!({})), 0, 0);
+    let hub = resolve_hub(args)?;
+    let path = format!("/reindex/{}", encode_segment(kind));
+    let mut next = Some(json!({}));
+    let mut written = 0;
+    let mut failed = 0;
     while let Some(body) = next {
         let step: Reindexed =
             hub.post(&path, &body, WAIT).map_err(|failure| failure.with_context(format_args!("{written} indexed")))?;
@@ -80,7 +85,8 @@ pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
                 false => line(format_args!("{id}: {error}")),
             }
         }
-        (written, failed) = (written + step.written, failed + step.failed.len());
+        written = written + step.written;
+        failed = failed + step.failed.len();
         next = step.next.map(|after| json!({"after": after}));
     }
     line(if args.client.json { json!({"written": written}).to_string() } else { format!("{written} indexed") });

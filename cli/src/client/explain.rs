@@ -16,7 +16,8 @@ use crate::output::{escaped, line};
 use crate::programs;
 
 pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
-    let (hub, id) = (resolve_hub(&args.at)?, encode_segment(&args.id));
+    let hub = resolve_hub(&args.at)?;
+    let id = encode_segment(&args.id);
     let of_durable = |kind: String| {
         hub.get(&format!("/durable/{}/{id}/explain", encode_segment(&kind))).map(|why| (why, Some(kind)))
     };

@@ -117,7 +117,8 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, afte
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let stream = Stream::open(&hub, "/events")?;
-    let (mut shown, mut pause) = (BTreeMap::<String, ChildRow>::new(), Duration::ZERO);
+    let mut shown = BTreeMap::<String, ChildRow>::new();
+    let mut pause = Duration::ZERO;
     while stream.next()?.is_some() && stream.discard_lines_for(pause)? {
         let began = Instant::now();
         let mut rows: RegistryRows = match hub.get("/registry") {
@@ -139,7 +140,8 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
         });
         rows.retain(|_, row| !row.is_shard || args.at.client.json);
         for (id, row) in &rows {
-            let (before, places) = (shown.get(id), &row.placements);
+            let before = shown.get(id);
+            let places = &row.placements;
             let state = match (row.stale, places.is_empty()) {
                 (true, _) => "stale",
                 (false, true) => "waiting",

@@ -35,7 +35,8 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
 
 /// Warns of a pair such as `tag = blue`, which is valid, but does not set the tag.
 pub(super) fn warn_of_spaces(key: &str, value: &str) {
-    let (bare_key, bare_value) = (key.trim(), value.trim());
+    let bare_key = key.trim();
+    let bare_value = value.trim();
     if (bare_key, bare_value) != (key, value) {
         warn(format_args!("the key `{key}` and its value `{value}` keep their spaces: write {bare_key}={bare_value}"));
     }

@@ -128,7 +128,8 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
     );
     let shows_shards = args.shards || args.kind.as_ref().is_some_and(|kind| durable.contains(kind));
     rows.retain(|_, row| row.is_shard == shows_shards || args.at.client.json && !args.shards);
-    let (total, stale) = (rows.len(), rows.values().any(|row| row.stale));
+    let total = rows.len();
+    let stale = rows.values().any(|row| row.stale);
     let wanted = |row: &ChildRow| {
         args.tag.as_ref().is_none_or(|tag| has_tag(row, tag))
             && args.kind.as_ref().is_none_or(|kind| row.spec.as_ref().is_some_and(|spec| spec.kind == *kind))

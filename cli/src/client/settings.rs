@@ -17,7 +17,8 @@ use crate::output::{line, warn};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
-    let (hub, timeout) = (resolve_hub(&args.at)?, Duration::from_millis(args.timeout));
+    let hub = resolve_hub(&args.at)?;
+    let timeout = Duration::from_millis(args.timeout);
     let unset = args.unset.as_deref().map(str::trim);
     let settings = match (&args.set, unset) {
         (Some(change), _) => {

@@ -126,7 +126,10 @@ pub(super) fn batches<'a>(
     mapping: Option<&Mapping>,
     room: [usize; 2],
 ) -> Outcome<Vec<&'a [NewChild]>> {
-    let (mut batches, mut rest, mut used, mut count) = (Vec::new(), children, [0; 2], 0);
+    let mut batches = Vec::new();
+    let mut rest = children;
+    let mut used = [0; 2];
+    let mut count = 0;
     for child in children {
         let mut json = serde_json::to_string(child).map_err(Failure::failed)? + ",";
         if let Some(entry) = mapping.and_then(|mapping| mapping.get_key_value(&child.id)) {
@@ -136,9 +139,12 @@ pub(super) fn batches<'a>(
         if (used[0] + own[0] > room[0] || used[1] + own[1] > room[1]) && count > 0 {
             let (batch, after) = rest.split_at(count);
             batches.push(batch);
-            (rest, used, count) = (after, [0; 2], 0);
+            rest = after;
+            used = [0; 2];
+            count = 0;
         }
-        (used, count) = ([used[0] + own[0], used[1] + own[1]], count + 1);
+        used = [used[0] + own[0], used[1] + own[1]];
+        count += 1;
     }
     batches.push(rest);
     Ok(batches)
@@ -160,7 +166,8 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
         metadata.insert(key.to_owned(), Value::from(value));
     }
     let given = args.args.as_deref().map_or(Ok(Value::Null), |text| parse_json_argument("--args", text))?;
-    let (requires, mapping) = (args.requires.clone(), BTreeMap::from([(id.to_owned(), args.on.clone())]));
+    let requires = args.requires.clone();
+    let mapping = BTreeMap::from([(id.to_owned(), args.on.clone())]);
     let child =
         NewChild { id: id.to_owned(), kind: kind.to_owned(), args: given, args_hex: None, restart, metadata, requires };
     Ok(Manifest::from_child(child, (!args.on.is_empty()).then_some(mapping)))

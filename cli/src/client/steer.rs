@@ -199,7 +199,8 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
 
 /// Runs `process-hub leave-hub`: moves all children off a node, and removes the node from the hub.
 pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
-    let (force, args) = (args.force, &args.drain);
+    let force = args.force;
+    let args = &args.drain;
     let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "leave-hub")?;
     let children = children_noun(&hub);
     if !force
@@ -289,7 +290,8 @@ fn confirm_lost_labels(hub: &HubClient, kept: &[String]) -> Outcome {
             && !others.values().any(|node| spec.requires.iter().all(|label| node.labels.contains(label)))
     });
     let Some(first) = stranded.next() else { return Ok(()) };
-    let (count, lost) = (1 + stranded.count(), lost.join(" "));
+    let count = 1 + stranded.count();
+    let lost = lost.join(" ");
     confirm_risk(&format!("without {lost}, {count} children have no node and lose their states, such as {}", first.id))
 }
 

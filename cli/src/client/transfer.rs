@@ -106,7 +106,8 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
             Err(_) => missing.push(child.clone()),
         }
     }
-    let (mut imported, mut errors) = (0, Vec::new());
+    let mut imported = 0;
+    let mut errors = Vec::new();
     for children in
         batches(&missing, manifest.mapping.as_ref(), MAX_BATCH_BYTES)?.into_iter().filter(|batch| !batch.is_empty())
     {

@@ -47,7 +47,8 @@ impl NodeProcesses {
     pub(crate) fn new(verbose: bool) -> Outcome<NodeProcesses> {
         let running = Running::default();
         let interrupted = Arc::new(AtomicBool::new(false));
-        let (theirs, interrupt_flag) = (running.clone(), interrupted.clone());
+        let theirs = running.clone();
+        let interrupt_flag = interrupted.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(Failure::failed)?;
         thread::spawn(move || {
             let why = runtime.block_on(async { process_hub_admin::Signals::new().next().await });
@@ -96,7 +97,9 @@ impl NodeProcesses {
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| Failure::failed(format!("cannot start a process: {error}")))?;
-        let (os_pid, stdout, stderr) = (child.id(), child.stdout.take(), child.stderr.take());
+        let os_pid = child.id();
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         locked(&self.running).insert(name.to_owned(), child);
         if let Some(stderr) = stderr {
             let log = Log::default();

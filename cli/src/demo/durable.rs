@@ -29,10 +29,12 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     story.print("the tally `reminder` sets an alarm that adds 1 in three seconds");
 
     story.step(&format!("{CALLERS} callers send {CALLS} calls to {TALLIES} tallies; each call has a key, and is repeated until it is answered"));
-    let (answered, repeats) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let answered = AtomicUsize::new(0);
+    let repeats = AtomicUsize::new(0);
     let send = |number: usize| {
         until("a call is answered", 2 * WAIT_LIMIT, || {
-            let (node, path) = (&current()[number % NAMES.len()], format!("t{}/call", number % TALLIES));
+            let node = &current()[number % NAMES.len()];
+            let path = format!("t{}/call", number % TALLIES);
             let reply = ask(node, &path, Some(&format!("call-{number}")), &json!({ "add": number }));
             reply.map_err(|failure| (repeats.fetch_add(1, Ordering::Relaxed), failure.to_string()).1)
         })?;

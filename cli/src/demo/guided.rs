@@ -169,7 +169,8 @@ fn lamps_placed(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
     for node in nodes {
         let seen = copies(node)?;
         for n in 1..=LAMP_COUNT {
-            let (id, at) = (format!("lamp-{n}"), assigned_node(n));
+            let id = format!("lamp-{n}");
+            let at = assigned_node(n);
             let wanted: Vec<&str> = up.iter().copied().filter(|name| *name == at).collect();
             let places: Vec<&str> = seen.get(&id).into_iter().flatten().map(|place| place.node.as_str()).collect();
             if places != wanted {

@@ -107,7 +107,9 @@ fn move_under_load(
     story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], rows));
     let movers = before.iter().filter(|(id, (at, _))| after[*id].0 != *at).count();
     story.check(movers > 0, &format!("{movers} children moved, after {took} all registries agree"))?;
-    let (mut attempted, mut acknowledged, mut longest) = (0, 0, Duration::ZERO);
+    let mut attempted = 0;
+    let mut acknowledged = 0;
+    let mut longest = Duration::ZERO;
     let mut wrong = Vec::new();
     for (turn, (id, held)) in ledger.iter_mut().enumerate() {
         let tally = tallies.get(id).copied().unwrap_or_default();
@@ -146,7 +148,9 @@ fn a_crash(
         all_see_each_other(&survivors)?;
         agreed_placements(&survivors, CHILD_COUNT)
     })?;
-    let (mut kept, mut restarted, mut right) = (0, 0, true);
+    let mut kept = 0;
+    let mut restarted = 0;
+    let mut right = true;
     for (id, held) in ledger {
         let holds = read_counter(&survivors[0], id)?;
         let lost = before[id].0 == "n4";
@@ -185,7 +189,8 @@ impl Callers {
         let stop = Arc::new(AtomicBool::new(false));
         let workers = (0..Self::WORKERS).map(|worker| {
             let ids: Vec<String> = ids.iter().skip(worker).step_by(Self::WORKERS).cloned().collect();
-            let (stop, through) = (stop.clone(), through.clone());
+            let stop = stop.clone();
+            let through = through.clone();
             thread::spawn(move || call_all(&through, &ids, &stop))
         });
         Callers { workers: workers.collect(), stop }

@@ -43,10 +43,13 @@ impl Network {
 
     /// Starts forwarding the proxy's connections to the node at `target`, except those from nodes that are cut off.
     pub(crate) fn open(&self, door: Proxy, target: &str) {
-        let (network, target) = (self.clone(), target.to_owned());
+        let network = self.clone();
+        let target = target.to_owned();
         thread::spawn(move || {
             for stream in door.listener.incoming().map_while(Result::ok) {
-                let (network, name, target) = (network.clone(), door.name.clone(), target.clone());
+                let network = network.clone();
+                let name = door.name.clone();
+                let target = target.clone();
                 // Ignore errors: the nodes notice a failed link themselves.
                 thread::spawn(move || network.forward(stream, &name, &target));
             }
@@ -88,7 +91,8 @@ impl Network {
             return Ok(());
         }
         far.write_all(first)?;
-        let (back_from, back_to) = (far.try_clone()?, near.try_clone()?);
+        let back_from = far.try_clone()?;
+        let back_to = near.try_clone()?;
         thread::spawn(move || pump(back_from, back_to));
         pump(near, far);
         Ok(())

@@ -182,7 +182,8 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     let strays = back
         .filter(|(id, places)| places[0].pid != after[*id][0].pid && !MINORITY.contains(&after[*id][0].node.as_str()));
     story.check(strays.count() == 0, "children moved to n4 and n5 alone: what need not move stays")?;
-    let (mut kept, mut right) = (0, true);
+    let mut kept = 0;
+    let mut right = true;
     for turn in (1..=CHECKED_COUNTERS).filter(|turn| before[&order_id(*turn)][0].pid == after[&order_id(*turn)][0].pid)
     {
         let counter_value = read_counter(&nodes[4], &order_id(turn))?;

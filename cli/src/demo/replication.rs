@@ -54,7 +54,8 @@ fn calls(story: &mut Story, nodes: &[Node], copies: &Copies) -> Outcome {
     let mut rows = table::borderless(["CHILD", "ACTIVE ON", "PASSIVE ON", "ASKED OF", "MESSAGE", "VALUE"]);
     let mut right = true;
     for turn in 1..=CHECKED_COUNTERS {
-        let (id, asked) = (order_id(turn), &nodes[turn % nodes.len()]);
+        let id = order_id(turn);
+        let asked = &nodes[turn % nodes.len()];
         let counter_value = add_to_counter(asked, &id, 100 + turn)?;
         right &= is_expected_count(counter_value, turn)
             && is_expected_count(read_counter(&nodes[(turn + 1) % nodes.len()], &id)?, turn);
@@ -101,7 +102,8 @@ fn active_copies_die(
     });
     story.table(&node_count_table(["NODE", "WAS ACTIVE", "PROMOTED", "ACTIVE", "PASSIVE"], rows));
     let promoted = orphans.iter().all(|id| {
-        let (stood_by, serves) = (place(&before[*id], Role::Passive), place(&after[*id], Role::Active));
+        let stood_by = place(&before[*id], Role::Passive);
+        let serves = place(&after[*id], Role::Active);
         stood_by.map(|place| &place.pid) == serves.map(|place| &place.pid)
     });
     let text = format!(
@@ -121,7 +123,9 @@ fn active_copies_die(
 
 /// Checks that counters active on a surviving node kept their values, and that promoted passive copies start at 0.
 fn counts_after_the_kill(story: &mut Story, survivors: &[Node], orphans: &[&String]) -> Outcome {
-    let (mut kept, mut restarted, mut right) = (0, 0, true);
+    let mut kept = 0;
+    let mut restarted = 0;
+    let mut right = true;
     for turn in 1..=CHECKED_COUNTERS {
         let id = order_id(turn);
         let counter_value = read_counter(&survivors[turn % survivors.len()], &id)?;

@@ -23,7 +23,8 @@ impl Manifest {
         for (child, line) in self.children.iter().zip(&self.entry_lines) {
             let nodes = self.mapping.as_ref().and_then(|mapping| mapping.get(&child.id));
             if let Err(problem) = check_spec(child).and_then(|()| check_nodes(nodes.map(Vec::as_slice), hub)) {
-                let (name, id) = (self.name.as_deref().unwrap_or_default(), &child.id);
+                let name = self.name.as_deref().unwrap_or_default();
+                let id = &child.id;
                 let text = format!("the manifest {name} cannot be used: line {line}: child `{id}`: {problem}");
                 return Err(Failure::usage(text).hint("nothing was started"));
             }
@@ -120,7 +121,8 @@ fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'
 /// children that an operator has stopped, and would also apply half-finished edits.
 pub(crate) async fn warn_of_edits(hub: Hub, mut file: WatchedFile) {
     loop {
-        let (path, hub) = (file.changed().await, hub.clone());
+        let path = file.changed().await;
+        let hub = hub.clone();
         let check = move || match read_for_node(&path)
             .and_then(|read| read.check_against_hub(hub.config()).map(|()| read))
         {

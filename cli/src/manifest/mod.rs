@@ -176,7 +176,8 @@ fn of_entries(entries: Vec<Entry>, mut values: ValueResolver) -> Result<Manifest
         return Err("it has no entries".to_owned());
     }
     check_counts(&entries)?;
-    let (mut children, mut lines) = (Vec::new(), Vec::new());
+    let mut children = Vec::new();
+    let mut lines = Vec::new();
     let mut mapping = Mapping::new();
     let mut seen = HashSet::new();
     for entry in entries {
@@ -207,7 +208,8 @@ fn of_entries(entries: Vec<Entry>, mut values: ValueResolver) -> Result<Manifest
 
 /// Validates the `count` field of every entry, before any entry is expanded into that many children.
 fn check_counts(entries: &[Entry]) -> Result<(), String> {
-    let (mut children, mut added) = (0_usize, 0_usize);
+    let mut children = 0_usize;
+    let mut added = 0_usize;
     for entry in entries {
         let Some(Located { line, value: count }) = entry.count else { continue };
         let id = &entry.id.value;
@@ -247,7 +249,8 @@ fn is_json(text: &str) -> bool {
 }
 
 fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
-    let (id_at, kind_at) = (entry.id.line, entry.kind.line);
+    let id_at = entry.id.line;
+    let kind_at = entry.kind.line;
     Kind::new(&entry.kind.value).map_err(|error| format!("line {kind_at}: {error}"))?;
     let id = |n: usize| {
         entry.count.as_ref().map_or_else(|| entry.id.value.clone(), |_| entry.id.value.replace("{n}", &n.to_string()))
@@ -256,14 +259,13 @@ fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
         .map(id)
         .map(|id| {
             ChildId::new(&id).map_err(|error| format!("line {id_at}: {error}"))?;
-            let (kind, args, metadata) = (entry.kind.value.clone(), entry.args.clone(), entry.metadata.clone());
             Ok(NewChild {
                 id,
-                kind,
-                args,
+                kind: entry.kind.value.clone(),
+                args: entry.args.clone(),
                 args_hex: entry.args_hex.clone(),
                 restart: entry.restart,
-                metadata,
+                metadata: entry.metadata.clone(),
                 requires: entry.requires.clone(),
             })
         })

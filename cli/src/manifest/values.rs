@@ -7,7 +7,8 @@ use crate::written::{LITERAL_PREFIX, Role, ValueResolver};
 
 pub(super) fn resolve(entry: &mut Entry, values: &mut ValueResolver) -> Result<(), String> {
     let Entry { id, kind, args, metadata, requires, nodes, count, .. } = entry;
-    let (line, is_literal) = (id.line, id.value.starts_with(LITERAL_PREFIX));
+    let line = id.line;
+    let is_literal = id.value.starts_with(LITERAL_PREFIX);
     let names = [("id", &mut id.value), ("kind", &mut kind.value)].into_iter();
     let names = names.chain(requires.iter_mut().map(|label| ("requires", label)));
     for (field, text) in names.chain(nodes.iter_mut().map(|node| ("nodes", node))) {

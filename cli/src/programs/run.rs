@@ -104,7 +104,9 @@ impl Job {
         hub: &Hub,
         declare: impl Fn() -> F,
     ) {
-        let (mut seen, mut logged, mut has_served) = (None, None, false);
+        let mut seen = None;
+        let mut logged = None;
+        let mut has_served = false;
         while hub.is_alive() && hub.readiness() != Err(NotReady::Leaving) {
             has_served |= hub.readiness().is_ok();
             let status = Some(self.status(hub, has_served, &declare).await);

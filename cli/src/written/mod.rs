@@ -134,7 +134,8 @@ impl Walk<'_, '_> {
     }
 
     fn value(&mut self, outer: &[&str], key: &str, value: &mut Spanned<DeValue<'_>>) -> Result<(), String> {
-        let (mut keys, line) = (outer.to_vec(), self.lines.line_number_at(value.span().start));
+        let mut keys = outer.to_vec();
+        let line = self.lines.line_number_at(value.span().start);
         keys.push(key);
         match value.get_mut() {
             DeValue::Table(table) => self.table(&keys, table)?,

@@ -81,7 +81,8 @@ impl Reader<'_> {
     }
 
     fn expand(&mut self, text: &str) -> Result<String, String> {
-        let (mut expanded, mut copied) = (String::new(), 0);
+        let mut expanded = String::new();
+        let mut copied = 0;
         for rest in placeholder_candidates(text) {
             if let Some((name, after)) = split_variable_reference(rest) {
                 expanded.push_str(&text[copied..text.len() - rest.len()]);

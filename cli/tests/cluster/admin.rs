@@ -146,7 +146,8 @@ fn configured_token_is_required() {
         401,
         "unauthorized",
     );
-    let (url, right) = (format!("{}/v1/members", node.admin), "Bearer 0123456789abcdef0123456789abcdef");
+    let url = format!("{}/v1/members", node.admin);
+    let right = "Bearer 0123456789abcdef0123456789abcdef";
     assert_eq!(raw("GET", &url, &[("authorization", right)], None).0, 200);
     assert!(run(&["members", "--admin", &node.admin, "--token-file", path]).status.success());
     let refused = run(&["members", "--admin", &node.admin]);
@@ -180,7 +181,8 @@ fn the_page_needs_no_token_but_passes_the_other_checks() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
-    let (node, local) = (Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]), Node::start("n2", &[]));
+    let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
+    let local = Node::start("n2", &[]);
     // Expect `connection: close` for the page: it needs no token, so its requests must not keep connections open and
     // use up the slots that operators need.
     let page = "200 OK|content-security-policy: default-src 'none';|frame-ancestors 'none'|nosniff|connection: close";
@@ -240,7 +242,8 @@ fn large_registry_lists_whole_or_paged() {
     let (status, whole) = node.get("/v1/hubs/demo/registry");
     let whole: BTreeSet<String> = whole.as_object().unwrap().keys().cloned().collect();
     assert_eq!((status, whole.len()), (200, 5_000));
-    let (mut paged, mut after) = (BTreeSet::new(), String::new());
+    let mut paged = BTreeSet::new();
+    let mut after = String::new();
     loop {
         let from = if after.is_empty() { String::new() } else { format!("&after={after}") };
         let (_, page) = node.get(&format!("/v1/hubs/demo/registry?limit=1111{from}"));

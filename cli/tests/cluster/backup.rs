@@ -46,7 +46,8 @@ pub(crate) fn fails(node: &Node, args: &[&str], status: i32, words: &str) {
 #[test]
 fn a_restore_reuses_no_number_and_erases_later_children() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, file) = (alone(dir.path()), dir.path().join("backup.jsonl").display().to_string());
+    let node = alone(dir.path());
+    let file = dir.path().join("backup.jsonl").display().to_string();
     let pay = |to: &str, amount: i64| call(&node, "s", &json!({"pay": {"to": to, "amount": amount}}));
     pay("z", 1);
     reaches(&node, "z", 1);
@@ -80,7 +81,8 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
 #[test]
 fn a_move_loses_nothing_while_alarms_pay() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (url(dir.path(), "old.db"), url(dir.path(), "new.db"));
+    let old = url(dir.path(), "old.db");
+    let new = url(dir.path(), "new.db");
     let [n1, n2] = cluster_with(["n1", "n2"], &["--store", &old]);
     call(&n1, "z", &json!({"add": 1_000}));
     (0..8).for_each(|nth| call(&n1, "c", &json!({"pay": {"to": "z", "amount": 1, "after_ms": nth * 1_500}})));
@@ -102,7 +104,8 @@ fn a_move_loses_nothing_while_alarms_pay() {
 #[test]
 fn children_move_to_postgres_are_restored_there_and_move_back() {
     let (dir, Some(postgres)) = (tempfile::tempdir().unwrap(), crate::support::new_database("moves")) else { return };
-    let (sqlite, file) = (url(dir.path(), "store.db"), dir.path().join("backup.jsonl").display().to_string());
+    let sqlite = url(dir.path(), "store.db");
+    let file = dir.path().join("backup.jsonl").display().to_string();
     let restart = |[n1, n2]: [Node; 2], store: &str| {
         let n2 = n2.restart(&["--store", store, "--join", &n1.listen]);
         n2.ready();
@@ -148,7 +151,8 @@ fn children_move_to_postgres_are_restored_there_and_move_back() {
 #[test]
 fn a_damaged_record_does_not_keep_the_others_from_a_backup() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, file) = (alone(dir.path()), dir.path().join("backup").display().to_string());
+    let node = alone(dir.path());
+    let file = dir.path().join("backup").display().to_string();
     assert_prints(&node, &["durable", "import", FIXTURE], "3 imported");
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     database
@@ -168,7 +172,8 @@ fn a_damaged_record_does_not_keep_the_others_from_a_backup() {
 #[test]
 fn an_unfinished_restore_lasts_until_it_is_repeated() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, copy) = (alone(dir.path()), dir.path().join("copy").display().to_string());
+    let node = alone(dir.path());
+    let copy = dir.path().join("copy").display().to_string();
     let fixture = std::fs::read_to_string(FIXTURE).unwrap();
     for (text, status, words) in [
         (fixture.replace(r#""backup_of":"demo","#, "").replace(r#","backup_of":"demo""#, ""), 2, "not one backup"),

@@ -76,7 +76,8 @@ fn a_batch_with_something_wrong_starts_nothing() {
 fn port_in_use_is_reported() {
     let node = Node::start("n1", &[]);
     let admin = node.admin.strip_prefix("http://").unwrap();
-    let (listen, free) = (node.listen.as_str(), "127.0.0.1:0");
+    let listen = node.listen.as_str();
+    let free = "127.0.0.1:0";
     fails(&["node", "--name", "n2", "--listen", listen, "--admin", free], 1, &[listen, "in use", "another port"]);
     fails(&["node", "--name", "n2", "--listen", free, "--admin", admin], 1, &[admin, "in use", "--admin off"]);
     assert_eq!(node.get("/v1/health").0, 200);

@@ -20,7 +20,8 @@ fn proxy(node: &Node) -> (String, String) {
     let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
         .with_safe_default_protocol_versions();
     let config = config.unwrap().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key).unwrap();
-    let (acceptor, behind) = (TlsAcceptor::from(Arc::new(config)), node.admin.replace("http://", ""));
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let behind = node.admin.replace("http://", "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let addr = listener.local_addr().unwrap();

@@ -89,7 +89,8 @@ impl Callers {
 
     /// Waits until every counter has answered a new call, and more starts have succeeded.
     fn await_progress(&self) {
-        let (now, known) = (self.began.elapsed(), self.known());
+        let now = self.began.elapsed();
+        let known = self.known();
         let is_new = |addition: &Addition| addition.asked >= now && addition.value.is_some();
         until("every counter answers", || {
             let count = self.additions.lock().unwrap().values().filter(|all| all.iter().any(is_new)).count();
@@ -115,7 +116,8 @@ impl Callers {
     fn add(&self, caller: u64, pause: Duration) {
         let mut dice = ChaCha8Rng::seed_from_u64(self.seed ^ (caller + 1) << 32);
         while self.is_running() {
-            let (counter, amount) = (dice.random_range(0..COUNTERS), dice.random_range(1..1_i64 << 44));
+            let counter = dice.random_range(0..COUNTERS);
+            let amount = dice.random_range(1..1_i64 << 44);
             let url = format!("{}{CHILDREN}/c{counter}/call?timeout_ms=1500", self.some_admin(&mut dice));
             let asked = self.began.elapsed();
             let (status, answer) = http::ask_within(CALL, "POST", &url, &json!({ "add": amount }));
@@ -241,7 +243,8 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
                 cluster.heal();
             }
             4 => {
-                (faults.paused, faults.cut_off) = (faults.paused + 1, faults.cut_off + 1);
+                faults.paused += 1;
+                faults.cut_off += 1;
                 let there: Vec<&str> = NAMES.into_iter().filter(|name| *name != NAMES[other]).collect();
                 *faults.ways.entry(cluster.cut(&[NAMES[other]], &there, dice)).or_default() += 1;
                 cluster.signal(one, Signal::STOP);
@@ -296,7 +299,8 @@ fn callers_see_single_instances_on_five_hosts() {
 
 fn run(between: &str, links: impl Links) {
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (seed, seconds) = (number("BLACKBOX_SEED", 1), number("BLACKBOX_SECONDS", 0));
+    let seed = number("BLACKBOX_SEED", 1);
+    let seconds = number("BLACKBOX_SECONDS", 0);
     eprintln!("BLACKBOX_SEED={seed} BLACKBOX_SECONDS={seconds}, {between}");
     let partition = std::env::var("BLACKBOX_PARTITION").unwrap_or_else(|_| "majority:5".to_owned());
     let mut cluster = Cluster::new(links, &NAMES, &[&TIMES[..], &["--partition", &partition]].concat());
@@ -330,7 +334,9 @@ fn run(between: &str, links: impl Links) {
     callers.history.lock().unwrap().judge(&part).unwrap();
 
     let additions = callers.additions.lock().unwrap();
-    let (mut answered, mut asked, mut instances) = (0, 0, 0);
+    let mut answered = 0;
+    let mut asked = 0;
+    let mut instances = 0;
     for counter in 0..COUNTERS {
         let id = format!("c{counter}");
         let values: BTreeSet<i64> = nodes

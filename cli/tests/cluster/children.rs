@@ -30,7 +30,8 @@ fn children_are_reachable_from_every_node() {
 fn awaited_start_is_visible_locally() {
     let nodes = cluster(["n1", "n2", "n3"]);
     for turn in 0..12 {
-        let (node, id) = (&nodes[turn % 3], format!("c{turn}"));
+        let node = &nodes[turn % 3];
+        let id = format!("c{turn}");
         start_counters(node, &id, 1);
         let (status, row) = node.get(&format!("{CHILDREN}/{id}0"));
         assert_eq!((status, row["placements"].as_array().unwrap().len()), (200, 1), "{row}");

@@ -31,7 +31,8 @@ fn json_lines(node: &Node, args: &[&str]) -> Vec<Value> {
 #[test]
 fn a_job_skips_strangers_and_repeats_no_effect() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, list) = (alone(dir.path()), dir.path().join("ids"));
+    let node = alone(dir.path());
+    let list = dir.path().join("ids");
     await_protocol_6(&node);
     let odd = "t:\"%/\u{202e}é";
     ["t:a", "t:b", odd].into_iter().for_each(|id| call(&node, id, &json!({"add": 1})));
@@ -63,7 +64,8 @@ fn a_job_skips_strangers_and_repeats_no_effect() {
 #[test]
 fn a_closed_pipe_ends_a_listing_quietly_and_lets_a_job_finish() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, list) = (alone(dir.path()), dir.path().join("ids"));
+    let node = alone(dir.path());
+    let list = dir.path().join("ids");
     ["a", "b"].into_iter().for_each(|id| call(&node, id, &json!({"add": 1})));
     fs::write(&list, "a\nb\n").unwrap();
     let job = ["call-each", "tally", ADD, "--key", "k", "--at-once", "1", "--ids-from", list.to_str().unwrap()];
@@ -117,7 +119,9 @@ fn program() -> Command {
 fn measure(node: &Node, args: &[&str], output: &Path) -> Cost {
     // This resets the node's peak.
     let _ = fs::write(format!("/proc/{}/clear_refs", node.os_pid()), "5");
-    let (mut command, began, mut peak) = (program(), Instant::now(), 0);
+    let mut command = program();
+    let began = Instant::now();
+    let mut peak = 0;
     command.arg("durable").args(args).args(["--admin", &node.admin]).stdin(Stdio::null());
     let errors = output.with_extension("errors");
     let mut child =

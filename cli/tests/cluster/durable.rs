@@ -78,7 +78,8 @@ fn a_key_with_escapes_is_found_after_the_upgrade_to_protocol_6() {
 #[test]
 fn an_export_of_format_1_is_imported_whole() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, fixture) = (on(dir.path()), std::fs::read_to_string(FIXTURE).unwrap());
+    let node = on(dir.path());
+    let fixture = std::fs::read_to_string(FIXTURE).unwrap();
     let copy = dir.path().join("copy.jsonl");
     let import = |text: &[u8]| {
         std::fs::write(&copy, text).unwrap();
@@ -138,7 +139,8 @@ fn a_store_that_was_not_built_in_names_its_feature() {
 #[cfg(feature = "postgres")]
 #[test]
 fn unreachable_postgres_is_explained_without_its_password() {
-    let (dir, closed) = (tempfile::tempdir().unwrap(), crate::support::ports::closed());
+    let dir = tempfile::tempdir().unwrap();
+    let closed = crate::support::ports::closed();
     std::fs::write(dir.path().join("url"), format!("\u{feff}postgres://u:secret@{closed}/d\r\n")).unwrap();
     let node = Node::start("n1", &["--store-file", dir.path().join("url").to_str().unwrap()]);
     let answer = until("the node has tried its store", || {

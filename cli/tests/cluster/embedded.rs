@@ -177,7 +177,8 @@ impl Durable for Invoice {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_name_a_failing_activity_a_nearly_full_child_and_abandoned_calls() {
-    let (dir, (node, listener, url)) = (tempfile::tempdir().unwrap(), shop().await);
+    let dir = tempfile::tempdir().unwrap();
+    let (node, listener, url) = shop().await;
     let hub = node.hub(HubConfig::new("bills".parse().unwrap())).state_store(Sqlite::open(dir.path().join("db")));
     let hub = hub.durable::<Invoice>().start().await.unwrap();
     Admin::new(node).serve(listener).unwrap();

@@ -59,7 +59,8 @@ fn restarted_node_gets_a_new_incarnation() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 60);
     agreed(&[&n1, &n2, &n3], 60);
-    let (addr, old) = (n3.listen.clone(), boot_of(&n1, "n3"));
+    let addr = n3.listen.clone();
+    let old = boot_of(&n1, "n3");
     n3.kill();
     // Restart immediately, possibly before the other nodes detect the crash.
     let n3 = Node::start("n3", &["--listen", &addr, "--join", &n1.listen]);
@@ -256,7 +257,8 @@ fn node_survives_an_unwritable_log() {
     use crate::support::http;
     use crate::support::process::PROGRAM;
 
-    let (unread, full) = (Stdio::piped(), std::fs::File::options().write(true).open("/dev/full").unwrap().into());
+    let unread = Stdio::piped();
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap().into();
     for log in [unread, full] {
         let args = ["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--log", "trace"];
         let mut command = Command::new(PROGRAM);

@@ -48,7 +48,8 @@ fn with_disk(dir: &Path, name: &str, join: &str, more: &[&str]) -> Node {
 
 #[test]
 fn a_node_without_the_peers_on_its_disk_is_reported() {
-    let (dir, wrong) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let dir = tempfile::tempdir().unwrap();
+    let wrong = ports::closed().to_string();
     let start = |name, join: &str| with_disk(dir.path(), name, join, &[]);
     // n3 has once been the last node, which must not excuse it later.
     let n3 = start("n3", &wrong);
@@ -70,7 +71,8 @@ fn a_node_without_the_peers_on_its_disk_is_reported() {
 
 #[test]
 fn the_last_node_expects_its_peers_at_a_new_address() {
-    let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let dir = tempfile::tempdir().unwrap();
+    let unused = ports::closed().to_string();
     let n1 = with_disk(dir.path(), "n1", &unused, &[]);
     let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
     start_counters(&n1, "c", 12);
@@ -83,7 +85,8 @@ fn the_last_node_expects_its_peers_at_a_new_address() {
 
 #[test]
 fn a_roll_a_cold_start_and_a_scale_down_raise_no_false_alarm() {
-    let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let dir = tempfile::tempdir().unwrap();
+    let unused = ports::closed().to_string();
     let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let start = |name: &str, join: &str| with_disk(dir.path(), name, join, &["--store", &store]);
     let start_all = || {
@@ -254,7 +257,8 @@ fn a_build_with_test_features_is_reported() {
 /// The fixture of the format: the addresses to join, one in a line.
 #[test]
 fn the_marker_of_a_last_node_keeps_its_format() {
-    let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let dir = tempfile::tempdir().unwrap();
+    let unused = ports::closed().to_string();
     let n1 = with_disk(dir.path(), "n1", &unused, &[]);
     let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
     start_counters(&n1, "c", 12);

@@ -30,7 +30,8 @@ impl Metrics {
     /// If a line is not in the Prometheus text format.
     pub(crate) fn of(node: &Node) -> Self {
         let text = http::text(&format!("{}/metrics", node.admin));
-        let (mut series, mut kinds) = (BTreeMap::new(), BTreeMap::new());
+        let mut series = BTreeMap::new();
+        let mut kinds = BTreeMap::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
             if let Some(words) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = words.split_once(' ').unwrap();
@@ -92,7 +93,8 @@ fn manual_lists_exactly_the_exported_metrics() {
     let listed: BTreeMap<String, String> =
         rows.map(|(name, rest)| (name.to_owned(), rest.split(' ').next().unwrap().to_owned())).collect();
     let names = |of: &BTreeMap<String, String>| of.keys().cloned().collect::<BTreeSet<_>>();
-    let (missing, invented) = (&names(&exported) - &names(&listed), &names(&listed) - &names(&exported));
+    let missing = &names(&exported) - &names(&listed);
+    let invented = &names(&listed) - &names(&exported);
     assert!(
         missing.is_empty() && invented.is_empty(),
         "docs/reference/metrics.md lacks {missing:#?} and invents {invented:#?}"
@@ -128,7 +130,8 @@ fn metrics_match_the_operations_performed() {
     let n3 = Node::start("n3", &["--migration", "hot", "--handover", "--join", &nodes[0].listen]);
     settled(&[&nodes[0], &nodes[1], &n3], 40);
     let came = until("n3 has its share", || {
-        let (places, came) = (agreed(&[&nodes[0], &nodes[1], &n3], 40), Metrics::of(&n3));
+        let places = agreed(&[&nodes[0], &nodes[1], &n3], 40);
+        let came = Metrics::of(&n3);
         let here = places.values().filter(|(at, _)| at == "n3").count();
         when(here > 0 && is(came.get("process_hub_moves_total", &["direction=\"in\""]), here), here)
     });
@@ -150,10 +153,8 @@ fn metrics_match_the_operations_performed() {
         node.logs(&["children have moved", " n3\"", "with_state=0"]);
         until("it counts one member less", || {
             let metrics = Metrics::of(node);
-            let (up, on) = (
-                metrics.get("process_hub_members", &["state=\"up\""]),
-                metrics.get("process_hub_instances", &["on=\"n3\""]),
-            );
+            let up = metrics.get("process_hub_members", &["state=\"up\""]);
+            let on = metrics.get("process_hub_instances", &["on=\"n3\""]);
             when(is(up, 2) && is(on, 0), (up, on))
         });
     }
@@ -241,7 +242,8 @@ async fn start_failure_is_logged_and_explained() {
     n1.logs(&[" WARN ", "cannot read a child's spec", cause]);
     n1.ready();
     let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == cause);
-    let (mut is_explained, began) = (false, Instant::now());
+    let mut is_explained = false;
+    let began = Instant::now();
     while !is_explained {
         assert!(began.elapsed() < WAIT_TIMEOUT, "the other node does not say why");
         for id in (0..20).map(|n| ChildId::new(format!("f{n}")).unwrap()) {
@@ -275,7 +277,8 @@ fn descriptor_exhaustion_is_logged_once() {
     let node = Node::start("n1", &[]);
     let pid = Pid::from_raw(i32::try_from(node.os_pid()).unwrap()).unwrap();
     let open = fs::read_dir(format!("/proc/{}/fd", node.os_pid())).unwrap().count();
-    let (usual, began) = (getrlimit(Resource::Nofile), Instant::now());
+    let usual = getrlimit(Resource::Nofile);
+    let began = Instant::now();
     prlimit(Some(pid), Resource::Nofile, Rlimit { current: Some(open as u64), ..usual }).unwrap();
     // These connections wait in the listen backlog until the node has descriptors to accept them.
     let waiting: Vec<_> = (0..4).map(|_| std::net::TcpStream::connect(&node.listen).unwrap()).collect();

@@ -23,10 +23,12 @@ fn move_once(old: &str, new: &str, flags: &[&str]) {
     doors.cut(&["n1"], &["n2"], &mut rand::SeedableRng::seed_from_u64(0));
     sees(&n1, &["n1"]);
     sees(&n2, &["n2"]);
-    let (acknowledged, has_moved) = ([const { AtomicI64::new(0) }; CALLERS], AtomicBool::new(false));
+    let acknowledged = [const { AtomicI64::new(0) }; CALLERS];
+    let has_moved = AtomicBool::new(false);
     let (status, printed) = thread::scope(|scope| {
         for (id, last) in acknowledged.iter().enumerate() {
-            let (admin, has_moved) = (&n2.admin, &has_moved);
+            let admin = &n2.admin;
+            let has_moved = &has_moved;
             scope.spawn(move || {
                 let url = format!("{admin}{HUB}/durable/tally/t{id}/call?timeout_ms=1000");
                 until("the node refuses calls after the move", || {

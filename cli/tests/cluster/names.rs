@@ -24,7 +24,8 @@ fn duplicate_node_name_exits_with_error() {
     places.keys().for_each(|id| assert_eq!(add(&n1, id, 1), 1));
     let mut manifest = NamedTempFile::new().unwrap();
     manifest.write_all(b"[[child]]\nid = \"more\"\nkind = \"counter\"\n").unwrap();
-    let (before, boot) = ([&n1, &first].map(links), boot_of(&n1, "host"));
+    let before = [&n1, &first].map(links);
+    let boot = boot_of(&n1, "host");
 
     for join in [&n1, &first] {
         let own = ["node", "--name", "host", "--listen", "127.0.0.1:0", "--admin", "off", "--join", &join.listen];

@@ -189,7 +189,8 @@ fn data_files_match_the_newest_fixture() {
 fn flight_records_are_read_to_their_last_step() {
     for fixture in CASES.into_iter().flat_map(fixtures) {
         let then: Value = serde_json::from_slice(&fs::read(fixture.join("replay.json")).unwrap()).unwrap();
-        let (record, mut steps) = (fixture.join("record"), 0);
+        let record = fixture.join("record");
+        let mut steps = 0;
         for file in entries(&record) {
             for item in Segment::open(&fs::read(&file).unwrap()).unwrap().items() {
                 assert!(

@@ -20,7 +20,8 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 #[test]
 fn rules_and_dashboard_name_only_metrics_that_exist() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, store) = (dir.path().join("data"), format!("sqlite:{}", dir.path().join("store.db").display()));
+    let data = dir.path().join("data");
+    let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let node =
         Node::start("n1", &["--data-dir", data.to_str().unwrap(), "--store", &store, "--set", "first_start=true"]);
     start_counters(&node, "c", 1);

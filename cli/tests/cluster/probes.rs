@@ -45,8 +45,9 @@ fn readiness_waits_for_possible_peers() {
     let (node, began) = until("a node is probed during its search", || {
         let began = Instant::now();
         let node = Node::start("n0", &["--listen", &listen]);
-        let (ready, health, (status, text)) =
-            (node.get("/v1/ready"), node.get("/v1/health"), client(&node, &["ready"]));
+        let ready = node.get("/v1/ready");
+        let health = node.get("/v1/health");
+        let (status, text) = client(&node, &["ready"]);
         if status == 0 && began.elapsed() >= SEARCH {
             return Err(text);
         }

@@ -131,7 +131,8 @@ fn three_processes_hold_a_rate_while_one_is_replaced_and_obey_retry_after() {
         runtime.block_on(serve(&Vec::from_iter(flags.split(' '))));
         std::process::exit(0);
     }
-    let (requests, (listener, url)) = (Requests::default(), runtime.block_on(listen()));
+    let requests = Requests::default();
+    let (listener, url) = runtime.block_on(listen());
     let server = axum::Router::new().route("/{key}", post(receive)).with_state(requests.clone());
     runtime.spawn(async move { axum::serve(listener, server).await.unwrap() });
     let count = || requests.lock().unwrap().len();
@@ -144,7 +145,8 @@ fn three_processes_hold_a_rate_while_one_is_replaced_and_obey_retry_after() {
     let file = dir.path().join("store.db").display().to_string();
     let n1 = spawn("n1", &["--store", &file]);
     let joining = ["--store", &file, "--join", &n1.listen];
-    let (n2, n3) = (spawn("n2", &joining), spawn("n3", &joining));
+    let n2 = spawn("n2", &joining);
+    let n3 = spawn("n3", &joining);
     meet(&[&n1, &n2, &n3]);
     for number in 0..150 {
         let path = format!("/v1/hubs/demo/durable/sender/s{number}/call?timeout_ms={TIMEOUT_MS}");
@@ -160,7 +162,8 @@ fn three_processes_hold_a_rate_while_one_is_replaced_and_obey_retry_after() {
     await_requests(600);
 
     let requests = requests.lock().unwrap().split_off(first);
-    let (seconds, times) = (if has_time_limits() { 5 } else { 10 }, Vec::from_iter(requests.iter().map(|(at, _)| *at)));
+    let seconds = if has_time_limits() { 5 } else { 10 };
+    let times = Vec::from_iter(requests.iter().map(|(at, _)| *at));
     let span = Duration::from_secs(seconds);
     let starts = times.iter().enumerate().filter(|(_, from)| times.last().is_some_and(|last| **from + span <= *last));
     let counts = Vec::from_iter(starts.map(|(index, from)| times.partition_point(|at| *at < *from + span) - index));
@@ -212,7 +215,8 @@ async fn top_and_doctor_show_the_failing_attempts_of_another_node() {
     hub.durables().change_limits("post", |limits| limits.rate = Some(Rate::per_second(5))).await.unwrap();
     // This node has no store, so it runs none of the work.
     let n2 = process_hub_tcp::Node::builder("n2").listen("127.0.0.1:0").join([n1.listens_at().as_str()]);
-    let (n2, (listener, admin)) = (n2.start().await.unwrap(), listen().await);
+    let n2 = n2.start().await.unwrap();
+    let (listener, admin) = listen().await;
     let _hub = n2.hub(HubConfig::new("demo".parse().unwrap())).start().await.unwrap();
     Admin::new(n2.clone()).serve(listener).unwrap();
     let shows = |command: &str, parts: &[&str]| {

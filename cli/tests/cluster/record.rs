@@ -37,8 +37,10 @@ fn files(dir: &Path) -> Vec<(String, u64)> {
 fn killed_nodes_record_replays_exactly() {
     const START: &str = r#""act":"start","child":"c1"#;
     let dir = tempfile::tempdir().unwrap();
-    let (records, page) = (dir.path().join("records"), dir.path().join("page.html"));
-    let (records, page) = (records.to_str().unwrap(), page.to_str().unwrap());
+    let records = dir.path().join("records");
+    let page = dir.path().join("page.html");
+    let records = records.to_str().unwrap();
+    let page = page.to_str().unwrap();
     let n1 = Node::start("n1", &[]);
     let n2 = Node::start("n2", &["--join", &n1.listen, "--record", records]);
     meet(&[&n1, &n2]);
@@ -122,7 +124,8 @@ fn bad_record_paths_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "no record at all").unwrap();
-    let (dir, file) = (dir.path().to_str().unwrap(), file.to_str().unwrap());
+    let dir = dir.path().to_str().unwrap();
+    let file = file.to_str().unwrap();
     for (args, words) in [
         (&[file][..], "this is no flight record"),
         (&[dir], "holds no flight records"),

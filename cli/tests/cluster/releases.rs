@@ -74,12 +74,13 @@ async fn start<M: Default + Serialize + DeserializeOwned + Send + 'static>(
     store: &Memory,
 ) -> (NodeHandle, [String; 2]) {
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
-    let (mut config, tokens) = (HubConfig::new("shop".parse().unwrap()), Tokens::default());
+    let mut config = HubConfig::new("shop".parse().unwrap());
+    let tokens = Tokens::default();
     config.first_start = true;
     let hub = node.hub(config).state_store(store.clone()).durable::<Till<M>>().start().await.unwrap();
     tokens.replace([(TOKEN.to_owned(), Grant::new("ann").allow("till", "", Verb::ALL))]).unwrap();
-    let (admin, gateway) =
-        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let admin = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let gateway = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let urls = [&admin, &gateway].map(|listener| format!("http://{}", listener.local_addr().unwrap()));
     Admin::new(node.clone()).serve(admin).unwrap();
     Gateway::new(hub).expose(Exposed::<Till<M>>::new().call::<M>("pay", Some)).tokens(tokens).serve(gateway).unwrap();
@@ -88,7 +89,8 @@ async fn start<M: Default + Serialize + DeserializeOwned + Send + 'static>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeats_survive_a_release_and_an_operator_ends_requests() {
-    let (store, bearer) = (Memory::default(), format!("Bearer {TOKEN}"));
+    let store = Memory::default();
+    let bearer = format!("Bearer {TOKEN}");
     let pay = |[admin, gateway]: &[String; 2], body| {
         let headers = [("idempotency-key", "k"), ("content-type", "application/json"), ("authorization", &bearer)];
         let by_admin = raw("POST", &format!("{admin}/v1/hubs/shop/durable/till/t/call"), &headers[..2], Some(body));

@@ -93,7 +93,8 @@ fn start(dir: Option<TempDir>) -> (Node, TempDir) {
         tokio::runtime::Runtime::new().unwrap().block_on(serve(dir.as_ref()));
         std::process::exit(0);
     }
-    let (mut shell, dir) = (Command::new("sh"), dir.unwrap_or_else(|| TempDir::new().unwrap()));
+    let mut shell = Command::new("sh");
+    let dir = dir.unwrap_or_else(|| TempDir::new().unwrap());
     shell.args(["-c", "exec \"$0\" --exact \"$TEST\" --nocapture"]).arg(std::env::current_exe().unwrap());
     shell.env("TEST", std::thread::current().name().unwrap()).env("BOOKS", dir.path());
     (Node::start_by(shell, "n1", &[]), dir)

@@ -12,7 +12,8 @@ const FIXED: [&str; 2] = ["--max-protocol", "2"];
 
 /// Stops `node` gracefully, then restarts it at the same address with `args`, joining `others`.
 fn restart(node: Node, others: &[&Node], args: &[&str]) -> Node {
-    let (name, listen) = (node.name.clone(), node.listen.clone());
+    let name = node.name.clone();
+    let listen = node.listen.clone();
     node.signal(Signal::TERM);
     let (status, log) = node.ended();
     assert!(status.success(), "{log:#?}");

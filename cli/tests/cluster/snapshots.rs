@@ -64,8 +64,10 @@ fn the_messages_of_an_old_backup_arrive_once() {
 
 #[test]
 fn a_kind_that_no_node_has_is_backed_up_restored_moved_and_erased() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (node, file) = (alone(dir.path()), dir.path().join("backup").display().to_string());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let node = alone(dir.path());
+    let file = dir.path().join("backup").display().to_string();
     call(&node, "a", &json!({"add": 3}));
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     let copy = "INSERT INTO process_hub_children SELECT 'demo/cart', id, shard, version, due, deleted, body \

@@ -25,7 +25,8 @@ fn run_in(dir: &Path, line: &str) -> (bool, String) {
 #[test]
 fn a_backup_spares_the_store_and_a_node_spares_the_backup() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, file) = (alone(dir.path()), |name| path(dir.path(), name));
+    let node = alone(dir.path());
+    let file = |name| path(dir.path(), name);
     call(&node, "a", &json!({"add": 3}));
     std::os::unix::fs::symlink(file("store.db"), file("link")).unwrap();
     for name in ["store.db", "store.db-wal", "store.db-shm", "store.db-journal", "link"] {
@@ -76,8 +77,10 @@ fn each_command_replaces_only_a_file_of_its_own_sort() {
 
 #[test]
 fn a_restore_names_its_effects_and_can_hold_them() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (live, [file, empty]) = (alone(dir.path()), ["backup", "empty"].map(|name| path(dir.path(), name)));
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let live = alone(dir.path());
+    let [file, empty] = ["backup", "empty"].map(|name| path(dir.path(), name));
     let flags = ["--cluster", "drill", "--store", &url(other.path(), "drill.db"), "--set", "first_start=true"];
     let drill = Node::start("drill", &flags);
     drill.ready();
@@ -108,7 +111,8 @@ fn a_restore_names_its_effects_and_can_hold_them() {
 #[test]
 fn a_backup_keeps_the_settings_of_an_operator() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, file) = (alone(dir.path()), path(dir.path(), "backup"));
+    let node = alone(dir.path());
+    let file = path(dir.path(), "backup");
     fs::write(&file, fs::read_to_string(SETTINGS).unwrap().replace("\"rate\":120", "\"rate\":0")).unwrap();
     fails(&node, &["restore", &file, "--force"], 2, "`pay` is too low");
     assert_prints(&node, &["durable", "restore", SETTINGS, "--force"], "restored");

@@ -40,7 +40,8 @@ fn tls_cluster_survives_a_node_loss() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
-    let (n2, n3) = (secured(&certificates, "n2", &join), secured(&certificates, "n3", &join));
+    let n2 = secured(&certificates, "n2", &join);
+    let n3 = secured(&certificates, "n3", &join);
     meet(&[&n1, &n2, &n3]);
     start_counters(&n2, "c", 60);
     agreed(&[&n1, &n2, &n3], 60);
@@ -55,7 +56,8 @@ fn tls_cluster_survives_a_node_loss() {
 #[test]
 fn a_hanging_seed_extends_the_search_with_and_without_tls() {
     // The kernel accepts connections for a process that never does.
-    let (certificates, seed) = (Certificates::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let certificates = Certificates::new();
+    let seed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let seed = seed.local_addr().unwrap().to_string();
     for node in [secured(&certificates, "n1", &["--join", &seed]), Node::start("n2", &["--join", &seed])] {
         wait_for_log(&node, "the connection stays silent");
@@ -147,7 +149,8 @@ fn authorities_made_by_openssl_work() {
 fn authority_can_use_an_existing_directory() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("README"), "ours").unwrap();
-    let (authority, out) = (dir.path().to_str().unwrap(), dir.path().join("n1"));
+    let authority = dir.path().to_str().unwrap();
+    let out = dir.path().join("n1");
     let args = ["certificate", "--name", "n1", "--authority", authority, "--new-authority", "--out"];
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
@@ -175,7 +178,8 @@ fn certificates_and_authority_reload_at_runtime() {
 #[test]
 fn invalid_tls_files_prevent_startup() {
     let certificates = Certificates::new();
-    let (n1, n2) = (certificates.make("n1"), certificates.make("n2"));
+    let n1 = certificates.make("n1");
+    let n2 = certificates.make("n2");
     let fails = |dir: &str, words: &[&str]| {
         let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--tls", dir]);
         let printed = String::from_utf8_lossy(&output.stderr);

@@ -24,7 +24,8 @@ const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 struct Mirror {}
 
 fn headers() -> String {
-    let (name, trace) = (tracing::Span::current().metadata().unwrap().name(), current_trace().unwrap());
+    let name = tracing::Span::current().metadata().unwrap().name();
+    let trace = current_trace().unwrap();
     format!("{name} {} {}", trace.context().unwrap(), trace.context().unwrap().state())
 }
 

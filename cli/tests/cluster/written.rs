@@ -189,7 +189,8 @@ fn a_key_on_one_line_is_named_and_not_printed() {
 #[test]
 fn a_compressed_backup_or_record_is_named() {
     let dir = directory(&[]);
-    let (file, store) = (dir.path().join("file"), format!("sqlite:{}", dir.path().join("db").display()));
+    let file = dir.path().join("file");
+    let store = format!("sqlite:{}", dir.path().join("db").display());
     fs::write(&file, b"\x1f\x8b\x08\0").unwrap();
     let node = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
     node.ready();

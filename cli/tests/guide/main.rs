@@ -128,7 +128,8 @@ fn the_parity_table_names_tests_that_exist() {
 
 /// The names of the functions in `sources` that have a test attribute.
 fn tests(sources: &str) -> BTreeSet<&str> {
-    let (mut names, mut is_test) = (BTreeSet::new(), false);
+    let mut names = BTreeSet::new();
+    let mut is_test = false;
     for line in sources.lines().map(str::trim_start) {
         if ["#[test]", "#[tokio::test", "#[madsim::test"].iter().any(|attribute| line.starts_with(attribute)) {
             is_test = true;

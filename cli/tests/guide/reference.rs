@@ -70,7 +70,8 @@ fn assert_explained<'a>(used: impl Iterator<Item = &'a str>, entries: &BTreeSet<
 
 /// Compares or rewrites the rows after each mark of the page. Each row comes with the index of its table.
 fn assert_current(path: &str, rows: impl Iterator<Item = (usize, [String; 3])>) {
-    let (old, rows) = (read(path), BTreeSet::from_iter(rows));
+    let old = read(path);
+    let rows = BTreeSet::from_iter(rows);
     let mut parts = old.split(MARK);
     let mut page = parts.next().unwrap().to_owned();
     assert_eq!(rows.last().unwrap().0 + 1, parts.clone().count(), "{path} needs one mark for each table");
@@ -96,7 +97,8 @@ fn not_ready() -> String {
 
 #[test]
 fn the_error_codes_are_current() {
-    let (admin, not_ready) = (files("admin/src").join("\n"), not_ready());
+    let admin = files("admin/src").join("\n");
+    let not_ready = not_ready();
     let expand = |[names, status, meaning]: [_; 3]| {
         [if names == "`NotReady::code`" { not_ready.as_str() } else { names }, status, meaning]
     };
@@ -117,7 +119,8 @@ fn the_error_codes_are_current() {
 #[test]
 fn the_findings_are_current() {
     let all = ["admin/src", "cli/src", "driver/src", "durable/src", "transport-tcp/src"].map(files).concat();
-    let (code, not_ready) = (all.join("\n"), not_ready());
+    let code = all.join("\n");
+    let not_ready = not_ready();
     let findings = entries(&code, "Finding");
     // In a file that reports findings, a literal names a check if it has an underscore or stands in a check's place.
     let reports = |file: &&String| ["Symptom", ".symptom(", "ScopedFindings<"].iter().any(|sign| file.contains(sign));
@@ -152,7 +155,8 @@ fn metric(name: &str, kind: &str, help: Option<&str>, above: &str, own: &str) ->
 
 /// The metrics whose names are literals with this `prefix`. The help text is a later literal in the same parentheses.
 fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
-    let (mut rows, mut previous) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut previous = 0;
     for (at, _) in code.match_indices(&format!("\"{prefix}")) {
         let pieces: Vec<_> = code[at + 1..].splitn(7, '"').collect();
         if is_name(pieces[0]) {
@@ -177,13 +181,15 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
 #[test]
 fn the_metrics_are_current() {
     let source = |path| files(path).join("\n");
-    let (measure, stats) = (source("driver/src/event_loop/reporting/measure.rs"), source("driver/src/stats.rs"));
+    let measure = source("driver/src/event_loop/reporting/measure.rs");
+    let stats = source("driver/src/stats.rs");
     let mut rows = named_metrics(measure.split_once("fn describe()").unwrap().1, "process_");
     rows.extend(named_metrics(&source("durable/src"), "process_hub_durable_"));
     rows.extend(named_metrics(&source("admin/src/findings/metric.rs"), "process_"));
     rows.extend(named_metrics(&source("cli/src/metrics.rs"), "process_"));
     // The macro `counters!` makes a metric's name from the field, and its help text from the doc comment.
-    let (mut above, mut own) = (String::new(), String::new());
+    let mut above = String::new();
+    let mut own = String::new();
     for line in stats.split_once("\ncounters! {\n").unwrap().1.lines().take_while(|line| *line != "}") {
         own += &format!("{line}\n");
         let Some(field) = line.strip_suffix(',').filter(|_| !line.starts_with("//")) else { continue };

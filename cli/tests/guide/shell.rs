@@ -19,7 +19,8 @@ pub(crate) fn pages() -> Vec<PathBuf> {
 /// Finds each use of `program` in the pages, whether direct or through `cargo run`. Returns the page and the arguments
 /// of each use.
 pub(crate) fn uses(program: &str) -> Vec<(PathBuf, Vec<String>)> {
-    let (mut found, package) = (Vec::new(), format!("{program}-cli"));
+    let mut found = Vec::new();
+    let package = format!("{program}-cli");
     for page in pages() {
         for words in commands(&fs::read_to_string(&page).unwrap()) {
             let runs_it = |three: &[String]| three == ["--bin", program, "--"] || three == ["-p", &package, "--"];
@@ -48,7 +49,9 @@ pub(crate) fn commands(page: &str) -> Vec<Vec<String>> {
 
 /// The commands of one line, without variable assignments, redirections and the comment.
 fn split(line: &str) -> Vec<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     for c in line.chars().chain([' ']) {
         match (quote, c) {
             (None, '\'' | '"') => quote = Some(c),

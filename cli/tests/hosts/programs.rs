@@ -63,7 +63,8 @@ fn program_never_runs_twice() {
         for round in 0..rounds {
             let (at, old) = settled(&nodes, &script);
             let others: Vec<_> = NAMES.into_iter().filter(|name| *name != NAMES[at]).collect();
-            let (began, way) = (Instant::now(), CUTS[round / 3 % CUTS.len()]);
+            let began = Instant::now();
+            let way = CUTS[round / 3 % CUTS.len()];
             let fault = [Some(Signal::KILL), Some(Signal::STOP), None][round % 3];
             match fault {
                 Some(signal) => nodes[at].signal(signal),
@@ -71,7 +72,8 @@ fn program_never_runs_twice() {
             }
             let mut gone = None;
             let took = until("another node takes over", || {
-                let (is_replaced, now) = (script.log().last() != Some(&old), began.elapsed());
+                let is_replaced = script.log().last() != Some(&old);
+                let now = began.elapsed();
                 let left: Vec<_> = script.processes().into_iter().filter(|process| process.token == old).collect();
                 assert!(!is_replaced || left.is_empty(), "round {round} left {left:?}");
                 gone = gone.or(left.is_empty().then_some(now));

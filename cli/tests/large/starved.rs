@@ -23,10 +23,12 @@ struct Throttle(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Throttle {
     fn new(node: &Node) -> Self {
-        let (id, (end, ended)) = (node.os_pid(), channel());
+        let id = node.os_pid();
+        let (end, ended) = channel();
         let signal = move |signal| kill_process(Pid::from_raw(id.try_into().unwrap()).unwrap(), signal).unwrap();
         let thread = thread::spawn(move || {
-            let (mut paid, mut owes_until) = (quotas_used(id), Instant::now());
+            let mut paid = quotas_used(id);
+            let mut owes_until = Instant::now();
             while ended.recv_timeout(QUOTA / 2) == Err(RecvTimeoutError::Timeout) {
                 let used = quotas_used(id);
                 if used > paid {
@@ -89,12 +91,16 @@ fn running(nodes: &[&Node], is_wanted: impl Fn(&Value) -> bool) -> Value {
 fn starved_survivors_keep_their_states() {
     let program = std::env::var("STARVED_PROGRAM").unwrap_or_else(|_| PROGRAM.to_owned());
     let count: u64 = std::env::var("STARVED_CHILDREN").map_or(1_000, |count| count.parse().unwrap());
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| ports::closed().to_string()));
+    let dir = tempfile::tempdir().unwrap();
+    let addrs = [(); 3].map(|()| ports::closed().to_string());
     let start = |at: usize, first_start: bool| {
-        let (name, mut command) = (format!("n{}", at + 1), Command::new(&program));
+        let name = format!("n{}", at + 1);
+        let mut command = Command::new(&program);
         // Under a quota of less than two cores, tokio starts one worker.
         command.env("TOKIO_WORKER_THREADS", std::env::var("TOKIO_WORKER_THREADS").as_deref().unwrap_or("1"));
-        let (data, join, first) = (dir.path().join(&name), addrs.join(","), format!("first_start={first_start}"));
+        let data = dir.path().join(&name);
+        let join = addrs.join(",");
+        let first = format!("first_start={first_start}");
         let place = ["--listen", &addrs[at], "--join", &join, "--data-dir", data.to_str().unwrap(), "--set", &first];
         let hub = ["--partition", "majority:3", "--migration", "cold:handover"];
         Node::start_by(command, &name, &[&place[..], &hub].concat())
@@ -118,7 +124,8 @@ fn starved_survivors_keep_their_states() {
         let killed = Instant::now();
         n3.kill();
         running(&[&n1, &n2], |running| on(running, &["n1", "n2"]) == count);
-        let (takeover, returned) = (killed.elapsed(), Instant::now());
+        let takeover = killed.elapsed();
+        let returned = Instant::now();
         assert_eq!(losses(), before, "locks and lost states of the survivors, after takeover {kill}");
         n3 = start(2, false);
         let _throttle = Throttle::new(&n3);

@@ -34,8 +34,8 @@ fn token_file() -> tempfile::NamedTempFile {
 #[test]
 fn a_proxy_needs_a_token() {
     let token = token_file();
-    let (open, closed) =
-        (Node::start("n1", &[]), Node::start("n2", &["--admin-token-file", token.path().to_str().unwrap()]));
+    let open = Node::start("n1", &[]);
+    let closed = Node::start("n2", &["--admin-token-file", token.path().to_str().unwrap()]);
     for sign in ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip", "via"] {
         let headers = [(sign, "192.0.2.1"), ("authorization", BEARER)];
         let get = |node: &Node, path: &str| raw("GET", &format!("{}{path}", node.admin), &headers, None);

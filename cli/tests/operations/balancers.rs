@@ -93,7 +93,8 @@ impl Site {
             Role::Sidecars => (self.fronts.map(|front| front.to_string()).join(","), self.fronts[at]),
             _ => (format!("localhost:{}", self.fronts[0].port()), self.listens[at]),
         };
-        let (listen, admin) = (self.listens[at], self.admins[at]);
+        let listen = self.listens[at];
+        let admin = self.admins[at];
         let flags = format!(
             "--listen {listen} --advertise {advertise} --admin {admin} --join {join} --migration hot --handover \
              --leave-delay 0 --set recovery_grace=1s --data-dir"

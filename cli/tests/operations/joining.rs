@@ -85,7 +85,9 @@ fn assert_held_up(node: &Node, reason: &str) {
 #[test]
 fn a_roll_stops_at_a_replaced_cookie() {
     let files = Files::new();
-    let (old, new, data) = (files.cookie("old"), files.cookie("new"), files.path("data"));
+    let old = files.cookie("old");
+    let new = files.cookie("new");
+    let data = files.path("data");
     let manifest = files.write("children.json", r#"{"id": "c0", "kind": "counter"}"#);
     let usual = [&HANDOVER[..], &["--cookie-file", &old]].concat();
     let [n1, n2] = cluster_with(["n1", "n2"], &usual);
@@ -110,7 +112,8 @@ fn a_roll_stops_at_a_replaced_cookie() {
 #[test]
 fn a_roll_stops_at_a_replaced_cookie_without_join() {
     let files = Files::new();
-    let (old, new) = (files.cookie("old"), files.cookie("new"));
+    let old = files.cookie("old");
+    let new = files.cookie("new");
     let [n1, n2] = cluster_with(["n1", "n2"], &[&HANDOVER[..], &["--cookie-file", &old]].concat());
     populate(&n1);
     let n1 = n1.restart(&[&HANDOVER[..], &["--cookie-file", &new]].concat());

@@ -31,7 +31,8 @@ impl Cluster {
 
     /// Restarts a node at the same addresses.
     fn restart(&mut self, at: usize) {
-        let (listen, admin) = (self.nodes[at].listen.clone(), self.nodes[at].admin.replace("http://", ""));
+        let listen = self.nodes[at].listen.clone();
+        let admin = self.nodes[at].admin.replace("http://", "");
         self.stop(at);
         self.start(at, &["--listen", &listen, "--admin", &admin]);
         self.await_ready();

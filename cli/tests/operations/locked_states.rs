@@ -37,7 +37,8 @@ fn states_outlast_an_outage_but_not_a_takeover() {
     let args = ["--partition", "majority:3", "--migration", "hot", "--handover"];
     let args = [&args[..], &["--set", "stop_timeout=2s", "--set", "first_start=true"]].concat();
     let nodes = [0, 1, 2].map(|at| doors.start(at, &args));
-    let (all, [n1, n2, n3]) = (nodes.each_ref(), nodes.each_ref());
+    let all = nodes.each_ref();
+    let [n1, n2, n3] = nodes.each_ref();
     meet(&all);
     until("all serve", || when(!all.into_iter().any(is_locked), ()));
     start_counters(n1, "c", COUNT);

@@ -96,10 +96,13 @@ fn a_lock_after_a_stall_names_the_stall() {
 
 #[test]
 fn doctor_finds_the_other_members_and_their_certificates() {
-    let (certificates, address) = (Certificates::new(), |node, port| format!("{}:{port}", own_host(100, node)));
+    let certificates = Certificates::new();
+    let address = |node, port| format!("{}:{port}", own_host(100, node));
     let [n1, n2] = &[1, 2].map(|node| {
         let name = format!("n{node}");
-        let (listen, admin, join) = (address(node, 17401), address(node, 17501), address(3 - node, 17401));
+        let listen = address(node, 17401);
+        let admin = address(node, 17501);
+        let join = address(3 - node, 17401);
         // Nodes of protocol 4 cannot ask each other.
         let flags = ["--listen", &listen, "--admin", &admin, "--join", &join, "--max-protocol", "4"];
         Node::start(&name, &[&flags[..], &["--tls", &certificates.make(&name)]].concat())

@@ -130,7 +130,8 @@ fn interrupt_stops_the_program_with_its_signal() {
 fn stubborn_program_is_killed_and_declared_again() {
     let script = Script::new(STUBBORN);
     let node = run(&script, &["--grace", "1s"]);
-    let (main, began) = (first_main(&script), Instant::now());
+    let main = first_main(&script);
+    let began = Instant::now();
     assert_prints(&node, &["stop", "worker"], "worker stopped");
     assert!(began.elapsed() >= Duration::from_secs(1));
     assert!(script.processes().iter().all(|process| process.pid != main));
@@ -163,7 +164,8 @@ fn main_process_dies_with_node_and_keeper() {
 fn restarted_node_waits_for_its_old_keeper() {
     let script = Script::new(STUBBORN);
     let node = allowing(&script, "", "restarted", "permanent");
-    let (main, old) = (first_main(&script), keeper(&script));
+    let main = first_main(&script);
+    let old = keeper(&script);
     kill_process(old, Signal::STOP).unwrap();
     node.kill();
     let node = allowing(&script, "", "restarted", "permanent");
@@ -244,7 +246,8 @@ fn finished_program_stays_finished_while_all_nodes_are_restarted_in_turn() {
 #[test]
 fn run_reads_its_flags_from_a_file() {
     let script = Script::new(r#"echo "$PORT $MODE $CARGO_PKG_NAME" >>log; exec sleep 600"#);
-    let (config, dir) = (format!("{}.toml", script.path), script.path.trim_end_matches("/worker"));
+    let config = format!("{}.toml", script.path);
+    let dir = script.path.trim_end_matches("/worker");
     let text = format!("nodes = 1\ndirectory = '{dir}'\ninherit_env = true\n[env]\nPORT = 8080\nMODE = 'file'");
     std::fs::write(&config, text).unwrap();
     let args = ["worker", "--config", &config, "--set=first_start=true", "--env=MODE=flag", "--", "./worker"];
@@ -288,7 +291,8 @@ fn settings_that_rule_out_a_declared_program_are_refused() {
 #[test]
 fn child_of_a_manifest_waits_for_its_file() {
     let script = Script::new(r#"echo ran >>"$LOG""#);
-    let (aside, manifest) = (format!("{}.aside", script.path), format!("{}.children.toml", script.path));
+    let aside = format!("{}.aside", script.path);
+    let manifest = format!("{}.children.toml", script.path);
     std::fs::rename(&script.path, &aside).unwrap();
     let child = |id| format!("[[child]]\nid = '{id}'\nkind = 'program'\nargs = {{ program = '{id}' }}\n");
     std::fs::write(&manifest, child("typo") + &child("worker") + "restart = 'temporary'").unwrap();

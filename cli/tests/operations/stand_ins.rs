@@ -7,7 +7,8 @@ use crate::support::{until, when};
 
 #[test]
 fn a_locked_node_serves_durable_children_and_loses_no_state() {
-    let (dir, mut doors) = (tempfile::tempdir().unwrap(), Doors::new(&["n1", "n2", "n3"]));
+    let dir = tempfile::tempdir().unwrap();
+    let mut doors = Doors::new(&["n1", "n2", "n3"]);
     let store = format!("--store=sqlite:{}", dir.path().join("store.db").display());
     let mut start = |at, protocol| {
         doors

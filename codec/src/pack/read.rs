@@ -337,7 +337,8 @@ struct Items<'a, 'de> {
 
 /// The MessagePack encoding of each byte value.
 static ENCODED_BYTES: [[u8; 2]; 256] = {
-    let (mut all, mut byte) = ([[0xcc, 0]; 256], u8::MAX);
+    let mut all = [[0xcc, 0]; 256];
+    let mut byte = u8::MAX;
     while byte > 0 {
         all[byte as usize][1] = byte;
         byte -= 1;

@@ -62,7 +62,8 @@ impl Writer {
     /// Begins an array or a map.
     #[inline]
     fn open(&mut self, shape: Shape, announced: usize) -> Written<Items<'_>> {
-        let (start, outer_depth) = (self.out.len(), self.depth);
+        let start = self.out.len();
+        let outer_depth = self.depth;
         if outer_depth == if self.names.is_some() { MAX_DENSE_DEPTH } else { MAX_DEPTH } {
             return Err(Error::too_deep(outer_depth));
         }

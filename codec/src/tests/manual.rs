@@ -67,7 +67,8 @@ fn the_table_of_values_is_true() {
 #[test]
 fn the_prefixes_and_the_denser_forms_are_true() {
     let shown = |bytes: &[u8]| assert!(PAGE.contains(&cell(bytes)), "the page lacks{}", cell(bytes));
-    let (dense, sealed) = (dense(&(Point { x: 1, y: 2 }, Shape::Dot)), sealed(&Point { x: 1, y: 2 }).unwrap());
+    let dense = dense(&(Point { x: 1, y: 2 }, Shape::Dot));
+    let sealed = sealed(&Point { x: 1, y: 2 }).unwrap();
     for bytes in [&dense[..7], &sealed[..6], &dense[PACK_PREFIX.len()..], &sealed[PACK_PREFIX.len()..]] {
         shown(bytes);
     }

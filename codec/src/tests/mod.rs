@@ -305,7 +305,8 @@ fn arrays_of_bytes_keep_their_types() {
 
 #[test]
 fn blobs_and_arrays_of_bytes_read_each_other() {
-    let (blob, array) = (Bytes::from_static(&[1, 200]), vec![1_u8, 200]);
+    let blob = Bytes::from_static(&[1, 200]);
+    let array = vec![1_u8, 200];
     assert_eq!(decode(&named(&blob)), Ok(array.clone()));
     assert_eq!(decode(&named(&blob)), Ok([1_u8, 200]));
     assert_eq!(decode(&named(&array)), Ok(blob));

@@ -129,7 +129,8 @@ impl Cluster {
     }
 
     fn carry_out(&mut self, at: usize, effect: Effect) {
-        let (me, other) = (self.nodes[at].member().clone(), self.nodes[1 - at].member().clone());
+        let me = self.nodes[at].member().clone();
+        let other = self.nodes[1 - at].member().clone();
         match effect {
             // A dial always succeeds: report the link as up to both nodes.
             Effect::Dial { addr } => {

@@ -226,7 +226,8 @@ impl ChildSpec {
     /// A permanent child without metadata.
     #[must_use]
     pub fn new(id: ChildId, kind: Kind, args: impl Into<Vec<u8>>) -> Self {
-        let (metadata, requires) = (Metadata::new(), Labels::new());
+        let metadata = Metadata::new();
+        let requires = Labels::new();
         Self { id, kind, args: args.into().into_boxed_slice(), restart: Restart::Permanent, metadata, requires }
     }
 

@@ -20,8 +20,9 @@ impl Token {
     #[must_use]
     pub fn to_sortable_bytes(&self) -> Vec<u8> {
         // A name has no control characters, so the zero byte sorts a name before all longer names that begin with it.
-        let (lineage, counter, boot) =
-            (self.lineage.to_be_bytes(), self.counter.to_be_bytes(), self.boot.0.to_be_bytes());
+        let lineage = self.lineage.to_be_bytes();
+        let counter = self.counter.to_be_bytes();
+        let boot = self.boot.0.to_be_bytes();
         [&lineage[..], &counter, self.node.as_str().as_bytes(), &[0], &boot].concat()
     }
 
@@ -36,7 +37,8 @@ impl Token {
         let (name, boot) = rest.split_last_chunk().ok_or(short)?;
         let name = name.strip_suffix(&[0]).and_then(|name| str::from_utf8(name).ok());
         let node = name.and_then(|name| NodeId::new(name).ok()).ok_or(TokenError("it holds no valid node name"))?;
-        let (lineage, counter) = (u32::from_be_bytes(*lineage), u64::from_be_bytes(*counter));
+        let lineage = u32::from_be_bytes(*lineage);
+        let counter = u64::from_be_bytes(*counter);
         Ok(Token { lineage, counter, node, boot: Boot(u64::from_be_bytes(*boot)) })
     }
 

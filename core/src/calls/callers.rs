@@ -133,7 +133,8 @@ impl Callers {
             "the record of {caller} has grown beside its continuation"
         );
         if later.seen_upto > recent.highest_seen() {
-            (recent.seen_upto, recent.seen_numbers) = (later.seen_upto, later.seen_numbers);
+            recent.seen_upto = later.seen_upto;
+            recent.seen_numbers = later.seen_numbers;
         } else {
             for number in later.seen_numbers {
                 recent.record_if_new(number);
@@ -195,7 +196,8 @@ impl Callers {
             }
         }
         if let Some(recent) = self.0.get_mut(&caller.node) {
-            (recent.seen_upto, recent.down_since) = (recent.highest_seen(), Some(now));
+            recent.seen_upto = recent.highest_seen();
+            recent.down_since = Some(now);
             recent.seen_numbers = VecDeque::new();
         }
     }

@@ -61,7 +61,8 @@ impl HubConfig {
         let mut config = self.clone();
         config.set(name, value)?;
         config.check()?;
-        let (shared, all) = (config.shared_fields(), config.fields());
+        let shared = config.shared_fields();
+        let all = config.fields();
         let field = Self::SETTINGS.iter().chain(Self::LOCAL_SETTINGS).find(|known| **known == name).unwrap_or(&"hub");
         let problem = match value_of(&shared, name) {
             None => "each node has its own value here: restart the nodes with it, one by one".to_string(),
@@ -238,7 +239,8 @@ impl SharedValues {
     /// code from `present`. Returns `None` if the node lacks a required strategy.
     pub(crate) fn applied_to(&self, wish: &HubConfig, present: &HubConfig) -> Option<HubConfig> {
         let mut config = wish.clone();
-        let (wished, effective) = (wish.shared_fields(), present.shared_fields());
+        let wished = wish.shared_fields();
+        let effective = present.shared_fields();
         for field in self.fields.iter().filter(|field| !wished.contains(field)) {
             match field.0.as_str() {
                 "distribution" if effective.contains(field) => config.distribution = present.distribution.clone(),

@@ -55,7 +55,8 @@ impl Hub {
                 .into_iter()
                 .for_each(Channel::note_dropped_batch);
         }
-        let (applies_again, answers_late) = (sabotaged!(self, ApplyAgain), sabotaged!(self, AnswerLate));
+        let applies_again = sabotaged!(self, ApplyAgain);
+        let answers_late = sabotaged!(self, AnswerLate);
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         match peer.channel.receive(step, epoch, number, batch) {
             Arrival::Duplicate(_) if applies_again => return self.apply_batch(step, from, batch),
@@ -93,7 +94,8 @@ impl Hub {
     fn begin_inbound_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let had_installed = peer.channel.inbound().last_mark.is_some();
-        let (member, minted) = (peer.member.clone(), peer.pid_boot());
+        let member = peer.member.clone();
+        let minted = peer.pid_boot();
         let staged = self.site.registry.add_host(member.clone(), minted);
         for gone in peer.channel.begin_listing(&self.site.registry, epoch, staged) {
             self.hide_host_rows(gone, &member);
@@ -110,7 +112,8 @@ impl Hub {
     }
 
     pub(super) fn apply_batch(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
-        let (starts, rows) = (batch.starts.iter().map(|it| &it.spec.id), batch.rows.iter().map(|it| &it.id));
+        let starts = batch.starts.iter().map(|it| &it.spec.id);
+        let rows = batch.rows.iter().map(|it| &it.id);
         self.site.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
         let origins = self.site.registry.intern_origins(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
@@ -175,7 +178,8 @@ impl Hub {
     /// Applies the parts of a batch that describe its sender.
     fn apply_peer_state(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
-        let (older, member) = (peer.channel.end_listing(batch), peer.member.clone());
+        let older = peer.channel.end_listing(batch);
+        let member = peer.member.clone();
         older.into_iter().for_each(|replaced| self.hide_host_rows(replaced, &member));
         let has_advanced =
             self.update_membership(step, |membership, update| membership.apply_peer_state(update, from, batch));
@@ -207,7 +211,8 @@ impl Hub {
         dot: Dot,
         reason: smol_str::SmolStr,
     ) {
-        let (key, reason) = (Key::new(id), truncate_error(reason));
+        let key = Key::new(id);
+        let reason = truncate_error(reason);
         if self.site.registry.record(&key).is_some_and(|record| record.has(dot)) {
             self.site.supervisor.note_failure(&key, from, reason.clone());
         }

@@ -179,7 +179,8 @@ impl Hub {
     /// Pins the child's current start to `nodes`, and broadcasts the assignment.
     pub(super) fn pin_child(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.site.registry.winner(key)?;
-        let (dot, version) = (start.dot, start.pin().map_or(0, |assigned| assigned.version + 1));
+        let dot = start.dot;
+        let version = start.pin().map_or(0, |assigned| assigned.version + 1);
         let is_preference = self.site.config().distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.site.me.node.clone(), nodes, is_preference };
         self.outbox.advance_op();

@@ -64,9 +64,10 @@ impl Hub {
         else {
             return;
         };
-        let (site, standby) = (&self.site, self.migrations.is_standby(sequence));
-        let (owns, room) =
-            (site.owns(&key), standby || site.move_settings(&key).is_hot || !site.has_enough_remote_copies(&key));
+        let site = &self.site;
+        let standby = self.migrations.is_standby(sequence);
+        let owns = site.owns(&key);
+        let room = standby || site.move_settings(&key).is_hot || !site.has_enough_remote_copies(&key);
         // An owner that starts children without another member's permission (`is_autonomous`) keeps the instance even in
         // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
         let is_wanted =
@@ -90,7 +91,8 @@ impl Hub {
         self.site.supervisor.note_instance_up(sequence);
         self.migrations.free_start_slot(sequence);
         let Some(local) = self.site.supervisor.get(sequence) else { return };
-        let (key, stopped) = (local.key.clone(), local.stop_reason.is_some());
+        let key = local.key.clone();
+        let stopped = local.stop_reason.is_some();
         self.failure_streaks.record_up(&key, step.now);
         if stopped {
             let mine = self.site.registry.own_row(&key);
@@ -124,8 +126,9 @@ impl Hub {
     fn child_exited(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
         let stood_by = self.migrations.is_standby(sequence);
         let Some(local) = self.site.supervisor.get(sequence) else { return };
-        let (key, stopped, moved) =
-            (local.key.clone(), local.stop_reason.is_some(), local.stop_reason == Some(StopReason::Moved));
+        let key = local.key.clone();
+        let stopped = local.stop_reason.is_some();
+        let moved = local.stop_reason == Some(StopReason::Moved);
         let dot = self.site.registry.own_row(&key).map(Row::dot);
         let is_over = !stood_by && ends_child(&self.site, local, reason);
         self.note_end(step.now, sequence, local.stop_reason.filter(|_| !is_over), reason);

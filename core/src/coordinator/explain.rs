@@ -16,7 +16,8 @@ use crate::view::{Members, View, ViewMember};
 /// The move that a child would make if the view changed from `before` to `after`; `None` if its owners stay the same.
 fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
     let subject = record.placement_subject(key)?;
-    let (from, to) = (before.owners(&subject), after.owners(&subject));
+    let from = before.owners(&subject);
+    let to = after.owners(&subject);
     let mut sorted = (from.clone(), to.clone());
     sorted.0.sort_unstable();
     sorted.1.sort_unstable();

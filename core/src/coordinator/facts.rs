@@ -69,7 +69,8 @@ impl Hub {
 
     /// Hides a dropped peer's instances, and ends all waits for the peer.
     fn peer_dropped(&mut self, step: &mut Step<'_>, peer: &Peer) {
-        let (member, inbound) = (&peer.member, peer.channel.inbound());
+        let member = &peer.member;
+        let inbound = peer.channel.inbound();
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.lost_stream_positions.insert(member.clone(), inbound.clone());
         }

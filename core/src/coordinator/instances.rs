@@ -39,9 +39,11 @@ impl Hub {
         };
         self.migrations.note_instance_start(step.now, &self.site, key, sequence, act);
         let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
-        let (role, standby) = (self.site.config().redundancy.first_role(), matches!(act, Act::StandBy { .. }));
+        let role = self.site.config().redundancy.first_role();
+        let standby = matches!(act, Act::StandBy { .. });
         row.role = role;
-        let (pid, token) = (self.site.registry.pid(&row), self.site.registry.token(&row));
+        let pid = self.site.registry.pid(&row);
+        let token = self.site.registry.token(&row);
         self.site.registry.put_row(key, row);
         if self.site.registry.host_row_count(ME) > limits::ROWS {
             let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
@@ -66,7 +68,10 @@ impl Hub {
     pub(super) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
         let Some(token) = self.issue_child_token(step, key) else { return false };
         let lineage = self.site.quorum().lineage();
-        self.site.registry.edit_own_row(key, |row| (row.token, row.lineage) = (token, lineage));
+        self.site.registry.edit_own_row(key, |row| {
+            row.token = token;
+            row.lineage = lineage;
+        });
         true
     }
 
@@ -77,7 +82,8 @@ impl Hub {
         }
         let Some(row) = self.publish_row(key) else { return };
         emit_role(step, &self.site.registry, key, &row);
-        let (id, pid) = (key.id.clone(), self.site.registry.pid(&row));
+        let id = key.id.clone();
+        let pid = self.site.registry.pid(&row);
         step.emit_hook(HookEvent::ChildRoleChanged { id, pid, role });
         self.emit_registry_changed(step, &key.id);
         if role == Role::Active {
@@ -99,7 +105,9 @@ impl Hub {
             return self.drop_claim(step, sequence);
         }
         if self.begin_to_stop(step, key, sequence, why) {
-            let (hub, id, deadline) = (self.site.config().id.clone(), key.id.clone(), self.site.config().stop_timeout);
+            let hub = self.site.config().id.clone();
+            let id = key.id.clone();
+            let deadline = self.site.config().stop_timeout;
             step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
         }
     }

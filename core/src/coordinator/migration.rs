@@ -26,7 +26,8 @@ impl Hub {
                 if self.begin_to_stop(step, key, sequence, StopReason::Locked)
                     && let Some((attempt, deadline)) = ask
                 {
-                    let (hub, id) = (step.hub.clone(), key.id.clone());
+                    let hub = step.hub.clone();
+                    let id = key.id.clone();
                     step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
                 }
             }

@@ -155,7 +155,8 @@ impl Hub {
     ) -> Result<Hub, ConfigError> {
         config.check()?;
         let membership = Membership::new(config, me, attributes, alone, disk, now);
-        let (config, me) = (membership.config(), &membership.me);
+        let config = membership.config();
+        let me = &membership.me;
         let mut registry = Registry::new(me.clone(), me.boot);
         registry.defect = InjectedDefect::of(config);
         let sync = Synchronizer::new(config, &me.node, now);

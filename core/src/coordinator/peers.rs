@@ -62,7 +62,8 @@ impl Hub {
         let Some(peer) = self.site.peers.of(member) else { return };
         // A member often comes up together with its link. Only a hello of the same step is sure to take the new link.
         let is_repeat = step.last_member_up.as_ref() == Some(&member.node);
-        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
+        let is_accepted = peer.is_accepted();
+        let greets = peer.hello_deadline().is_some() && !is_repeat;
         if greets {
             self.update_membership(step, |membership, update| membership.send_hello(update, &member.node, true));
         }

@@ -226,9 +226,12 @@ impl Hub {
     }
 
     fn reconcile_pass(&mut self, step: &mut Step<'_>, pass: Pass, most: usize) -> usize {
-        let (mut looked, mut last, mut awaited) = (0, None, Vec::new());
+        let mut looked = 0;
+        let mut last = None;
+        let mut awaited = Vec::new();
         for (key, record) in self.site.registry.range(&pass.from, pass.to).take(most) {
-            (looked, last) = (looked + 1, Some(key));
+            looked += 1;
+            last = Some(key);
             if self.placement.may_have_work_for(&self.site, key, record) {
                 step.queue_reconcile(key);
             }

@@ -171,7 +171,8 @@ impl Hub {
         for seen in &wire.seen {
             // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is
             // open here: an absent node may have closed it already.
-            let (boot, mine) = (seen.origin.boot, self.site.presence().start_boot());
+            let boot = seen.origin.boot;
+            let mine = self.site.presence().start_boot();
             let covers_mine = boot > mine || (boot == mine && seen.upto == ALL_STARTS);
             if seen.origin.node == self.site.me.node && covers_mine && boot <= Boot::MAX {
                 self.reissue_starts_above(boot);

@@ -207,7 +207,8 @@ impl Hub {
 
     /// Makes an ordinary start request, which fails if the child already exists.
     fn start_if_absent(&mut self, step: &mut Step<'_>, number: u64, spec: Arc<ChildSpec>, timeout: Duration) {
-        let (specs, options) = (vec![Arc::unwrap_or_clone(spec)], StartOptions { timeout, ..StartOptions::default() });
+        let specs = vec![Arc::unwrap_or_clone(spec)];
+        let options = StartOptions { timeout, ..StartOptions::default() };
         self.requests.start(step, &self.site, Caller::GetOrStart(number), specs, options, self.open_requests());
     }
 

@@ -65,7 +65,8 @@ impl Hub {
     ) {
         let key = Key::new(&received.id);
         let mut row = Row::new(host, dot, received.sequence, received.lineage, received.token);
-        (row.role, row.state) = (received.role, received.state);
+        row.role = received.role;
+        row.state = received.state;
         self.site.membership.record_row_token(row.lineage, row.token);
         // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
         // must be unregistered before it registers again.
@@ -153,8 +154,8 @@ impl Hub {
 
     pub(super) fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
         let Some(peer) = self.site.peers.get(from) else { return };
-        let (hosts, member): (SmallVec<[HostIx; 2]>, _) =
-            (peer.channel.inbound().all_hosts().collect(), peer.member.clone());
+        let hosts: SmallVec<[HostIx; 2]> = peer.channel.inbound().all_hosts().collect();
+        let member = peer.member.clone();
         for host in hosts {
             if let Some(row) = self.site.registry.take_row(key, host, sequence) {
                 self.migrations.receiver_gone(&self.site.registry, key, &member, &row);

@@ -31,7 +31,8 @@ impl Hub {
                 Err(SteerError::Joining(self.site.config().id.clone()))
             }
             Steer::Migrate { id: child, to, timeout } => {
-                let (deadline, open) = (step.now + timeout, self.open_requests());
+                let deadline = step.now + timeout;
+                let open = self.open_requests();
                 match self.placement.migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open) {
                     Ok(()) => return,
                     Err(error) => Err(error),

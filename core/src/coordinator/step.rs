@@ -67,7 +67,8 @@ impl Hub {
         let mut kinds = InputKinds::default();
         for input in inputs {
             kinds.add(&input);
-            let (is_call, closes) = (input.is_call(), matches!(input, HubInput::Close));
+            let is_call = input.is_call();
+            let closes = matches!(input, HubInput::Close);
             self.handle_input(step, input);
             if closes {
                 return StepScope::Whole;

@@ -14,7 +14,8 @@ impl Hub {
     /// listing of this node's reports and instances. The member fetches the other declared children by anti-entropy
     /// (a comparison).
     pub(super) fn begin_stream(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
-        let (phase, announced) = (self.site.phase, self.site.presence().announced_phase(self.site.phase));
+        let phase = self.site.phase;
+        let announced = self.site.presence().announced_phase(self.site.phase);
         let mut opening = Outbox::of(self.site.config());
         opening.set_phase(announced);
         opening.set_attributes(self.site.attributes.clone());

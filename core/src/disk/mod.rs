@@ -117,7 +117,8 @@ impl Disk {
     pub(crate) fn confirm(&mut self, step: &mut Step<'_>, number: u64) -> bool {
         let is_news = self.last_confirmed_write < number && number <= self.last_requested_write;
         if is_news {
-            (self.last_confirmed_write, self.is_overdue) = (number, false);
+            self.last_confirmed_write = number;
+            self.is_overdue = false;
             self.answer_due(step, step.now);
         }
         is_news

@@ -35,8 +35,9 @@ impl TraceContext {
     #[must_use]
     pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
         let mut fields = traceparent.split('-');
-        let ([version], trace_id, span_id) =
-            (parse_hex(fields.next()?)?, parse_hex(fields.next()?)?, parse_hex(fields.next()?)?);
+        let [version] = parse_hex(fields.next()?)?;
+        let trace_id = parse_hex(fields.next()?)?;
+        let span_id = parse_hex(fields.next()?)?;
         let [flags] = parse_hex(fields.next()?)?;
         // Version 0xff is invalid, and only versions after 0 may have more than four fields.
         if version == 0xff || version == 0 && fields.next().is_some() {
@@ -91,7 +92,8 @@ impl TryFrom<WireTrace> for TraceContext {
 
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (trace, span) = (u128::from_be_bytes(self.trace_id()), u64::from_be_bytes(self.span_id()));
+        let trace = u128::from_be_bytes(self.trace_id());
+        let span = u64::from_be_bytes(self.span_id());
         write!(f, "00-{trace:032x}-{span:016x}-{:02x}", self.flags())
     }
 }

@@ -106,11 +106,13 @@ impl Contacts {
                 if now < self.search_ends_at || self.contacts.contains_key(member) =>
             {
                 let contact = self.contact(now, member.clone());
-                (contact.link, contact.since) = (Link::Open, now);
+                contact.link = Link::Open;
+                contact.since = now;
             }
             Input::Link(LinkEvent::Down { member }) => {
                 let contact = self.contact(now, member.clone());
-                (contact.link, contact.since) = (Link::Down, now);
+                contact.link = Link::Down;
+                contact.since = now;
                 contact.link_loss_count = contact.link_loss_count.saturating_add(1);
             }
             Input::Link(LinkEvent::Failed { addr, reason: DialFailure::Refused, .. }) => {
@@ -160,7 +162,8 @@ impl Contacts {
     /// Records that the search has been extended.
     pub(crate) fn record_extension(&mut self, now: Time) {
         self.stalls_left = self.stalls_left.saturating_sub(u8::from(self.has_stalled));
-        (self.search_ends_at, self.has_stalled) = (now + SEARCH_PERIOD, false);
+        self.search_ends_at = now + SEARCH_PERIOD;
+        self.has_stalled = false;
     }
 }
 

@@ -60,7 +60,9 @@ impl Balancer {
     /// The smoothed score of a node: the mean of its samples, older ones counting less and less.
     pub(crate) fn score(&self, node: &NodeId, options: &LoadBalancer) -> Score {
         let Some(history) = self.history.get(node) else { return ASSUMED_LOAD };
-        let (mut weight, mut sum, mut weights) = (FULL_LOAD, 0_u64, 0_u64);
+        let mut weight = FULL_LOAD;
+        let mut sum = 0_u64;
+        let mut weights = 0_u64;
         for score in history {
             sum += u64::from(*score) * weight;
             weights += weight;
@@ -136,7 +138,8 @@ mod tests {
 
     #[test]
     fn balancer_breaks_ties_by_name() {
-        let (options, names) = (LoadBalancer::default(), ["a", "b", "c"].map(node));
+        let options = LoadBalancer::default();
+        let names = ["a", "b", "c"].map(node);
         let refs: Vec<&NodeId> = names.iter().collect();
         let mut balancer = Balancer::default();
         let chosen: Vec<NodeId> = (0..6).filter_map(|_| balancer.choose(&refs, &options)).collect();
@@ -165,7 +168,8 @@ mod tests {
             let share = |name: &NodeId| (1_000_000 - i64::from(balancer.score(name, &options))).max(MIN_WEIGHT);
             let total: i64 = names.iter().map(share).sum();
             for name in &names {
-                let (got, quota) = (counts.get(name).copied().unwrap_or(0), choices * share(name) / total);
+                let got = counts.get(name).copied().unwrap_or(0);
+                let quota = choices * share(name) / total;
                 prop_assert!((got - quota).abs() <= 2, "{name}: {got} of {quota}");
             }
         }

@@ -28,8 +28,10 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
         return Vec::new();
     }
     let renamed = index_mapping(old, new);
-    let (old, new) = (old.points(), new.points());
-    let (mut before, mut after) = (ArcCursor::new(&old), ArcCursor::new(&new));
+    let old = old.points();
+    let new = new.points();
+    let mut before = ArcCursor::new(&old);
+    let mut after = ArcCursor::new(&new);
     let mut ranges: Vec<MovedRange> = Vec::new();
     let mut from = 0;
     loop {
@@ -76,13 +78,16 @@ pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, 
         return alloc::vec![(0, u64::MAX)];
     }
     let renamed = index_mapping(old, new);
-    let (old, new) = (old.points(), new.points());
-    let (mut before, mut after) = (PointCursor::new(&old), PointCursor::new(&new));
+    let old = old.points();
+    let new = new.points();
+    let mut before = PointCursor::new(&old);
+    let mut after = PointCursor::new(&new);
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     let mut from = 0;
     loop {
         let to = before.range_end().min(after.range_end());
-        let (old, new) = (before.first_owners(was), after.first_owners(is));
+        let old = before.first_owners(was);
+        let new = after.first_owners(is);
         if !old.iter().map(|old| renamed[*old]).eq(new.iter().map(|new| Some(*new))) {
             ranges.push((from, to));
         }
@@ -202,9 +207,14 @@ impl<'a> ArcCursor<'a> {
     fn take(&mut self) {
         match self.rest.split_first() {
             Some((point, rest)) => {
-                (self.owner, self.range_end, self.rest) = (Some(node_index_of(*point)), last_hash(*point), rest);
+                self.owner = Some(node_index_of(*point));
+                self.range_end = last_hash(*point);
+                self.rest = rest;
             }
-            None => (self.owner, self.range_end) = (self.first, u64::MAX),
+            None => {
+                self.owner = self.first;
+                self.range_end = u64::MAX;
+            }
         }
     }
 }
@@ -229,7 +239,8 @@ mod tests {
             went in prop::collection::vec((10..13_u8, 0..3_u32), 0..3),
             came in prop::collection::vec((11..16_u8, 0..3_u32), 0..3),
         ) {
-            let (old, new) = (ring(&[stay.clone(), went].concat()), ring(&[stay, came].concat()));
+            let old = ring(&[stay.clone(), went].concat());
+            let new = ring(&[stay, came].concat());
             if let Some(few) = compare_changed_nodes(&old, &new) {
                 prop_assert_eq!(few, compare_all_points(&old, &new));
             }

@@ -153,7 +153,8 @@ impl Ring {
         let mut weights = Vec::clone(&self.weights);
         let weight = weights.remove(at) as usize;
         let at = at as u64;
-        let (old, mut points) = (self.points(), Vec::with_capacity(STRATA * (self.points_per_stratum - weight)));
+        let old = self.points();
+        let mut points = Vec::with_capacity(STRATA * (self.points_per_stratum - weight));
         let rest = old.iter().filter(|point| **point & INDEX_MASK != at);
         points.extend(rest.map(|point| point - u64::from(point & INDEX_MASK > at)));
         Ring::of(nodes, weights, Points::Table(points))
@@ -213,7 +214,8 @@ impl Ring {
     pub fn arcs(&self, node: &NodeId) -> Vec<(u64, u64)> {
         let Ok(index) = self.nodes.binary_search(node) else { return Vec::new() };
         let mut arcs: Vec<(u64, u64)> = Vec::new();
-        let (points, mut from) = (self.points(), 0);
+        let points = self.points();
+        let mut from = 0;
         for &point in points.iter() {
             // If two points share a position, the first owns the arc before them.
             if node_index_of(point) == index && from <= last_hash(point) {
@@ -316,7 +318,8 @@ const LARGE_STRATUM: usize = 256;
 /// Merges a new node's points into `old`. Node indexes at or above the new node's index shift up by one.
 fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
     let raised = |point: u64| point + u64::from(point & INDEX_MASK >= maker.index);
-    let (width, weight) = (old.len() / STRATA, maker.weight as usize);
+    let width = old.len() / STRATA;
+    let weight = maker.weight as usize;
     let mut points = alloc::vec![0; old.len() + STRATA * weight];
     if width + weight == 0 {
         return points;
@@ -350,7 +353,8 @@ fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
             let (first, rest) = place.split_at_mut(before);
             first.iter_mut().zip(others).for_each(|(place, other)| *place = raised(*other));
             rest[0] = *point;
-            (place, others) = (&mut rest[1..], &others[before..]);
+            place = &mut rest[1..];
+            others = &others[before..];
         }
         place.iter_mut().zip(others).for_each(|(place, other)| *place = raised(*other));
     }
@@ -428,8 +432,10 @@ mod tests {
             earlier in prop::collection::vec((0..8_u8, 0..4_u32), 0..4),
             hashes in prop::collection::vec(any::<u64>(), 200),
         ) {
-            let (computed, table) = (Ring::computed(named(&nodes)), Ring::new(named(&nodes)));
-            let (points, derived) = (table.points(), computed.tabulated_from(&Ring::new(named(&earlier))));
+            let computed = Ring::computed(named(&nodes));
+            let table = Ring::new(named(&nodes));
+            let points = table.points();
+            let derived = computed.tabulated_from(&Ring::new(named(&earlier)));
             prop_assert!(derived.points() == points);
             let ends = points.iter().take(20).chain(points.iter().rev().take(20)).map(|point| last_hash(*point));
             for hash in ends.flat_map(|end| [end, end.wrapping_add(1)]).chain([0, u64::MAX]).chain(hashes) {

@@ -74,20 +74,23 @@ impl BulkQueue {
     /// Moves about `room` bytes of small calls and replies to `into`, and as many bytes of other messages, so that
     /// neither queue starves the other. If the link's `version` is given, a large message may be split into parts.
     pub(super) fn take(&mut self, room: usize, version: Option<u16>, into: &mut Vec<Packet>) {
-        let (last, mut taken) = (self.regular.front().map_or(u64::MAX, |first| first.position + MAX_OVERTAKES), 0);
+        let last = self.regular.front().map_or(u64::MAX, |first| first.position + MAX_OVERTAKES);
+        let mut taken = 0;
         while let Some(entry) = self.express.pop_front_if(|entry| taken < room && entry.position <= last) {
             taken += entry.weight;
             into.push(entry.message);
         }
         self.bytes -= taken;
-        let (last, mut taken) = (self.express.front().map_or(u64::MAX, |first| first.position), 0);
+        let last = self.express.front().map_or(u64::MAX, |first| first.position);
+        let mut taken = 0;
         while taken < room && self.regular.front().is_some_and(|entry| entry.position <= last) {
             let part = self.next_part(room, version);
             if self.partly_sent.is_some() {
                 return into.extend(part);
             }
             let Some(Entry { weight, message, .. }) = self.regular.pop_front() else { return };
-            (taken, self.bytes) = (taken + weight, self.bytes - weight);
+            taken = taken + weight;
+            self.bytes = self.bytes - weight;
             if let Some(id) = callee(&message)
                 && let Some(count) = self.regular_calls.get_mut(id)
             {
@@ -113,7 +116,9 @@ impl BulkQueue {
         }
         let (whole, from) = self.partly_sent.take()?;
         let to = whole.len().min(from + room);
-        let (offset, bytes, is_last) = (u32::try_from(from).ok()?, whole.slice(from..to), to == whole.len());
+        let offset = u32::try_from(from).ok()?;
+        let bytes = whole.slice(from..to);
+        let is_last = to == whole.len();
         self.partly_sent = (!is_last).then_some((whole, to));
         Some(Packet(Message::Part { offset, bytes, is_last }))
     }
@@ -136,7 +141,8 @@ mod tests {
     const ROOM: usize = 64 << 10;
 
     fn call(bulk: &mut BulkQueue, child: &str, weight: usize) {
-        let (number, id) = (bulk.pushed, ChildId::new(child).unwrap());
+        let number = bulk.pushed;
+        let id = ChildId::new(child).unwrap();
         let body = HubMessage::Call { number, id, sequence: 1, reply: true, payload: Bytes::new() };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), weight);
     }
@@ -168,8 +174,10 @@ mod tests {
 
     /// Queues a small and a large call, takes once, and queues two more calls. Returns all packets in the order taken.
     fn large_between_small(version: u16) -> Vec<Packet> {
-        let (mut bulk, mut messages) = (BulkQueue::default(), Vec::new());
-        let (id, payload) = (ChildId::new("large").unwrap(), Bytes::from(alloc::vec![7; 3 * ROOM]));
+        let mut bulk = BulkQueue::default();
+        let mut messages = Vec::new();
+        let id = ChildId::new("large").unwrap();
+        let payload = Bytes::from(alloc::vec![7; 3 * ROOM]);
         call(&mut bulk, "a", 64);
         let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
@@ -186,7 +194,8 @@ mod tests {
     #[test]
     fn small_calls_to_other_children_travel_between_parts() {
         let name = |packet| callee(packet).map_or("part", ChildId::as_str);
-        let (split, whole) = (large_between_small(PARTS_SINCE), large_between_small(PARTS_SINCE - 1));
+        let split = large_between_small(PARTS_SINCE);
+        let whole = large_between_small(PARTS_SINCE - 1);
         assert!(split.iter().map(name).eq(["a", "part", "a", "part", "part", "part", "large"]), "{}", split.len());
         assert!(whole.iter().map(name).eq(["a", "large", "large", "a"]));
         let mut joined = Vec::new();

@@ -316,7 +316,8 @@ impl Links {
     }
 
     fn dial(&mut self, now: Time, addr: Addr) {
-        let ((config, nonce), mut hello) = (self.credentials(now), Vec::new());
+        let (config, nonce) = self.credentials(now);
+        let mut hello = Vec::new();
         match Opening::dialled(config, nonce, &mut hello) {
             Ok(opening) => {
                 let link = self.add(Stream::new(now, opening, Some(addr.clone()), hello));
@@ -369,7 +370,8 @@ impl Links {
     }
 
     fn send(&mut self, to: Member, lane: Lane, message: Packet) {
-        let (loss, link) = (message.loss_report(), self.table.to(&to).map(|link| link.id));
+        let loss = message.loss_report();
+        let link = self.table.to(&to).map(|link| link.id);
         if let Some(link) = link
             && let Some(Stream { stage: Stage::Open { queue, .. }, .. }) = self.streams.get_mut(&link)
         {

@@ -24,7 +24,8 @@ pub struct Pulse {
 impl Pulse {
     /// Records that bytes have arrived.
     pub fn note_read(&mut self, bytes: usize) {
-        (self.unanswered_bytes, self.has_news) = (self.unanswered_bytes.saturating_add(bytes), true);
+        self.unanswered_bytes = self.unanswered_bytes.saturating_add(bytes);
+        self.has_news = true;
     }
 
     /// Records a write. Any frame is a sign of life.
@@ -34,7 +35,8 @@ impl Pulse {
 
     /// Records whether the reader waits for room in the backlog, and so reads no pings.
     pub fn set_reader_blocked(&mut self, is_blocked: bool) {
-        (self.is_reader_blocked, self.has_news) = (is_blocked, true);
+        self.is_reader_blocked = is_blocked;
+        self.has_news = true;
     }
 
     /// Whether the peer has shown life since the last call. A peer that is not read must not count as silent.

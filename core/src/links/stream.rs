@@ -101,7 +101,8 @@ impl Stream {
                 return drained;
             }
             self.out.drain(..written);
-            (self.stalled_since, self.progress) = (None, self.progress.max(Progress::Accepted));
+            self.stalled_since = None;
+            self.progress = self.progress.max(Progress::Accepted);
         }
     }
 }

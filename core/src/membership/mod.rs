@@ -123,8 +123,18 @@ impl Membership {
     /// Lends the peers for changes to their channels, beside the configuration, the quorum and the view.
     pub(crate) fn split_for_streams(&mut self) -> (StreamOrigin<'_>, &mut Peers) {
         let Topology { me, phase, attributes, max_protocol, peers, view } = &mut self.topology;
-        let (config, quorum, labels) = (&self.config, &self.quorum, &attributes.labels);
-        (StreamOrigin { config, me, phase: *phase, max_protocol: *max_protocol, view, quorum, labels }, peers)
+        (
+            StreamOrigin {
+                config: &self.config,
+                me,
+                phase: *phase,
+                max_protocol: *max_protocol,
+                view,
+                quorum: &self.quorum,
+                labels: &attributes.labels,
+            },
+            peers,
+        )
     }
 
     pub(crate) fn settings(&self) -> &Settings {

@@ -15,8 +15,8 @@ impl Membership {
         update.outbox.close_batch();
         let Some(peer) = self.topology.peers.get_mut(to) else { return };
         peer.hello_sent(update.step.now);
-        let (member, (position, stream_position)) =
-            (peer.member.clone(), peer.channel.hello_positions(update.outbox.batch_count()));
+        let member = peer.member.clone();
+        let (position, stream_position) = peer.channel.hello_positions(update.outbox.batch_count());
         let (config, terms) = self
             .settings
             .for_hello(&self.topology, self.topology.peers.get(to).and_then(|peer| peer.settings.as_ref()));

@@ -48,7 +48,8 @@ impl Membership {
         displaced.iter().for_each(|node| self.report_end_of_acks(update, node));
         let previous_ring = self.topology.view.ring().clone();
         self.topology.view.note_protocols(self.topology.max_protocol, &self.topology.peers);
-        let (span, stage) = ((update.step.now, update.step.now + self.barrier_timeout()), self.join_stage());
+        let span = (update.step.now, update.step.now + self.barrier_timeout());
+        let stage = self.join_stage();
         self.topology.view.install_next(span, &self.config, &self.topology.peers, members, &self.pause, stage);
         update.push_fact(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
         self.note_members(update, &lost);

@@ -218,7 +218,8 @@ impl Migrations {
             self.proof.inquiry = None;
             return;
         }
-        let (view, now) = (site.view.id(), step.now);
+        let view = site.view.id();
+        let now = step.now;
         let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
         let until = now + site.config().stop_timeout + REPORT_TIMEOUT;
         let new = || HistoryInquiry { view, reports: SmallMap::new(), ask_at: now, until, evidence: None };
@@ -293,8 +294,9 @@ impl Migrations {
                 self.proof.forget_instance(sequence);
                 let until = step.now + site.move_settings(key).state_ttl;
                 if let Some(source) = self.source_mut(sequence) {
-                    (source.stage_deadline, source.has_successor_started, source.is_proven_newest) =
-                        (Some(until), false, true);
+                    source.stage_deadline = Some(until);
+                    source.has_successor_started = false;
+                    source.is_proven_newest = true;
                 }
                 return None;
             }

@@ -122,7 +122,8 @@ impl History {
     /// number) of the last view that was complete at `asker`. `reports` returns whether a given member also sends
     /// `asker` a report.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
-        let (mut is_whole, mut started) = (self.evicted_ballot <= since, BTreeSet::new());
+        let mut is_whole = self.evicted_ballot <= since;
+        let mut started = BTreeSet::new();
         for view in self.views_without(asker, since) {
             is_whole &= view.started.is_some() && view.members.iter().all(&reports);
             started.extend(view.started.iter().flat_map(BTreeMap::keys).copied());

@@ -48,7 +48,9 @@ impl Header<'_> {
 /// Lets this node's frozen copy or standby handle messages.
 pub(crate) fn emit_serve(step: &mut Step<'_>, registry: &Registry, key: &Key) {
     let Some(row) = registry.own_row(key) else { return };
-    let (hub, id, token) = (step.hub.clone(), key.id.clone(), registry.token(row));
+    let hub = step.hub.clone();
+    let id = key.id.clone();
+    let token = registry.token(row);
     step.fx.push(Effect::Serve { hub, id, sequence: row.sequence, token });
 }
 
@@ -256,7 +258,8 @@ impl Migrations {
                 if !belongings.is_empty() {
                     step.fx.push(Effect::Belongings(Box::new(belongings)));
                 }
-                let (hub, id) = (step.hub.clone(), key.id.clone());
+                let hub = step.hub.clone();
+                let id = key.id.clone();
                 step.fx.push(Effect::GiveState { hub, id, sequence, state, why, deadline });
                 None
             }
@@ -288,16 +291,20 @@ impl Migrations {
         result: Result<(), SmolStr>,
     ) -> Option<HandoverAction> {
         let taker = self.taker_mut(sequence)?;
-        let (key, stands_by) = (taker.key.clone(), taker.is_standby);
+        let key = taker.key.clone();
+        let stands_by = taker.is_standby;
         let transfer = taker.transfer.as_mut()?;
         transfer.stage = TransferStage::Finished(result.clone());
-        let (from, attempt, checksum) = (transfer.source_instance.clone(), transfer.attempt, transfer.checksum);
+        let from = transfer.source_instance.clone();
+        let attempt = transfer.attempt;
+        let checksum = transfer.checksum;
         let state = core::mem::take(&mut transfer.state);
         let (merged, token) = match transfer.purpose.clone() {
             StateUse::Merge { token } => (true, Some(token)),
             StateUse::Handover => (false, site.token_of(&key, &from)),
         };
-        let (id, minted) = (state.id, site.with_pid_boot(&from));
+        let id = state.id;
+        let minted = site.with_pid_boot(&from);
         let given = ReceivedState {
             id,
             source_instance: minted,

@@ -24,7 +24,12 @@ impl Migrations {
     /// Handles the exit of a copy. Returns true if it was frozen, and its successor has yet to get the snapshot.
     pub(crate) fn frozen_copy_exited(&mut self, sequence: u64) -> bool {
         let source = self.source_mut(sequence).filter(|source| source.stage == Stage::Frozen && !source.is_committed());
-        source.map(|source| (source.stage, source.stage_deadline) = (Stage::Ending, None)).is_some()
+        source
+            .map(|source| {
+                source.stage = Stage::Ending;
+                source.stage_deadline = None;
+            })
+            .is_some()
     }
 
     /// Whether a standby takes over a state that this node has kept.
@@ -121,7 +126,8 @@ impl Migrations {
         let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), left.checksum, now);
         transfer.state = left.identity.clone();
         transfer.append_chunk(0, state, now);
-        (taker.transfer, taker.inherited_state) = (Some(transfer), Some(left));
+        taker.transfer = Some(transfer);
+        taker.inherited_state = Some(left);
     }
 
     /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the

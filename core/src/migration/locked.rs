@@ -18,7 +18,8 @@ use crate::step::Step;
 /// because the other members assume that it ends within that time after this node lost its quorum.
 pub(super) fn stop_after_snapshot(step: &mut Step<'_>, config: &HubConfig, source: &Source, sequence: u64) {
     let deadline = (source.frozen_since + config.stop_timeout).since(step.now);
-    let (hub, id) = (step.hub.clone(), source.key.id.clone());
+    let hub = step.hub.clone();
+    let id = source.key.id.clone();
     step.fx.push(Effect::Stop { hub, id, sequence, why: StopReason::Locked, deadline });
 }
 
@@ -71,7 +72,8 @@ impl Migrations {
         }
         match self.source_mut(sequence) {
             Some(source) if source.stage == Stage::Frozen => {
-                (source.stage, source.stage_deadline) = (Stage::Ending, None);
+                source.stage = Stage::Ending;
+                source.stage_deadline = None;
                 Some(HandoverAction::Stop(StopReason::Locked))
             }
             // No snapshot is needed: this copy was started with a kept state, which is kept again when the copy ends.
@@ -96,8 +98,9 @@ impl Migrations {
             self.add_source(sequence, Source::new(key.clone(), attempt, step.now, deadline));
         }
         let source = self.source_mut(sequence)?;
-        (source.stage, source.frozen_since, source.stage_deadline) =
-            (Stage::Saving, step.now, Some(step.now + deadline));
+        source.stage = Stage::Saving;
+        source.frozen_since = step.now;
+        source.stage_deadline = Some(step.now + deadline);
         let attempt = source.attempt;
         self.proof.add_unproven(sequence, None);
         Some(HandoverAction::Save((!is_asked).then_some((attempt, deadline))))

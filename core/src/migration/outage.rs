@@ -78,7 +78,8 @@ impl Migrations {
     /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
     /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
     pub(super) fn review_outage(&mut self, site: &Site, work: &mut Work) {
-        let (seats, members) = (site.view.members(), &self.outage.former_member_terms);
+        let seats = site.view.members();
+        let members = &self.outage.former_member_terms;
         let never_locked = |(member, term): (&Member, &u32)| {
             seats.get(&member.node).is_some_and(|seat| seat.attributes.term == *term)
                 && site.process_of(&member.node) == *member

@@ -81,7 +81,8 @@ pub(super) fn has_stale_token(standby: &Row, copy: &Row) -> bool {
 
 fn report_failed(step: &mut Step<'_>, site: &Site, key: &Key, reason: &'static str) {
     if let Some(node) = site.successor(key) {
-        let (id, reason) = (key.id.clone(), SmolStr::new_static(reason));
+        let id = key.id.clone();
+        let reason = SmolStr::new_static(reason);
         step.failed_handovers.push((key.clone(), node.clone(), reason.clone()));
         step.emit_hook(HookEvent::MigrationFailed { id, node, reason });
     }
@@ -134,11 +135,14 @@ impl Migrations {
             return;
         }
         self.replacing_stale_standby.remove(&sequence);
-        let (attempt, deadline) = (self.next_attempt(), site.move_settings(key).query_timeout);
+        let attempt = self.next_attempt();
+        let deadline = site.move_settings(key).query_timeout;
         let mut source = Source::new(key.clone(), attempt, step.now, deadline);
-        (source.has_lost_conflict, source.grant_view) = (yields, site.view.serial());
+        source.has_lost_conflict = yields;
+        source.grant_view = site.view.serial();
         self.add_source(sequence, source);
-        let (hub, id) = (step.hub.clone(), key.id.clone());
+        let hub = step.hub.clone();
+        let id = key.id.clone();
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
     }
 
@@ -208,7 +212,8 @@ impl Migrations {
             Ok(state) => self.has_state(step, site, key, sequence, state),
             Err(reason) => {
                 if let Some(node) = site.successor(key) {
-                    let (id, reason) = (key.id.clone(), truncate_error(reason));
+                    let id = key.id.clone();
+                    let reason = truncate_error(reason);
                     let why = format_smolstr!("it gave no state: {reason}");
                     step.failed_handovers.push((key.clone(), node.clone(), why));
                     step.emit_hook(HookEvent::MigrationDeferred { id, node, reason });
@@ -234,7 +239,8 @@ impl Migrations {
         self.store_snapshot(site, sequence, state);
         let until = site.move_settings(key).commit_timeout.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
-        (source.stage, source.stage_deadline) = (Stage::Frozen, until);
+        source.stage = Stage::Frozen;
+        source.stage_deadline = until;
         if sabotaged!(site.config(), SnapshotBeforeFreeze) {
             emit_serve(step, &site.registry, key);
         }
@@ -260,11 +266,13 @@ impl Migrations {
         match (source.stage, act) {
             (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => return Some(HandoverAction::Stop(why)),
             (Stage::Freezing, act) => {
-                (source.has_lost_conflict, source.grant_view) =
-                    (act == Some(Act::Keep { yields: true }), site.view.serial());
+                source.has_lost_conflict = act == Some(Act::Keep { yields: true });
+                source.grant_view = site.view.serial();
             }
             (Stage::Frozen, Some(Act::Keep { yields })) => {
-                (source.stage, source.stage_deadline, source.has_lost_conflict) = (Stage::Ending, None, yields);
+                source.stage = Stage::Ending;
+                source.stage_deadline = None;
+                source.has_lost_conflict = yields;
                 return Some(HandoverAction::Stop(if yields { StopReason::Superseded } else { StopReason::Moved }));
             }
             (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
@@ -363,7 +371,8 @@ impl Migrations {
         if self.is_empty() {
             return;
         }
-        let (mine, it) = (site.registry.own_row(key), site.target(row));
+        let mine = site.registry.own_row(key);
+        let it = site.target(row);
         let sending = mine.and_then(|mine| self.source_mut(mine.sequence)?.sending.as_mut());
         if let Some(sending) = sending.filter(|sending| sending.to == it) {
             sending.has_receiver_served = Some(true);
@@ -387,10 +396,12 @@ impl Migrations {
     /// offered to the serving copy, whose node checks by the state's id whether it is already included.
     fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> Option<HandoverAction> {
         let source = self.source_mut(sequence)?;
-        (source.sending, source.has_lost_conflict) = (None, true);
+        source.sending = None;
+        source.has_lost_conflict = true;
         step.queue_reconcile(key);
         if source.stage == Stage::Frozen {
-            (source.stage, source.stage_deadline) = (Stage::Ending, None);
+            source.stage = Stage::Ending;
+            source.stage_deadline = None;
             return Some(HandoverAction::Stop(StopReason::Moved));
         }
         None
@@ -430,7 +441,9 @@ impl Migrations {
     pub(crate) fn expire_source(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64) -> Option<HandoverAction> {
         let now = step.now;
         let source = self.source_mut(sequence)?;
-        let (key, stage, committed) = (source.key.clone(), source.stage, source.is_committed());
+        let key = source.key.clone();
+        let stage = source.stage;
+        let committed = source.is_committed();
         if source.stage_deadline.is_none_or(|until| until > now) {
             self.send_chunks(step, site, sequence, true);
             return None;

@@ -76,7 +76,8 @@ impl Migrations {
             Some(wait) => source.resend(now, wait),
             None => source.next_messages(now),
         };
-        let (key, attempt) = (source.key.clone(), source.attempt);
+        let key = source.key.clone();
+        let attempt = source.attempt;
         let Some(sending) = &mut source.sending else { return };
         let to = sending.to.clone();
         // A busy receiver cannot answer sooner, and a repeated offer would send its chunks twice.
@@ -128,11 +129,13 @@ impl Migrations {
         let source = self.source_mut(sequence)?;
         let key = source.key.clone();
         let sending = source.sending.as_mut()?;
-        let (to, handover) = (sending.to.clone(), sending.purpose == StateUse::Handover);
+        let to = sending.to.clone();
+        let handover = sending.purpose == StateUse::Handover;
         match result {
             Ok(()) if handover => {
                 reached!(CommitSent);
-                (sending.committed, sending.resend_at) = (true, step.now + RESEND_INTERVAL);
+                sending.committed = true;
+                sending.resend_at = step.now + RESEND_INTERVAL;
                 if source.stage == Stage::Frozen {
                     source.stage_deadline = site.move_settings(&key).retention.map(|retention| step.now + retention);
                 }
@@ -145,7 +148,8 @@ impl Migrations {
                 Some(HandoverAction::Release)
             }
             Err(reason) => {
-                let (id, node) = (key.id.clone(), to.0.node);
+                let id = key.id.clone();
+                let node = to.0.node;
                 if handover {
                     step.report_state_refused(&key, &node, &reason);
                 }
@@ -172,7 +176,8 @@ impl Migrations {
         let Some(source) = self.source_mut(sequence) else { return };
         let sending = source.sending.take();
         if let Some(sending) = sending.filter(|sending| !sending.committed) {
-            let (key, attempt) = (source.key.clone(), source.attempt);
+            let key = source.key.clone();
+            let attempt = source.attempt;
             send_step(step, &key, sequence, attempt, &sending.to, HandoverStep::Abort);
             if sabotaged!(config, ReuseStandby) {
                 return;

@@ -143,7 +143,9 @@ impl Source {
         let Some(state) = &self.state else { return parts };
         if !sending.offered {
             sending.offered = true;
-            let (len, checksum, why) = (state.len() as u64, self.checksum, sending.purpose.clone());
+            let len = state.len() as u64;
+            let checksum = self.checksum;
+            let why = sending.purpose.clone();
             let StateIdentity { id, included_ids: includes, belongings, clock_offset } = self.identity.clone();
             parts.push(if belongings != [0; 3] {
                 let sent_at = Time(now.0.saturating_sub_signed(clock_offset));
@@ -174,7 +176,10 @@ impl Source {
         let parts = if sending.committed {
             alloc::vec![HandoverStep::Commit]
         } else {
-            (sending.offered, sending.acked, sending.sent, sending.window_end) = (false, 0, 0, 0);
+            sending.offered = false;
+            sending.acked = 0;
+            sending.sent = 0;
+            sending.window_end = 0;
             self.next_messages(now)
         };
         if let Some(sending) = &mut self.sending {

@@ -129,7 +129,8 @@ impl Sources {
     /// Returns the totals over all sources, except frozen copies and kept states that have lost a conflict with a
     /// remote copy. If `ending` is true, counts only the sources that are freezing or ending.
     pub(super) fn tally(&self, ending: bool) -> Tally {
-        let (mut ends, mut moves) = (self.ending, self.moving);
+        let mut ends = self.ending;
+        let mut moves = self.moving;
         if let Some(source) = self.unindexed.and_then(|sequence| self.get(sequence))
             && let Some(tally) = tally_of(source, &mut ends, &mut moves)
         {

@@ -109,7 +109,8 @@ fn lost_offers_are_retransmitted() {
     source.stage_deadline = Some(at(600));
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
-    (source.stage, source.sending.as_mut().unwrap().committed) = (Stage::Frozen, true);
+    source.stage = Stage::Frozen;
+    source.sending.as_mut().unwrap().committed = true;
     assert_eq!((source.bytes_held(), summarize(&source.next_messages(at(501)))), (0, vec![]));
 }
 
@@ -190,7 +191,8 @@ fn tallies_equal_the_sums_over_all_sources() {
     let mut all: BTreeMap<u64, Source> = BTreeMap::new();
     for step in 0..5_000_u64 {
         let dice = stable_hash(&step.to_le_bytes());
-        let (sequence, action) = (dice % 9, dice / 9 % 8);
+        let sequence = dice % 9;
+        let action = dice / 9 % 8;
         let change = |source: &mut Source| match action {
             0 => source.stage = Stage::Ending,
             1 => source.stage = Stage::Kept,
@@ -299,7 +301,8 @@ fn yielding_copies_never_wait_for_moves() {
             let mut moves = Migrations::default();
             let ends = matches!(stage, Stage::Freezing | Stage::Ending);
             let mut source = sending_source(MAX_TOTAL_STATE_BYTES);
-            (source.stage, source.has_lost_conflict) = (stage, yields);
+            source.stage = stage;
+            source.has_lost_conflict = yields;
             moves.add_source(1, source);
             assert_eq!(moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, false), yields && !ends, "{stage:?}");
             assert_eq!(moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, true), !ends, "{stage:?}");

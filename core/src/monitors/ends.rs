@@ -108,7 +108,8 @@ impl EndReasons {
 
     /// Sends up to `most` reasons. A member that misses a reason asks again.
     pub(crate) fn send(&mut self, step: &mut Step<'_>, site: &Site, most: usize) {
-        let (topology, boot) = (site, site.presence().pid_boot());
+        let topology = site;
+        let boot = site.presence().pid_boot();
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
         for part in due.chunk_by(|(a, _), (b, _)| a.0 == b.0).flat_map(|of_node| of_node.chunks(limits::FEW)) {
             let ((node, _), _) = &part[0];

@@ -96,7 +96,8 @@ fn next_action<'a>(
     known: Option<&EndReason>,
     is_new: bool,
 ) -> WatchAction<'a> {
-    let (topology, is_listed) = (site, is_listed(&site.registry, key, pid));
+    let topology = site;
+    let is_listed = is_listed(&site.registry, key, pid);
     if let Some(reason) = known {
         return if is_listed { WatchAction::Wait } else { WatchAction::Report(reason.clone()) };
     }
@@ -129,7 +130,8 @@ impl Monitors {
         if let Some(watched) = self.watched.get_mut(&pid) {
             watched.callers.insert(caller);
         } else {
-            let (key, callers) = (Key::new(id), [caller].into());
+            let key = Key::new(id);
+            let callers = [caller].into();
             let is_new = !is_listed(registry, &key, &pid);
             self.watched.insert(pid.clone(), Watched { key, callers, reason: None, is_new, due: None });
             self.review_at(step.now, &pid);
@@ -177,7 +179,8 @@ impl Monitors {
                     continue;
                 }
             };
-            (watched.is_new, watched.due) = (false, None);
+            watched.is_new = false;
+            watched.due = None;
             self.due.remove(&due);
             if repeats {
                 self.review_at(step.now + RETRY_INTERVAL, pid);

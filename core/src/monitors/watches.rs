@@ -103,7 +103,8 @@ impl Watches {
             return step.fx.push(Effect::Reply { id: caller, reply });
         }
         self.cancel(step, caller);
-        let (key, past) = (Key::new(id), self.past.0.of(step.now, id));
+        let key = Key::new(id);
+        let past = self.past.0.of(step.now, id);
         let (mark, ends) = if let WatchFrom::Mark(mark) = from {
             // An instance that has come back into view has several ends, of which the last one holds.
             let mut seen = BTreeSet::new();
@@ -116,7 +117,8 @@ impl Watches {
             let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
             (oldest.or_else(after_past).unwrap_or(WatchMark(0, 0)), VecDeque::new())
         };
-        let (awaits_start, (reason, last_resort, absent_since, due)) = (from == WatchFrom::Start, Default::default());
+        let awaits_start = from == WatchFrom::Start;
+        let (reason, last_resort, absent_since, due) = Default::default();
         self.open.insert(caller, Watch { key, mark, ends, reason, last_resort, awaits_start, absent_since, due });
         self.by_child.insert((id.clone(), caller));
         self.review_at(step.now, caller);
@@ -167,7 +169,8 @@ impl Watches {
 
     /// Reviews a bounded number of the watches that are due.
     pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site, ends: &EndReasons) {
-        let (now, mut questions) = (step.now, Questions::new());
+        let now = step.now;
+        let mut questions = Questions::new();
         for _ in 0..site.config().rechecks_per_step() {
             let Some(&(_, caller)) = self.due.first().filter(|(at, _)| *at <= now) else { break };
             self.due.pop_first();

@@ -11,7 +11,8 @@ use crate::protocol::Phase;
 impl Node {
     /// Precedes every step, because the step in which a hub loses its last peer may also found the cluster.
     pub(super) fn feed_search(&mut self, input: &Input) {
-        let (now, detector) = (self.now, &self.detector);
+        let now = self.now;
+        let detector = &self.detector;
         let is_up =
             |addr: &Addr| detector.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
         match input {

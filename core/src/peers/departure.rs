@@ -49,7 +49,9 @@ pub struct NeededForQuorum {
 
 impl fmt::Display for NeededForQuorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (hub, needed, staying) = (&self.hub, self.needed, self.staying.len());
+        let hub = &self.hub;
+        let needed = self.needed;
+        let staying = self.staying.len();
         write!(f, "hub `{hub}` needs {needed} nodes for its quorum, and would keep {staying} without this one")?;
         let leaving: Vec<NodeId> =
             self.leaving.iter().filter(|node| !self.unanswered.contains(node)).cloned().collect();
@@ -118,7 +120,9 @@ impl Presence {
         quorum: &Quorum,
         ticket: Option<u64>,
     ) {
-        let (ask_at, had_quorum, answers) = (step.now + ANNOUNCE_INTERVAL, has_enough_members(quorum), SmallMap::new());
+        let ask_at = step.now + ANNOUNCE_INTERVAL;
+        let had_quorum = has_enough_members(quorum);
+        let answers = SmallMap::new();
         let departure = &mut self.departure;
         departure.highest_ticket = departure.highest_ticket.max(ticket.unwrap_or(0));
         departure.intent = ticket.map(|ticket| LeaveIntent { ticket, ask_at, is_repeated: false, had_quorum, answers });
@@ -127,7 +131,8 @@ impl Presence {
 
     pub(crate) fn repeat_leave_intent(&mut self, step: &mut Step<'_>, topology: &Topology) {
         let Some(intent) = &mut self.departure.intent else { return };
-        (intent.ask_at, intent.is_repeated) = (step.now + ANNOUNCE_INTERVAL, true);
+        intent.ask_at = step.now + ANNOUNCE_INTERVAL;
+        intent.is_repeated = true;
         intent.answers.retain(|member, _| topology.peers.of(member).is_some());
         self.announce_departure(step, topology);
     }
@@ -229,7 +234,10 @@ impl Presence {
         let unanswered = leaving.iter().filter(is_unanswered).cloned().collect();
         leaving.extend(margin.leaving);
         leaving.sort_unstable();
-        let (hub, needed, waiting, absent) = (config.id.clone(), margin.needed, margin.waiting, margin.absent);
+        let hub = config.id.clone();
+        let needed = margin.needed;
+        let waiting = margin.waiting;
+        let absent = margin.absent;
         let is_needed = !quorum.holds_with(staying.len());
         is_needed.then_some(NeededForQuorum { hub, needed, staying, leaving, unanswered, waiting, absent })
     }

@@ -108,7 +108,8 @@ impl Presence {
 
     /// See [`Hub::crowded`](crate::Hub::crowded).
     pub(crate) fn crowded(&self, topology: &Topology, registry: &Registry) -> Option<Crowded> {
-        let (known, incarnations) = (self.incarnations(), registry.lives());
+        let known = self.incarnations();
+        let incarnations = registry.lives();
         let is_absent = |node: &&NodeId| **node != topology.me.node && !topology.peers.contains_key(*node);
         let absent: Vec<NodeId> = known.names().filter(is_absent).cloned().collect();
         let is_crowded =

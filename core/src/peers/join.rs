@@ -60,7 +60,9 @@ impl Presence {
         let may_begin = (informed || alone) && !quorum.awaits_startup();
         if may_begin && (self.restore_grace_until.is_none() || !is_outnumbered && self.are_saved_members_back(topology))
         {
-            (self.searches_until, self.restore_grace_until, self.is_founding) = (None, None, !knowing);
+            self.searches_until = None;
+            self.restore_grace_until = None;
+            self.is_founding = !knowing;
             self.ready_op = outbox.probe(Phase::Ready);
             return true;
         }
@@ -158,7 +160,8 @@ impl Presence {
             // A node without join addresses is ready at once, but other nodes may still dial it. Go back to joining, to
             // wait for them.
             self.searches_until = Some(step.now + MIN_JOIN_AFTER_RESTORE);
-            (self.acts_since, self.ready_op) = (None, u64::MAX);
+            self.acts_since = None;
+            self.ready_op = u64::MAX;
             self.was_ready = WasReady::default();
             return true;
         }

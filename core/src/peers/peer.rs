@@ -198,20 +198,23 @@ impl Peer {
 
     /// Makes the next hello due `at` that time and resets its back-off, because the hello's content has changed.
     pub(super) fn schedule_hello(&mut self, at: Time) {
-        (self.next_hello_at, self.hello_wait, self.hello_sent_at) = (at, MIN_HELLO_INTERVAL, None);
+        self.next_hello_at = at;
+        self.hello_wait = MIN_HELLO_INTERVAL;
+        self.hello_sent_at = None;
     }
 
     /// Resets the back-off of an unanswered hello that a relay could not deliver. The next hello goes through another
     /// relay.
     pub(crate) fn hello_lost(&mut self, now: Time) {
         if self.hello_deadline().is_some() {
-            (self.next_hello_at, self.hello_wait) =
-                (self.next_hello_at.min(now + MIN_HELLO_INTERVAL), MIN_HELLO_INTERVAL);
+            self.next_hello_at = self.next_hello_at.min(now + MIN_HELLO_INTERVAL);
+            self.hello_wait = MIN_HELLO_INTERVAL;
         }
     }
 
     pub(crate) fn hello_sent(&mut self, now: Time) {
-        (self.next_hello_at, self.hello_sent_at) = (now + self.hello_wait, Some(now));
+        self.next_hello_at = now + self.hello_wait;
+        self.hello_sent_at = Some(now);
         self.hello_wait = (self.hello_wait * 2).min(MAX_HELLO_INTERVAL);
     }
 

@@ -135,7 +135,8 @@ impl core::hash::Hash for WasReady {
 fn lacks_members(peers: &Peers, quorum: &Quorum) -> bool {
     let Some(needed) = quorum.votes_needed().filter(|_| !quorum.awaits_startup()) else { return true };
     let count = |counts: fn(&Peer) -> bool| peers.values().filter(|peer| counts(peer)).count();
-    let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
+    let serving = count(Peer::takes_part);
+    let all = count(Peer::is_accepted) + 1;
     match quorum.standing() {
         Standing::Counted => all < needed as usize,
         // A restarted node must first recover the quorum state that it lost, either from a quorum of members or

@@ -107,7 +107,10 @@ fn send_grant(
     act: Option<Act>,
 ) {
     outbox.advance_op();
-    let (id, view, number, token) = (key.id.clone(), site.view.id(), outbox.op(), site.quorum().highest_token());
+    let id = key.id.clone();
+    let view = site.view.id();
+    let number = outbox.op();
+    let token = site.quorum().highest_token();
     let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
     outbox.add_grant(&site.registry, &key.id, start, grant);
 }

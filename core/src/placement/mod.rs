@@ -63,7 +63,8 @@ impl Placement {
     pub(crate) fn update_load_sampling(&mut self, config: &HubConfig, now: Time) {
         let balances = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_));
         if balances != self.sample_load_at.is_some() {
-            (self.sample_load_at, self.balancer) = (balances.then_some(now), Balancer::default());
+            self.sample_load_at = balances.then_some(now);
+            self.balancer = Balancer::default();
         }
     }
 

@@ -44,7 +44,8 @@ pub(crate) struct PendingMoves {
 impl PendingMoves {
     /// Adds a move. Returns the earlier move of the same start, which it supersedes.
     pub(crate) fn insert(&mut self, moving: PendingMove) -> Option<PendingMove> {
-        let (dot, deadline) = (moving.dot, moving.deadline);
+        let dot = moving.dot;
+        let deadline = moving.deadline;
         self.deadlines.insert((deadline, dot));
         let former = self.moving.insert(dot, moving)?;
         if former.deadline != deadline {

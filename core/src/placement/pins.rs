@@ -27,7 +27,8 @@ impl Site {
         let record = self.registry.record(key)?;
         let subject = record.placement_subject(key).filter(|subject| self.lacks_mapping(subject))?;
         let pinned = subject.assigned.map_or(&[][..], |pin| &pin.nodes);
-        let (claims, mut takers) = (self.claims(record), self.view.eligible_owners(&subject));
+        let claims = self.claims(record);
+        let mut takers = self.view.eligible_owners(&subject);
         let running = claims.iter().filter(|claim| !claim.outdated).map(|claim| claim.node);
         let first = key.hash.checked_rem(takers.len() as u64).unwrap_or(0);
         takers.rotate_left(usize::try_from(first).unwrap_or(0));
@@ -67,7 +68,8 @@ impl Placement {
         }
         let fallback = |(key, record): (&Key, &Record)| {
             let subject = record.placement_subject(key)?;
-            let (pinned, claims) = (&subject.assigned?.nodes, site.claims(record));
+            let pinned = &subject.assigned?.nodes;
+            let claims = site.claims(record);
             let targets = targets(&self.target_inputs(site, &subject, &claims), &claims);
             let fills_in = targets.contains(&&site.me.node) && !pinned.contains(&site.me.node);
             fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
@@ -78,7 +80,8 @@ impl Placement {
     /// The child's owners, with substitutes for those that are cordoned or cannot run it.
     fn owners_with_substitutes(&self, site: &Site, key: &Key) -> Option<Vec<NodeId>> {
         let record = site.registry.record(key)?;
-        let (subject, claims) = (record.placement_subject(key)?, site.claims(record));
+        let subject = record.placement_subject(key)?;
+        let claims = site.claims(record);
         let wanted = Some(self.target_inputs(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
         let mut others = self.substitutes(site, key, &subject, &wanted.owners, &claims);
         others.truncate(wanted.cordoned.len());

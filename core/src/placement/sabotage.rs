@@ -23,7 +23,8 @@ pub(super) fn decide_wrongly<'a>(
         return Some(decide(claims, &targets(), Policy { one_active: false, ..policy }));
     }
     if sabotaged!(config, PromoteEarly) {
-        let (mut claims, targets) = (claims.to_vec(), targets());
+        let mut claims = claims.to_vec();
+        let targets = targets();
         let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
         others.for_each(|claim| claim.stamp.role = Role::Passive);
         return Some(decide(&claims, &targets, policy));

@@ -111,7 +111,8 @@ impl Placement {
         if open_requests >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(open_requests));
         }
-        let (dot, stage) = (start.dot, Stage::Probing(outbox.probe(site.phase)));
+        let dot = start.dot;
+        let stage = Stage::Probing(outbox.probe(site.phase));
         if let Some(former) = self.moves.pending.insert(PendingMove { caller, key, dot, to, stage, deadline }) {
             step.answer_operator(former.caller, Err(SteerError::Superseded(child.clone())));
         }

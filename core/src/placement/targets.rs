@@ -31,7 +31,8 @@ pub(super) struct TargetInputs<'a> {
 pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
     let mut targets: Owners<'a> =
         wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node)).collect();
-    let (unowned, barred) = (targets.is_empty(), !wanted.cordoned.is_empty());
+    let unowned = targets.is_empty();
+    let barred = !wanted.cordoned.is_empty();
     if !(wanted.paused || unowned || barred) {
         return targets;
     }

@@ -95,7 +95,9 @@ impl CallRef<'_> {
     pub(crate) fn into_message(self, version: u16) -> HubMessage {
         use crate::wire::version::{TRACES_SINCE, WHOLE_MOVES_SINCE};
         let Self { number, sequence, terms, .. } = self;
-        let (id, payload, reply) = (self.id.clone(), self.payload.clone(), terms.is_answered());
+        let id = self.id.clone();
+        let payload = self.payload.clone();
+        let reply = terms.is_answered();
         let has_terms = terms.wait != Wait::Never || terms.form == Form::PinnedCast || self.kind.is_some();
         match self.trace.cloned() {
             trace if has_terms && version >= WHOLE_MOVES_SINCE => {

@@ -33,7 +33,8 @@ impl LeaseTimes {
     /// up to `pause`, and clocks drift by at most `drift` parts per million.
     pub(super) fn new(lease: Duration, stop: Duration, pause: Duration, drift: u32) -> Self {
         let span = (lease + stop + pause).as_micros();
-        let (drift, million) = (u128::from(drift.min(500_000)), 1_000_000);
+        let drift = u128::from(drift.min(500_000));
+        let million = 1_000_000;
         let fence = span * (million + drift) / (million - drift) + 1;
         Self {
             lease,
@@ -47,10 +48,8 @@ impl LeaseTimes {
     pub(super) fn inject_short_fence(self, config: &HubConfig) -> Self {
         let less = |is_short, span: Duration| if is_short { span * 4 / 5 } else { span };
         let lease = less(sabotaged!(config, ShortLease), config.lease);
-        let (stop, pause) = (
-            less(sabotaged!(config, ShortStop), config.stop_timeout),
-            less(sabotaged!(config, ShortPause), config.pause_bound),
-        );
+        let stop = less(sabotaged!(config, ShortStop), config.stop_timeout);
+        let pause = less(sabotaged!(config, ShortPause), config.pause_bound);
         let drift = if sabotaged!(config, IgnoreDrift) { 0 } else { config.clock_drift_ppm };
         Self { fence: Self::new(lease, stop, pause, drift).fence, ..self }
     }
@@ -163,7 +162,8 @@ impl Lease {
         invariant!(!self.is_released, "a node asks for a lease after it has released it for good");
         self.round += 1;
         if purpose != self.purpose || purpose == RoundPurpose::Recover {
-            (self.purpose, self.first_round) = (purpose, self.round);
+            self.purpose = purpose;
+            self.first_round = self.round;
             self.answers.clear();
         }
         self.is_view_unconfirmed = matches!(purpose, RoundPurpose::Confirm(_));
@@ -286,7 +286,8 @@ impl Lease {
     /// Switches to new durations. The current lease is capped at the new length. The wait for a lease that this node
     /// has already granted (its fence) never ends earlier than it would have before.
     pub(super) fn switch_times(&mut self, times: LeaseTimes, now: Time) {
-        let (until, sooner) = (self.until, self.times.fence.saturating_sub(times.fence));
+        let until = self.until;
+        let sooner = self.times.fence.saturating_sub(times.fence);
         self.clear();
         self.until = until.map(|until| until.min(now + times.lease));
         self.granted.values_mut().for_each(|grant| grant.at += sooner);
@@ -371,7 +372,9 @@ mod tests {
     use crate::id::Boot;
 
     fn lease() -> Lease {
-        let (lease, stop, pause) = (Duration::from_secs(3), Duration::from_secs(5), Duration::from_secs(1));
+        let lease = Duration::from_secs(3);
+        let stop = Duration::from_secs(5);
+        let pause = Duration::from_secs(1);
         Lease::new(LeaseTimes::new(lease, stop, pause, 200))
     }
 

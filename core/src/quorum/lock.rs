@@ -46,7 +46,9 @@ impl Quorum {
 
     /// Withdraws the mark, because another view is installed.
     pub(crate) fn unmark(&mut self) {
-        (self.own_mark, self.mark_at, self.abstains_until) = (None, None, None);
+        self.own_mark = None;
+        self.mark_at = None;
+        self.abstains_until = None;
     }
 
     /// Marks the view, but only once nothing can still run on a lease that this node has granted to a node outside it

@@ -139,7 +139,8 @@ impl fmt::Display for Lock {
                 margin
             }
             Self::NoLease(margin) => {
-                let (up, needed) = (margin.up_count(), margin.needed);
+                let up = margin.up_count();
+                let needed = margin.needed;
                 write!(
                     f,
                     "it has {up} nodes and needs {needed}, but this node has no lease: too few answered in time"
@@ -147,7 +148,8 @@ impl fmt::Display for Lock {
                 margin
             }
             Self::Restarting(margin) => {
-                let (needed, waiting) = (margin.needed, format_names(&margin.waiting));
+                let needed = margin.needed;
+                let waiting = format_names(&margin.waiting);
                 write!(
                     f,
                     "it needs {needed} nodes for its quorum, and newly started ones do not count yet: {waiting}"
@@ -199,7 +201,8 @@ impl Quorum {
                 topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum() && seat.phase == phase);
             seats.map(|(node, _)| node.clone()).collect()
         };
-        let (counting, leaving) = (seated(Phase::Ready), seated(Phase::Leaving));
+        let counting = seated(Phase::Ready);
+        let leaving = seated(Phase::Leaving);
         let joiners =
             topology.peers.values().filter(|peer| peer.phase() == Some(Phase::Joining)).map(|peer| &peer.member);
         let me = (topology.phase == Phase::Joining).then_some(&topology.me);

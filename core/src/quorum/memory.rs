@@ -171,7 +171,8 @@ impl QuorumMemory {
 
     /// Begins a new epoch with the given cluster size, and forgets all names and losses.
     pub(super) fn begin_quorum_epoch(&mut self, epoch: u32, size: u32) {
-        (self.known.epoch, self.known.size) = (epoch, size);
+        self.known.epoch = epoch;
+        self.known.size = size;
         self.names.clear();
         self.promised_places.clear();
         self.lost.clear();
@@ -181,7 +182,8 @@ impl QuorumMemory {
 
     /// Begins a new epoch with these names. Unlike a reset, it keeps the losses of the names that stay.
     pub(super) fn shrink_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
-        (self.known.epoch, self.known.size) = (epoch, size);
+        self.known.epoch = epoch;
+        self.known.size = size;
         self.promised_places.clear();
         self.lost.retain(|name, _| names.contains(name));
         self.lost_boots.retain(|name, _| names.contains(name));
@@ -242,7 +244,8 @@ mod tests {
 
     #[test]
     fn largest_size_wins_until_a_reset() {
-        let (mut one, mut other) = (QuorumMemory::new(3), QuorumMemory::new(1));
+        let mut one = QuorumMemory::new(3);
+        let mut other = QuorumMemory::new(1);
         other.raise_cluster_size(5);
         assert!(one.merge(other.known()) && !one.merge(other.known()));
         assert_eq!(one.known().size, 5);

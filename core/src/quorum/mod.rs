@@ -328,7 +328,8 @@ impl Quorum {
     /// names sort before this node's.
     fn possible_recovery(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
-        let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
+        let counted = count(Standing::Counted);
+        let waited = count(Standing::Waited);
         if counted >= self.votes_needed()? as usize {
             return Some(Recovery::FromQuorum);
         }

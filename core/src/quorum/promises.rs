@@ -123,7 +123,8 @@ impl Quorum {
         }
         last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
         self.standing = Standing::Counted;
-        (self.promise_writes.latest, self.promise_writes.restored_from) = (Some(last.clone()), Some(last.by));
+        self.promise_writes.latest = Some(last.clone());
+        self.promise_writes.restored_from = Some(last.by);
         self.promise_writes.restored_ballot = Some(last.known.ballot);
     }
 
@@ -168,7 +169,8 @@ impl Quorum {
         let mut known = self.memory.known();
         if self.needs_disk() {
             let saved = self.promise_writes.saved.as_ref().map(|saved| saved.known).unwrap_or_default();
-            (known.ballot, known.lineage) = (saved.ballot, saved.lineage);
+            known.ballot = saved.ballot;
+            known.lineage = saved.lineage;
         }
         if let Some(mark) = self.own_mark.filter(|_| self.abstains()) {
             known.ballot = known.ballot.min(mark.ballot);

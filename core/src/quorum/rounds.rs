@@ -59,7 +59,8 @@ impl Quorum {
         if lease.awaits_answer_from(node)
             && (self.standing != Standing::Counted || topology.view.has_member(&peer.member))
         {
-            let (round, ballot) = (lease.round(), lease.view_to_confirm().map_or(0, |confirm| confirm.ballot));
+            let round = lease.round();
+            let ballot = lease.view_to_confirm().map_or(0, |confirm| confirm.ballot);
             step.send_priority(&peer.member, HubMessage::LeaseAsk { round, ballot, known: self.known() });
         }
     }
@@ -95,7 +96,8 @@ impl Quorum {
         };
         let witnesses = self.lease.voters().filter(|voter| counts(voter)).count();
         self.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
-        let (needed, own) = (self.votes_needed().unwrap_or(u32::MAX), self.votes_for(&topology.me));
+        let needed = self.votes_needed().unwrap_or(u32::MAX);
+        let own = self.votes_for(&topology.me);
         self.lease.renew(needed, own, counts);
         (self.lease.is_held(now) && !core::mem::replace(&mut self.has_held_quorum, true))
             .then_some(RoundOutcome::FirstLease)
@@ -184,7 +186,8 @@ impl Quorum {
                 "[ballot] a view is confirmed without a ballot above all its marks"
             );
             self.lease.note_view_confirmed();
-            (self.ballot, self.lineage) = (confirm.ballot, confirm.lineage);
+            self.ballot = confirm.ballot;
+            self.lineage = confirm.lineage;
         }
         confirmed
     }
@@ -229,8 +232,11 @@ impl Quorum {
 
     /// Refuses a member that is in a later epoch. The refusal has this node's epoch, so the member sends its state.
     pub(crate) fn refuse_later_epoch(&self, step: &mut Step<'_>, to: &Member, round: u64) {
-        let (standing, known) = (Standing::Waiting, self.known());
-        step.send_priority(to, HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known });
+        let known = self.known();
+        step.send_priority(
+            to,
+            HubMessage::LeaseGrant { round, granted: false, mark: 0, standing: Standing::Waiting, known },
+        );
     }
 
     /// Decides on a member's lease request, and records the grant or the place that it promises. `None` if the request
@@ -258,7 +264,8 @@ impl Quorum {
             Standing::Counted => self.standing_for(topology, to, round),
             standing => standing,
         };
-        let (mark, known) = (self.own_mark.map_or(0, |mark| mark.number), self.reported_state());
+        let mark = self.own_mark.map_or(0, |mark| mark.number);
+        let known = self.reported_state();
         let is_surplus = counts && standing == Standing::Waiting && self.is_full();
         Some(PreparedAnswer {
             answer: LeaseAnswer { round, granted, marked_epoch: mark, standing, known },
@@ -288,7 +295,8 @@ impl Quorum {
             // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
             // saved. So withhold the mark, and grant only if the grant is a vote.
             if topology.protocol_of(&to.node) < SAVED_BALLOTS_SINCE {
-                (granted, mark) = (granted && votes, 0);
+                granted = granted && votes;
+                mark = 0;
             }
         }
         if counts && (self.witnesses_needed.is_some() || (granted && !votes)) {

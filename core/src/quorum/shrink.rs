@@ -40,7 +40,8 @@ impl ShrinkPlan {
 impl Quorum {
     /// Notes that `node` is to be dropped, and the size lowered by one but not below `least`.
     pub(super) fn plan_removal(&mut self, node: &NodeId, ordered: bool, least: u32) {
-        let (size, counts) = (self.size(), self.tracks_max_size() && self.names().contains(node));
+        let size = self.size();
+        let counts = self.tracks_max_size() && self.names().contains(node);
         let shrinking = &mut self.memory.shrink_plan;
         if counts && !shrinking.names_to_drop.contains_key(node) {
             shrinking.target_size = Some(shrinking.target_size.unwrap_or(size).saturating_sub(1).max(least));
@@ -131,7 +132,8 @@ impl Quorum {
             return false;
         }
         self.prune_removals(topology);
-        let (memory, size) = (&self.memory, self.size());
+        let memory = &self.memory;
+        let size = self.size();
         let ShrinkPlan { names_to_drop: dropped, target_size: goal, last_step } = &memory.shrink_plan;
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
             return false;
@@ -166,7 +168,8 @@ impl Quorum {
         }
         if self.standing == Standing::Counted && !names.contains(&topology.me.node) {
             // This node's name is not among the new names. Like a newcomer, the node must ask a quorum to admit it.
-            (self.standing, self.reset_by_operator) = (Standing::Waited, false);
+            self.standing = Standing::Waited;
+            self.reset_by_operator = false;
             self.witnesses_needed = None;
             self.lease.clear();
         }

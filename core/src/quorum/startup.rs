@@ -21,7 +21,8 @@ impl Quorum {
     /// Sets the minimum, before the hub's first step. This node alone meets a minimum of 1.
     pub(crate) fn set_startup_minimum(&mut self, nodes: u32) {
         if nodes > 1 {
-            (self.startup_nodes, self.locked) = (Some(nodes), true);
+            self.startup_nodes = Some(nodes);
+            self.locked = true;
         }
     }
 

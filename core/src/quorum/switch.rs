@@ -31,7 +31,8 @@ impl Quorum {
         // Count the joining nodes too: if the present rule has room for one, the next rule must also have room for it.
         let joins = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && self.has_place_for(&peer.member.node, 0);
         names.extend(topology.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
-        let (members, names) = (count(staying.len()), count(names.len()));
+        let members = count(staying.len());
+        let names = count(names.len());
         let size = match partition {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size: true } => {
                 names.max(*initial_cluster_size)
@@ -98,21 +99,26 @@ impl Quorum {
     }
 
     fn switch(&mut self, config: &HubConfig, now: Time, takes_part: bool) {
-        let (fresh, was_leased) = (Self::new(config, now), self.is_leased());
-        (self.partition, self.custom_verdict) = (fresh.partition, fresh.custom_verdict);
+        let fresh = Self::new(config, now);
+        let was_leased = self.is_leased();
+        self.partition = fresh.partition;
+        self.custom_verdict = fresh.custom_verdict;
         self.witnesses_needed = None;
         self.lease.switch_times(fresh.lease.times(), now);
         if !takes_part {
             // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started
             // under this rule.
-            (self.standing, self.restart_wait_until) = (fresh.standing, fresh.restart_wait_until);
+            self.standing = fresh.standing;
+            self.restart_wait_until = fresh.restart_wait_until;
             self.locked = fresh.locked || self.awaits_startup();
-            (self.has_held_quorum, self.had_enough_members) = (false, false);
+            self.has_held_quorum = false;
+            self.had_enough_members = false;
         }
         if self.votes_needed().is_none() {
             self.lease.end_all();
         } else if takes_part {
-            (self.has_held_quorum, self.had_enough_members) = (true, true);
+            self.has_held_quorum = true;
+            self.had_enough_members = true;
             if !was_leased && !self.locked {
                 self.lease.take_without_round(now);
             }

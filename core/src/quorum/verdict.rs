@@ -36,7 +36,8 @@ pub fn verdict(partition: &Partition, count: Count) -> Verdict {
         Partition::Divergence | Partition::Custom(_) => true,
         Partition::StaticQuorum { quorum_size, .. } => count.connected >= *quorum_size,
         Partition::DynamicQuorum { quorum_size, .. } => {
-            let (connected, lost) = (u64::from(count.connected), u64::from(count.lost));
+            let connected = u64::from(count.connected);
+            let lost = u64::from(count.lost);
             100 * connected >= u64::from(*quorum_size) * (connected + lost)
         }
         Partition::MajorityQuorum { .. } => count.connected >= majority(count.size),

@@ -27,8 +27,8 @@ impl Registry {
             starts().filter(|start| start.is_constrained()).count(),
         )?;
         check_equal("empty records", 0, records().filter(|record| record.is_empty()).count())?;
-        let (mut carried, mut rows) =
-            (alloc::vec![0_u32; self.origins.ref_counts().len()], alloc::vec![0_usize; self.hosts.len()]);
+        let mut carried = alloc::vec![0_u32; self.origins.ref_counts().len()];
+        let mut rows = alloc::vec![0_usize; self.hosts.len()];
         let dots = starts().map(|start| start.dot).chain(records().flat_map(Record::rows).map(super::Row::dot));
         dots.for_each(|dot| carried[usize::from(dot.origin())] += 1);
         records().flat_map(Record::rows).for_each(|row| rows[row.host as usize] += 1);
@@ -41,7 +41,8 @@ impl Registry {
             self.audit_record(key, record)?;
         }
         let mut fresh = self.clone();
-        (fresh.root_digest, fresh.bucket_digests) = (0, alloc::vec![0; self.bucket_digests.len()]);
+        fresh.root_digest = 0;
+        fresh.bucket_digests = alloc::vec![0; self.bucket_digests.len()];
         fresh.metadata_digests = Default::default();
         for (key, record) in self.records.iter() {
             record.starts().iter().for_each(|start| fresh.update_digests(key, start.dot, true));
@@ -79,7 +80,8 @@ mod tests {
         let mut registry = Registry::new(me.clone(), Boot(1));
         let id = ChildId::new("x").unwrap();
         let spec = Arc::new(ChildSpec::new(id.clone(), Kind::new("k").unwrap(), Vec::new()));
-        let (key, dots) = (Key::new(&id), [me, other].map(|by| Dot::new(registry.intern_origin(&by).unwrap(), 1)));
+        let key = Key::new(&id);
+        let dots = [me, other].map(|by| Dot::new(registry.intern_origin(&by).unwrap(), 1));
         for dot in dots {
             registry.declare(&key, dot, spec.clone());
         }

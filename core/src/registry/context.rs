@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn join_is_the_union() {
-        let (mut a, mut b) = (Context::default(), Context::default());
+        let mut a = Context::default();
+        let mut b = Context::default();
         for counter in [1, 2, 7] {
             a.insert(Dot::new(0, counter));
         }

@@ -69,7 +69,8 @@ mod tests {
     proptest! {
         #[test]
         fn counters_behave_like_a_set(steps in proptest::collection::vec((0..8, prop_oneof![0..200_u64, u64::MAX - 2..]), 0..100)) {
-            let (mut counters, mut set) = (Counters::default(), BTreeSet::new());
+            let mut counters = Counters::default();
+            let mut set = BTreeSet::new();
             for (step, counter) in steps {
                 prop_assert_eq!(counters.contains(counter), set.contains(&counter));
                 match step {

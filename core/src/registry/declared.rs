@@ -146,7 +146,8 @@ impl Registry {
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
         let mut part =
             ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new(), metadata: Vec::new() };
-        let (mut bytes, mut last) = (0, from);
+        let mut bytes = 0;
+        let mut last = from;
         for (looked, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
             let entries = part.seen.len() + part.unseen.len() + record.starts.len();
             let full = bytes >= budget || entries > most || looked >= most;
@@ -187,7 +188,8 @@ impl Registry {
         most: usize,
     ) -> (Vec<(Key, Dot)>, u64) {
         let listed: BTreeSet<Dot> = listed.iter().copied().collect();
-        let (mut removed, mut last) = (Vec::new(), from);
+        let mut removed = Vec::new();
+        let mut last = from;
         for (count, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
             if count >= most && key.hash != last {
                 return (removed, key.hash - 1);

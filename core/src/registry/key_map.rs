@@ -113,7 +113,9 @@ impl<V> KeyMap<V> {
     /// The index of a hash's bucket, and the highest hash in that bucket's range.
     fn bucket_of(&self, hash: u64) -> (usize, u64) {
         let size = self.buckets.len().next_power_of_two();
-        let (at, half, bits) = (hash.reverse_bits() as usize & (size - 1), size / 2, size.ilog2());
+        let at = hash.reverse_bits() as usize & (size - 1);
+        let half = size / 2;
+        let bits = size.ilog2();
         let is_split = at | half < self.buckets.len();
         if is_split { (at, hash | u64::MAX >> bits) } else { (at & !half, hash | u64::MAX >> (bits - 1)) }
     }
@@ -200,7 +202,8 @@ mod tests {
 
         #[test]
         fn key_map_behaves_like_a_btree(keys in proptest::collection::vec(key(), 0..200)) {
-            let (mut map, mut model) = (KeyMap::new(), BTreeMap::new());
+            let mut map = KeyMap::new();
+            let mut model = BTreeMap::new();
             for (value, key) in keys.iter().enumerate() {
                 map.insert(key.clone(), value);
                 model.insert(key.clone(), value);

@@ -47,7 +47,8 @@ fn size_filter((mut bytes, mut keys): (usize, usize)) -> impl FnMut(&VersionedKe
     move |entry| {
         let fits = keys > 0 && entry.size() <= bytes;
         if fits {
-            (keys, bytes) = (keys - 1, bytes - entry.size());
+            keys -= 1;
+            bytes = bytes - entry.size();
         }
         fits
     }
@@ -94,7 +95,8 @@ impl VersionedMetadata {
         entries.sort_by(|one, next| (one.version, &one.key).cmp(&(next.version, &next.key)));
         entries.dedup();
         // The oldest values stay: a node that had known of those values would have refused the later ones.
-        let (mut fits, mut removed) = (size_filter(room), Vec::new());
+        let mut fits = size_filter(room);
+        let mut removed = Vec::new();
         for entry in entries.iter_mut().filter(|entry| entry.value.is_some() && !fits(entry)) {
             entry.value = None;
             removed.push(entry.key.clone());
@@ -174,8 +176,9 @@ impl Start {
         entries.extend(effective.map(|(key, value)| write(key, version, by, value.cloned())));
 
         let values = || entries.values().filter(|entry| entry.value.is_some());
-        let (len, keys, limit) =
-            (values().map(VersionedKey::size).sum::<usize>(), values().count(), available_bytes(&self.spec));
+        let len = values().map(VersionedKey::size).sum::<usize>();
+        let keys = values().count();
+        let limit = available_bytes(&self.spec);
         // An older member would remove the further keys.
         let max_keys = if protocol < SPEC_KEYS_SINCE { limits::METADATA_KEYS } else { available_keys(&self.spec) };
         if len > limit || keys > max_keys {

@@ -175,7 +175,10 @@ impl Registry {
                 continue;
             }
             match past.last_mut().filter(|last| last.0 == member.node) {
-                Some(last) => (last.1, last.2) = (member.boot, last.2.wrapping_add(*digest)),
+                Some(last) => {
+                    last.1 = member.boot;
+                    last.2 = last.2.wrapping_add(*digest);
+                }
                 None => past.push((member.node.clone(), member.boot, *digest)),
             }
         }
@@ -273,7 +276,8 @@ mod tests {
 
     fn declare(registry: &mut Registry, by: &Member, counter: u64, id: &str) -> (Key, Dot) {
         let id = ChildId::new(id).unwrap();
-        let (key, dot) = (Key::new(&id), Dot::new(registry.intern_origin(by).unwrap(), counter));
+        let key = Key::new(&id);
+        let dot = Dot::new(registry.intern_origin(by).unwrap(), counter);
         registry.declare(&key, dot, Arc::new(ChildSpec::new(id, Kind::new("k").unwrap(), Vec::new())));
         (key, dot)
     }

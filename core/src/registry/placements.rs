@@ -56,8 +56,7 @@ impl Row {
 
     /// Creates the row of an instance that is starting. The row has not been broadcast yet.
     pub(crate) fn new(host: HostIx, dot: Dot, sequence: u64, lineage: u32, token: u64) -> Self {
-        let (role, state) = (Role::Active, RowState::Starting);
-        Self { sequence, token, dot, host, lineage, role, state, published: false }
+        Self { sequence, token, dot, host, lineage, role: Role::Active, state: RowState::Starting, published: false }
     }
 
     /// Whether the same incarnation wrote this row after `other`.
@@ -201,7 +200,9 @@ impl Registry {
         to: u64,
         most: usize,
     ) -> (Vec<(Key, Row)>, usize, Option<Key>) {
-        let (mut looked, mut resume, mut affected) = (0, None, Vec::new());
+        let mut looked = 0;
+        let mut resume = None;
+        let mut affected = Vec::new();
         for (key, record) in self.range(from, to).take(most) {
             looked += 1;
             resume = (looked == most).then(|| key.clone());

@@ -63,7 +63,8 @@ fn buckets_partition_the_hash_space() {
 
 #[test]
 fn pins_and_labels_constrain_starts() {
-    let (mut registry, by) = (registry(), member("n", 1));
+    let mut registry = registry();
+    let by = member("n", 1);
     let (a, plain) = declare(&mut registry, &by, 1, "a");
     assert!(!registry.has_constrained_starts());
     for version in [1, 2] {
@@ -81,7 +82,8 @@ fn pins_and_labels_constrain_starts() {
 
 #[test]
 fn early_assignments_wait_for_their_starts() {
-    let (mut registry, by) = (registry(), member("n", 1));
+    let mut registry = registry();
+    let by = member("n", 1);
     let first = dot(&mut registry, &by, 1);
     for (version, node) in [(2, "x"), (3, "y"), (1, "z")] {
         assert_eq!(registry.assign(&key("a"), first, assignment(version, node)), AttachOutcome::Buffered);
@@ -105,7 +107,8 @@ fn early_assignments_wait_for_their_starts() {
 
 #[test]
 fn early_assignments_are_bounded() {
-    let (mut registry, by) = (registry(), member("n", 1));
+    let mut registry = registry();
+    let by = member("n", 1);
     for counter in 1..=4_100 {
         let early = dot(&mut registry, &by, counter);
         registry.assign(&key("a"), early, assignment(1, "m"));
@@ -115,7 +118,8 @@ fn early_assignments_are_bounded() {
 
 #[test]
 fn listings_respect_size_and_entry_limits() {
-    let (mut registry, by) = (registry(), member("n", 1));
+    let mut registry = registry();
+    let by = member("n", 1);
     let mut children: Vec<(Key, Dot)> =
         ["a", "b", "c", "d"].into_iter().zip(1..).map(|(id, at)| declare(&mut registry, &by, at, id)).collect();
     children.sort();
@@ -127,7 +131,8 @@ fn listings_respect_size_and_entry_limits() {
         assert_eq!(part.to, children.get(count).map_or(u64::MAX, |(next, _)| next.hash - 1));
         (part.seen.len(), part.unseen.len())
     };
-    let (unseen, empty) = (16 + spec("a").size(), Context::default());
+    let unseen = 16 + spec("a").size();
+    let empty = Context::default();
     for most in 1..=4 {
         assert_eq!(listed(&registry, &empty, usize::MAX, most), (0, most));
         assert_eq!(listed(&registry, &seen, usize::MAX, most), (1, most - 1));
@@ -145,7 +150,8 @@ fn listings_respect_size_and_entry_limits() {
 
 #[test]
 fn running_copies_stay_visible_after_removal() {
-    let (mut registry, by) = (registry(), member("n", 1));
+    let mut registry = registry();
+    let by = member("n", 1);
     let (a, start) = declare(&mut registry, &by, 1, "a");
     let host = registry.add_host(by.clone(), Boot(7));
     assert_eq!(registry.shown().collect::<Vec<_>>(), [member("me", 1), member("n", 7)]);
@@ -180,8 +186,10 @@ fn rows_order_by_sequence_then_token() {
 
 #[test]
 fn sweeping_frees_a_retired_hosts_index() {
-    let (mut registry, by) = (registry(), member("n", 1));
-    let (gone, stays) = (registry.add_host(by.clone(), Boot(1)), registry.add_host(member("o", 1), Boot(1)));
+    let mut registry = registry();
+    let by = member("n", 1);
+    let gone = registry.add_host(by.clone(), Boot(1));
+    let stays = registry.add_host(member("o", 1), Boot(1));
     let start = dot(&mut registry, &by, 1);
     let mut keys = ["a", "b", "c"].map(key);
     keys.sort();
@@ -275,7 +283,8 @@ fn dots_pack_origin_and_counter() {
 
 #[test]
 fn different_contexts_have_different_digests() {
-    let (mut prints, mut count) = (alloc::collections::BTreeSet::new(), 0);
+    let mut prints = alloc::collections::BTreeSet::new();
+    let mut count = 0;
     let mut note = |change: &dyn Fn(&mut Context)| {
         let mut context = Context::default();
         change(&mut context);

@@ -139,7 +139,8 @@ impl World {
         match op {
             Op::Start(at, id) => {
                 self.counters[at] += 1;
-                let (id, name) = (child(id), (member(at), self.counters[at]));
+                let id = child(id);
+                let name = (member(at), self.counters[at]);
                 self.started.insert(name.clone(), id.clone());
                 let change = Change::Start(id, name);
                 self.apply(at, &change);
@@ -287,7 +288,8 @@ proptest! {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             shuffled.swap(at, usize::try_from(state >> 33).unwrap() % (at + 1));
         }
-        let (mut forward, mut mixed) = (World::new(), World::new());
+        let mut forward = World::new();
+        let mut mixed = World::new();
         changes.iter().for_each(|change| forward.apply(0, change));
         shuffled.iter().chain(&changes).for_each(|change| mixed.apply(0, change));
         prop_assert_eq!(forward.replicas[0].root_digest(), mixed.replicas[0].root_digest());

@@ -84,7 +84,8 @@ impl GetOrStarts {
     fn back_off(&mut self, number: u64, now: Time) {
         let Some(getter) = self.open.get_mut(&number) else { return };
         let due = getter.deadline.min(now + getter.backoff);
-        (getter.due, getter.backoff) = (Some(due), MAX_BACKOFF.min(getter.backoff * 2));
+        getter.due = Some(due);
+        getter.backoff = MAX_BACKOFF.min(getter.backoff * 2);
         self.due.insert((due, number));
         self.by_child.entry(getter.spec.id.clone()).or_default().insert(number);
     }
@@ -134,7 +135,8 @@ impl GetOrStarts {
             return None;
         }
         self.next_number += 1;
-        let (spec, deadline) = (Arc::new(spec), step.now + timeout);
+        let spec = Arc::new(spec);
+        let deadline = step.now + timeout;
         self.open.insert(
             self.next_number,
             OpenGetOrStart { caller: id, spec, deadline, started: false, backoff: MIN_BACKOFF, due: None },
@@ -156,7 +158,8 @@ impl GetOrStarts {
             self.answer_or_back_off(step, site, number);
             return None;
         }
-        let (spec, timeout) = (getter.spec.clone(), getter.deadline.since(step.now));
+        let spec = getter.spec.clone();
+        let timeout = getter.deadline.since(step.now);
         if let Err(error) = super::start::check_size(&spec) {
             step.push_start_decision(number, Decision::Failed(error.to_string()));
             return None;
@@ -184,7 +187,8 @@ impl GetOrStarts {
         let Some(getter) = self.open.get_mut(&number) else { return };
         match decision {
             Decision::Started => {
-                (getter.started, getter.deadline) = (true, getter.deadline.min(step.now + VISIBILITY_TIMEOUT))
+                getter.started = true;
+                getter.deadline = getter.deadline.min(step.now + VISIBILITY_TIMEOUT);
             }
             Decision::LookAgain => {}
             Decision::Failed(reason) => {

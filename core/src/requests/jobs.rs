@@ -37,7 +37,8 @@ impl Requests {
     pub(crate) fn add_uncertain_start(&mut self, counter: u64, op: u64) {
         let Some((number, at)) = self.start_waiters.get(&counter).copied() else { return };
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
-            (start.op, start.uncertain_outcome_count) = (op, start.uncertain_outcome_count + 1);
+            start.op = op;
+            start.uncertain_outcome_count += 1;
             self.uncertain_starts.insert(counter, (number, at));
         }
     }

@@ -71,7 +71,8 @@ fn check_protocols(site: &Site) -> Result<(), MetadataError> {
 impl OpenChange {
     /// The start to change, and its metadata with this change.
     fn decide(&self, site: &Site) -> Result<(Dot, VersionedMetadata), MetadataError> {
-        let (start, not_found) = (site.registry.winner(&self.key), || MetadataError::NotFound(self.key.id.clone()));
+        let start = site.registry.winner(&self.key);
+        let not_found = || MetadataError::NotFound(self.key.id.clone());
         match &self.stage {
             Stage::Requested(change) => {
                 refusal(site, &self.key).map_or_else(|| check_protocols(site), Err)?;
@@ -108,7 +109,8 @@ impl MetadataChanges {
             let reply = Reply::MetadataChanged(Err(MetadataError::Busy(step.hub.clone())));
             return step.fx.push(Effect::Reply { id: caller, reply });
         }
-        let (number, deadline) = (self.open.last_key_value().map_or(0, |(last, _)| last + 1), step.now + timeout);
+        let number = self.open.last_key_value().map_or(0, |(last, _)| last + 1);
+        let deadline = step.now + timeout;
         self.open.insert(number, OpenChange { caller, key: Key::new(id), deadline, stage: Stage::Requested(change) });
         self.queued.insert(number);
         self.deadlines.insert((deadline, number));

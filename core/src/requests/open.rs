@@ -128,7 +128,8 @@ impl StartRequest {
             self.pending_count == self.unresolved().count(),
             "a start has miscounted its pending children: {self:?}"
         );
-        let (mut started, mut errors) = (Vec::new(), Vec::new());
+        let mut started = Vec::new();
+        let mut errors = Vec::new();
         let unminted = self.todo.into_iter().map(|spec| (spec.id, None, Outcome::Pending));
         for (at, (id, _, outcome)) in self.slots.into_iter().chain(unminted).enumerate() {
             let failed = self.failed_copies.remove(&at).unwrap_or_default();
@@ -221,7 +222,8 @@ impl StopRequest {
             self.pending_count == self.slots.iter().filter(|slot| slot.pending).count(),
             "a stop has miscounted its pending children: {self:?}"
         );
-        let (mut stopped, mut errors) = (Vec::new(), Vec::new());
+        let mut stopped = Vec::new();
+        let mut errors = Vec::new();
         for slot in self.slots {
             match slot.failure {
                 Some((node, reason)) => errors.push(Failure { id: slot.id, node, reason }),
@@ -285,7 +287,8 @@ impl OpenRequest {
             OpenRequest::Start(start) => {
                 let todo = start.todo.clone().into();
                 let mut rest = StartRequest::new(None, todo, false, start.deadline, OnFailure::Continue);
-                (rest.awaits_outcome, rest.mapping) = (false, start.mapping.clone());
+                rest.awaits_outcome = false;
+                rest.mapping = start.mapping.clone();
                 OpenRequest::Start(rest)
             }
             OpenRequest::Stop(stop) => {

@@ -101,7 +101,8 @@ impl Requests {
             return upto - from;
         }
         if !start.existing.is_empty() {
-            let (id, existing) = (start.reply, core::mem::take(&mut start.existing));
+            let id = start.reply;
+            let existing = core::mem::take(&mut start.existing);
             self.remove(number);
             if let Some(id) = id {
                 step.reply(id, Reply::Start(Err(StartError::AlreadyStarted(existing))));
@@ -191,7 +192,8 @@ fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapp
     for spec in children {
         let nodes = mapping.get(&spec.id).ok_or_else(|| StartError::ChildMappingMismatch(spec.id.clone()))?;
         if nodes.len() != copies {
-            let (id, nodes) = (spec.id.clone(), nodes.len());
+            let id = spec.id.clone();
+            let nodes = nodes.len();
             return Err(StartError::ChildReplicationMismatch { id, nodes, copies });
         }
         let twice = nodes.iter().enumerate().find(|(at, node)| nodes[..*at].contains(node));

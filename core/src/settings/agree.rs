@@ -79,7 +79,8 @@ impl Settings {
         node: &NodeId,
         terms: PeerSettings,
     ) {
-        let (peers, lost) = (peers, quorum.lost_members());
+        let peers = peers;
+        let lost = quorum.lost_members();
         let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
         self.fixed_settings_peers.retain(|name| name != node && is_known(name));
         self.fixed_settings_peers.extend(terms.is_fixed.then(|| node.clone()));

@@ -72,7 +72,9 @@ impl Supervisor {
         let spec = answer.filter(fits).unwrap_or(asked.spec);
         self.restart_began(&key, step.now);
         let Some(row) = registry.own_row(&key) else { return };
-        let (pid, token, role) = (registry.pid(row), registry.token(row), row.role);
+        let pid = registry.pid(row);
+        let token = registry.token(row);
+        let role = row.role;
         step.fx.push(Effect::Start { hub: step.hub.clone(), spec, pid, token, role, standby });
     }
 

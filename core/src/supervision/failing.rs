@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn failure_reasons_are_bounded_keeping_the_latest() {
-        let (mut failing, node) = (LastFailures::default(), NodeId::new("n1").unwrap());
+        let mut failing = LastFailures::default();
+        let node = NodeId::new("n1").unwrap();
         let key = |child: usize| Key::new(&ChildId::new(alloc::format!("c{child}")).unwrap());
         for child in 0..2 * MAX_FAILURES {
             failing.note(&key(child), &node, "broken".into());

@@ -37,8 +37,8 @@ impl FailedHandovers {
         if !is_new && now < self.logged_at + self.log_interval {
             return None;
         }
-        (self.logged_at, self.log_interval) =
-            (now, if is_new { MIN_LOG_INTERVAL } else { MAX_LOG_INTERVAL.min(self.log_interval * 2) });
+        self.logged_at = now;
+        self.log_interval = if is_new { MIN_LOG_INTERVAL } else { MAX_LOG_INTERVAL.min(self.log_interval * 2) };
         Some(core::mem::take(&mut self.unlogged_failures))
     }
 }

@@ -11,7 +11,8 @@ use crate::spec::Role;
 /// that can have received the child's messages.
 pub(crate) fn idle_starts_to_remove(site: &Site, key: &Key) -> Option<SmallVec<[Dot; 1]>> {
     let record = site.registry.record(key)?;
-    let (mine, winner) = (record.own_row()?, record.winner()?);
+    let mine = record.own_row()?;
+    let winner = record.winner()?;
     let runs_as = |row: &Row, role| row.state == RowState::Running && row.role == role && row.dot() == winner.dot;
     let is_alone =
         runs_as(mine, Role::Active) && record.peer_rows(&site.registry).all(|row| runs_as(row, Role::Passive));

@@ -42,7 +42,8 @@ impl Health {
         let units = by.as_micros() / self.normal_delay.as_micros().max(1);
         let delayed = u32::try_from(units).unwrap_or(u32::MAX).min(MAX_FACTOR - 1);
         if delayed > 0 && delayed + 1 >= self.factor(now) {
-            (self.extra_factor, self.since) = (delayed, now);
+            self.extra_factor = delayed;
+            self.since = now;
         }
     }
 }

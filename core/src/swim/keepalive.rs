@@ -37,7 +37,8 @@ impl FailureDetector {
     /// Answers a ping.
     pub(crate) fn answer_ping(&mut self, from: &Member, facts: &mut Vec<Fact>) {
         if let Some(link) = self.names.link_mut(from).filter(|_| !self.has_left) {
-            (link.peer_pings, link.sent_at) = (true, self.now);
+            link.peer_pings = true;
+            link.sent_at = self.now;
             facts.push(Fact::Send { to: from.clone(), message: Message::Keepalive });
         }
     }
@@ -79,8 +80,9 @@ impl FailureDetector {
             if pings || ((link.owes_keepalive || !link.peer_pings) && is_due(link.sent_at)) {
                 facts
                     .push(Fact::Send { to: member(), message: if pings { Message::Ping } else { Message::Keepalive } });
-                (link.sent_at, link.pinged_at, link.owes_keepalive) =
-                    (*now, pings.then_some(*now).or(link.pinged_at), false);
+                link.sent_at = *now;
+                link.pinged_at = pings.then_some(*now).or(link.pinged_at);
+                link.owes_keepalive = false;
             }
             // Start waiting for a frame from the peer. Always do so if the peer does not ping, because such a peer
             // would not notice that its own frames are lost.

@@ -28,7 +28,8 @@ pub(super) struct LinkPace {
 impl LinkPace {
     /// Records that a link has opened, which this node has expected `since` then.
     pub(super) fn link_opened(&mut self, now: Time, since: Time) {
-        (self.opened_at, self.last_wait) = (now, now.since(since));
+        self.opened_at = now;
+        self.last_wait = now.since(since);
     }
 
     /// The end of a grace period that began at `since`.
@@ -84,7 +85,8 @@ mod tests {
 
     #[test]
     fn slow_links_extend_only_the_grace_periods_of_their_time() {
-        let (mut meeting, at) = (LinkPace::default(), Time::from_millis);
+        let mut meeting = LinkPace::default();
+        let at = Time::from_millis;
         assert_eq!([1, 4].map(|factor| meeting.grace_until(at(1_000), factor)), [at(1_300), at(2_200)]);
         meeting.link_opened(at(1_200), at(1_000));
         assert_eq!([1_000, 5_000].map(|since| meeting.grace_until(at(since), 1)), [at(1_700), at(5_300)]);

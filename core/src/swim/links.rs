@@ -83,7 +83,8 @@ impl FailureDetector {
     pub(crate) fn frame_received(&mut self, now: Time, from: &Member, message: &Message) {
         self.advance_clock(now);
         if let Some(link) = self.names.link_mut(from) {
-            (link.received_at, link.waiting_since) = (self.now, None);
+            link.received_at = self.now;
+            link.waiting_since = None;
             link.owes_keepalive |= message.is_for_hubs();
         }
     }

@@ -514,7 +514,8 @@ impl FailureDetector {
     }
 
     fn announce_all(&mut self) {
-        (self.is_announce_scheduled, self.announced_at) = (false, self.now);
+        self.is_announce_scheduled = false;
+        self.announced_at = self.now;
         for (_, name) in self.names.linked() {
             self.swim.announce(name.id.clone());
         }

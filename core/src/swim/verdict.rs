@@ -181,7 +181,8 @@ impl FailureDetector {
         name.is_link_loss_suspected = true;
         let rounds = if name.fell_silent { 8 } else { 4 };
         let Some(member) = self.swim.active_member(node) else { return };
-        let (id, incarnation) = (member.id().clone(), member.incarnation());
+        let id = member.id().clone();
+        let incarnation = member.incarnation();
         self.swim.apply(id.clone(), incarnation, State::Suspect);
         self.swim.gossip();
         self.begin_final_probes(id, incarnation, rounds, self.config.suspicion / 8);
@@ -301,7 +302,8 @@ impl FailureDetector {
             return;
         }
         if let Some(member) = self.swim.active_member(node) {
-            let (id, incarnation) = (member.id().clone(), member.incarnation());
+            let id = member.id().clone();
+            let incarnation = member.incarnation();
             self.swim.apply(id, incarnation, State::Down);
         }
         self.refresh_suspects();

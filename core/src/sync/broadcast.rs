@@ -93,7 +93,8 @@ impl Synchronizer {
     ) {
         if !outbox.is_empty() {
             let gossip = own.config.synchronization.passes_on();
-            let (awaited, mut batches) = (outbox.is_awaited(), outbox.take());
+            let awaited = outbox.is_awaited();
+            let mut batches = outbox.take();
             self.acks.attach_to_batch(step.now, own, peers, &mut batches, awaited);
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
@@ -242,12 +243,14 @@ impl Synchronizer {
         out.unfit_reports_cursor =
             out.unfit_reports_cursor.take().and_then(|from| own.placement.list_unfit(own, from, &mut part));
         let most = if out.unfit_reports_cursor.is_some() { 0 } else { own.config.children_per_slice() };
-        let (mut last, mut count) = (from, 0);
+        let mut last = from;
+        let mut count = 0;
         for (sequence, local) in own.supervisor.instances_after(from).take(most) {
             if let Some(row) = own.registry.own_row(&local.key) {
                 part.add_row(own.registry, &local.key.id, row);
             }
-            (last, count) = (sequence, count + 1);
+            last = sequence;
+            count += 1;
         }
         let complete = count < most;
         if complete {
@@ -261,9 +264,11 @@ impl Synchronizer {
         let mut batches = part.take();
         let end = batches.len().saturating_sub(1);
         for (at, (batch, _)) in batches.iter_mut().enumerate() {
-            (batch.snapshot, batch.log) = (Snapshot::Part, self.log_position);
+            batch.snapshot = Snapshot::Part;
+            batch.log = self.log_position;
             if complete && at == end {
-                (batch.snapshot, batch.token) = (Snapshot::Last, own.quorum.highest_token());
+                batch.snapshot = Snapshot::Last;
+                batch.token = own.quorum.highest_token();
             }
         }
         for (batch, bytes) in batches {

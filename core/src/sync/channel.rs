@@ -46,13 +46,14 @@ pub(crate) struct Channel {
 
 impl Channel {
     pub(crate) fn new(to: Member) -> Self {
-        let (inb, round_trip, advanced_at) = (Inbound::default(), RoundTrip::default(), Time::ZERO);
+        let inb = Inbound::default();
+        let advanced_at = Time::ZERO;
         Self {
             to,
             outbound: None,
             inbound: inb,
             position_to_ack: None,
-            round_trip,
+            round_trip: RoundTrip::default(),
             is_linked: false,
             congested: false,
             barrier_progress_at: advanced_at,
@@ -72,7 +73,9 @@ impl Channel {
     /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be
     /// resumed.
     pub(crate) fn reset(&mut self) -> Inbound {
-        (self.outbound, self.position_to_ack, self.round_trip) = (None, None, RoundTrip::default());
+        self.outbound = None;
+        self.position_to_ack = None;
+        self.round_trip = RoundTrip::default();
         core::mem::take(&mut self.inbound)
     }
 
@@ -292,7 +295,8 @@ impl Channel {
     /// Continues `inbound` with the rows under `rows`, and no listing. Only for tests and deliberate defects.
     pub(crate) fn skip_listing(&mut self, inbound: Inbound, rows: HostIx) {
         self.inbound = inbound;
-        (self.inbound.current_host, self.inbound.staged_host) = (Some(rows), None);
+        self.inbound.current_host = Some(rows);
+        self.inbound.staged_host = None;
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {

@@ -63,7 +63,8 @@ pub(super) fn names_of(registry: &Registry, wanted: impl Fn(u16) -> bool) -> imp
 
 /// This node's whole context, in parts that each fit a message. The first parts also list all nodes' incarnations.
 pub(crate) fn whole_context(presence: &Presence, registry: &Registry) -> VecDeque<WireContext> {
-    let (incarnations_digest, names) = (presence.incarnations().digest(), presence.incarnations().to_wire());
+    let incarnations_digest = presence.incarnations().digest();
+    let names = presence.incarnations().to_wire();
     let parts = names.chunks(limits::BATCH).map(|names| WireContext {
         seen: Vec::new(),
         lives: incarnations_digest,
@@ -110,7 +111,8 @@ pub(crate) fn entries<'a>(
         (None, WireSeen { origin, upto: ALL_STARTS, beyond: Vec::new() })
     });
     let seen = context.iter().map(move |(incarnation, upto, beyond)| {
-        let (origin, beyond) = (registry.origin_at(incarnation).clone(), beyond.iter().take(most).collect());
+        let origin = registry.origin_at(incarnation).clone();
+        let beyond = beyond.iter().take(most).collect();
         (Some(incarnation), WireSeen { origin, upto, beyond })
     });
     closed.chain(seen)
@@ -121,7 +123,8 @@ pub(crate) fn entries<'a>(
 pub(super) fn cover_starts_at(registry: &Registry, context: &mut WireContext, hash: u64) {
     for (_, record) in registry.range(&RangeStart::Hash(hash), hash) {
         for dot in record.starts().iter().map(|start| start.dot) {
-            let (origin, counter) = (registry.origin_of(dot), dot.counter());
+            let origin = registry.origin_of(dot);
+            let counter = dot.counter();
             match context.seen.iter_mut().find(|seen| seen.origin == *origin) {
                 Some(seen) if seen.upto >= counter => {}
                 Some(seen) => {

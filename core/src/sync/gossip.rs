@@ -107,9 +107,12 @@ fn forward(
     for (_, (at, _)) in &chosen {
         reached.add(*at);
     }
-    let (view, reached) = (own.view.hash(), Bytes::from(reached.into_bytes()));
+    let view = own.view.hash();
+    let reached = Bytes::from(reached.into_bytes());
     for (_, (_, to)) in chosen {
-        let (origin, reached, batch) = (origin.clone(), reached.clone(), batch.clone());
+        let origin = origin.clone();
+        let reached = reached.clone();
+        let batch = batch.clone();
         step.send(&to, HubMessage::Rumor { origin, view, told: reached, batch });
     }
 }

@@ -245,7 +245,8 @@ impl Outbox {
     /// Takes all batches, with their approximate sizes in bytes.
     pub(crate) fn take(&mut self) -> Vec<(Batch, usize)> {
         self.close_batch();
-        (self.closed_bytes, self.is_awaited) = (0, false);
+        self.closed_bytes = 0;
+        self.is_awaited = false;
         mem::take(&mut self.closed_batches)
     }
 

@@ -103,7 +103,8 @@ impl ComparisonSeries {
 
     /// Counts a comparison that has ended. Returns whether the series is over.
     fn end(&mut self) -> bool {
-        (self.is_open, self.ended_count) = (false, self.ended_count + 1);
+        self.is_open = false;
+        self.ended_count += 1;
         self.ended_count >= self.needed_count
     }
 }
@@ -321,7 +322,9 @@ impl Pulls {
         let Some(round) = self.comparison_numbered(peer, number).filter(|round| round.context.is_none()) else {
             return false;
         };
-        (round.context, round.ranges, round.is_parked) = (Some(context), ranges.into(), is_parked);
+        round.context = Some(context);
+        round.ranges = ranges.into();
+        round.is_parked = is_parked;
         true
     }
 
@@ -375,7 +378,8 @@ impl Pulls {
                      takeovers here may wait for its answer, so check its load and its link"
                 );
             }
-            (round.asked_at, round.is_retry) = (now, true);
+            round.asked_at = now;
+            round.is_retry = true;
             round.peer.clone()
         });
         repeated.collect()
@@ -401,7 +405,8 @@ mod tests {
 
     #[test]
     fn a_gap_goes_before_routine_comparisons() {
-        let (mut pulls, [routine, urgent]) = (Pulls::default(), ["n1", "n2"].map(|name| NodeId::new(name).unwrap()));
+        let mut pulls = Pulls::default();
+        let [routine, urgent] = ["n1", "n2"].map(|name| NodeId::new(name).unwrap());
         pulls.enqueue(&routine);
         pulls.note_gap(Time::ZERO, &urgent);
         assert_eq!(pulls.begin(Time::ZERO, false), Some(urgent));
@@ -409,7 +414,8 @@ mod tests {
 
     #[test]
     fn only_a_comparison_that_begins_after_a_gap_closes_it() {
-        let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
+        let mut pulls = Pulls::default();
+        let peer = NodeId::new("n1").unwrap();
         pulls.note_gap(Time::ZERO, &peer);
         pulls.begin(Time::ZERO, true);
         pulls.note_gap(Time::ZERO + SILENCE_TIMEOUT, &peer);
@@ -423,7 +429,8 @@ mod tests {
 
     #[test]
     fn a_deferred_comparison_keeps_its_gap() {
-        let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
+        let mut pulls = Pulls::default();
+        let peer = NodeId::new("n1").unwrap();
         pulls.note_gap(Time::ZERO, &peer);
         pulls.begin(Time::ZERO, true);
         assert!(!pulls.defer(&peer, 1, &[Registry::bucket_range(0)]), "the difference is small");
@@ -445,11 +452,12 @@ mod tests {
 
     #[test]
     fn a_series_has_consecutive_numbers_beside_other_comparisons_and_ends() {
-        let (mut pulls, [first, second, routine]) =
-            (Pulls::default(), ["n1", "n2", "n3"].map(|name| NodeId::new(name).unwrap()));
+        let mut pulls = Pulls::default();
+        let [first, second, routine] = ["n1", "n2", "n3"].map(|name| NodeId::new(name).unwrap());
         pulls.enqueue_series(&first, 3);
         pulls.enqueue_series(&second, 3);
-        let (mut now, mut numbers) = (Time::ZERO, [Vec::new(), Vec::new()]);
+        let mut now = Time::ZERO;
+        let mut numbers = [Vec::new(), Vec::new()];
         for _ in 0..10 {
             // All peers are slow, so the comparisons overlap. They end in the opposite order.
             pulls.enqueue(&routine);
@@ -465,7 +473,8 @@ mod tests {
 
     #[test]
     fn an_abandoned_comparison_restarts_a_series_under_a_new_number() {
-        let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
+        let mut pulls = Pulls::default();
+        let peer = NodeId::new("n1").unwrap();
         pulls.enqueue_series(&peer, 2);
         let mut numbers = Vec::new();
         while pulls.begin(Time::ZERO, true).is_some() {

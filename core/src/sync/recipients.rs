@@ -82,7 +82,8 @@ mod tests {
             let members = names(100);
             let mut reached = Reached::empty(100);
             reached.add(0);
-            let (mut senders, mut steps) = (vec![(0, reached)], 0);
+            let mut senders = vec![(0, reached)];
+            let mut steps = 0;
             let mut received = [false; 100];
             received[0] = true;
             while !senders.is_empty() {

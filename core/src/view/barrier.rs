@@ -93,7 +93,8 @@ impl View {
             peers.is_large_hub(config, now) && peers.median_lag(now) >= LAG_PER_EXTRA_TIMEOUT * (*extra_timeouts + 1);
         let stretches = is_slow && probe.is_none() && *extra_timeouts < MAX_EXTRA_TIMEOUTS;
         if stretches {
-            (*deadline, *extra_timeouts) = (now + config.barrier_timeout, *extra_timeouts + 1);
+            *deadline = now + config.barrier_timeout;
+            *extra_timeouts += 1;
         }
         stretches
     }
@@ -109,7 +110,9 @@ impl View {
     ) -> (Vec<NodeId>, Option<OverdueMarks>) {
         let probe = core::mem::replace(&mut self.barrier, Barrier::until(next_round)).probe;
         let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
-        let (mut late, mut awaited, mut next) = (Vec::new(), BTreeSet::new(), None);
+        let mut late = Vec::new();
+        let mut awaited = BTreeSet::new();
+        let mut next = None;
         for node in self.awaited_members(peers, settings).filter(is_due).cloned() {
             let until = peers.get(&node).and_then(|peer| grace_until(config, peer, probe.as_ref()));
             if until.is_some_and(|until| until > now) {

@@ -60,7 +60,8 @@ impl View {
         let acted = |node: &NodeId| peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.pause.clone_from(pause);
-        let (before, was_held) = (self.epoch, self.is_mark_held());
+        let before = self.epoch;
+        let was_held = self.is_mark_held();
         let nodes = (peers.expected_count(now) + 1).max(self.members.len());
         let hold_times = config.size_if_large(nodes).map(|nodes| {
             let lag = peers.median_lag(now);
@@ -124,7 +125,8 @@ impl View {
 
     /// The highest epochs that other members have announced, for this set of members and for any set.
     pub(crate) fn highest_marked_epochs(&self, peers: &Peers) -> HighestMarkedEpochs {
-        let (mut marked, view) = (HighestMarkedEpochs { same_members: 0, any_members: 0 }, self.hash());
+        let mut marked = HighestMarkedEpochs { same_members: 0, any_members: 0 };
+        let view = self.hash();
         for mark in peers.values().filter_map(|peer| peer.channel.inbound().last_mark) {
             marked.any_members = marked.any_members.max(mark.number);
             marked.same_members = marked.same_members.max(if mark.view == view { mark.number } else { 0 });
@@ -160,11 +162,13 @@ impl View {
             let owning = members.iter().filter(|(_, seat)| seat.can_own());
             owning.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
         };
-        let (before, after) = (owners(self.members()), owners(members));
+        let before = owners(self.members());
+        let after = owners(members);
         let joined: Vec<Member> = after.iter().filter(|member| !before.contains(member)).cloned().collect();
         let departed: Vec<Member> = before.iter().filter(|member| !after.contains(member)).cloned().collect();
 
-        let (join, leave) = (|node| HookEvent::PreNodeJoin { node }, |node| HookEvent::PreNodeLeave { node });
+        let join = |node| HookEvent::PreNodeJoin { node };
+        let leave = |node| HookEvent::PreNodeLeave { node };
         announce_owners(step, members, (&joined, join), (&departed, leave));
         for (event, nodes) in [(TopologyChange::NodeUp, &joined), (TopologyChange::NodeDown, &departed)] {
             if !nodes.is_empty() {
@@ -189,13 +193,15 @@ impl View {
     }
 
     pub(crate) fn announce_redistributed(&mut self, step: &mut Step<'_>) {
-        let (joined, departed) = (core::mem::take(&mut self.joined_owners), core::mem::take(&mut self.departed_owners));
+        let joined = core::mem::take(&mut self.joined_owners);
+        let departed = core::mem::take(&mut self.departed_owners);
         for (event, nodes) in [(TopologyChange::NodeUp, &joined), (TopologyChange::NodeDown, &departed)] {
             if !nodes.is_empty() {
                 step.emit_hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
             }
         }
-        let (join, leave) = (|node| HookEvent::PostNodeJoin { node }, |node| HookEvent::PostNodeLeave { node });
+        let join = |node| HookEvent::PostNodeJoin { node };
+        let leave = |node| HookEvent::PostNodeLeave { node };
         announce_owners(step, self.members(), (&joined, join), (&departed, leave));
     }
 }

@@ -172,7 +172,8 @@ impl View {
     /// Switches to the strategies of `config`. The caller then installs a view. When that view is complete, the
     /// placement of every child is checked again.
     pub(crate) fn switch_strategies(&mut self, config: &HubConfig) {
-        (self.distribution, self.redundancy) = (config.distribution.clone(), config.redundancy.clone());
+        self.distribution = config.distribution.clone();
+        self.redundancy = config.redundancy.clone();
         self.candidates.clear();
         self.clear_history();
     }
@@ -346,7 +347,8 @@ impl View {
 
     /// The hash ranges whose owners may differ between `before` and the installed ring.
     pub(crate) fn ranges_moved_since(&self, before: &Ring, children: &ChildSummary) -> Vec<(u64, u64)> {
-        let (was, is) = (self.copies_on(before), self.wanted_copy_count());
+        let was = self.copies_on(before);
+        let is = self.wanted_copy_count();
         match children {
             // A ring is empty (it has no owners, or the distribution does not use it), so any child's home may have
             // changed.

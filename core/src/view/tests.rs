@@ -65,7 +65,8 @@ fn continuity_requires_an_unchanged_home() {
     assert!(view.was_home_all_along(1) && view.deadline().is_none());
 
     view.install(plain(&["a", "b"]), Time::from_millis(6));
-    let (mine, theirs) = (child_of(&view, "a"), child_of(&view, "b"));
+    let mine = child_of(&view, "a");
+    let theirs = child_of(&view, "b");
     assert!(view.was_home_all_along(mine.hash) && view.is_home(mine.hash));
     assert!(!view.was_home_all_along(theirs.hash) && !view.is_home(theirs.hash));
     assert!(view.is_or_was_home(theirs.hash));
@@ -93,7 +94,8 @@ fn brief_change_of_home_ends_continuity() {
     let mut view = view(&config(), plain(&["a"]));
     view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    let (mine, theirs) = (child_of(&view, "a"), child_of(&view, "b"));
+    let mine = child_of(&view, "a");
+    let theirs = child_of(&view, "b");
     view.install(plain(&["a"]), Time::ZERO);
     assert!(view.was_home_all_along(mine.hash) && view.is_owner(&theirs) && !view.was_home_all_along(theirs.hash));
 }
@@ -205,7 +207,8 @@ fn placement_respects_labels_and_cordons() {
     let picky = Subject { spec: Some(&spec), ..child(1) };
     let gpu = |cordoned| {
         member_with(|seat| {
-            (seat.attributes.labels, seat.attributes.cordoned) = (["gpu"].into_iter().collect(), cordoned);
+            seat.attributes.labels = ["gpu"].into_iter().collect();
+            seat.attributes.cordoned = cordoned;
         })
     };
     let mut members = plain(&["a", "b"]);
@@ -233,7 +236,10 @@ fn placement_respects_labels_and_cordons() {
 #[test]
 fn leader_is_the_most_senior_owner() {
     let old = |seniority, draining| {
-        member_with(|seat| (seat.attributes.seniority, seat.attributes.draining) = (seniority, draining))
+        member_with(|seat| {
+            seat.attributes.seniority = seniority;
+            seat.attributes.draining = draining;
+        })
     };
     let members = [("a", old(3, false)), ("b", old(2, false)), ("c", old(2, false)), ("d", old(1, true))];
     let view = view(&config(), members.into_iter().map(|(node, seat)| (name(node), seat)).collect());

@@ -80,7 +80,8 @@ mod tests {
 
     /// The messages that end with a payload, with the longest names.
     fn messages(number: u64, len: usize) -> [Message; 3] {
-        let (payload, id) = (Bytes::from(alloc::vec![252; len]), ChildId::new("c".repeat(ChildId::MAX_LEN)).unwrap());
+        let payload = Bytes::from(alloc::vec![252; len]);
+        let id = ChildId::new("c".repeat(ChildId::MAX_LEN)).unwrap();
         let bodies = [
             HubMessage::Call { number, id, sequence: u64::MAX - 9, reply: true, payload: payload.clone() },
             HubMessage::CallReply { number, reply: Ok(payload.clone()) },
@@ -91,7 +92,8 @@ mod tests {
 
     /// Encodes and decodes in both ways, and returns whether each direction has avoided the copy.
     fn compare(version: u16, message: Message) -> (bool, bool) {
-        let (mut plain, mut head) = (alloc::vec![7], alloc::vec![7]);
+        let mut plain = alloc::vec![7];
+        let mut head = alloc::vec![7];
         let expected = codec::encode_frame(version, &message, &mut plain);
         let rest = encode_frame(version, message, &mut head);
         assert_eq!(rest.clone().map(drop), expected);

@@ -191,7 +191,9 @@ impl HubMessage {
             // `failing` came in the same version as the deferred acknowledgements.
             if version < DEFERRED_ACKS_SINCE && batch.needs_version_5() {
                 let batch = batch.to_mut();
-                (batch.prompt, batch.acks, batch.failing) = (Prompt::All, Vec::new(), Vec::new());
+                batch.prompt = Prompt::All;
+                batch.acks = Vec::new();
+                batch.failing = Vec::new();
             }
             if version < METADATA_SINCE && !batch.metadata.is_empty() {
                 batch.to_mut().metadata.clear();

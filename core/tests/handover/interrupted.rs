@@ -40,7 +40,8 @@ fn run_move_steps(pair: &mut Pair, steps: usize) -> bool {
 fn moves_survive_interruption_at_each_step() {
     let late = Duration::from_secs(40);
     let orders: [&[Next]; 3] = [&[], &[Next::Late(0, late)], &[Next::Late(1, late)]];
-    let (mut broken_off, every) = ([0; STRATEGIES as usize], crate::size(4, 1));
+    let mut broken_off = [0; STRATEGIES as usize];
+    let every = crate::size(4, 1);
     for strategy in 0..STRATEGIES {
         for event in [Next::Cut, Next::Fail(0), Next::Fail(1)] {
             for order in orders.iter().filter(|order| event == Next::Cut || order.is_empty()) {

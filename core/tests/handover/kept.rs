@@ -35,8 +35,10 @@ fn kept_state_returns_when_its_target_leaves() {
         moving.state(1, b"state", Vec::new());
         moving.old(ENDED);
         moving.new_copy(ChildEvent::Started);
-        let (from, to) = (moving.from.clone(), moving.to.clone());
-        let (way, sequence) = ((node(&from), node(&to)), moving.world.hubs[&node(&to)].local().next().unwrap().1);
+        let from = moving.from.clone();
+        let to = moving.to.clone();
+        let way = (node(&from), node(&to));
+        let sequence = moving.world.hubs[&node(&to)].local().next().unwrap().1;
         if lost {
             // Drop the message that allows the new copy to serve.
             moving.world.cut.insert(way.clone());
@@ -93,7 +95,8 @@ impl Partitioned {
 fn abandoned_transfer_frees_its_buffer_budget() {
     for len in [1_000, 3 << 20] {
         let mut apart = Partitioned::new(true);
-        let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
+        let from = apart.moving.from.clone();
+        let to = apart.moving.to.clone();
         apart.moving.child(&from, 3, state(vec![7; len]));
         apart.moving.child(&from, 3, ENDED);
         apart.heal(&[from.clone(), to.clone()]);
@@ -120,7 +123,8 @@ fn abandoned_transfer_frees_its_buffer_budget() {
 #[test]
 fn kept_state_merges_into_higher_token_copy() {
     let mut apart = Partitioned::new(false);
-    let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
+    let from = apart.moving.from.clone();
+    let to = apart.moving.to.clone();
     apart.moving.child(&from, 1, state(b"state".to_vec()));
     apart.moving.child(&from, 1, ENDED);
     apart.moving.wait(5_000);
@@ -151,7 +155,8 @@ fn kept_state_merges_into_higher_token_copy() {
 /// started a standby to take the state back.
 fn merged_unacknowledged() -> (Moving, [Member; 2]) {
     let mut moving = Moving::at_rest(&["n1", "n2"], cold());
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let both = [&from, &to].map(|name| moving.world.member(name).unwrap());
     moving.partition(&[&both[0]], &[&both[1]]);
     moving.run();

@@ -278,7 +278,8 @@ fn committed_state_is_dropped_if_its_successor_stays_away() {
 fn snapshot_and_stop_share_the_stop_timeout() {
     let mut world = working(MIGRATIONS[0]);
     let count = world.count("n5");
-    let (hub, locked) = (world.hubs.get_mut("n5").unwrap(), world.now + Duration::from_secs(4));
+    let hub = world.hubs.get_mut("n5").unwrap();
+    let locked = world.now + Duration::from_secs(4);
     let mut tick = |after| {
         let mut effects = Effects::new();
         hub.step(locked + Duration::from_millis(after), HubInput::Tick, &mut effects);
@@ -303,7 +304,8 @@ fn snapshot_and_stop_share_the_stop_timeout() {
 fn unprovable_states_are_reported() {
     for (partition, max_protocol) in [("dynamic:60", 4), ("majority:5", 3)] {
         let mut world = World::with(&[], config(&[("partition", partition), ("migration", MIGRATIONS[0])]));
-        (world.max_protocol, world.states) = (max_protocol, Some(BTreeMap::new()));
+        world.max_protocol = max_protocol;
+        world.states = Some(BTreeMap::new());
         ALL.iter().for_each(|name| world.join(name, 1, *name == "n1"));
         world.run_for(15_000);
         world.start_ok("n1", CHILDREN);

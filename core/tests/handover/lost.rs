@@ -20,7 +20,8 @@ use crate::world::{World, hub_id, id, node, spec};
 #[test]
 fn stopping_copy_acknowledges_a_merged_state() {
     let mut moving = Moving::new(cold());
-    let (from, other) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    let from = moving.from.clone();
+    let other = moving.world.member(&moving.to).unwrap();
     moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
@@ -48,7 +49,8 @@ fn standby_presumed_dead_is_stopped() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     moving.world.cut.insert((node(&from), node(&to)));
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     let lost = moving.world.member(&to).unwrap();
@@ -67,7 +69,8 @@ fn standby_presumed_dead_is_stopped() {
 fn presumed_dead_copy_has_its_state_merged() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     moving.world.cut.insert((node(&from), node(&to)));
     moving.state(1, b"state", Vec::new());
     let old = moving.world.member(&from).unwrap();
@@ -94,13 +97,14 @@ fn cast_to_pid_skips_the_successor() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects().last().unwrap(), "old: take");
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
     for (at, request) in [(&from, 900), (&to, 901)] {
-        let (to, payload) = (Target::Pid(id("c"), pid.clone()), "to that one".into());
+        let to = Target::Pid(id("c"), pid.clone());
         let request = HubInput::Request {
             id: process_hub_core::id::RequestId(request),
-            request: Request::Cast { hub: hub_id(), to, payload },
+            request: Request::Cast { hub: hub_id(), to, payload: "to that one".into() },
         };
         moving.input(at, request);
         moving.run();
@@ -208,7 +212,8 @@ fn merge_waits_for_a_busy_receiver() {
 #[test]
 fn failing_move_backs_off() {
     let mut moving = Moving::new(hot());
-    let (mut asked, end) = (0, moving.world.now + Duration::from_secs(300));
+    let mut asked = 0;
+    let end = moving.world.now + Duration::from_secs(300);
     while moving.world.now < end {
         for (name, effect) in std::mem::take(&mut moving.seen) {
             let (sequence, event) = match effect {
@@ -232,7 +237,8 @@ fn failing_move_backs_off() {
 fn copy_resumes_when_target_is_lost() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], cold());
     assert_eq!(moving.take_effects(), ["old: take"]);
-    let (from, lost) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    let from = moving.from.clone();
+    let lost = moving.world.member(&moving.to).unwrap();
     moving.input(&from, HubInput::MemberDown(lost));
     let state = ChildEvent::State { attempt: 1, state: Ok("state".into()), queued: Vec::new() };
     moving.input(&from, HubInput::Child { sequence: 1, event: state });
@@ -246,7 +252,8 @@ fn standby_ends_although_abort_is_lost() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
-    let (from, to) = (node(&moving.from), node(&moving.to));
+    let from = node(&moving.from);
+    let to = node(&moving.to);
     moving.world.cut.extend([(from.clone(), to.clone()), (to, from)]);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(12_000);
@@ -263,7 +270,8 @@ fn undelivered_offer_does_not_block_a_move() {
     let at = moving.from.clone();
     moving.world.start_ok_named("n1", "d", 20);
     let (full, its) = moving.world.live.iter().find(|((name, on), _)| *name != id("c") && on.as_str() == at).unwrap();
-    let (full, its) = (full.0.clone(), *its);
+    let full = full.0.clone();
+    let its = *its;
     let others = ["n1", "n2", "n3"].into_iter().filter(|name| *name != at);
     let [one, other]: [_; 2] =
         others.map(|name| moving.world.member(name).unwrap()).collect::<Vec<_>>().try_into().unwrap();
@@ -373,7 +381,8 @@ fn hello_does_not_complete_a_pending_stop() {
     world.run_for(100);
     // Build a hello from n1 that will arrive after the stop.
     let mut hello = None;
-    let (n1, n2) = (world.member("n1").unwrap(), world.member("n2").unwrap());
+    let n1 = world.member("n1").unwrap();
+    let n2 = world.member("n2").unwrap();
     let mut other = Hub::new(world.config.clone(), n1.clone(), true, world.now).unwrap();
     let mut effects = Effects::new();
     other.step(world.now, HubInput::MemberUp(n2.clone()), &mut effects);

@@ -156,7 +156,8 @@ impl Moving {
     }
 
     pub(crate) fn old(&mut self, event: ChildEvent) {
-        let (from, sequence) = (self.from.clone(), 1);
+        let from = self.from.clone();
+        let sequence = 1;
         self.child(&from, sequence, event);
     }
 
@@ -246,7 +247,8 @@ fn kept_state_outlasts_failed_standbys() {
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.take_effects();
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
@@ -273,7 +275,8 @@ fn kept_state_outlasts_failed_standbys() {
 fn copy_and_kept_state_never_both_yield() {
     for has_begun in [false, true] {
         let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
-        let (from, to) = (moving.from.clone(), moving.to.clone());
+        let from = moving.from.clone();
+        let to = moving.to.clone();
         let third = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
         let [old, taker, cut_off] = [&from, &to, third].map(|name| moving.world.member(name).unwrap());
         moving.partition(&[&old, &taker], &[&cut_off]);
@@ -320,7 +323,8 @@ fn kept_state_expires_despite_retries() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
@@ -349,7 +353,8 @@ fn kept_state_expires_despite_retries() {
 #[test]
 fn remote_call_reaches_a_resumed_copy() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], hot());
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let caller = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
@@ -400,7 +405,8 @@ fn a_late_answer_changes_nothing() {
 fn messages_wait_and_follow() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     moving.take_effects();
     let here = moving.call(&from, "here");
     let there = moving.call(&to, "there");
@@ -420,7 +426,8 @@ fn messages_wait_and_follow() {
 fn a_frozen_childs_backlog_is_bounded_in_bytes() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    let (from, large): (_, &str) = (moving.from.clone(), "x".repeat(limits::PAYLOAD).leak());
+    let from = moving.from.clone();
+    let large: &str = "x".repeat(limits::PAYLOAD).leak();
     let calls: Vec<_> = (0..limits::BACKLOG_BYTES / 16 / limits::PAYLOAD).map(|_| moving.call(&from, large)).collect();
     let last = calls.last().unwrap();
     assert_eq!(moving.world.replies.remove(last), Some(Reply::Call(Err(CallError::Overloaded(id("c"))))));
@@ -446,7 +453,8 @@ fn old_copy_stays_frozen_on_unknown_outcome() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     moving.take_effects();
     moving.world.cut.insert((node(&from), node(&to)));
     let taken = ChildEvent::StateTaken { result: Ok(()) };
@@ -473,7 +481,8 @@ fn queued_calls_expire_after_retention() {
         let mut moving = Moving::new(hot(Duration::from_secs(retention)));
         moving.new_copy(ChildEvent::Started);
         moving.state(1, b"state", Vec::new());
-        let (from, to) = (moving.from.clone(), moving.to.clone());
+        let from = moving.from.clone();
+        let to = moving.to.clone();
         let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
         let call = moving.call_to(&from, Target::Pid(id("c"), pid), "x");
         moving.world.cut.insert((node(&from), node(&to)));
@@ -493,7 +502,8 @@ fn oversized_or_corrupt_state_is_rejected() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.take_effects();
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let source = moving.world.member(&from).unwrap();
     let at = moving.world.hubs[&node(&to)].local().next().unwrap().1;
     let send_step = |moving: &mut Moving, from: &Member, step: HandoverStep| {
@@ -522,7 +532,8 @@ fn oversized_or_corrupt_state_is_rejected() {
 fn snapshot_waits_for_a_pending_merge() {
     let mut moving = Moving::new(hot());
     moving.take_effects();
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let other = moving.world.member(&to).unwrap();
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
     let offer = |moving: &mut Moving, source: u64| {
@@ -557,7 +568,8 @@ fn snapshot_waits_for_a_pending_merge() {
 fn concurrent_merge_offers_are_queued() {
     let mut moving = Moving::new(hot());
     moving.take_effects();
-    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let from = moving.from.clone();
+    let to = moving.to.clone();
     let other = moving.world.member(&to).unwrap();
     let token = |counter| Token { lineage: 0, counter, node: other.node.clone(), boot: other.boot };
     let send_step = |moving: &mut Moving, source: u64, step: HandoverStep| {

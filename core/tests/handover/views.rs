@@ -90,8 +90,9 @@ fn reversed_move_keeps_the_successor() {
         let child = names.find(|child| world.hubs["n1"].owner(child) == Some(&node("n1"))).unwrap();
         world.start("n1", vec![spec(child.as_str())], StartOptions::default()).unwrap();
         let migrate = |world: &mut World, to: &str| {
-            let (id, to, timeout) = (child.clone(), node(to), Duration::from_secs(60));
-            world.request("n1", steer(Steer::Migrate { id, to, timeout }));
+            let id = child.clone();
+            let to = node(to);
+            world.request("n1", steer(Steer::Migrate { id, to, timeout: Duration::from_secs(60) }));
         };
         migrate(&mut world, "n2");
         // n2 sends `Commit` to n3, but does not learn that n3's copy serves.
@@ -100,7 +101,8 @@ fn reversed_move_keeps_the_successor() {
             (from.as_str(), to.as_str()) == ("n3", "n2") && batch.rows.iter().any(|row| row.state == RowState::Running)
         });
         migrate(&mut world, "n3");
-        let (before, successor) = (world.live.clone(), (child.clone(), node("n3")));
+        let before = world.live.clone();
+        let successor = (child.clone(), node("n3"));
         assert_eq!((world.count("n2"), world.count("n3")), (1, 1));
         world.states.as_mut().unwrap().insert(successor, "work of n3".into());
 
@@ -127,8 +129,9 @@ fn move_survives_raised_boot_during_commit() {
     let child = child.unwrap();
     world.start("n1", vec![spec(child.as_str())], StartOptions::default()).unwrap();
     let migrate = |world: &mut World, to: &str| {
-        let (id, to, timeout) = (child.clone(), node(to), Duration::from_secs(60));
-        world.request("n1", steer(Steer::Migrate { id, to, timeout }));
+        let id = child.clone();
+        let to = node(to);
+        world.request("n1", steer(Steer::Migrate { id, to, timeout: Duration::from_secs(60) }));
     };
     migrate(&mut world, "n2");
     world.states.as_mut().unwrap().insert((child.clone(), node("n2")), "work".into());

@@ -37,7 +37,8 @@ fn fourth_node_takes_only_its_share() {
         assert!((250..420).contains(&world.count(name)), "{name}: {}", world.count(name));
         world.call(name, "c7").unwrap();
     }
-    let (before, starts) = (world.live.clone(), world.starts);
+    let before = world.live.clone();
+    let starts = world.starts;
     world.join("n4", 1, false);
     world.assert_converged(1_000);
     let moved = world.starts - starts;
@@ -180,7 +181,8 @@ fn start_waits_for_all_batch_acks() {
     let home = |name: &String| world.hubs[&node("n1")].owner(&id(name)) == Some(&node("n1"));
     let names: Vec<String> = (0..).map(|at| format!("c{at}")).filter(home).take(4).collect();
     let large = |name| ChildSpec::new(id(name), Kind::new("counter").unwrap(), vec![0; 50_000]);
-    let (children, options) = (names.iter().map(large).collect(), StartOptions::default());
+    let children = names.iter().map(large).collect();
+    let options = StartOptions::default();
     let request = RequestId(1_000);
     world.input("n1", HubInput::Request { id: request, request: Request::Start { hub: hub_id(), children, options } });
     while world.wires.is_empty() {
@@ -250,7 +252,8 @@ fn child_declared_in_incomplete_view_starts() {
 fn interim_owner_prevents_a_second_copy() {
     let mut world = World::new(&["n1", "n2"]);
     let ring = |names: &[&str]| process_hub_core::hashing::Ring::new(names.iter().map(|name| (node(name), 1)));
-    let (two, three) = (ring(&["n1", "n2"]), ring(&["n1", "n2", "n3"]));
+    let two = ring(&["n1", "n2"]);
+    let three = ring(&["n1", "n2", "n3"]);
     let owned = |child: &ChildId| {
         let hash = process_hub_core::hashing::stable_hash(child.as_str().as_bytes());
         two.owner(hash) == Some(&node("n1")) && three.owner(hash) == Some(&node("n3"))

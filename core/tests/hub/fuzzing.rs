@@ -9,7 +9,8 @@ use process_hub_core::driver::{Input, LinkEvent, Request};
 use process_hub_core::id::{Boot, Member};
 
 fn config(partition: &str) -> HubConfig {
-    let (partition, migration) = (partition.parse().unwrap(), Migration::hot_swap().with_handover());
+    let partition = partition.parse().unwrap();
+    let migration = Migration::hot_swap().with_handover();
     HubConfig { partition, migration, ..HubConfig::new(hub()) }
 }
 
@@ -17,7 +18,8 @@ fn config(partition: &str) -> HubConfig {
 fn random_runs_under_a_majority_run_children_and_move_states() {
     let play = |number: u64| {
         let bytes = random_input(number);
-        let (mut draw, mut cluster) = (Draw::new(&bytes), Cluster::new(config("majority:3"), 3));
+        let mut draw = Draw::new(&bytes);
+        let mut cluster = Cluster::new(config("majority:3"), 3);
         assert_eq!(cluster.reached(), Reached::default(), "only the acts count");
         if number % 2 == 1 {
             cluster = cluster.with_forged_messages();
@@ -28,8 +30,10 @@ fn random_runs_under_a_majority_run_children_and_move_states() {
     };
     let runs: Vec<Reached> = (0..crate::size(30, 1_000)).map(play).collect();
     let percent = |count: fn(&Reached) -> usize| 100 * runs.iter().filter(|run| count(run) > 0).count() / runs.len();
-    let (children, states) = (percent(|run| run.instances), percent(|run| run.moved_states));
-    let (calls, locks) = (percent(|run| run.answered_calls), percent(|run| run.lost_quorums));
+    let children = percent(|run| run.instances);
+    let states = percent(|run| run.moved_states);
+    let calls = percent(|run| run.answered_calls);
+    let locks = percent(|run| run.lost_quorums);
     println!("{children} % run a child, {states} % move a state, {calls} % answer a call, {locks} % lose a quorum");
     assert!(children >= 50 && states >= 10 && calls > 0 && locks > 0);
 }
@@ -42,7 +46,8 @@ fn too_few_nodes_for_the_rule_are_refused() {
 
 /// A target whose check fails once a state has moved.
 fn moves_no_state(bytes: &[u8]) {
-    let (mut draw, mut cluster) = (Draw::new(bytes), Cluster::new(config("majority:3"), 3));
+    let mut draw = Draw::new(bytes);
+    let mut cluster = Cluster::new(config("majority:3"), 3);
     while cluster.act(&mut draw) {
         assert_eq!(cluster.reached().moved_states, 0, "a state has moved");
     }
@@ -100,7 +105,8 @@ fn a_panic_prints_its_acts_before_the_fuzzer_ends_the_process() {
 fn the_cluster_size_may_fall_under_a_rule_without_leases() {
     let mut draw = Draw::new(include_bytes!("../../../fuzz/seeds/core_sequence/size_falls"));
     draw.config();
-    let (mut host, mut sizes) = (Host::in_hub(config("divergence"), &mut draw), Vec::new());
+    let mut host = Host::in_hub(config("divergence"), &mut draw);
+    let mut sizes = Vec::new();
     // The first act's link knows the node's boot. Without an earlier link, the node would suspect that the boot is
     // reused.
     let member = Member { node: name("n4"), boot: Boot(1 << 40) };
@@ -114,7 +120,8 @@ fn the_cluster_size_may_fall_under_a_rule_without_leases() {
 #[test]
 #[should_panic(expected = "the cluster size falls from 5 to 3 without a message or an operator")]
 fn a_size_that_falls_by_itself_under_leases_is_caught() {
-    let (mut host, mut newest) = (Host::in_hub(config("majority:5"), &mut Draw::new(&[])), Newest::default());
+    let mut host = Host::in_hub(config("majority:5"), &mut Draw::new(&[]));
+    let mut newest = Newest::default();
     newest.look(&host.node, false);
     host.ask(Request::ResetClusterSize { hub: hub(), size: 3 });
     newest.look(&host.node, false);

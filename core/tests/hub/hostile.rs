@@ -43,7 +43,8 @@ fn direct_link_overrides_relayed_goodbye() {
     let hub = HubId::new("h").unwrap();
     let config = HubConfig::new(hub.clone());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
-    let (honest, hostile) = (member("n2"), member("n4"));
+    let honest = member("n2");
+    let hostile = member("n4");
     let mut node = Node::new(NodeConfig::new(member("n1").node, "n1"), Boot(1), 1).unwrap();
     let mut handle = |input| node.step(Time::from_millis(1), input, &mut Effects::new());
     handle(Input::Request { id: RequestId(1), request: Request::open_hub(config.clone()) });
@@ -69,15 +70,23 @@ fn direct_link_overrides_relayed_goodbye() {
 fn rows_of_a_joining_member_are_ignored() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
-    let (now, from) = (Time::from_millis(1), member("n4"));
+    let now = Time::from_millis(1);
+    let from = member("n4");
     let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
     let mut handle = |input| hub.step(now, input, &mut Effects::new());
     handle(HubInput::MemberUp(from.clone()));
     let hello = hello(&config, Phase::Joining);
     handle(HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) });
     let id = ChildId::new("c").unwrap();
-    let (dot, role, state) = (WireDot { origin: 0, counter: 1 }, Role::Active, RowState::Running);
-    let row = WireRow { id: id.clone(), dot, sequence: 1, lineage: 0, token: 1, role, state };
+    let row = WireRow {
+        id: id.clone(),
+        dot: WireDot { origin: 0, counter: 1 },
+        sequence: 1,
+        lineage: 0,
+        token: 1,
+        role: Role::Active,
+        state: RowState::Running,
+    };
     let batch = Batch { origins: vec![from.clone()], rows: vec![row], snapshot: Snapshot::Last, ..Batch::default() };
     let body = HubMessage::Batch { epoch: 1, number: 0, batch: batch.into() };
     handle(HubInput::Message { from, body });
@@ -90,13 +99,15 @@ fn rows_of_a_joining_member_are_ignored() {
 fn rows_per_member_are_capped() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
-    let (now, from) = (Time::from_millis(1), member("n4"));
+    let now = Time::from_millis(1);
+    let from = member("n4");
     let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
     let mut effects = Effects::new();
     hub.step(now, HubInput::MemberUp(from.clone()), &mut effects);
     let hello = hello(&config, Phase::Ready);
     hub.step(now, HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) }, &mut effects);
-    let (role, state) = (Role::Active, RowState::Running);
+    let role = Role::Active;
+    let state = RowState::Running;
     let row = |sequence: u64| WireRow {
         id: ChildId::new(format!("c{sequence}")).unwrap(),
         dot: WireDot { origin: 0, counter: sequence },
@@ -129,7 +140,8 @@ fn rows_per_member_are_capped() {
 fn a_members_own_attributes_override_relayed_ones() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
-    let (now, honest) = (Time::from_millis(1), member("n2"));
+    let now = Time::from_millis(1);
+    let honest = member("n2");
     let hello = |attributes| HubMessage::Hello(Box::new(Hello { attributes, ..hello(&config, Phase::Ready) }));
     let of = |version, weight| hello(Attributes { version, weight, ..Attributes::default() });
     let direct = |body| HubInput::Message { from: honest.clone(), body };

@@ -79,7 +79,8 @@ impl Net {
     }
 
     fn turn(&mut self, addr: &str) {
-        let (now, Process { node, links, events }) = (self.now, self.processes.get_mut(addr).unwrap());
+        let now = self.now;
+        let Process { node, links, events } = self.processes.get_mut(addr).unwrap();
         let mut tick = Some(Input::Tick);
         while let Some(input) = links.next_input().or_else(|| tick.take()) {
             if let Input::Link(event) = &input {
@@ -258,7 +259,8 @@ fn the_rest_of_a_large_frame_is_read_in_place() {
     use bytes::BufMut;
     use process_hub_core::wire::FrameReader;
 
-    let (payload, mut frames) = (Vec::from_iter((0..=250).cycle().take(100_000)), FrameReader::new());
+    let payload = Vec::from_iter((0..=250).cycle().take(100_000));
+    let mut frames = FrameReader::new();
     assert!(frames.rest_of_frame(0).is_none());
     frames.push(&100_000_u32.to_be_bytes());
     assert!(frames.rest_of_frame(100_001).is_none());

@@ -137,7 +137,8 @@ fn inputs_that_fit_nothing_are_named() {
     let child = |sequence, event| Input::Child { hub: hub_id(), sequence, event };
     let call = CallKey { caller: Member { node: node("n1"), boot: Boot(1) }, number: 1 };
     let replied = ChildEvent::Replied { call, reply: Ok("x".into()) };
-    let (other, exited) = (HubId::new("other").unwrap(), ChildEvent::Exited { reason: ExitReason::Shutdown });
+    let other = HubId::new("other").unwrap();
+    let exited = ChildEvent::Exited { reason: ExitReason::Shutdown };
     for (input, kind) in [
         (child(1, ChildEvent::Started), Some(BreachKind::UnknownInstance)),
         (child(2, ChildEvent::Started), Some(BreachKind::UnknownInstance)),

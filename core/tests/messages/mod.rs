@@ -91,7 +91,8 @@ fn batch() -> Batch {
 /// A batch with one grant of each kind.
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
-    let (to, claim) = (member("n2").node, Stamp { sequence: 5, state: RowState::Running, role: Role::Active });
+    let to = member("n2").node;
+    let claim = Stamp { sequence: 5, state: RowState::Running, role: Role::Active };
     let acts = [
         Act::Run,
         Act::Replace,
@@ -105,7 +106,9 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
     ];
     let ends = [Stopped, Moved, Superseded, RolledBack, Locked, Leaving, NotNeeded].map(Act::End);
     let grants = acts.into_iter().chain(ends).map(Some).chain([None]).map(|act| {
-        let (id, to, claim) = (child("c1"), to.clone(), Some(claim));
+        let id = child("c1");
+        let to = to.clone();
+        let claim = Some(claim);
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
     Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), unreadable, ..Batch::default() }
@@ -193,7 +196,8 @@ fn token() -> Token {
 }
 
 fn rumor() -> HubMessage {
-    let (origin, bitmap) = (member("n2"), Bytes::from_static(&[0b101]));
+    let origin = member("n2");
+    let bitmap = Bytes::from_static(&[0b101]);
     HubMessage::Rumor { origin, view: 7, told: bitmap, batch: Arc::new(batch()) }
 }
 

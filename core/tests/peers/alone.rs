@@ -24,7 +24,8 @@ fn boot(second: u64) -> Boot {
 
 fn world(names: &[&str], config: HubConfig, protocol: u16) -> World {
     let mut world = World::with(&[], config);
-    (world.max_protocol, world.states) = (protocol, Some(BTreeMap::new()));
+    world.max_protocol = protocol;
+    world.states = Some(BTreeMap::new());
     for (at, name) in names.iter().enumerate() {
         world.join(name, boot(1).0, at == 0);
     }

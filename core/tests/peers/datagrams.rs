@@ -25,7 +25,8 @@ fn datagrams_go_only_to_members_and_within_the_size_limit() {
 #[test]
 fn only_datagrams_of_members_are_delivered() {
     let mut world = World::new(&["n1", "n2"]);
-    let (from, payload) = (world.member("n1").unwrap(), Bytes::from("hi"));
+    let from = world.member("n1").unwrap();
+    let payload = Bytes::from("hi");
     let message = || HubInput::Message { from: from.clone(), body: HubMessage::Datagram { payload: payload.clone() } };
     let delivery = Effect::Datagram { hub: hub_id(), from: node("n1"), payload: payload.clone() };
     assert_eq!(effects(&mut world, "n2", message()), std::slice::from_ref(&delivery));

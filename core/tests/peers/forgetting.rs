@@ -119,7 +119,8 @@ fn more_names_than_a_message_holds_come_and_go() {
         }
         world.run_for(2 * sync);
         for hub in world.hubs.values() {
-            let (incarnations, open) = (hub.registry().lives(), if round == 0 { PODS } else { round + 1 });
+            let incarnations = hub.registry().lives();
+            let open = if round == 0 { PODS } else { round + 1 };
             assert!((open..=round + 1 + 256).contains(&incarnations), "round {round}: {incarnations}");
             assert_eq!(hub.crowded(), None, "round {round}");
             assert_eq!(hub.many_forgotten(), Some((round + 1) * PODS).filter(|names| *names > 1_024));

@@ -87,8 +87,19 @@ fn starts_below_a_closed_boot_are_renamed() {
     else {
         panic!("the hub pulls the range that differs: {asked:?}");
     };
-    let (origins, dots, entries, assigns) = (vec![], vec![], vec![], vec![].into());
-    receive(&mut hub, HubMessage::Listing { round, from, to, context, origins, dots, entries, assigns });
+    receive(
+        &mut hub,
+        HubMessage::Listing {
+            round,
+            from,
+            to,
+            context,
+            origins: vec![],
+            dots: vec![],
+            entries: vec![],
+            assigns: vec![].into(),
+        },
+    );
     assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");
     let sent = sent_after(&mut hub, HubInput::Tick);
     let changes = batches(&sent).into_iter().find(|batch| !batch.stops.is_empty()).unwrap();

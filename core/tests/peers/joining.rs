@@ -55,7 +55,8 @@ impl TwoJoin {
     }
 
     fn meet(&mut self, one: usize, other: usize) {
-        let (one, other) = (self.all[one].clone(), self.all[other].clone());
+        let one = self.all[one].clone();
+        let other = self.all[other].clone();
         self.world.input(one.node.as_str(), HubInput::MemberUp(other.clone()));
         self.world.input(other.node.as_str(), HubInput::MemberUp(one));
     }
@@ -109,7 +110,8 @@ fn partly_connected_joiner_delays_no_restart() {
         let knows = |hub: &Hub| hub.view().contains(&n4);
         assert!(knows(&world.hubs["n4"]) && knows(&world.hubs[met.node.as_str()]));
     }
-    let (restarted, starts) = (world.hubs["n3"].local_len(), world.starts);
+    let restarted = world.hubs["n3"].local_len();
+    let starts = world.starts;
     for (child, _) in world.live.clone().into_keys().filter(|(_, host)| *host == node("n3")) {
         world.exit("n3", child.as_str(), ExitReason::Error("broken".into()));
     }

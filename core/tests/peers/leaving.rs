@@ -99,8 +99,11 @@ fn open_call_retains_no_past_incarnation() {
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&slow)], options });
     world.start_duration = Duration::ZERO;
-    let (to, timeout) = (Target::Child(id(&slow)), Duration::from_secs(100_000));
-    world.request("n1", Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout });
+    let to = Target::Child(id(&slow));
+    world.request(
+        "n1",
+        Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout: Duration::from_secs(100_000) },
+    );
     for boot in 1..=20 {
         world.join("n2", boot, false);
         world.start_ok_named("n2", "t", 1);

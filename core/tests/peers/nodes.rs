@@ -73,8 +73,17 @@ impl Net {
     }
 
     fn open(&mut self, at: &str) {
-        let (factor, model, signal) = (Factor::ClusterSize, Model::ActiveActive, Signal::None);
-        self.open_with(at, HubConfig { redundancy: Redundancy::Replication { factor, model, signal }, ..config(&[]) });
+        self.open_with(
+            at,
+            HubConfig {
+                redundancy: Redundancy::Replication {
+                    factor: Factor::ClusterSize,
+                    model: Model::ActiveActive,
+                    signal: Signal::None,
+                },
+                ..config(&[])
+            },
+        );
     }
 
     /// The nodes on which a child has an instance.

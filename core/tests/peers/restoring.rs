@@ -16,7 +16,8 @@ use std::time::Duration;
 fn joining_node_queues_requests_until_synced() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 5);
-    let (n1, n2) = (world.member("n1").unwrap(), Member { node: node("n2"), boot: Boot(1) });
+    let n1 = world.member("n1").unwrap();
+    let n2 = Member { node: node("n2"), boot: Boot(1) };
     let hub = Hub::new(world.config.clone(), n2.clone(), false, world.now).unwrap();
     world.hubs.insert(n2.node.clone(), hub);
     let options = StartOptions::default();
@@ -24,8 +25,8 @@ fn joining_node_queues_requests_until_synced() {
     let options = StopOptions::default();
     let stop = world.request("n2", Request::Stop { hub: hub_id(), ids: vec![id("c3")], options });
     let calls = ["c2", "nobody"].map(|child| {
-        let (to, timeout) = (Target::Child(id(child)), Duration::from_secs(5));
-        world.request("n2", Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout })
+        let to = Target::Child(id(child));
+        world.request("n2", Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout: Duration::from_secs(5) })
     });
     world.input("n1", HubInput::MemberUp(n2));
     world.input("n2", HubInput::MemberUp(n1));

@@ -212,7 +212,8 @@ fn a_node_yields_its_name_unless_a_peer_has_accepted_the_higher_boot() {
     let cases = [(&["n1"][..], Boot(0), true), (&["n1", "n2"], Boot::MAX, true), (&["n1", "n2"], Boot(0), false)];
     for (names, boot, yields) in cases {
         let mut net = Net::new(names, &["n1"], &config(&[]));
-        let (holder, by) = (Member { node: node("n1"), boot }, Member { node: node("n3"), boot });
+        let holder = Member { node: node("n1"), boot };
+        let by = Member { node: node("n3"), boot };
         let taken = Input::Search(SearchEvent::NameTaken { holder, addr: "other".into(), by });
         net.repeat(&taken, 7);
         assert_eq!(net.0.machines[1].node.name_taken(), None, "the other process may have just ended");

@@ -19,7 +19,8 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 fn cluster(config: HubConfig, max_protocol: u16) -> (World, String) {
     let mut world = World::with(&[], config);
     world.options.move_after_failures.insert(spec("c0").kind, 3);
-    (world.max_protocol, world.states) = (max_protocol, Some(BTreeMap::new()));
+    world.max_protocol = max_protocol;
+    world.states = Some(BTreeMap::new());
     NAMES.iter().for_each(|name| world.join(name, 1, *name == "n1"));
     world.start_ok("n1", 1);
     let first = place(&world);
@@ -113,7 +114,8 @@ fn serving_copy_stays_when_its_owner_cannot_run_it_even_under_a_cordon() {
     let (mut world, first) = plain();
     world.request(&first, steer(Steer::Drain { deadline: Duration::from_secs(5) }));
     world.run_for(1_000);
-    let (second, copies) = (place(&world), world.live.clone());
+    let second = place(&world);
+    let copies = world.live.clone();
     world.request(&second, steer(Steer::Cordon));
     world.input(&first, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
     world.request(&first, steer(Steer::Undrain));

@@ -16,9 +16,14 @@ use crate::world::{World, hub_id, id, node, spec};
 
 /// A hub with guided distribution, and the id of a child whose placement n1 decides.
 fn guided() -> (World, ChildId) {
-    let (distribution, restart_backoff) = (Distribution::Guided, Duration::from_secs(1));
-    let world =
-        World::with(&["n1", "n2", "n3"], HubConfig { distribution, restart_backoff, ..HubConfig::new(hub_id()) });
+    let world = World::with(
+        &["n1", "n2", "n3"],
+        HubConfig {
+            distribution: Distribution::Guided,
+            restart_backoff: Duration::from_secs(1),
+            ..HubConfig::new(hub_id())
+        },
+    );
     let mut children = (0..).map(|at| id(format!("c{at}")));
     let child =
         children.find(|child| process_hub_core::hashing::stable_hash(child.as_str().as_bytes()).is_multiple_of(3));
@@ -154,7 +159,8 @@ fn standby_with_stale_token_is_replaced() {
     moving.take_effects();
     // Force a new view epoch. That cancels the order to hand over, so the node that sent the order need not withdraw it
     // and wait for an acknowledgement.
-    let (source, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    let source = moving.from.clone();
+    let from = moving.world.member(&moving.to).unwrap();
     moving.input(&source, HubInput::Message { from, body: HubMessage::Resync { epoch: 9 } });
     moving.input(&source, HubInput::Tick);
     moving.new_copy(ended());

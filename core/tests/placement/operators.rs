@@ -124,7 +124,8 @@ fn one_duplicate_survives_without_owners() {
 /// running.
 #[test]
 fn one_replica_survives_without_owners() {
-    let (factor, signal) = (Factor::ClusterSize, Signal::Active);
+    let factor = Factor::ClusterSize;
+    let signal = Signal::Active;
     for model in [Model::ActivePassive, Model::ActiveActive] {
         let redundancy = Redundancy::Replication { factor, model, signal };
         let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });

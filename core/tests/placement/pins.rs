@@ -131,7 +131,8 @@ fn load_balancer_spreads_by_capacity_without_reshuffling() {
     let mut world = World::with(&["n1", "n2", "n3"], balanced());
     // n3 is fully loaded, so it has a tenth of the others' capacity.
     for (name, cpu_permille, run_queue) in [("n1", 0, 0), ("n2", 0, 0), ("n3", 1_000, 100)] {
-        let (children, memory_bytes) = (run_queue * 100, u64::from(run_queue) << 24);
+        let children = run_queue * 100;
+        let memory_bytes = u64::from(run_queue) << 24;
         let sample = LoadSample { cpu_permille, run_queue, children, memory_bytes };
         world.input(name, HubInput::Load(sample));
         world.run();
@@ -382,7 +383,8 @@ fn coordinator_restart_cancels_its_move() {
     world.start_ok("n1", 20);
     let home = world.host_of("c7")[0].clone();
     let others: Vec<&str> = ["n1", "n2", "n3", "n4"].into_iter().filter(|name| node(name) != home).collect();
-    let (mover, deaf) = (others[0], others[1]);
+    let mover = others[0];
+    let deaf = others[1];
     // Cut both directions, so that `deaf` never acknowledges the move, even if it learns of it through a third node.
     world.cut.insert((node(mover), node(deaf)));
     world.cut.insert((node(deaf), node(mover)));
@@ -455,8 +457,14 @@ impl Tolerate for TwoAtLeast {
 /// because the second loss costs it the quorum.
 #[test]
 fn double_loss_locks_without_starting_children() {
-    let (migration, partition) = (Migration::Autonomous, Partition::Custom(Arc::new(TwoAtLeast)));
-    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, partition, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(
+        &["n1", "n2", "n3"],
+        HubConfig {
+            migration: Migration::Autonomous,
+            partition: Partition::Custom(Arc::new(TwoAtLeast)),
+            ..HubConfig::new(hub_id())
+        },
+    );
     world.start_ok("n1", 20);
     let lost = ["n1", "n2"].map(|name| HubInput::MemberDown(world.member(name).unwrap()));
     let mut effects = Effects::new();
@@ -484,7 +492,8 @@ fn a_mapping_arrives_no_later_than_its_start() {
             HubMessage::Batch { batch, .. } => Some(batch),
             _ => None,
         });
-        let (mut mapped, mut started) = (BTreeSet::new(), BTreeSet::new());
+        let mut mapped = BTreeSet::new();
+        let mut started = BTreeSet::new();
         for batch in sent {
             mapped.extend(batch.assigns.iter().map(|assign| assign.id.clone()));
             started.extend(batch.starts.iter().map(|start| start.spec.id.clone()));

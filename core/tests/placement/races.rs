@@ -190,8 +190,8 @@ fn new_copy_respects_promotion_during_pause() {
     };
     let given: Vec<ChildId> = children(200).into_iter().map(|spec| spec.id).filter(led).collect();
     for id in &given {
-        let (to, timeout) = (node("n6"), Duration::from_secs(5));
-        world.request("n3", steer(Steer::Migrate { id: id.clone(), to, timeout }));
+        let to = node("n6");
+        world.request("n3", steer(Steer::Migrate { id: id.clone(), to, timeout: Duration::from_secs(5) }));
     }
     world.run_for(5_000);
     // n1 crashes. All nodes agree on the new view, but n2 cannot finish comparing its registry with those of the
@@ -220,8 +220,8 @@ fn new_copy_respects_promotion_during_pause() {
 /// registry entry.
 #[test]
 fn next_active_copy_has_higher_token() {
-    let (factor, model, signal) = (Factor::Copies(3), Model::ActivePassive, Signal::None);
-    let redundancy = Redundancy::Replication { factor, model, signal };
+    let redundancy =
+        Redundancy::Replication { factor: Factor::Copies(3), model: Model::ActivePassive, signal: Signal::None };
     let config = HubConfig { redundancy, distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     let start = |nodes: [&str; 3]| {

@@ -37,7 +37,8 @@ fn agrees_with_brute_force(old: &Ring, new: &Ring, random: &[u64]) -> Result<(),
         prop_assert!(!touching || (pair[0].old, pair[0].new) != (pair[1].old, pair[1].new), "coalesced: {pair:?}");
     }
     for hash in probes(&ranges, random) {
-        let (was, is) = (old.owner(hash).cloned(), new.owner(hash).cloned());
+        let was = old.owner(hash).cloned();
+        let is = new.owner(hash).cloned();
         let at = ranges.partition_point(|range| range.to < hash);
         let range = ranges.get(at).filter(|range| range.from <= hash);
         prop_assert_eq!(range.is_some(), was != is, "{} moves from {:?} to {:?}", hash, was, is);
@@ -143,7 +144,9 @@ proptest! {
         other in prop::option::weighted(0.3, 1..4_usize),
         random in proptest::collection::vec(any::<u64>(), 100),
     ) {
-        let (old, new, is) = (Ring::new(old), Ring::new(new), other.unwrap_or(was));
+        let old = Ring::new(old);
+        let new = Ring::new(new);
+        let is = other.unwrap_or(was);
         let ranges = moved_owners(&old, was, &new, is);
         prop_assert!(ranges.windows(2).all(|pair| pair[0].1 < pair[1].0 && pair[0].1 + 1 < pair[1].0));
         let whole = (old != new || was != is) && ranges == [(0, u64::MAX)];
@@ -183,7 +186,8 @@ proptest! {
 #[test]
 fn owner_search_stops_at_weighted_nodes() {
     let members = |serving: u32| (0..6).map(move |at| (node(&format!("n{at}")), u32::from(at < serving) * 64));
-    let (old, new) = (Ring::new(members(2)), Ring::new(members(3)));
+    let old = Ring::new(members(2));
+    let new = Ring::new(members(3));
     assert_eq!((old.nodes().len(), old.owning(), new.owning()), (6, 2, 3));
     assert_eq!(moved_owners(&old, 3, &new, 3), [(0, u64::MAX)]);
     let each = (0..100_000_u64).map(|hash| old.owners(hash << 40, 5).count());
@@ -253,14 +257,16 @@ fn long_owner_lists_report_the_whole_ring() {
     let eleven = twelve.without(&node("n3"));
     assert_ne!(moved_owners(&twelve, 8, &eleven, 8), all);
     assert_eq!(moved_owners(&twelve, 9, &eleven, 9), all);
-    let (three, two) = (ring_of(&["a", "b", "c"]), ring_of(&["a", "b"]));
+    let three = ring_of(&["a", "b", "c"]);
+    let two = ring_of(&["a", "b"]);
     assert_eq!(moved_owners(&three, 2, &two, 2), all);
     assert_eq!(moved_owners(&two, 2, &three, 2), all);
 }
 
 #[test]
 fn arcs_that_touch_are_one() {
-    let (alone, idle) = (node("n2"), node("n1"));
+    let alone = node("n2");
+    let idle = node("n1");
     let ring = Ring::new([(alone.clone(), 3), (idle.clone(), 0)]);
     assert_eq!((ring.arcs(&alone), ring.arcs(&idle)), (vec![(0, u64::MAX)], vec![]));
 }

@@ -64,7 +64,8 @@ fn active_active_signals_follow_the_setting() {
 fn active_passive_always_signals_the_active_copy() {
     for signal in SIGNALS {
         let world = started(Model::ActivePassive, signal);
-        let (signals, roles) = (role_signals(&world), roles(&world));
+        let signals = role_signals(&world);
+        let roles = roles(&world);
         assert_eq!((has_role(&world, Role::Active), has_role(&world, Role::Passive)), (CHILDREN, CHILDREN));
         for (copy, role) in &roles {
             let received = signals.get(copy).map_or(&[][..], Vec::as_slice);
@@ -94,12 +95,14 @@ fn failover_always_signals_promotions() {
         assert!(orphans.len() > 3);
         world.roles.clear();
         world.crash("n2");
-        let (after, signals) = (roles(&world), role_signals(&world));
+        let after = roles(&world);
+        let signals = role_signals(&world);
         assert_eq!((has_role(&world, Role::Active), has_role(&world, Role::Passive)), (CHILDREN, CHILDREN));
         let mut promoted = 0;
         for (copy, role) in &after {
             let received = signals.get(copy).map_or(&[][..], Vec::as_slice);
-            let (new, was) = (!before.contains_key(copy), before.get(copy) == Some(&Role::Active));
+            let new = !before.contains_key(copy);
+            let was = before.get(copy) == Some(&Role::Active);
             match role {
                 Role::Active if was => assert_eq!(received, [], "{signal:?}: {copy:?} was active all along"),
                 Role::Active => {

@@ -41,7 +41,8 @@ fn ring_of(weights: &[u32]) -> Ring {
 #[test]
 fn the_spread_is_even_and_a_join_moves_few_shards() {
     const SETS: usize = 20;
-    let (mut fullest, mut moved) = (0, BTreeMap::<usize, f64>::new());
+    let mut fullest = 0;
+    let mut moved = BTreeMap::<usize, f64>::new();
     for set in 0..SETS {
         let mut ring = Ring::new([(node(&format!("set{set}-node0")), 1)]);
         let mut before = owners(&ring);
@@ -54,7 +55,8 @@ fn the_spread_is_even_and_a_join_moves_few_shards() {
             before = after;
         }
     }
-    let (fullest, mean) = (fullest as f64 / 256.0, moved.values().sum::<f64>() / 49.0);
+    let fullest = fullest as f64 / 256.0;
+    let mean = moved.values().sum::<f64>() / 49.0;
     let costly: Vec<(usize, f64)> = moved.into_iter().filter(|(_, times)| *times > 2.0).collect();
     println!("the fullest node has {fullest:.2} times the mean; a join moves {mean:.2} times the necessary shards");
     println!("the joins that move more than twice the necessary shards: {costly:.1?}");
@@ -76,7 +78,8 @@ fn the_spread_never_changes() {
 #[test]
 fn capacities_follow_weights() {
     for weights in [[1, 20, 0, 3, 1, 1, 1, 2], [64, 1, 1, 1, 1, 1, 1, 1], [0, 0, 0, 0, 0, 0, 0, 5]] {
-        let (owners, total) = (owners(&ring_of(&weights)), weights.iter().sum::<u32>());
+        let owners = owners(&ring_of(&weights));
+        let total = weights.iter().sum::<u32>();
         let counts = counts(&owners);
         for (name, weight) in NODES.into_iter().zip(weights) {
             let count = counts.get(name).copied().unwrap_or(0);

@@ -103,8 +103,9 @@ fn kept_state_returns_when_spec_is_unreadable() {
     world.failing.insert(node("n2"));
     for child in &children {
         world.states.as_mut().unwrap().insert((child.clone(), node("n1")), "work".into());
-        let (id, to, timeout) = (child.clone(), node("n2"), Duration::from_secs(60));
-        world.request("n1", steer(Steer::Migrate { id, to, timeout }));
+        let id = child.clone();
+        let to = node("n2");
+        world.request("n1", steer(Steer::Migrate { id, to, timeout: Duration::from_secs(60) }));
     }
     assert_eq!(world.count("n1"), 0, "only their states are left");
 

@@ -25,7 +25,8 @@ fn reconnect(world: &mut World) {
 #[test]
 fn short_cuts_end_no_child() {
     let mut world = founded("majority:5", &NAMES, false);
-    let (live, before) = (world.live.clone(), locks(&world));
+    let live = world.live.clone();
+    let before = locks(&world);
     for pause in (0..=400).step_by(50) {
         world.run_for(500 + pause);
         world.cut = all_links().map(|(from, to)| direction(from, to)).collect();
@@ -41,7 +42,8 @@ fn short_cuts_end_no_child() {
 #[test]
 fn late_answers_keep_the_lease() {
     let mut world = founded("majority:5", &NAMES, false);
-    let (live, before) = (world.live.clone(), locks(&world));
+    let live = world.live.clone();
+    let before = locks(&world);
     for _ in 0..10 {
         world.held_links = all_links().map(|(from, to)| direction(from, to)).collect();
         world.run_for(1_000);

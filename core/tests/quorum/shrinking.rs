@@ -158,7 +158,8 @@ fn two_newcomers_cannot_outvote_the_members() {
     world.join("n5", 10, false);
     world.run_for(8_900);
     world.loses = Some(|from, to, body| {
-        let (is_old, is_new) = (["n2", "n3"].contains(&to.as_str()), !["n2", "n3"].contains(&from.as_str()));
+        let is_old = ["n2", "n3"].contains(&to.as_str());
+        let is_new = !["n2", "n3"].contains(&from.as_str());
         let reads = matches!(body, HubMessage::LeaseAsk { known, .. } if known.size == 3);
         is_old && is_new && !reads
     });

@@ -72,8 +72,8 @@ fn waiting_call_is_sent_after_reconnect() {
 }
 
 fn call(world: &mut World, caller: &str, asked: RequestId) {
-    let (to, timeout) = (Target::Child(id("c0")), Duration::from_secs(60));
-    let request = Request::Call { hub: hub_id(), to, payload: "x".into(), timeout };
+    let to = Target::Child(id("c0"));
+    let request = Request::Call { hub: hub_id(), to, payload: "x".into(), timeout: Duration::from_secs(60) };
     world.input(caller, HubInput::Request { id: asked, request });
 }
 

@@ -30,8 +30,11 @@ fn child_of(world: &World, starter: &str) -> ChildId {
 /// Passes a get-or-start request to the node `at`, without delivering the resulting messages.
 fn ask(world: &mut World, at: &str, spec: ChildSpec) -> RequestId {
     world.next += 1;
-    let (id, timeout) = (RequestId(world.next), Duration::from_secs(2));
-    world.input(at, HubInput::Request { id, request: Request::GetOrStart { hub: hub_id(), spec, timeout } });
+    let id = RequestId(world.next);
+    world.input(
+        at,
+        HubInput::Request { id, request: Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(2) } },
+    );
     id
 }
 
@@ -81,13 +84,14 @@ fn a_stopped_instance_is_not_found() {
     let mut world = settled();
     get_or_start(&mut world, "n1", spec("c")).unwrap();
     let others: Vec<_> = NODES.into_iter().filter(|name| !world.live.contains_key(&(id("c"), node(name)))).collect();
-    let (caller, replacer) = (others[0], others[1]);
+    let caller = others[0];
+    let replacer = others[1];
     // The caller's node receives the stop and the new start, but not the end of the old instance.
     world.held_links.extend(world.live.keys().map(|(_, owner)| (owner.clone(), node(caller))));
     let other = ChildSpec::new(id("c"), Kind::new("echo").unwrap(), Vec::new());
     world.request(replacer, Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() });
-    let (children, options) = (vec![other.clone()], StartOptions::default());
-    world.request(replacer, Request::Start { hub: hub_id(), children, options });
+    let children = vec![other.clone()];
+    world.request(replacer, Request::Start { hub: hub_id(), children, options: StartOptions::default() });
     world.run_for(50);
     let shown = world.hubs[caller].registry().lookup(&id("c")).unwrap();
     assert_eq!((shown.spec.as_deref(), shown.placements.len()), (Some(&other), 1));
@@ -138,7 +142,8 @@ fn a_lost_starter_is_replaced() {
 #[test]
 fn a_start_that_congestion_delays_past_a_view_change_is_dropped() {
     let reweigh = |world: &mut World| world.request("n1", steer(Steer::Weight(64)));
-    let (mut world, mut later) = (settled(), settled());
+    let mut world = settled();
+    let mut later = settled();
     reweigh(&mut later);
     let is_on = |world: &World, child: &ChildId, name| world.hubs["n1"].owner(child) == Some(&node(name));
     let mut ids = (0..).map(|at| id(format!("c{at}")));

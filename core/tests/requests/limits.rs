@@ -132,7 +132,8 @@ fn begun_start_completes_despite_slow_member() {
 fn thousands_of_concurrent_moves_complete() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 7_000);
-    let (mut begun, mut at) = (Vec::new(), 0);
+    let mut begun = Vec::new();
+    let mut at = 0;
     for name in ["n1", "n2"] {
         let others = world.live.keys().filter(|(_, at)| at.as_str() != "n3").map(|(child, _)| child.clone());
         let some: Vec<ChildId> = others.skip(at).take(2_200).collect();
@@ -155,7 +156,8 @@ fn thousands_of_concurrent_moves_complete() {
 /// A temporary member connects to `at`, sends stops for the starts `counters` of each given incarnation, and
 /// disconnects.
 fn send_stops_for_incarnations(world: &mut World, at: &str, incarnations: &[Member], counters: &[u64]) {
-    let (now, to) = (world.now, world.member(at).unwrap());
+    let now = world.now;
+    let to = world.member(at).unwrap();
     world.next += 1;
     let me = Member { node: node("x"), boot: Boot(world.next) };
     let mut hub = Hub::new(world.config.clone(), me.clone(), false, now).unwrap();

@@ -41,7 +41,8 @@ impl Pair {
 
     fn call(&mut self, payload: Bytes) -> RequestId {
         self.world.next += 1;
-        let (asked, to) = (RequestId(self.world.next), Target::Child(id(&self.child)));
+        let asked = RequestId(self.world.next);
+        let to = Target::Child(id(&self.child));
         let request = Request::Call { hub: hub_id(), to, payload, timeout: Duration::from_secs(60) };
         self.world.input("n1", HubInput::Request { id: asked, request });
         asked
@@ -193,7 +194,8 @@ fn a_raised_boot_repeats_no_call() {
 fn a_call_to_an_older_node_fails_with_its_link() {
     let mut pair = Pair::started(3);
     let call = pair.call("x".into());
-    let (mut effects, later) = (Effects::new(), pair.world.now + Duration::from_secs(1));
+    let mut effects = Effects::new();
+    let later = pair.world.now + Duration::from_secs(1);
     pair.world.hubs["n1"].clone().step(later, HubInput::Tick, &mut effects);
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Send { .. })), "{effects:?}");
     pair.relink();
@@ -204,8 +206,8 @@ fn a_call_to_an_older_node_fails_with_its_link() {
 fn get_or_start_outlasts_its_link() {
     for host_speaks in [3, 4] {
         let mut pair = Pair::new(host_speaks);
-        let (asked, timeout) = (RequestId(77), Duration::from_secs(60));
-        let request = Request::GetOrStart { hub: hub_id(), spec: spec(&pair.child), timeout };
+        let asked = RequestId(77);
+        let request = Request::GetOrStart { hub: hub_id(), spec: spec(&pair.child), timeout: Duration::from_secs(60) };
         pair.world.input("n1", HubInput::Request { id: asked, request });
         assert!(pair.world.wires.iter().any(|(.., body)| matches!(body, HubMessage::StartOnce { .. })));
         pair.relink();

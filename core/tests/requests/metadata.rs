@@ -155,7 +155,8 @@ fn a_minority_confirms_no_change() {
 
 #[test]
 fn limits_hold_for_one_change_and_for_merged_changes() {
-    let (mut world, half) = (cluster(), "x".repeat(limits::METADATA / 2));
+    let mut world = cluster();
+    let half = "x".repeat(limits::METADATA / 2);
     let many = (0..limits::METADATA_KEYS).fold(MetadataChange::new(), |all, key| all.set(&key.to_string(), ""));
     for large in [set("a", &half).set("b", &half), many] {
         assert!(matches!(change(&mut world, "n1", large), Err(MetadataError::TooLarge { .. })));
@@ -205,7 +206,8 @@ fn an_older_node_is_named_until_it_is_forgotten() {
 #[test]
 fn changed_metadata_is_saved_recorded_and_restored() {
     let mut world = cluster();
-    let (before, print) = (saved(&world), world.hubs["n1"].saved_print());
+    let before = saved(&world);
+    let print = world.hubs["n1"].saved_print();
     change(&mut world, "n2", remove("tag").set("room", "é")).unwrap();
     assert_ne!(world.hubs["n1"].saved_print(), print);
     let mut file = files::begin_children("default").unwrap();
@@ -218,7 +220,8 @@ fn changed_metadata_is_saved_recorded_and_restored() {
         let mut world = World::new(&["n9"]);
         for part in files::read_children(&file).unwrap().1.into_iter().chain([before.clone()]) {
             let request = Request::Restore { hub: hub_id(), part: part.into() };
-            let (input, mut record) = (Input::Request { id: RequestId(1), request: request.clone() }, Vec::new());
+            let input = Input::Request { id: RequestId(1), request: request.clone() };
+            let mut record = Vec::new();
             RecordedStep::open(Time::ZERO, &input, &mut record).unwrap();
             RecordedStep::close(0, &mut record);
             assert_eq!(RecordedStep::decode(&record).unwrap().0.input, input);

@@ -28,7 +28,8 @@ fn stop_does_not_confirm_restarted_child() {
     let on = |world: &World, name: &str| -> Vec<ChildId> {
         world.live.keys().filter(|(_, at)| at.as_str() == name).map(|(child, _)| child.clone()).collect()
     };
-    let (slow, ended) = (on(&world, "n3")[0].clone(), on(&world, "n2"));
+    let slow = on(&world, "n3")[0].clone();
+    let ended = on(&world, "n2");
     world.hangs.insert(slow.clone());
     // n2 crashes before n1 has received the stop, so n1 restarts n2's children.
     world.held_links.insert(direction("n3", "n1"));

@@ -19,14 +19,16 @@ fn trace(name: &str) -> Trace {
 }
 
 fn call(payload: &'static str, trace: Trace) -> HubInput {
-    let (to, timeout) = (Target::Child(id("c")), Duration::from_secs(30));
-    let request = Request::TracedCall { hub: hub_id(), to, payload: payload.into(), timeout, trace };
+    let to = Target::Child(id("c"));
+    let request =
+        Request::TracedCall { hub: hub_id(), to, payload: payload.into(), timeout: Duration::from_secs(30), trace };
     HubInput::Request { id: RequestId(1_000 + payload.len() as u64), request }
 }
 
 /// Takes the delivered payloads, sorted, each with the `tracestate` value of its trace.
 fn delivered(moving: &mut Moving) -> Vec<String> {
-    let (mut lines, mut state) = (Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut state = None;
     for (_, effect) in moving.seen.drain(..) {
         state = match effect {
             Effect::Trace(trace) => Some(trace.context().unwrap().state().to_owned()),
@@ -46,7 +48,8 @@ fn traces_outlast_a_handover_and_its_failure() {
     for state in [Ok("state".into()), Err("not now".into())] {
         let mut moving = Moving::new(hot());
         moving.new_copy(ChildEvent::Started);
-        let (from, to) = (moving.from.clone(), moving.to.clone());
+        let from = moving.from.clone();
+        let to = moving.to.clone();
         moving.input(&from, call("here", trace("a=1")));
         moving.input(&to, call("there", trace("a=2")));
         moving.call(&to, "plain");
@@ -85,7 +88,8 @@ fn older_members_get_plain_calls() {
 #[test]
 fn a_malformed_context_is_dropped_from_its_message() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
-    let (host, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    let host = moving.from.clone();
+    let from = moving.world.member(&moving.to).unwrap();
     let good = WireTrace { trace_id: [1; 16], span_id: [2; 8], flags: 1, state: "a=1".into() };
     let cases = [
         (good.clone(), "x in a=1"),
@@ -95,8 +99,9 @@ fn a_malformed_context_is_dropped_from_its_message() {
         (WireTrace { state: vec![b'a'; 513].into(), ..good }, "x in none"),
     ];
     for (number, (wire, expected)) in (1..).zip(cases) {
-        let (payload, trace) = ("x".into(), Arc::new(wire));
-        let body = HubMessage::TracedCall { number, id: id("c"), sequence: 1, reply: false, payload, trace };
+        let trace = Arc::new(wire);
+        let body =
+            HubMessage::TracedCall { number, id: id("c"), sequence: 1, reply: false, payload: "x".into(), trace };
         moving.input(&host, HubInput::Message { from: from.clone(), body });
         assert_eq!(delivered(&mut moving), [expected]);
     }

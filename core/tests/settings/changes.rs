@@ -227,7 +227,8 @@ fn invalid_set_suggests_a_remedy() {
 
 #[test]
 fn isolated_node_does_not_impose_settings() {
-    let (old, new) = (config(&[]), config(&[("migration", "hot")]));
+    let old = config(&[]);
+    let new = config(&[("migration", "hot")]);
     let mut world = running(old.clone());
     restart(&mut world, "n1", &new);
     assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::OtherWishes(vec![node("n2"), node("n3")])));
@@ -277,7 +278,8 @@ fn misconfigured_node_yields_at_startup() {
 
 #[test]
 fn change_waits_for_lost_older_member() {
-    let (old, new) = (config(&[]), config(&[("migration", "hot")]));
+    let old = config(&[]);
+    let new = config(&[("migration", "hot")]);
     let mut world = running(old.clone());
     world.hubs.entry(node("n3")).and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
     ["n1", "n2"].into_iter().for_each(|name| restart(&mut world, name, &new));
@@ -318,7 +320,8 @@ fn placement_waits_until_change_reaches_all() {
 
 #[test]
 fn custom_strategy_rolls_in_and_is_replaced() {
-    let (plain, custom) = (config(&[]), HubConfig { migration: custom_migration(), ..config(&[]) });
+    let plain = config(&[]);
+    let custom = HubConfig { migration: custom_migration(), ..config(&[]) };
     let mut world = running(plain.clone());
     NODES.into_iter().for_each(|name| restart(&mut world, name, &custom));
     assert_effective(&world, &custom);

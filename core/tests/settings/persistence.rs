@@ -110,7 +110,8 @@ fn an_order_cannot_be_withdrawn_beside_an_older_release() {
 #[test]
 fn orders_outlast_a_restart_of_all_nodes() {
     let mut world = with_disks();
-    let (majority, lease) = (("partition", "majority:3"), ("lease", "2s"));
+    let majority = ("partition", "majority:3");
+    let lease = ("lease", "2s");
     for (name, value) in [majority, lease, HOT] {
         set(&mut world, "n1", name, value).unwrap();
         world.run_for(1_000);

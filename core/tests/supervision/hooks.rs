@@ -35,7 +35,8 @@ fn join_and_loss_fire_hooks_in_order() {
     world.start_ok("n1", 60);
     world.hooks.clear();
     world.join("n3", 1, false);
-    let (joined, nodes) = (member("n3", 1), vec![node("n3")]);
+    let joined = member("n3", 1);
+    let nodes = vec![node("n3")];
     let up = [
         HookEvent::PreNodeJoin { node: joined.clone() },
         HookEvent::PreRedistribution { event: TopologyChange::NodeUp, nodes: nodes.clone() },
@@ -186,7 +187,8 @@ fn start_failure_hook_fires_on_owner() {
 #[test]
 fn restart_intensity_fires_once_and_delays() {
     let mut config = HubConfig::new(hub_id());
-    (config.max_restarts, config.restart_window) = (2, Duration::from_secs(4));
+    config.max_restarts = 2;
+    config.restart_window = Duration::from_secs(4);
     let mut world = World::with(&["n1", "n2"], config);
     world.start_ok("n1", 1);
     let host = world.live.keys().next().unwrap().1.to_string();
@@ -222,7 +224,8 @@ fn config_mismatch_hook_fires_once() {
             .map(|(at, name)| (name.into(), ours[at].into(), theirs[at].into()))
             .collect::<Vec<_>>()
     };
-    let (one, other) = (["singularity", "custom own v1"], ["replication:3", "hot"]);
+    let one = ["singularity", "custom own v1"];
+    let other = ["replication:3", "hot"];
     let expected = vec![
         (node("n1"), HookEvent::ConfigMismatch { node: member("n2", 1), fields: fields(one, other) }),
         (node("n2"), HookEvent::ConfigMismatch { node: member("n1", 1), fields: fields(other, one) }),

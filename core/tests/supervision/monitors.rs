@@ -153,7 +153,8 @@ fn cancelling_ends_one_monitor_and_closing_ends_all() {
 #[test]
 fn an_idle_child_stays_while_it_has_a_call_or_defers_its_move() {
     let (mut world, child, pid) = pair(7);
-    let (to, timeout) = (Target::Child(id(&child)), Duration::from_secs(1));
+    let to = Target::Child(id(&child));
+    let timeout = Duration::from_secs(1);
     let request = Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout };
     world.input("n2", HubInput::Request { id: RequestId(99), request });
     for (limit, left) in [(Duration::ZERO, 10), (timeout, 10), (Duration::ZERO, 9)] {

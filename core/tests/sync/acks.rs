@@ -30,7 +30,8 @@ fn in_flight(world: &World) -> usize {
 
 /// Lets time pass, and returns the number of frames meanwhile.
 fn frames_in(world: &mut World, millis: u64) -> usize {
-    let (before, end) = (world.messages, world.now + Duration::from_millis(millis));
+    let before = world.messages;
+    let end = world.now + Duration::from_millis(millis);
     while world.now < end {
         world.now += Duration::from_micros(500);
         world.run();

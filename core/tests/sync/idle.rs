@@ -16,7 +16,8 @@ fn f1_idle_traffic_ignores_child_count() {
         world.assert_converged(children);
         (world.bytes - before) / 60
     };
-    let (few, many) = (bytes(200), bytes(20_000));
+    let few = bytes(200);
+    let many = bytes(20_000);
     println!("{few} bytes a second with 200 children, {many} with 20,000");
     assert!(few > 0 && many <= few * 2 && many < 1_000, "{few} bytes a second, then {many}");
 }

@@ -132,7 +132,8 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     connect_and_list(&mut hub, 1);
-    let (id, ids) = (hub.config().id.clone(), vec![ChildId::new("c").unwrap()]);
+    let id = hub.config().id.clone();
+    let ids = vec![ChildId::new("c").unwrap()];
     let request = Request::Stop { hub: id, ids: ids.clone(), options: StopOptions::default() };
     events(&mut hub, HubInput::Request { id: RequestId(1), request });
     // This node owns the child and had begun to start it. Let that instance start and exit.
@@ -140,8 +141,15 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
         events(&mut hub, HubInput::Child { sequence: 1, event });
     }
     let dot = WireDot { origin: 0, counter: 1 };
-    let (role, state) = (Role::Active, RowState::Running);
-    let next = WireRow { id: ids[0].clone(), dot, sequence: 6, lineage: 0, token: 2, role, state };
+    let next = WireRow {
+        id: ids[0].clone(),
+        dot,
+        sequence: 6,
+        lineage: 0,
+        token: 2,
+        role: Role::Active,
+        state: RowState::Running,
+    };
     let gone = vec![WireGone { id: ids[0].clone(), sequence: 5 }];
     let changes =
         [Batch { gone, ..Batch::default() }, Batch { origins: vec![other()], rows: vec![next], ..Batch::default() }];
@@ -162,8 +170,8 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
 
 fn row(id: &str, sequence: u64) -> WireRow {
     let dot = WireDot { origin: 0, counter: sequence };
-    let (id, role, state) = (ChildId::new(id).unwrap(), Role::Active, RowState::Running);
-    WireRow { id, dot, sequence, lineage: 0, token: sequence, role, state }
+    let id = ChildId::new(id).unwrap();
+    WireRow { id, dot, sequence, lineage: 0, token: sequence, role: Role::Active, state: RowState::Running }
 }
 
 /// A rumor shows a copy as running. An older listing that shows it as still starting must not undo that.
@@ -173,7 +181,8 @@ fn stale_stream_takes_no_copy_down() {
     let config = HubConfig { synchronization: Synchronization::gossip(), ..HubConfig::new(HubId::new("h").unwrap()) };
     let mut hub = Hub::new(config, me, true, Time::ZERO).unwrap();
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
-    let (origins, restarted) = (vec![other()], vec![6]);
+    let origins = vec![other()];
+    let restarted = vec![6];
     let up = Arc::new(Batch { origins, restarted, log: 1, rows: vec![row("d", 6)], ..Batch::default() });
     let rumor = HubMessage::Rumor { origin: other(), view: 0, told: Bytes::new(), batch: up.clone() };
     assert_eq!(receive(&mut hub, rumor), ["child_registered", "child_pid_updated"]);

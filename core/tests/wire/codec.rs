@@ -289,11 +289,14 @@ fn batch_with_grants_round_trips() {
 
     use crate::world::{hub_id, id, node};
 
-    let (dot, act) = (WireDot { origin: 0, counter: 1 }, Some(Act::HandOver(node("n3"), 4)));
+    let dot = WireDot { origin: 0, counter: 1 };
+    let act = Some(Act::HandOver(node("n3"), 4));
     let grant = WireGrant { id: id("c"), dot, to: node("n2"), view: (7, 8), number: 9, token: 3, claim: None, act };
     let failed = vec![WireFailure { id: id("d"), dot, reason: "größer".into() }];
     for pause in [None, Some(Pause { version: 1, by: node("n1"), paused: true })] {
-        let (failures, grants, unreadable) = (failed.clone(), vec![grant.clone()], failed.clone());
+        let failures = failed.clone();
+        let grants = vec![grant.clone()];
+        let unreadable = failed.clone();
         let batch = Batch { pause, failures, grants, unreadable, ..Batch::default() };
         assert_eq!(batch.changes(), 3);
         let batch = batch.into();
@@ -308,7 +311,8 @@ fn batch_with_grants_round_trips() {
 fn forwarded_start_encodes_as_a_call() {
     use process_hub_core::internals::HubMessage;
 
-    let (spec, timeout) = (crate::messages::spec("c1", &[1, 2, 3]), std::time::Duration::from_millis(1_500));
+    let spec = crate::messages::spec("c1", &[1, 2, 3]);
+    let timeout = std::time::Duration::from_millis(1_500);
     let payload = bincode::serde::encode_to_vec((&spec, timeout), bincode::config::standard()).unwrap().into();
     let call = HubMessage::Call { number: 7, id: spec.id.clone(), sequence: u64::MAX, reply: true, payload };
     let start = HubMessage::StartOnce { number: 7, spec: spec.into(), timeout };

@@ -11,7 +11,8 @@ use crate::messages::member;
 use crate::world::node;
 
 fn link(is_up: bool) -> Input {
-    let (member, addr) = (member("n2"), "there".into());
+    let member = member("n2");
+    let addr = "there".into();
     Input::Link(if is_up {
         LinkEvent::Up { member, addr, dialled: None, known: None }
     } else {
@@ -32,7 +33,8 @@ fn encoded(message: &Message) -> Vec<u8> {
 
 /// The effects of the last of these inputs, on a node that has a link to n2.
 fn after(inputs: impl IntoIterator<Item = Input>) -> Vec<Effect> {
-    let (mut node, mut effects) = (Node::new(NodeConfig::new(node("n1"), "here"), Boot(1), 1).unwrap(), Effects::new());
+    let mut node = Node::new(NodeConfig::new(node("n1"), "here"), Boot(1), 1).unwrap();
+    let mut effects = Effects::new();
     for input in [link(true)].into_iter().chain(inputs) {
         effects = Effects::new();
         node.step(Time::ZERO, input, &mut effects);
@@ -43,7 +45,8 @@ fn after(inputs: impl IntoIterator<Item = Input>) -> Vec<Effect> {
 #[test]
 fn only_complete_messages_are_handled() {
     let ping = encoded(&Message::Ping);
-    let (first, last) = (|| part(0, &ping[..1], false), || part(1, &ping[1..], true));
+    let first = || part(0, &ping[..1], false);
+    let last = || part(1, &ping[1..], true);
     let is_answered =
         |effects: Vec<Effect>| matches!(effects[..], [Effect::Send { message: Packet(Message::Keepalive), .. }]);
     assert!(is_answered(after([first(), last()])));

@@ -142,7 +142,8 @@ fn hub_uses_highest_common_version() {
 fn max_protocol_must_be_supported() {
     let mut held = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 7).unwrap();
     let mut open = |max_protocol| {
-        let (mut options, mut effects) = (HubOptions::default(), Effects::new());
+        let mut options = HubOptions::default();
+        let mut effects = Effects::new();
         options.max_protocol = max_protocol;
         let request = Request::OpenHub(HubConfig::new(hub_id()).into(), options);
         held.step(Time::ZERO, Input::Request { id: RequestId(1), request }, &mut effects);

@@ -27,8 +27,8 @@ pub(crate) fn steer(act: Steer) -> Request {
 
 /// Two copies of each child, on nodes that the load balancer chooses.
 pub(crate) fn balanced() -> HubConfig {
-    let (factor, model, signal) = (Factor::Copies(2), Model::ActiveActive, Signal::None);
-    let redundancy = Redundancy::Replication { factor, model, signal };
+    let redundancy =
+        Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None };
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
     HubConfig { redundancy, distribution, ..HubConfig::new(hub_id()) }
 }

@@ -231,8 +231,8 @@ impl World {
         let unless = |fails, reason: &str, bytes| Some(if fails { Err(reason.into()) } else { Ok(bytes) });
         match effect {
             Effect::Start { spec, pid, .. } => {
-                let (fails, copy) =
-                    (self.broken.contains(&spec.id) || self.failing.contains(&at), (spec.id.clone(), at));
+                let fails = self.broken.contains(&spec.id) || self.failing.contains(&at);
+                let copy = (spec.id.clone(), at);
                 self.starts += 1;
                 if !fails {
                     if let Some(states) = &mut self.states {
@@ -351,7 +351,8 @@ impl World {
     /// The hubs that have a timer due, or `None` if the cluster is idle. Hubs batch updates for a moment before sending
     /// them, so if a timer is due within 1 ms, this advances the clock to it, and the next call returns its hub.
     pub(crate) fn due_hubs(&mut self) -> Option<Vec<NodeId>> {
-        let (now, next) = (self.now, self.hubs.values().filter_map(Hub::next_timeout).min());
+        let now = self.now;
+        let next = self.hubs.values().filter_map(Hub::next_timeout).min();
         self.now = next.filter(|at| *at <= now + Duration::from_millis(1))?.max(now);
         let due = self.hubs.iter().filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= now));
         Some(due.map(|(name, _)| name.clone()).collect())

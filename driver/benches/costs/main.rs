@@ -59,7 +59,8 @@ impl Meter {
         Meter(Instant::now(), processor())
     }
     fn print(self, label: &str, count: usize) {
-        let (wall, used) = (self.0.elapsed(), processor() - self.1);
+        let wall = self.0.elapsed();
+        let used = processor() - self.1;
         let each = used.as_nanos() as f64 / count as f64 / 1e3;
         println!(
             "{label:<46} {count:>8}  wall {:>8.1} ms  processor {:>6} ms  {each:>8.2} us each",
@@ -81,7 +82,8 @@ async fn seen(hubs: &[Hub], count: usize) {
 
 async fn nodes(size: usize) -> (Vec<NodeHandle>, Vec<Hub>) {
     let network = Network::default();
-    let (mut nodes, mut hubs) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut hubs = Vec::new();
     for number in 1..=size {
         let node = node(&network, &format!("n{number}"), &["n1"]).await;
         hubs.push(hub(&node).await);
@@ -179,7 +181,8 @@ async fn monitors(count: usize) {
     let started = hubs[0].start_children(specs(0..count)).timeout(Duration::from_secs(120)).await.unwrap();
     seen(&hubs, count).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let (before, meter) = (ALLOCATED_BYTES.load(Ordering::Relaxed), Meter::start());
+    let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
+    let meter = Meter::start();
     let mut monitors = Vec::with_capacity(count);
     for some in started.started.chunks(100) {
         let opening = some.iter().map(|(id, _)| hubs[0].monitor(id));

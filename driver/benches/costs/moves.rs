@@ -57,7 +57,9 @@ pub(crate) async fn measure(count: usize) {
 }
 
 async fn move_with(sort: &str, count: usize) {
-    let (network, go, mut nodes) = (Network::default(), Arc::<Notify>::default(), Vec::new());
+    let network = Network::default();
+    let go = Arc::<Notify>::default();
+    let mut nodes = Vec::new();
     for name in ["n1", "n2"] {
         let mut options = options(name, &["n1"]);
         options.mailbox_capacity = if sort == "waiting senders" { 16 } else { 2 * count + 16 };
@@ -69,13 +71,16 @@ async fn move_with(sort: &str, count: usize) {
     until("both are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
     let host = nodes[0].1.get_or_start::<Porter>("p", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
-    let (hub, to) = (&nodes[0].1, &nodes[1].1.member().node);
+    let hub = &nodes[0].1;
+    let to = &nodes[1].1.member().node;
     let porter = ChildRef::with_backpressure(hub.child_ref::<Porter>("p").unwrap()).with_timeout(LONG);
     if sort == "watches" {
         let specs = (0..count).map(|n| ChildSpec::of::<Porter>(n.to_string(), ()).unwrap());
         hub.start_children(specs).timeout(LONG).await.unwrap();
     }
-    let (before, meter, mut senders) = (ALLOCATED_BYTES.load(Relaxed), Meter::start(), Vec::new());
+    let before = ALLOCATED_BYTES.load(Relaxed);
+    let meter = Meter::start();
+    let mut senders = Vec::new();
     PEAK_BYTES.store(before, Relaxed);
     match sort {
         "timers" => porter.call(Load::Timers(count)).await.unwrap(),

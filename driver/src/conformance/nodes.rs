@@ -45,7 +45,8 @@ impl Child for ByteCounter {
 }
 
 pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, runtime: &impl Runtime, ends: [(T, Addr); 2]) {
-    let (timer, mut nodes) = (suite.timer.clone(), Vec::new());
+    let timer = suite.timer.clone();
+    let mut nodes = Vec::new();
     let rule = "two nodes must meet, call each other's children, and hand them over in a leave";
     suite.check_duty("nodes", rule, run_workload(runtime, &timer, ends, &mut nodes)).await;
     for node in nodes {
@@ -63,7 +64,8 @@ async fn run_workload<T: Transport>(
     runtime.fill(&mut secret);
     let mut config = HubConfig::new(HubId::new("conformance")?);
     // A slow machine must not split the cluster.
-    (config.migration, config.barrier_timeout) = (Migration::hot_swap().with_handover(), DUTY_TIMEOUT);
+    config.migration = Migration::hot_swap().with_handover();
+    config.barrier_timeout = DUTY_TIMEOUT;
     let mut hubs = Vec::new();
     for (name, (transport, addr)) in NODES.into_iter().zip(ends) {
         let mut options = NodeOptions::new(NodeId::new(name)?, addr);

@@ -40,7 +40,8 @@ pub(super) async fn check<R: Runtime>(suite: &mut DutyRunner, runtime: &R) {
 }
 
 async fn clock(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
-    let (began, mut last) = (runtime.now(), Time::ZERO);
+    let began = runtime.now();
+    let mut last = Time::ZERO;
     for _ in 0..10 {
         timer.sleep(PAUSE / 10).await;
         for now in [runtime.now(), runtime.clone().now(), runtime.now()] {
@@ -74,14 +75,18 @@ async fn wall_clock(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
 fn randomness(runtime: &impl Runtime) -> DutyResult {
     // An odd length shows a generator that fills only whole words.
     const LEN: usize = 37;
-    let (mut seen, mut numbers, mut ones, mut zeros) = (BTreeSet::new(), BTreeSet::new(), [0; LEN], [0; LEN]);
+    let mut seen = BTreeSet::new();
+    let mut numbers = BTreeSet::new();
+    let mut ones = [0; LEN];
+    let mut zeros = [0; LEN];
     for _ in 0..64 {
         let mut bytes = [0; LEN];
         runtime.clone().fill(&mut bytes);
         ensure(seen.insert(bytes), "two clones gave the same bytes")?;
         ensure(numbers.insert(runtime.random_u64()), "`random_u64` gave a number twice")?;
         for (at, byte) in bytes.into_iter().enumerate() {
-            (ones[at], zeros[at]) = (ones[at] | byte, zeros[at] | !byte);
+            ones[at] = ones[at] | byte;
+            zeros[at] = zeros[at] | !byte;
         }
     }
     match (0..LEN).find(|at| ones[*at] & zeros[*at] != u8::MAX) {

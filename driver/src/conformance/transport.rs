@@ -129,7 +129,8 @@ impl<T: Transport> Network<T> {
         // More than the sockets' buffers take, so that writes are partial and have to wait.
         const LEN: usize = 4 << 20;
         let ((dialled, accepted), _listener) = self.pair().await?;
-        let (there, back) = (pattern(251, LEN), pattern(241, LEN));
+        let there = pattern(251, LEN);
+        let back = pattern(241, LEN);
         try_join(exchange(dialled.stream, &there, &back), exchange(accepted.stream, &back, &there)).await.map(drop)
     }
 
@@ -206,7 +207,8 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8]) -> DutyR
 }
 
 async fn receive(stream: &mut (impl AsyncRead + Unpin), expected: &[u8]) -> DutyResult {
-    let (mut buffer, mut at) = (vec![0; 10_000], 0);
+    let mut buffer = vec![0; 10_000];
+    let mut at = 0;
     while at < expected.len() {
         let len = stream.read(&mut buffer).await?;
         ensure(len > 0, format!("the stream ended after {at} of {} bytes", expected.len()))?;

@@ -164,8 +164,10 @@ impl HubShared {
         if is_other_kind || has_tickets(&shard.call_tickets) || now >= self.routes.usable_until() {
             return None;
         }
-        let (call, (answer, reply)) = (Outgoing { to, payload, options }, oneshot::channel());
-        let (mut state, mut is_due) = (shortcut.lock(), None);
+        let call = Outgoing { to, payload, options };
+        let (answer, reply) = oneshot::channel();
+        let mut state = shortcut.lock();
+        let mut is_due = None;
         let sent = state.call(now, *copy, call, answer, |packet| {
             is_due = shortcut.outbox.offer(now, packet);
             is_due.is_some()
@@ -186,7 +188,8 @@ impl HubShared {
             return false;
         }
         let now = self.node.runtime.now();
-        let (mut state, mut is_due) = (shortcut.lock(), None);
+        let mut state = shortcut.lock();
+        let mut is_due = None;
         let is_sent = state.reply(now, sequence, call.number, reply, |packet| {
             is_due = shortcut.outbox.offer(now, packet);
             is_due.is_some()

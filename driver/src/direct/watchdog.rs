@@ -25,7 +25,8 @@ impl Watchdog {
             return;
         }
         drop(watched);
-        let (watched, period) = (self.0.clone(), runtime.sleep_until(now + PERIOD));
+        let watched = self.0.clone();
+        let period = runtime.sleep_until(now + PERIOD);
         runtime.spawn(Box::pin(async move {
             period.await;
             let mailboxes = std::mem::take(&mut *watched.lock().unwrap_or_else(PoisonError::into_inner));

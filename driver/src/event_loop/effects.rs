@@ -401,7 +401,8 @@ impl Driver {
 
 /// Copies the members' protocol versions into the read view, and logs when the version that the hub uses changes.
 fn mirror_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) {
-    let (protocols, protocol) = (core.protocols(), core.protocol());
+    let protocols = core.protocols();
+    let protocol = core.protocol();
     if view.protocols().values().min() != Some(&protocol) {
         let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());
         let held_by =

@@ -46,10 +46,12 @@ impl Driver {
 
     /// Notifies the core if it has to wait for other handlers than the `known` ones.
     pub(super) fn announce_handlers(&mut self, now: Time, hub: &Hub, known: AwaitedHandlers) {
-        let (AwaitedHandlers { holds_starts, limits }, id) = (AwaitedHandlers::of(hub), hub.id());
+        let AwaitedHandlers { holds_starts, limits } = AwaitedHandlers::of(hub);
+        let id = hub.id();
         if limits != known.limits {
             self.children.hooks(id).into_iter().for_each(|hooks| hooks.set_limits(limits));
-            let (starts, moves) = (limits.for_starts(), limits.for_moves());
+            let starts = limits.for_starts();
+            let moves = limits.for_moves();
             self.handle(now, Input::HandlerLimits { hub: id.clone(), starts, moves });
         }
         if holds_starts != known.holds_starts {

@@ -93,7 +93,9 @@ impl Inbox {
         from_links: mpsc::Receiver<SessionEvent>,
         from_store: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
-        let (commands, reports, news) = (Vec::new(), Vec::new(), Vec::new());
+        let commands = Vec::new();
+        let reports = Vec::new();
+        let news = Vec::new();
         let signals = Arc::new(ReadyChannels::default());
         Self {
             wakers: Source::ALL.map(|source| Arc::new(ChannelWaker(signals.clone(), source)).into()),
@@ -154,7 +156,8 @@ impl Inbox {
                 };
                 // A closed channel is not polled again. Only the store's channel closes, on a node without a store.
                 if matches!(received, Poll::Ready(1..)) {
-                    (any, self.channels_without_waker) = (true, self.channels_without_waker | source.bit());
+                    any = true;
+                    self.channels_without_waker = self.channels_without_waker | source.bit();
                 }
             }
             if !self.dropped_monitors.is_empty() {
@@ -186,7 +189,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn other_inputs_overtake_a_burst_of_dropped_monitors() {
-        let ((commands, from_handles), (reports, from_children)) = (mpsc::channel(1), mpsc::unbounded_channel());
+        let (commands, from_handles) = mpsc::channel(1);
+        let (reports, from_children) = mpsc::unbounded_channel();
         let mut inbox = Inbox::new(from_handles, from_children, mpsc::channel(1).1, mpsc::unbounded_channel().1);
         let dropped = (0..3 * MAX_BATCH as u64).map(|id| Report::MonitorDropped(RequestId(id)));
         for report in dropped.chain([Report::ShortcutUsed]) {

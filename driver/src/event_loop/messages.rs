@@ -30,7 +30,8 @@ impl Driver {
 
     pub(super) fn monitor(&mut self, now: Time, hub: HubId, id: ChildId, pid: Pid) -> Result<AwaitedEnd, MonitorError> {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
-        let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
+        let request = RequestId(self.next_request);
+        let (answer, reply) = oneshot::channel();
         self.request(now, Request::Monitor { hub, id, pid }, Caller::Handle(answer));
         AwaitedEnd::new(handle, request, reply)
     }
@@ -43,7 +44,8 @@ impl Driver {
         from: WatchFrom,
     ) -> Result<OpenedWatch, MonitorError> {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
-        let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
+        let request = RequestId(self.next_request);
+        let (answer, reply) = oneshot::channel();
         self.request(now, Request::Watch { hub, id, from }, Caller::Handle(answer));
         let mark = self.node.hub(handle.id()).and_then(|hub| hub.watch_mark(request));
         Ok(OpenedWatch { mark, end: AwaitedEnd::new(handle, request, reply)? })

@@ -225,7 +225,8 @@ impl Driver {
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
-            let (ends, recall) = (self.children.next_deadline(), self.shortcuts.recall_at);
+            let ends = self.children.next_deadline();
+            let recall = self.shortcuts.recall_at;
             let review = self.trials.next_review(self.maintained_at);
             let due = [self.next_timeout(), ends, recall, saves, writes, review].into_iter().flatten();
             let wake =
@@ -350,8 +351,9 @@ impl Driver {
     /// Handles all inputs that the inbox has received.
     async fn handle_inbox(&mut self, inbox: &mut Inbox) {
         self.confirm_writes(take(&mut inbox.write_results));
-        let (mut events, mut reports, mut commands) =
-            (take(&mut inbox.session_events), take(&mut inbox.reports), take(&mut inbox.commands));
+        let mut events = take(&mut inbox.session_events);
+        let mut reports = take(&mut inbox.reports);
+        let mut commands = take(&mut inbox.commands);
         for event in events.drain(..) {
             let now = self.maintain_and_yield(inbox).await;
             self.handle_session_event(now, event);
@@ -387,7 +389,9 @@ impl Driver {
             self.command(now, command);
         }
         // Keep the buffers.
-        (inbox.session_events, inbox.reports, inbox.commands) = (events, reports, commands);
+        inbox.session_events = events;
+        inbox.reports = reports;
+        inbox.commands = commands;
     }
 
     /// Passes an instance's event to the core. [`Children::apply_event`] first adds the mailbox's messages to a state.

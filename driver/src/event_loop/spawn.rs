@@ -55,7 +55,8 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         config.join.push(advertises.clone());
     }
     config.membership = options.membership.clone();
-    (config.weight, config.labels) = (options.weight, options.labels.clone());
+    config.weight = options.weight;
+    config.labels = options.labels.clone();
     let boot = options.boot.unwrap_or_else(|| new_boot(&runtime));
     let seed = runtime.random_u64();
     let beginning = options.record.is_some().then(|| Beginning { config: config.clone(), boot, seed });

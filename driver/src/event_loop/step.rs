@@ -27,7 +27,8 @@ pub(super) struct CallCaches {
 
 impl CallCaches {
     pub(super) fn keep_time(&mut self, now: Time) -> Time {
-        (self.time, self.time_reuses_left) = (now, MAX_CLOCK_REUSES);
+        self.time = now;
+        self.time_reuses_left = MAX_CLOCK_REUSES;
         now
     }
 

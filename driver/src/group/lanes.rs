@@ -31,7 +31,8 @@ impl<T> Lanes<T> {
         let free = self.free_slots.checked_sub(1)?;
         let candidates = self.lanes.iter_mut().enumerate().filter(|(_, lane)| !lane.waiting.is_empty());
         let (number, lane) = candidates.min_by_key(|(_, lane)| lane.in_flight)?;
-        (self.free_slots, lane.in_flight) = (free, lane.in_flight + 1);
+        self.free_slots = free;
+        lane.in_flight += 1;
         lane.waiting.pop_front().map(|item| (number, item))
     }
 

@@ -118,7 +118,8 @@ impl<C: Child> Group<C> {
         let query = ChildQuery { hub: &self.hub, local: self.local, metadata };
         let only = self.local.then(|| self.hub.member());
         let (children, is_locked) = self.hub.shared().view.select(only, |spec| query.matches(spec));
-        let (mut members, mut other_kinds) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut other_kinds = Vec::new();
         for (spec, node) in children {
             if spec.kind.as_str() == C::KIND {
                 members.push((node, spec.id.clone()));
@@ -137,7 +138,8 @@ impl<C: Child> Group<C> {
         let deadline = runtime.now() + self.timeout;
         let (members, mut gathered) = self.members();
         let mut lanes = Lanes::new(members, self.concurrency);
-        let (mut open, mut expired) = (FuturesUnordered::new(), runtime.sleep_until(deadline));
+        let mut open = FuturesUnordered::new();
+        let mut expired = runtime.sleep_until(deadline);
         loop {
             let left = deadline.since(runtime.now());
             while !left.is_zero()

@@ -38,7 +38,8 @@ enum DirectAttempt<C: Child> {
 
 /// Adds the present trace to `options`, and the kind that a typed handle expects.
 pub(crate) fn from_here(mut options: SendOptions, kind: Option<&str>) -> SendOptions {
-    (options.trace, options.kind) = (current_trace(), kind.and_then(|kind| Kind::new(kind).ok()));
+    options.trace = current_trace();
+    options.kind = kind.and_then(|kind| Kind::new(kind).ok());
     options
 }
 
@@ -47,7 +48,8 @@ impl Hub {
     pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
         let kind = declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str());
-        let (now, id) = (self.runtime().now(), to.id().clone());
+        let now = self.runtime().now();
+        let id = to.id().clone();
         let result = self.send(to, payload, from_here(SendOptions::call(timeout), None), None).await;
         self.0.timing.record_call(self.runtime(), now, kind, &id, result.as_ref().err());
         result
@@ -203,7 +205,8 @@ impl Hub {
         ticket: Option<Ticket>,
         resend: Option<&ResendPolicy>,
     ) -> Result<C::Reply, CallError> {
-        let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
+        let payload = codec::encode(&message, C::ENCODING)?;
+        let timeout = deadline.since(self.runtime().now());
         let reply = match resend {
             None => self.send(to, payload, from_here(SendOptions::call(timeout), Some(C::KIND)), ticket).await,
             Some(resend) => {
@@ -248,7 +251,8 @@ impl Hub {
         options: SendOptions,
         ticket: Option<Ticket>,
     ) -> Result<Reply, CallError> {
-        let (hold, (answer, reply)) = (self.0.remote.hold_calls(to.id()), oneshot::channel());
+        let hold = self.0.remote.hold_calls(to.id());
+        let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
         let (refused, refusal) = CurrentInstance::get().map(|_| oneshot::channel()).unzip();
         let mailbox_check =

@@ -23,7 +23,8 @@ pub(super) async fn depart(
     request: impl Fn(Duration) -> Request + Send + 'static,
 ) -> Result<Reply, Closed> {
     let began = node.runtime.now();
-    let (mut tasks, mut busy) = (Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut busy = Vec::new();
     for hub in &hubs {
         for extension in &hub.shared().extensions {
             if let Some(task) = extension.clone().before_leave(Layer::of(hub), began + deadline / 3 * 2) {
@@ -35,7 +36,8 @@ pub(super) async fn depart(
     if tasks.is_empty() {
         return ask(&node.commands, request(deadline)).await;
     }
-    let (shared, (answer, reply)) = (node.clone(), oneshot::channel());
+    let shared = node.clone();
+    let (answer, reply) = oneshot::channel();
     // In a task, because the leave goes on even if the caller drops its future.
     node.runtime.spawn(Box::pin(async move {
         let guards_last_copies = matches!(request(deadline), Request::TryLeave { guards_last_copies: true, .. });

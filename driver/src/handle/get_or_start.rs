@@ -68,14 +68,16 @@ impl Hub {
         timeout: Duration,
     ) -> Result<ChildRef<C>, GetOrStartError> {
         check_kind::<C>(&spec)?;
-        let (runtime, id) = (self.runtime(), spec.id.clone());
+        let runtime = self.runtime();
+        let id = spec.id.clone();
         let deadline = runtime.now() + timeout;
         if self.0.distributor.is_some() && !self.is_child_running::<C>(&id)? && !self.stays_declared(&id) {
             let checked = self.check_start(std::slice::from_ref(&spec), timeout).await;
             checked.map_err(|refusal| GetOrStartError::Failed { id: id.clone(), reason: refusal.to_string() })?;
         }
         while !self.is_child_running::<C>(&id)? {
-            let (hub, timeout) = (self.id().clone(), deadline.since(runtime.now()));
+            let hub = self.id().clone();
+            let timeout = deadline.since(runtime.now());
             // Declare the guard before the request, so that on cancellation it sets the flag only after the reply's
             // receiver has been dropped.
             let mut guard = CancelOnDrop(Some(&self.0.node.has_cancelled));

@@ -37,7 +37,8 @@ impl ChildEntry<'_> {
     /// # Errors
     /// See [`MetadataRefusal`](crate::MetadataRefusal).
     pub async fn change_metadata(self, change: MetadataChange) -> Result<(), MetadataError> {
-        let (hub, id) = (self.hub.id().clone(), self.id.clone());
+        let hub = self.hub.id().clone();
+        let id = self.id.clone();
         match ask(self.hub.commands(), Request::ChangeMetadata { hub, id, change, timeout: TIMEOUT }).await? {
             Reply::MetadataChanged(Err(Refusal::UnknownHub(_))) => Err(Closed.into()),
             Reply::MetadataChanged(result) => Ok(result?),

@@ -70,7 +70,8 @@ impl Hub {
     /// # Errors
     /// When this node has left the hub, or has too many monitors.
     pub async fn monitor_pid(&self, id: &ChildId, pid: Pid) -> Result<Monitor, MonitorError> {
-        let (closed, (answer, monitor)) = (|| MonitorError::UnknownHub(self.id().clone()), oneshot::channel());
+        let closed = || MonitorError::UnknownHub(self.id().clone());
+        let (answer, monitor) = oneshot::channel();
         let command = Command::Monitor { hub: self.id().clone(), id: id.clone(), pid: pid.clone(), answer };
         self.commands().send(command).await.map_err(|_| closed())?;
         let end = await_answer(self.commands(), monitor).await.map_err(|_| closed())??;
@@ -89,7 +90,8 @@ impl<C: Child> Context<C> {
         other: &ChildRef<D>,
         then: impl FnOnce(&mut C, Result<EndReason, MonitorError>, &mut Self) + Send + 'static,
     ) -> TaskKey {
-        let (hub, id) = (other.hub.clone(), other.id().clone());
+        let hub = other.hub.clone();
+        let id = other.id().clone();
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
         let narrator = Narrator::of(self);
         narrator.note(format_args!("watches {id}"));

@@ -50,12 +50,18 @@ pub(super) struct PendingSend<'a> {
 impl PendingSend<'_> {
     /// Returns the reply to a call. At the deadline, returns the last refusal.
     pub(super) async fn run<C: Child>(self, hub: &Hub, mut ticket: Option<Ticket>) -> Result<Bytes, CallError> {
-        let (runtime, mut pause, mut slowest) = (hub.runtime(), Duration::ZERO, Duration::ZERO);
+        let runtime = hub.runtime();
+        let mut pause = Duration::ZERO;
+        let mut slowest = Duration::ZERO;
         loop {
-            let (began, ticket) = (runtime.now(), ticket.take());
-            let (to, payload, timeout) = (self.to.clone(), self.payload.clone(), self.deadline.since(began));
+            let began = runtime.now();
+            let ticket = ticket.take();
+            let to = self.to.clone();
+            let payload = self.payload.clone();
+            let timeout = self.deadline.since(began);
             let mut options = from_here(SendOptions::call(timeout), Some(C::KIND));
-            (options.is_call, options.waits_for_room) = (self.is_call, self.resend.waits_for_room || !self.is_call);
+            options.is_call = self.is_call;
+            options.waits_for_room = self.resend.waits_for_room || !self.is_call;
             let sent = match (!self.is_call).then(|| hub.node_for_offer(&to)).flatten() {
                 None => hub.send(to, payload, options, ticket).await,
                 Some(node) => {
@@ -104,7 +110,8 @@ impl Hub {
     /// The receiver's node, if casts reach its mailboxes by offers.
     fn node_for_offer(&self, to: &Target) -> Option<NodeId> {
         let node = if let Target::Pid(_, pid) = to { pid.node.clone() } else { self.0.view.pid(to.id())?.node };
-        let (protocols, me) = (self.0.view.protocols(), &self.member().node);
+        let protocols = self.0.view.protocols();
+        let me = &self.member().node;
         let takes_offers = protocols.get(&node).min(protocols.get(me)) == Some(&OFFERS_SINCE);
         (takes_offers && node != *me && !self.is_locked()).then_some(node)
     }
@@ -133,8 +140,11 @@ pub(crate) fn handle_offer(layer: Layer, offer: Bytes, responder: Responder<Byte
         Ok(offer) => offer,
         Err(error) => return responder.fail(error),
     };
-    let (hub, id, mut options) = (layer.hub().clone(), to.id().clone(), from_here(SendOptions::cast(), None));
-    (options.waits_for_room, options.timeout) = (true, OFFER_WAIT);
+    let hub = layer.hub().clone();
+    let id = to.id().clone();
+    let mut options = from_here(SendOptions::cast(), None);
+    options.waits_for_room = true;
+    options.timeout = OFFER_WAIT;
     layer.spawn(async move {
         // Another node's answer might not come in time, and would leave the sender in doubt.
         let is_here =

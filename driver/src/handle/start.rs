@@ -238,7 +238,9 @@ impl IntoFuture for StartChildren {
 
     fn into_future(mut self) -> Self::IntoFuture {
         Box::pin(async move {
-            let (hub, silent, save_wait) = (self.hub.clone(), self.silent, self.save_wait()?);
+            let hub = self.hub.clone();
+            let silent = self.silent;
+            let save_wait = self.save_wait()?;
             self.check().await?;
             let result = outcome(self.ask().await?)?;
             if !silent {

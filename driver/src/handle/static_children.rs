@@ -51,13 +51,15 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
     wait_until(&hub, || hub.members().len() >= min_nodes).await?;
     wait_until(&hub, || !hub.is_locked()).await?;
     children.retain(|spec| hub.0.view.declared(&spec.id).is_none());
-    let (layer, mut events, mut pause) = (Layer::of(&hub), hub.events(), MIN_BACKOFF);
+    let layer = Layer::of(&hub);
+    let mut events = hub.events();
+    let mut pause = MIN_BACKOFF;
     while !children.is_empty() && hub.readiness() != Err(NotReady::Leaving) {
         let mut failed = FailedStarts::default();
         match hub.check_start(&children, StartOptions::default().timeout).await {
             Ok(timeout) => {
-                let (jobs, permanent) =
-                    (start_jobs(&hub, &children, timeout), start_permanent(&hub, &children, timeout));
+                let jobs = start_jobs(&hub, &children, timeout);
+                let permanent = start_permanent(&hub, &children, timeout);
                 let (jobs, permanent) = futures_util::future::try_join(jobs, permanent).await?;
                 failed = FailedStarts {
                     ids: &jobs.ids | &permanent.ids,

@@ -49,7 +49,8 @@ impl Hub {
     }
 
     pub(crate) async fn watch_from(&self, id: &ChildId, from: WatchFrom) -> Result<ChildWatch, MonitorError> {
-        let (closed, (answer, watch)) = (|| MonitorError::UnknownHub(self.id().clone()), oneshot::channel());
+        let closed = || MonitorError::UnknownHub(self.id().clone());
+        let (answer, watch) = oneshot::channel();
         let command = Command::Watch { hub: self.id().clone(), id: id.clone(), from, answer };
         self.commands().send(command).await.map_err(|_| closed())?;
         let OpenedWatch { mark, end } = await_answer(self.commands(), watch).await.map_err(|_| closed())??;

@@ -85,7 +85,8 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     pub(crate) fn open(hub: Hub) -> Self {
-        let (limits, ended) = (HandlerTimeouts::of(&hub.shared().hooks), Arc::new(watch::Sender::new(0)));
+        let limits = HandlerTimeouts::of(&hub.shared().hooks);
+        let ended = Arc::new(watch::Sender::new(0));
         Self {
             queue: Queue::open(hub),
             limits,
@@ -109,11 +110,13 @@ impl Dispatcher {
                 if self.has_pending_jobs() =>
             {
                 // The end of a change of members must not overtake the handlers of its beginning.
-                let (queue, event) = (self.queue.clone(), event.clone());
+                let queue = self.queue.clone();
+                let event = event.clone();
                 return self.run_in_order(async move { queue.emit(&event) });
             }
             _ if self.limits.members.is_some() && MEMBERSHIP_HOOKS.contains(&event.kind()) => {
-                let (hub, event) = (self.queue.hub.clone(), event.clone());
+                let hub = self.queue.hub.clone();
+                let event = event.clone();
                 self.run_in_order(async move { run_handlers(&hub, event.kind(), &event, is_before).await });
             }
             _ => {}
@@ -153,7 +156,9 @@ impl Dispatcher {
     /// Calls `action` after the handlers of `event`. With `after_members`, these first wait for the handlers of the
     /// changes of members so far, but no longer than one change may take.
     fn run_after_handlers(&mut self, event: HookEvent, after_members: bool, action: impl FnOnce() + Send + 'static) {
-        let (hub, turn, mut ended) = (self.queue.hub.clone(), self.queued_jobs, self.ended_jobs.subscribe());
+        let hub = self.queue.hub.clone();
+        let turn = self.queued_jobs;
+        let mut ended = self.ended_jobs.subscribe();
         let until = self.limits.members.filter(|_| after_members).map(|limit| hub.runtime().now() + limit);
         let Some(room) = self.reserve_slot() else { return action() };
         room.send(Box::pin(async move {
@@ -167,7 +172,8 @@ impl Dispatcher {
 
     /// Runs `job` after the jobs for all earlier events of members.
     fn run_in_order(&mut self, job: impl Future<Output = ()> + Send + 'static) {
-        let (turn, ended) = (self.queued_jobs, self.ended_jobs.clone());
+        let turn = self.queued_jobs;
+        let ended = self.ended_jobs.clone();
         let Some(room) = self.reserve_slot() else { return };
         room.send(Box::pin(async move {
             let _ = ended.subscribe().wait_for(|ended| *ended >= turn).await;

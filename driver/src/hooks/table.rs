@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn handlers_sort_by_priority_then_registration() {
-        let (hooks, kind) = (Hooks::default(), HookKind::ChildRegistered);
+        let hooks = Hooks::default();
+        let kind = HookKind::ChildRegistered;
         assert!(!hooks.has_handlers(kind));
         hooks.change(Change::Register(kind, vec![handler("b", 0), handler("low", -1), handler("a", 0)])).unwrap();
         hooks.change(Change::Register(kind, vec![handler("high", 9), handler("c", 0)])).unwrap();
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn a_duplicate_refuses_the_group() {
-        let (hooks, kind) = (Hooks::default(), HookKind::ChildRegistered);
+        let hooks = Hooks::default();
+        let kind = HookKind::ChildRegistered;
         hooks.change(Change::Register(kind, vec![handler("a", 0)])).unwrap();
         let refused = hooks.change(Change::Register(kind, vec![handler("b", 0), handler("a", 0)]));
         assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["a".into()] }));
@@ -158,7 +160,8 @@ mod tests {
 
     #[test]
     fn cancelling_unknown_ids_is_harmless() {
-        let (hooks, kind) = (Hooks::default(), HookKind::ChildRegistered);
+        let hooks = Hooks::default();
+        let kind = HookKind::ChildRegistered;
         hooks.change(Change::Cancel(kind, vec!["nobody".into()])).unwrap();
         hooks.change(Change::Register(kind, vec![handler("a", 0), handler("b", 0)])).unwrap();
         hooks.change(Change::Cancel(kind, vec!["a".into(), "nobody".into()])).unwrap();

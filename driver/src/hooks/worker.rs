@@ -77,8 +77,10 @@ impl Queue {
 
     /// Queues an instance for the alter handlers. If there are none, or the queue is full, lets it start at once.
     pub(super) fn alter(&self, instance: NewInstance) {
-        let (sequence, spec) = (instance.sequence, instance.spec.clone());
-        let (shared, until) = (self.hub.shared(), self.hub.runtime().now() + ALTER_TIMEOUT);
+        let sequence = instance.sequence;
+        let spec = instance.spec.clone();
+        let shared = self.hub.shared();
+        let until = self.hub.runtime().now() + ALTER_TIMEOUT;
         if !(shared.hooks.has_handlers(HookKind::ChildDataAlter) && self.send(Job::Alter { instance, until })) {
             shared.report(sequence, ChildEvent::Altered { spec });
         }
@@ -165,7 +167,8 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
             break;
         }
         *is_late = false;
-        let (given, nodes) = (ChildSpec::clone(&spec), instance.nodes.clone());
+        let given = ChildSpec::clone(&spec);
+        let nodes = instance.nodes.clone();
         let why = match run(hub, handler.timeout.min(until.since(now)), || act(hub.clone(), given, nodes)).await {
             Ok(altered) if altered.id != spec.id => SmolStr::new_static("it returned the spec of another child"),
             Ok(altered) if altered.metadata.size() > limits::METADATA || altered.size() > limits::SPEC => {

@@ -141,7 +141,8 @@ impl<C: Child> Tasks<C> {
 
     /// A task that runs `work` and sends its result to the instance.
     pub(crate) fn task(&self, work: impl Future<Output = Event<C>> + Send + 'static) -> BoxFuture<()> {
-        let (sender, running) = (self.sender.clone(), self.running.enter());
+        let sender = self.sender.clone();
+        let running = self.running.enter();
         Box::pin(async move {
             let mut work = pin!(Some(work));
             let polled = poll_fn(|cx| poll_caught(work.as_mut(), cx));

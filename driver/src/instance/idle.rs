@@ -17,7 +17,8 @@ pub(super) const IDLE_TICKS: u8 = 4;
 /// Sets the next timer, if the kind has an idle time. Like all timers, it waits while a callback runs.
 pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) {
     let Some(timeout) = C::IDLE_TIMEOUT else { return };
-    let (period, mailbox) = ((timeout / IDLE_TICKS.into()).max(Duration::from_millis(1)), mailbox.clone());
+    let period = (timeout / IDLE_TICKS.into()).max(Duration::from_millis(1));
+    let mailbox = mailbox.clone();
     let at = ctx.now() + period;
     let tick = move |_: &mut C, ctx: &mut Context<C>| {
         let streams = ctx.background.as_ref().is_some_and(|background| background.streamed_replies > 0);

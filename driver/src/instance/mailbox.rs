@@ -230,7 +230,8 @@ impl Mailbox {
     /// no longer reach this mailbox.
     pub(crate) fn close(&self) {
         let mut state = self.state();
-        let (current_call, queue) = (state.current_call.take(), std::mem::take(&mut state.queue));
+        let current_call = state.current_call.take();
+        let queue = std::mem::take(&mut state.queue);
         drop(state);
         for letter in current_call.map(|call| MailboxEntry::Call(call, None)).into_iter().chain(queue) {
             if let MailboxEntry::Call(call, _) = &letter {

@@ -228,7 +228,9 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
             KILLED_EARLY
         }
     };
-    let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
+    let hub = ctx.hub().clone();
+    let sequence = ctx.sequence();
+    let tasks = ctx.tasks_ended();
     drop_guarded(&hub, ctx);
     report_end(&hub, sequence, tasks, ChildEvent::StartFailed { reason });
     None
@@ -238,7 +240,9 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
 fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
     let Some(LiveInstance { child, mut ctx, .. }) = alive else { return };
     serving::report_dropped_results(&mut ctx);
-    let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
+    let hub = ctx.hub().clone();
+    let sequence = ctx.sequence();
+    let tasks = ctx.tasks_ended();
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
     drop_guarded(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
     let panicked = drop_guarded(&hub, child).or(drop_guarded(&hub, ctx));
@@ -585,7 +589,8 @@ async fn guarded_until<T>(
     end: impl Future<Output = ()>,
     callback: impl Future<Output = T>,
 ) -> Result<Option<T>, Interruption> {
-    let (mut callback, mut end) = (pin!(Some(guarded(mailbox, callback))), pin!(end));
+    let mut callback = pin!(Some(guarded(mailbox, callback)));
+    let mut end = pin!(end);
     let result = poll_fn(|cx| {
         let polled = callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
         match polled {

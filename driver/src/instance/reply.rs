@@ -128,7 +128,8 @@ impl<C: Child> DeferredReplies<C> {
         let mut state = self.state();
         state.last_responder += 1;
         state.unbound = Some(None);
-        let (deferred, number) = (Arc::downgrade(self), state.last_responder);
+        let deferred = Arc::downgrade(self);
+        let number = state.last_responder;
         Responder(Some(Box::new(move |outcome| {
             if let Some(deferred) = deferred.upgrade() {
                 deferred.reply(number, outcome);

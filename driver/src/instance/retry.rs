@@ -65,7 +65,9 @@ async fn retry<C: Child>(
     mut snapshot: Snapshot,
     mut error: SmolStr,
 ) -> Option<LiveInstance<C>> {
-    let (hub, id, sequence) = (ctx.hub().clone(), ctx.id().clone(), ctx.sequence());
+    let hub = ctx.hub().clone();
+    let id = ctx.id().clone();
+    let sequence = ctx.sequence();
     let reason = loop {
         let Some(pause) = PAUSES.get(snapshot.retries).copied() else {
             let reason = truncated(&format!("`begin_serving` of {id} keeps failing after a handover: {error}"));

@@ -69,7 +69,8 @@ impl<C: Child> Context<C> {
         work: impl Future<Output = Event<C>> + Send + 'static,
         is_attached: bool,
     ) -> TaskKey {
-        let ((keep, cancelled), (finish, result)) = (oneshot::channel(), oneshot::channel());
+        let (keep, cancelled) = oneshot::channel();
+        let (finish, result) = oneshot::channel();
         let counted = (self.tasks().running.enter(), is_attached.then(|| self.sources().attached_tasks.enter()));
         let body = Box::pin(async move {
             if let Some(event) = cancellable(cancelled, work).await {

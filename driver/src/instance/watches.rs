@@ -56,9 +56,11 @@ impl<C: Child> Context<C> {
 
     fn open_watch(&mut self, name: Name, from: WatchFrom) {
         Narrator::of(self).note(format_args!("watches {}", name.1));
-        let (own, is_own) = (self.hub().clone(), *self.hub().id() == name.0);
+        let own = self.hub().clone();
+        let is_own = *self.hub().id() == name.0;
         let mark = Arc::new(if let WatchFrom::Mark(mark) = from { OnceLock::from(mark) } else { OnceLock::new() });
-        let (key, shared_mark) = (name.clone(), mark.clone());
+        let key = name.clone();
+        let shared_mark = mark.clone();
         let ended = async move {
             let hub = if is_own { Some(own) } else { other_hub(&own, &name.0).await };
             let opened = match hub {

@@ -117,7 +117,8 @@ impl LeaveOnSignal {
     /// Sets how long the leave may take. The service manager must wait longer than this timeout plus `delay` before it
     /// kills the process. Running activities get two thirds of it. Default: 15 s after the running activities have ended.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        (self.options.timeout, self.options.has_custom_timeout) = (timeout, true);
+        self.options.timeout = timeout;
+        self.options.has_custom_timeout = true;
         self
     }
 

@@ -154,8 +154,10 @@ impl Recorder {
         }
         let room = self.bytes.len();
         let bytes = std::mem::replace(&mut self.bytes, Vec::with_capacity(room.min(BLOCK_BYTES)));
-        let (first, count) = (self.first_step, self.count);
-        (self.first_step, self.count) = (self.next_step, 0);
+        let first = self.first_step;
+        let count = self.count;
+        self.first_step = self.next_step;
+        self.count = 0;
         let kept = self.pending_gap.is_none() && self.sink.0.put(Piece::Steps { first, count, bytes }).is_ok();
         if !kept {
             let lost = self.pending_gap.get_or_insert((first, 0));

@@ -152,7 +152,9 @@ impl Replay {
         drop(self.effects.drain());
         self.node.step(entry.now, entry.input.clone(), &mut self.effects);
         self.fingerprint.add(&self.effects);
-        let (now, recorded, replayed) = (entry.now, entry.effects, self.fingerprint.value());
+        let now = entry.now;
+        let recorded = entry.effects;
+        let replayed = self.fingerprint.value();
         if self.progress.steps == 0 {
             self.progress.from = now;
         }

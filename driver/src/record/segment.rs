@@ -113,7 +113,8 @@ impl Head {
         let [length] = take(&mut rest)?;
         let (program, mut rest) = rest.split_at_checked(length.into()).ok_or(DecodeError::Truncated)?;
         let program = String::from_utf8_lossy(program).into_owned();
-        let (segment, first) = (u32::from_le_bytes(take(&mut rest)?), u64::from_le_bytes(take(&mut rest)?));
+        let segment = u32::from_le_bytes(take(&mut rest)?);
+        let first = u64::from_le_bytes(take(&mut rest)?);
         let (beginning, used) = Beginning::decode(rest)?;
         if used != rest.len() {
             return Err(DecodeError::Trailing(rest.len() - used));
@@ -223,7 +224,8 @@ impl<'a> Segment<'a> {
         }
         let preamble = bytes.get(..PREAMBLE_LEN).ok_or(RecordError::Torn { at: 0 })?;
         let number = |at: usize| u16::from_le_bytes([preamble[at], preamble[at + 1]]);
-        let (file, entries) = (number(8), number(10));
+        let file = number(8);
+        let entries = number(10);
         if (file, entries) != (VERSION, record::VERSION) {
             return Err(RecordError::Version { file, entries });
         }

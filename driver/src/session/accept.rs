@@ -117,7 +117,8 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         let Some(times) = self.count_failure(addr, why) else { return tracing::debug!(%addr, why, "{summary}") };
         // A handshake's error may begin with the peer's name, which is no part of the cause.
         let cause = why.strip_prefix("node `").and_then(|rest| rest.split_once('`')).map_or(why, |(_, cause)| cause);
-        let (now, any) = (self.now(), &self.node.listen_addr);
+        let now = self.now();
+        let any = &self.node.listen_addr;
         if self.rejection_log.lock().unwrap_or_else(PoisonError::into_inner).happened(now, any, cause).is_some() {
             tracing::warn!(%addr, why, times, "{summary}");
         } else {
@@ -201,7 +202,8 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
     mut stop: oneshot::Receiver<()>,
 ) {
     let admission = Admission::new(links.limits.clone());
-    let (mut trouble, mut drops) = (Trouble::default(), Trouble::default());
+    let mut trouble = Trouble::default();
+    let mut drops = Trouble::default();
     while let Ok(accepted) = unless(&mut stop, listener.accept()).await {
         if accepted.is_ok()
             && let Some(lasted) = trouble.over(links.now())
@@ -285,7 +287,8 @@ async fn authenticate<R: Runtime, T: Transport>(
             return None;
         }
     };
-    let (mut stream, peer) = (connection.stream, connection.peer);
+    let mut stream = connection.stream;
+    let peer = connection.peer;
     match links.answer_handshake(&mut stream, connection.channel, ticket).await {
         Some(Ok(proved)) => return Some((stream, proved)),
         Some(Err(refusal)) => links.report_refusal(peer, ticket, refusal).await,

@@ -72,7 +72,8 @@ impl Admission {
         // Loopback is exempt from the limits per address: all local processes share it, and a local attacker could do
         // worse anyway.
         let ip = peer.ip.filter(|ip| !ip.is_loopback());
-        let (limits, network) = (&self.0.limits, ip.map(Peer::network));
+        let limits = &self.0.limits;
+        let network = ip.map(Peer::network);
         let mut state = self.state();
         state.advance_window(now);
         let share = network.and_then(|network| state.accepted_by_network.get(&network)).copied().unwrap_or_default();
@@ -92,7 +93,8 @@ impl Admission {
         }
         state.accepted += 1;
         state.tickets += 1;
-        let (number, (slot, eviction)) = (state.tickets, oneshot::channel());
+        let number = state.tickets;
+        let (slot, eviction) = oneshot::channel();
         state.unauthenticated.insert(number, Unauthenticated { ip, admitted_at: now, _slot: slot });
         Ok((Ticket { admission: self.clone(), number, network, window_started_at: state.window_started_at }, eviction))
     }
@@ -106,7 +108,8 @@ impl State {
     /// Starts a new rate window once a second has passed.
     fn advance_window(&mut self, now: Time) {
         if self.window_started_at.is_none_or(|since| now.since(since) >= Duration::from_secs(1)) {
-            (self.window_started_at, self.accepted) = (Some(now), 0);
+            self.window_started_at = Some(now);
+            self.accepted = 0;
             self.accepted_by_network.clear();
         }
     }

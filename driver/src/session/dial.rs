@@ -244,7 +244,8 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     let named = if addr == at { addr.clone() } else { Addr::new(format!("{addr} ({at})")) };
     let connection = connect(links, &named, at).await?;
     // A certificate is an answer too.
-    let (mut stream, mut has_answered) = (connection.stream, connection.channel.certified.is_some());
+    let mut stream = connection.stream;
+    let mut has_answered = connection.channel.certified.is_some();
     let proof = handshake::initiate(
         runtime,
         &links.credentials,
@@ -391,7 +392,8 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             let gone = self.survey().resolved(name, found);
             gone.iter().for_each(|at| self.addresses.forget(at));
         }
-        let (seed, is_resolved) = (name.clone(), found.as_ref().is_ok_and(|found| !found.is_empty()));
+        let seed = name.clone();
+        let is_resolved = found.as_ref().is_ok_and(|found| !found.is_empty());
         self.report(if is_resolved { SearchEvent::Resolved { seed } } else { SearchEvent::LookUpFailed { seed } })
             .await;
     }

@@ -158,7 +158,8 @@ async fn run_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     on_proof: impl Fn(),
 ) -> Result<Proved, Refusal> {
     loop {
-        let (mut answer, members) = (Vec::new(), node.handshake_members.borrow().clone());
+        let mut answer = Vec::new();
+        let members = node.handshake_members.borrow().clone();
         let proved = opening.receive(&piece, &members, &mut answer);
         let sent = if answer.is_empty() { Ok(()) } else { send(stream, &answer).await };
         // A rejection comes first: the peer may have closed the stream because of it.

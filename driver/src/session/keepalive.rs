@@ -46,7 +46,8 @@ impl StallGuard {
     /// `stalled` in each period of a stall, and helps writers that are held up. Never returns.
     pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, stalled: impl Fn(), sent: impl Fn()) {
         loop {
-            let (now, turned) = (runtime.now(), Time(self.last_turn_at.load(Ordering::Relaxed)));
+            let now = runtime.now();
+            let turned = Time(self.last_turn_at.load(Ordering::Relaxed));
             let stall = now.since(turned);
             for (outbox, urgent) in self.links().values() {
                 outbox.help_writer();
@@ -83,8 +84,11 @@ mod tests {
     /// The times in milliseconds at which keep-alives are queued during one minute, if the driver's loop runs at
     /// intervals of `turns`.
     async fn keepalives(turns: Duration) -> Vec<u64> {
-        let (runtime, guard, outbox) = (TestRuntime::current(), StallGuard::default(), Arc::new(Outbox::new(1_024)));
-        let (began, times) = (runtime.now(), Mutex::new(Vec::new()));
+        let runtime = TestRuntime::current();
+        let guard = StallGuard::default();
+        let outbox = Arc::new(Outbox::new(1_024));
+        let began = runtime.now();
+        let times = Mutex::new(Vec::new());
         guard.add(LinkId(1), outbox.clone(), Arc::default());
         let driver = async {
             loop {
@@ -95,7 +99,8 @@ mod tests {
         let sent = || times.lock().unwrap().push(runtime.now().since(began).as_millis() as u64);
         let both = futures_util::future::join(driver, guard.run(&runtime, PERIOD, || (), sent));
         within(&runtime, Duration::from_secs(60), both).await;
-        let (times, mut queued) = (times.into_inner().unwrap(), Vec::new());
+        let times = times.into_inner().unwrap();
+        let mut queued = Vec::new();
         let _ = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut queued);
         assert_eq!(queued, vec![Packet::KEEPALIVE; times.len()]);
         times

@@ -136,7 +136,8 @@ impl<R: Runtime> Link<R> {
         if messages.is_empty() {
             return true;
         }
-        let (budget, cost) = (&self.node.read_budget.0, bytes.clamp(MIN_READ_COST, MAX_CHUNK_BYTES) as u32);
+        let budget = &self.node.read_budget.0;
+        let cost = bytes.clamp(MIN_READ_COST, MAX_CHUNK_BYTES) as u32;
         let mut room = budget.clone().try_acquire_many_owned(cost).ok();
         if room.is_none() {
             self.urgent.pulse().set_reader_blocked(true);
@@ -151,7 +152,8 @@ impl<R: Runtime> Link<R> {
 
     /// Decodes all complete frames that have arrived. Also returns their size.
     fn decode(&self, frames: &mut FrameReader) -> Result<(Vec<Packet>, usize), SmolStr> {
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
             bytes += payload.len();
             messages.push(Packet::decode_shared(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
@@ -195,7 +197,8 @@ impl<R: Runtime> Link<R> {
                     self.urgent.pulse().note_write();
                     let payloads = self.encode(&mut messages, &mut buffer, &mut unsent);
                     let len = buffer.len() + payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>();
-                    let (began, mut written) = ((len >= MAX_CHUNK_BYTES).then(|| self.runtime.now()), 0);
+                    let began = (len >= MAX_CHUNK_BYTES).then(|| self.runtime.now());
+                    let mut written = 0;
                     for (at, payload) in payloads {
                         write_all(&self.runtime, self.write_timeout, stream, &buffer[written..at]).await?;
                         write_all(&self.runtime, self.write_timeout, stream, &payload).await?;

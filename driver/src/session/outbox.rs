@@ -83,7 +83,8 @@ impl Outbox {
     /// Like [`Outbox::flush`], but if few bytes are queued, the calling task writes them itself. Never blocks.
     pub(crate) fn flush_inline(&self) {
         let mut state = self.state();
-        let (waker, few) = (state.waker.take(), state.queue.bytes() <= MAX_INLINE_BYTES);
+        let waker = state.waker.take();
+        let few = state.queue.bytes() <= MAX_INLINE_BYTES;
         drop(state);
         match (waker, self.writer.get().filter(|_| few).and_then(Weak::upgrade)) {
             (Some(waker), Some(writer)) => writer.poll_inline(waker),

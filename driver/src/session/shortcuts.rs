@@ -56,7 +56,9 @@ impl<'a> Receiver<'a> {
         if let Some(mut found) = found
             && self.is_driver_done(runtime, &found.1, messages).await
         {
-            let (now, all, mut is_held) = (runtime.now(), messages.len(), false);
+            let now = runtime.now();
+            let all = messages.len();
+            let mut is_held = false;
             messages.retain(|message| {
                 let is_taken = !is_held && self.take_one(now, &mut found, message).is_some();
                 is_held |= !is_taken && blocks_later_messages(message);
@@ -108,7 +110,9 @@ impl<'a> Receiver<'a> {
         if hub != found.0.id() {
             *found = self.find(message)?;
         }
-        let (node, shared, shortcut) = (self.node, found.0.shared(), &found.1);
+        let node = self.node;
+        let shared = found.0.shared();
+        let shortcut = &found.1;
         let mut waker = None;
         let taken =
             shortcut.lock().receive(message, |id, sequence, kind, QueuedMessage { call, payload, trace, .. }| {

@@ -15,12 +15,14 @@ pub(super) fn context_of(span: &Span) -> Option<TraceContext> {
 fn convert(context: &Context) -> Option<TraceContext> {
     let span = context.span();
     let span = Some(span.span_context()).filter(|span| span.is_valid())?;
-    let (flags, state) = (span.trace_flags().to_u8(), span.trace_state().header());
+    let flags = span.trace_flags().to_u8();
+    let state = span.trace_state().header();
     TraceContext::new(span.trace_id().to_bytes(), span.span_id().to_bytes(), flags, &state)
 }
 
 pub(super) fn set_parent(span: &Span, parent: &TraceContext, is_remote: bool) {
-    let (trace, id) = (TraceId::from_bytes(parent.trace_id()), SpanId::from_bytes(parent.span_id()));
+    let trace = TraceId::from_bytes(parent.trace_id());
+    let id = SpanId::from_bytes(parent.span_id());
     let state = parent.state().parse().unwrap_or_default();
     let parent = SpanContext::new(trace, id, TraceFlags::new(parent.flags()), is_remote, state);
     // Ignore the error: this fails only if the program has no `tracing-opentelemetry` layer, or filters the span out.

@@ -35,7 +35,8 @@ pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
     if let Some(listed) = feeds.get(&key) {
         return listed.ring.reader();
     }
-    let (port, ring) = (Port::open(hub), Arc::<Ring>::default());
+    let port = Port::open(hub);
+    let ring = Arc::<Ring>::default();
     let reader = ring.reader();
     feeds.insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
     drop(feeds);
@@ -49,8 +50,10 @@ pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
 
 /// Starts a feed that no other subscriber joins. The feed runs until the reader is dropped.
 pub(super) fn start_private(hub: &Hub, child: ChildId, follower: Box<dyn Follower>) -> Reader {
-    let (port, ring) = (Port::open(hub), Arc::<Ring>::default());
-    let (key, reader) = ((child, None, port.number()), ring.reader());
+    let port = Port::open(hub);
+    let ring = Arc::<Ring>::default();
+    let key = (child, None, port.number());
+    let reader = ring.reader();
     lock(&hub.0.streams.feeds).insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
     hub.runtime().spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, None)));
     reader
@@ -65,7 +68,9 @@ struct Feed {
 
 impl Feed {
     async fn run(mut self, mut follower: Box<dyn Follower>, check: Option<ReadPosition>) {
-        let (mut next, mut outputs, mut checking) = (Some(self.locate()), Vec::new(), None);
+        let mut next = Some(self.locate());
+        let mut outputs = Vec::new();
+        let mut checking = None;
         while let Some(input) = next.filter(|_| self.retain_if_read()) {
             let now = self.hub.runtime().now();
             follower.step(now, input, &mut outputs);

@@ -20,7 +20,8 @@ pub(super) const STREAM_EPOCH: u64 = 7;
 /// Decodes `bytes` as a list of datagrams, and passes all of them to each state machine that receives any. A datagram's
 /// `to` is not needed for routing, so it selects the delay and the local event before it. Returns the list's length.
 pub fn fuzz_datagrams(bytes: &[u8]) -> usize {
-    let (mut now, mut arrivals) = (Time::ZERO, Vec::new());
+    let mut now = Time::ZERO;
+    let mut arrivals = Vec::new();
     for datagram in codec::decode::<Vec<Datagram>>(bytes).unwrap_or_default() {
         assert_eq!(codec::decode::<Datagram>(&codec::encode_named(&datagram, 1 << 30).unwrap()).unwrap(), datagram);
         let Datagram { from, to, body } = datagram;
@@ -53,7 +54,9 @@ fn payload(number: u64) -> Bytes {
 
 /// A log sends each event under its own number, and no fetch occupies it for ever.
 fn publish(arrivals: &[Arrival]) {
-    let (mut logs, mut answers, mut published) = (Logs::default(), Answers::new(), 0);
+    let mut logs = Logs::default();
+    let mut answers = Answers::new();
+    let mut published = 0;
     for Arrival { now, event, from, body } in arrivals {
         logs.sweep(*now);
         for _ in 0..*event {
@@ -73,7 +76,8 @@ fn publish(arrivals: &[Arrival]) {
 /// Subscribers get consecutive events or a gap, and the follower never spins. `epoch` replaces [`STREAM_EPOCH`] in
 /// batches, because a fuzzer would not guess the epoch of an instance.
 fn follow(mut follower: impl Follower, stream_epoch: u64, arrivals: &[Arrival]) {
-    let (mut next, mut outputs) = (None, Vec::new());
+    let mut next = None;
+    let mut outputs = Vec::new();
     for Arrival { now, event, from, body } in arrivals {
         let mut inputs = vec![match event {
             0 => Input::Located(Some(pid(0))),
@@ -103,7 +107,8 @@ fn follow(mut follower: impl Follower, stream_epoch: u64, arrivals: &[Arrival]) 
 
 /// Only the first caller gets parts, and only the part that it asks for.
 fn send_reply(arrivals: &[Arrival]) {
-    let (mut sender, mut made) = (Sender::new(Time::ZERO), 0);
+    let mut sender = Sender::new(Time::ZERO);
+    let mut made = 0;
     for Arrival { now, from, body, .. } in arrivals {
         let mut answer = sender.receive(*now, from, body);
         if sender.is_requested {
@@ -119,7 +124,9 @@ fn send_reply(arrivals: &[Arrival]) {
 
 /// The caller gets each part once, in order, and only when it has room.
 fn receive_reply(arrivals: &[Arrival]) {
-    let (mut receiver, mut next, mut has_room) = (Receiver::new(Time::ZERO), 0, false);
+    let mut receiver = Receiver::new(Time::ZERO);
+    let mut next = 0;
+    let mut has_room = false;
     for Arrival { now, event, body, .. } in arrivals {
         if *event == 0 {
             receiver.make_room(*now);
@@ -130,7 +137,8 @@ fn receive_reply(arrivals: &[Arrival]) {
             && let Some(items) = receiver.receive(*now, body.clone())
         {
             assert!(has_room && matches!(body, Body::Part(part) if part.number == next && part.items == items));
-            (next, has_room) = (next + 1, false);
+            next += 1;
+            has_room = false;
         }
     }
 }

@@ -35,7 +35,8 @@ impl<C: Child> Context<C> {
         };
         let epoch = has_log.then(|| self.stream_epoch());
         let published = epoch.map(|epoch| with_logs(self.hub(), |logs, _, _| logs.hand_over(epoch)));
-        let (all, mut room) = (self.background.as_ref().and_then(|it| it.subscriptions.as_deref()), MAX_UNREAD_BYTES);
+        let all = self.background.as_ref().and_then(|it| it.subscriptions.as_deref());
+        let mut room = MAX_UNREAD_BYTES;
         let subscriptions: Vec<_> =
             all.into_iter().flat_map(|all| &all.open).map(|(key, it)| (key.clone(), it.bookmark(&mut room))).collect();
         let closed: Vec<_> = all
@@ -64,7 +65,8 @@ impl<C: Child> Context<C> {
             self.publish_gap();
             return Ok(());
         }
-        let (epoch, head) = (self.stream_epoch(), history.head);
+        let epoch = self.stream_epoch();
+        let head = history.head;
         // A retry counts on, because subscribers may have seen the events of the failed try.
         if self.may_retry {
             if with_logs(self.hub(), |logs, _, _| logs.last_number(epoch)) != Some(head.number) {

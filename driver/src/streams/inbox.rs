@@ -64,7 +64,8 @@ impl Inbox {
     /// A full inbox replaces its contents with a gap.
     fn push(&mut self, item: Item) {
         if self.unread.len() > CAPACITY || self.bytes > CAPACITY_BYTES {
-            (self.unread, self.bytes) = ([None].into(), 0);
+            self.unread = [None].into();
+            self.bytes = 0;
         }
         self.bytes += size(&item);
         self.unread.push_back(item);
@@ -84,7 +85,8 @@ impl Inbox {
 /// One lock covers the cursor and the unread updates, so that a bookmark has each event exactly once.
 impl Follower for Arc<Mutex<Inbox>> {
     fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>) {
-        let (mut inbox, mut all) = (lock::<Inbox>(self), Vec::new());
+        let mut inbox = lock::<Inbox>(self);
+        let mut all = Vec::new();
         inbox.follower.step(now, input, &mut all);
         for output in all {
             match output {
@@ -125,13 +127,15 @@ impl<C: Child> Context<C> {
         publisher: &ChildRef<P>,
         mut then: impl FnMut(&mut C, Update<P::Event>, &mut Self) + Send + 'static,
     ) {
-        let (id, mut has_warned) = (publisher.id().clone(), false);
+        let id = publisher.id().clone();
+        let mut has_warned = false;
         let handler: Handler<C> = Arc::new(Mutex::new(move |child: &mut C, item: Item, ctx: &mut Self| {
             let update = match item.map(|(number, event)| (number, codec::decode::<P::Event>(&event))) {
                 Some((number, Ok(event))) => Update::Event(number, Arc::new(event)),
                 Some((_, Err(error))) if !has_warned => {
                     has_warned = true;
-                    let (expected, error) = (type_name::<P::Event>(), error.to_string());
+                    let expected = type_name::<P::Event>();
+                    let error = error.to_string();
                     tracing::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
                     Update::Gap
                 }
@@ -171,13 +175,16 @@ impl<C: Child> Context<C> {
     fn open_inbox(&mut self, hub: &Hub, publisher: ChildId, bookmark: Bookmark, handler: Option<Handler<C>>) {
         Narrator::of(self).note(format_args!("subscribes to {publisher}"));
         let Bookmark { cursor, unread } = bookmark;
-        let (follower, bytes) = (InstanceFollower::resume(cursor), unread.iter().map(size).sum());
+        let follower = InstanceFollower::resume(cursor);
+        let bytes = unread.iter().map(size).sum();
         let inbox = Arc::new(Mutex::new(Inbox { follower, unread, bytes, waker: None }));
         let feed = feed::start_private(hub, publisher.clone(), Box::new(inbox.clone()));
         let key = (hub.id().clone(), publisher);
-        let (polled, from) = (inbox.clone(), key.clone());
+        let polled = inbox.clone();
+        let from = key.clone();
         let updates = stream::poll_fn(move |cx| {
-            let (item, from) = (std::task::ready!(lock(&polled).poll_next(cx.waker())), from.clone());
+            let item = std::task::ready!(lock(&polled).poll_next(cx.waker()));
+            let from = from.clone();
             Poll::Ready(Some(Event::<C>::Run(Box::new(move |child, ctx| ctx.handle_update(child, &from, item)))))
         });
         let source = self.sources().insert(Source::Subscription(Box::pin(updates)));

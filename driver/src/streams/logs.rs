@@ -77,7 +77,8 @@ impl Logs {
     pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>, answers: &mut Answers) -> u64 {
         let last = self.last_numbers.entry(epoch).or_default();
         *last += 1;
-        let (number, added) = (*last, u64::from(event.is_some()));
+        let number = *last;
+        let added = u64::from(event.is_some());
         self.append(now, Topic::Instance(epoch), Position { epoch, number: number - added }, event, answers);
         number
     }
@@ -124,7 +125,8 @@ impl Logs {
     pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
         let Some(number) = self.last_numbers.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
-        let (earlier, successor) = (answers.len(), self.lineages.get(&epoch).and_then(|it| it.successor.clone()));
+        let earlier = answers.len();
+        let successor = self.lineages.get(&epoch).and_then(|it| it.successor.clone());
         self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
         for (_, last) in answers[earlier..].iter_mut().filter(|(_, batch)| batch.is_last) {
             last.successor.clone_from(&successor);
@@ -240,7 +242,8 @@ impl Log {
             Some(after) => usize::try_from(head.number.saturating_sub(after.number)).unwrap_or(usize::MAX),
             None => 0,
         };
-        let (kept, mut bytes) = (behind.min(self.events.len()), 0);
+        let kept = behind.min(self.events.len());
+        let mut bytes = 0;
         let fits = |event: &&Bytes| {
             bytes += event.len();
             bytes <= MAX_EVENT

@@ -103,7 +103,8 @@ impl Streams {
 
 /// Applies `change` to the event logs, then answers the waiting fetches that the change has satisfied.
 fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) -> T) -> T {
-    let (mut answers, mut logs) = (Answers::new(), lock(&hub.0.streams.logs));
+    let mut answers = Answers::new();
+    let mut logs = lock(&hub.0.streams.logs);
     let result = change(&mut logs.0, hub.runtime().now(), &mut answers);
     let is_swept = std::mem::replace(&mut logs.1, true);
     drop(logs);

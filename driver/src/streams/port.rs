@@ -48,7 +48,8 @@ pub(super) struct Port {
 impl Port {
     /// Opens a port. Its number is random, so that no datagram for an earlier incarnation of this node reaches it.
     pub(super) fn open(hub: &Hub) -> Self {
-        let (number, (sender, mail)) = (hub.runtime().random_u64(), mpsc::unbounded_channel());
+        let number = hub.runtime().random_u64();
+        let (sender, mail) = mpsc::unbounded_channel();
         let mut ports = lock(&hub.0.streams.ports);
         if !ports.is_closed {
             ports.open.insert(number, sender);

@@ -79,7 +79,8 @@ impl<C: Child> Context<C> {
     where
         C: Publisher,
     {
-        let (event, epoch) = (codec::encode_named(event, MAX_EVENT)?, self.stream_epoch());
+        let event = codec::encode_named(event, MAX_EVENT)?;
+        let epoch = self.stream_epoch();
         let observed = self.hub().0.streams.observer.as_ref().map(|observer| (observer, event.clone()));
         let number = with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, Some(event), answers));
         if let Some((observer, event)) = observed {
@@ -99,7 +100,8 @@ impl<C: Child> Context<C> {
         if let Some(publishing) = self.background.as_ref().and_then(|background| background.publishing.as_ref()) {
             return publishing.stream_epoch;
         }
-        let (hub, epoch) = (self.hub().clone(), Position::start_of(&self.pid()).epoch);
+        let hub = self.hub().clone();
+        let epoch = Position::start_of(&self.pid()).epoch;
         self.background.get_or_insert_default().publishing = Some(PublishGuard { hub, stream_epoch: epoch });
         epoch
     }

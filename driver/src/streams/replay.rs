@@ -107,7 +107,8 @@ impl Replay {
     pub(super) fn check_stored(&mut self, before: Position, len: usize) -> Verdict {
         let are_first = self.position == Position::default() && before.number == 0;
         let has_gap = before != self.position && !are_first;
-        (self.position, self.is_behind) = (before.plus(len), len > 0);
+        self.position = before.plus(len);
+        self.is_behind = len > 0;
         Verdict { has_gap, skip: 0 }
     }
 }

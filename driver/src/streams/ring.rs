@@ -63,8 +63,9 @@ impl State {
             && let Some((chunk, _)) = self.chunks.pop_front()
         {
             let (events, bytes) = chunk.size();
-            (self.first_index, self.events, self.bytes) =
-                (self.first_index + 1, self.events - events, self.bytes - bytes);
+            self.first_index += 1;
+            self.events = self.events - events;
+            self.bytes = self.bytes - bytes;
         }
     }
 }
@@ -88,7 +89,8 @@ impl Ring {
         self.change(|state| {
             if std::mem::replace(&mut state.has_begun, true) {
                 let (events, bytes) = chunk.size();
-                (state.events, state.bytes) = (state.events + events, state.bytes + bytes);
+                state.events = state.events + events;
+                state.bytes = state.bytes + bytes;
                 state.chunks.push_back((Arc::new(chunk), state.readers));
                 state.trim();
             }
@@ -135,7 +137,8 @@ impl Reader {
         };
         if let Some((chunk, unread)) = state.chunks.get_mut(index as usize) {
             let chunk = chunk.clone();
-            (self.next, *unread) = (self.next + 1, *unread - 1);
+            self.next += 1;
+            *unread -= 1;
             state.trim();
             return Poll::Ready(Some(chunk));
         }

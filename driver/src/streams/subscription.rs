@@ -143,7 +143,8 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
     ) -> Self {
         let position = after.map_or(head, |after| after.position(head));
         let replaying = Replaying { replay: Replay::new(position, head), read: Box::new(read), reading: None };
-        (self.position, self.replaying) = (Some(position), Some(Box::new(Mutex::new(replaying))));
+        self.position = Some(position);
+        self.replaying = Some(Box::new(Mutex::new(replaying)));
         self
     }
 
@@ -192,7 +193,9 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
 
     fn warn(&mut self, error: &CodecError) {
         if !std::mem::replace(&mut self.has_warned, true) {
-            let (id, expected, error) = (&self.child, type_name::<E>(), error.to_string());
+            let id = &self.child;
+            let expected = type_name::<E>();
+            let error = error.to_string();
             tracing::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
         }
     }

@@ -89,7 +89,9 @@ fn a_replaced_record_is_a_gap_but_the_first_events_are_not() {
 
 #[test]
 fn the_first_events_arrive_even_if_the_store_reports_them_before_their_node() {
-    let (mut logs, answers, follower) = (Logs::default(), &mut Answers::new(), &mut stored_at(at(0, 0)));
+    let mut logs = Logs::default();
+    let answers = &mut Answers::new();
+    let follower = &mut stored_at(at(0, 0));
     assert_eq!(logs.fetch(Time::ZERO, Address { node: node(), port: 9 }, room(), Some(at(0, 0))), None);
     step(follower, 10_000, Input::Tick);
     logs.append(Time::ZERO, room(), at(7, 0), events(2), answers);
@@ -99,7 +101,8 @@ fn the_first_events_arrive_even_if_the_store_reports_them_before_their_node() {
 
 #[test]
 fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
-    let (follower, start) = (&mut InstanceFollower::new(), Position::start_of(&pid(1)));
+    let follower = &mut InstanceFollower::new();
+    let start = Position::start_of(&pid(1));
     step(follower, 0, Input::Located(Some(pid(1))));
     assert_eq!(step(follower, 1, batch(start, 2)), [Output::Gap, Output::Events(start, events(2))]);
     step(follower, 2, Input::Located(Some(pid(2))));
@@ -112,7 +115,9 @@ fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
 
 #[test]
 fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
-    let (mut logs, answers, from) = (Logs::default(), &mut Answers::new(), Address { node: node(), port: 9 });
+    let mut logs = Logs::default();
+    let answers = &mut Answers::new();
+    let from = Address { node: node(), port: 9 };
     let [first, lost, second, third] = [1, 2, 3, 4].map(|sequence| Position::start_of(&pid(sequence)).epoch);
     for (old, new) in [(first, lost), (first, second), (second, third)] {
         logs.publish(Time::ZERO, old, Some("e".into()), answers);
@@ -138,7 +143,9 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
 
 #[test]
 fn logs_are_bounded_and_forget_idle_children() {
-    let (mut logs, answers, from) = (Logs::default(), &mut Answers::new(), Address { node: node(), port: 9 });
+    let mut logs = Logs::default();
+    let answers = &mut Answers::new();
+    let from = Address { node: node(), port: 9 };
     (0..2 * CAPACITY).for_each(|_| _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers));
     let oldest = logs.fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0))).unwrap();
     assert_eq!((oldest.before, oldest.events.len()), (at(7, CAPACITY as u64), 1_024));
@@ -151,7 +158,9 @@ fn logs_are_bounded_and_forget_idle_children() {
 
 #[test]
 fn large_logs_make_room_for_a_small_one() {
-    let (mut logs, answers, from) = (Logs::default(), &mut Answers::new(), Address { node: node(), port: 9 });
+    let mut logs = Logs::default();
+    let answers = &mut Answers::new();
+    let from = Address { node: node(), port: 9 };
     let large = Bytes::from(vec![0; 240_000]);
     for round in 0..50 {
         (100..400).for_each(|epoch| _ = logs.publish(Time::ZERO, epoch, Some(large.clone()), answers));
@@ -163,8 +172,10 @@ fn large_logs_make_room_for_a_small_one() {
 
 #[test]
 fn the_ring_frees_a_chunk_when_its_last_reader_has_read_it_or_gone() {
-    let (ring, cx) = (Arc::<Ring>::default(), Context::from_waker(Waker::noop()));
-    let (mut first, second) = (ring.reader(), ring.reader());
+    let ring = Arc::<Ring>::default();
+    let cx = Context::from_waker(Waker::noop());
+    let mut first = ring.reader();
+    let second = ring.reader();
     ring.push(Chunk::default());
     ring.push(Chunk::new(at(7, 0), events(1)));
     let Poll::Ready(Some(chunk)) = first.poll_next(&cx) else { panic!("no chunk") };
@@ -186,7 +197,8 @@ fn datagrams_keep_their_bytes() {
         Body::Gone,
     ];
     let datagrams = bodies.map(|body| Datagram { from: u64::MAX, to: LOGS_PORT, body });
-    let (path, bytes) = ("tests/fixtures/datagrams.bin", crate::layer::encode(&datagrams, MAX_EVENT).unwrap());
+    let path = "tests/fixtures/datagrams.bin";
+    let bytes = crate::layer::encode(&datagrams, MAX_EVENT).unwrap();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &bytes).unwrap();
     }
@@ -195,8 +207,8 @@ fn datagrams_keep_their_bytes() {
 }
 
 fn datagram() -> impl Strategy<Value = Datagram> {
-    let (epoch, number) =
-        (select(&[STREAM_EPOCH, STREAM_EPOCH, 0]), select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]));
+    let epoch = select(&[STREAM_EPOCH, STREAM_EPOCH, 0]);
+    let number = select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]);
     let body = (0..32, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
     let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
         0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },

@@ -83,8 +83,18 @@ impl DriverlessHub {
     fn run_instance<C: Child>(&self, sequence: u64, args: C::Args, standby: bool) -> Arc<Mailbox> {
         let spec = Arc::new(ChildSpec::of::<C>("c1", args).unwrap());
         let mailbox = Arc::new(Mailbox::default());
-        let (hub, token, role) = (self.hub.clone(), token(1), Role::Active);
-        let job = Job { hub, spec, sequence, token, role, mailbox: mailbox.clone(), standby, cause: StartCause::New };
+        let hub = self.hub.clone();
+        let token = token(1);
+        let job = Job {
+            hub,
+            spec,
+            sequence,
+            token,
+            role: Role::Active,
+            mailbox: mailbox.clone(),
+            standby,
+            cause: StartCause::New,
+        };
         TestRuntime::current().spawn(crate::instance::run::<C>(job));
         mailbox
     }
@@ -92,14 +102,14 @@ impl DriverlessHub {
     /// The size in bytes of the task and the mailbox of an instance of `C`.
     pub(crate) fn size<C: Child>(&self, args: C::Args) -> usize {
         let spec = Arc::new(ChildSpec::of::<C>("c1", args).unwrap());
-        let (hub, mailbox) = (self.hub.clone(), Arc::new(Mailbox::default()));
+        let hub = self.hub.clone();
         let job = Job {
             hub,
             spec,
             sequence: 1,
             token: token(1),
             role: Role::Active,
-            mailbox,
+            mailbox: Arc::new(Mailbox::default()),
             standby: false,
             cause: StartCause::New,
         };

@@ -76,7 +76,8 @@ impl<C: Child> TestChild<C> {
         args: C::Args,
         set_up: impl FnOnce(HubBuilder) -> HubBuilder,
     ) -> Result<Self, ChildError> {
-        let (executor, spec) = (Executor::default(), Arc::new(ChildSpec::of::<C>(id, args)?));
+        let executor = Executor::default();
+        let spec = Arc::new(ChildSpec::of::<C>(id, args)?);
         let (node, mut commands, reports) = node_without_driver(executor.clone(), 1_024);
         let builder = HubBuilder::new(node, HubConfig::new(HubId::new("test")?)).child::<C>();
         #[cfg(feature = "streams")]
@@ -125,7 +126,8 @@ impl<C: Child> TestChild<C> {
     /// Runs a closure on the child, to read or change its fields. Panics if the instance has ended.
     #[track_caller]
     pub fn with<T: Send + 'static>(&mut self, run: impl FnOnce(&mut C, &mut Context<C>) -> T + Send + 'static) -> T {
-        let (sender, (done, mut value)) = (self.instance.sender.clone(), oneshot::channel());
+        let sender = self.instance.sender.clone();
+        let (done, mut value) = oneshot::channel();
         self.host.executor.spawn(async move { _ = sender.send(|child, ctx| drop(done.send(run(child, ctx)))).await });
         or_panic(
             "the closure has not returned",
@@ -254,10 +256,13 @@ impl Host {
     #[track_caller]
     fn start<C: Child>(&mut self, cause: StartCause) -> Result<Instance<C>, ChildError> {
         self.count += 1;
-        let (hub, spec, sequence, mailbox) =
-            (self.hub.clone(), self.spec.clone(), self.count, Arc::<Mailbox>::default());
-        let (token, role, standby) = (token(sequence), Role::Active, cause == StartCause::Moved);
-        let job = Job { hub, spec, sequence, token, role, mailbox: mailbox.clone(), standby, cause };
+        let hub = self.hub.clone();
+        let spec = self.spec.clone();
+        let sequence = self.count;
+        let mailbox = Arc::<Mailbox>::default();
+        let token = token(sequence);
+        let standby = cause == StartCause::Moved;
+        let job = Job { hub, spec, sequence, token, role: Role::Active, mailbox: mailbox.clone(), standby, cause };
         let (started, mut sender) = oneshot::channel();
         self.executor.spawn(run_observed::<C>(job, |ctx| drop(started.send(ctx.self_sender()))));
         let sender = self.wait(sequence, |answer| match answer {

@@ -93,7 +93,8 @@ impl Runtime for Executor {
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        let (executor, number) = (self.clone(), self.next_number());
+        let executor = self.clone();
+        let number = self.next_number();
         poll_fn(move |cx| {
             if at <= executor.now() {
                 return Poll::Ready(());

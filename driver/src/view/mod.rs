@@ -207,14 +207,14 @@ impl ReadView {
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let Some(row) = shard.get_mut(hash, id) else { return };
         if row.copies.len() < self.wanted_copies.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
-            let (sequence, role) = (pid.sequence, Role::Active);
+            let sequence = pid.sequence;
             row.copies.push(PlacedCopy {
                 member,
                 sequence,
                 token_counter: 0,
                 issuer: None,
                 lineage: 0,
-                role,
+                role: Role::Active,
                 has_ended: true,
                 is_of_earlier_start: false,
                 counts_as_running: false,
@@ -545,8 +545,8 @@ impl PlacedCopy {
 
     fn placement(&self) -> Placement {
         let issuer = self.issuer.as_deref().unwrap_or(&self.member.member);
-        let (node, boot) = (issuer.node.clone(), issuer.boot);
-        let token = Token { lineage: self.lineage, counter: self.token_counter, node, boot };
+        let token =
+            Token { lineage: self.lineage, counter: self.token_counter, node: issuer.node.clone(), boot: issuer.boot };
         Placement { pid: self.pid(), role: self.role, token }
     }
 }

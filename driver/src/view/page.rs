@@ -57,7 +57,9 @@ impl ReadView {
         limit: usize,
         mut filter: impl FnMut(RegistryRow<'_>) -> bool,
     ) -> RegistryPage {
-        let (mut rows, mut before, mut total) = (Vec::new(), 0, 0);
+        let mut rows = Vec::new();
+        let mut before = 0;
+        let mut total = 0;
         // The lowest id that is known to lie beyond the page.
         let mut beyond: Option<ChildId> = None;
         let ((), stale) = self.read_with_staleness(|| {

@@ -20,7 +20,8 @@ fn lookup(name: &str, on: &[(&Member, u64)]) -> Option<Lookup> {
 
 #[test]
 fn lookups_return_the_applied_rows() {
-    let (n1, n2) = (member("n1", 1), member("n2", 5));
+    let n1 = member("n1", 1);
+    let n2 = member("n2", 5);
     let view = ReadView::new(3, n1.clone());
     view.install_members(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
     for (name, on) in [("a", &n1), ("b", &n2)] {
@@ -38,7 +39,8 @@ fn lookups_return_the_applied_rows() {
 
 #[test]
 fn departed_members_are_hidden_at_once() {
-    let (n1, n2) = (member("n1", 1), member("n2", 5));
+    let n1 = member("n1", 1);
+    let n2 = member("n2", 5);
     let view = ReadView::new(3, n1.clone());
     view.install_members(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
     view.apply(&id("a"), lookup("a", &[(&n2, 7), (&n1, 8)]), true);
@@ -142,7 +144,8 @@ fn apply_returns_the_source_of_a_move() {
 /// still be reported as the child's previous node.
 #[test]
 fn unseen_copy_still_counts_as_predecessor() {
-    let (n1, n2) = (member("n1", 1), member("n2", 1));
+    let n1 = member("n1", 1);
+    let n2 = member("n2", 1);
     let view = ReadView::new(3, n1.clone());
     view.apply(&id("a"), lookup("a", &[]), true);
     view.record_predecessor(&id("a"), &Pid { node: n2.node.clone(), boot: n2.boot, sequence: 4 });
@@ -152,7 +155,8 @@ fn unseen_copy_still_counts_as_predecessor() {
 
 #[test]
 fn pages_of_any_size_list_the_matching_rows_in_order() {
-    let (n1, n2) = (member("n1", 1), member("n2", 1));
+    let n1 = member("n1", 1);
+    let n2 = member("n2", 1);
     let view = ReadView::new(3, n1.clone());
     for n in 0..300 {
         let name = format!("c{n}");
@@ -183,7 +187,8 @@ fn a_page_never_holds_more_than_twice_its_rows() {
         view.apply(&id(&format!("c{n}")), Some(row.clone()), true);
     }
     let references = || Arc::strong_count(row.spec.as_ref().unwrap());
-    let (at_rest, mut most) = (references(), 0);
+    let at_rest = references();
+    let mut most = 0;
     let page = view.page(None, 10, |_| {
         most = most.max(references() - at_rest);
         true

@@ -146,7 +146,8 @@ impl Meter {
         for (sample_shift, sample) in &history.samples {
             for (_, id) in sample {
                 let (sampled, calls) = children.entry(id).or_default();
-                (*sampled, *calls) = (*sampled + 1, *calls + (1 << sample_shift.min(&u32::BITS)));
+                *sampled += 1;
+                *calls = *calls + (1 << sample_shift.min(&u32::BITS));
             }
         }
         children.retain(|_, (sampled, calls)| sampled == calls || *sampled >= MIN_SAMPLED_CALLS);

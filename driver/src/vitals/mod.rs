@@ -88,7 +88,8 @@ impl Vitals {
 
     /// Reports a symptom for the span `lasts`. Of those with one check and cause, the one that lasts longest is kept.
     pub fn report(&self, now: Time, lasts: Duration, symptom: Symptom) {
-        let (symptoms, key) = (&mut lock(&self.0).symptoms, (symptom.check.clone(), symptom.cause.clone()));
+        let symptoms = &mut lock(&self.0).symptoms;
+        let key = (symptom.check.clone(), symptom.cause.clone());
         if symptoms.get(&key).is_none_or(|(until, _)| *until <= now + lasts) {
             symptoms.insert(key, (now + lasts, symptom));
         }

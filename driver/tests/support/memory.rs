@@ -64,7 +64,8 @@ impl Network {
         let (ours, mut theirs) = tokio::io::duplex(64 << 10);
         if !self.delay.is_zero() {
             let (far, end) = tokio::io::duplex(64 << 10);
-            let ((ours_out, ours_in), (far_out, far_in)) = (tokio::io::split(theirs), tokio::io::split(far));
+            let (ours_out, ours_in) = tokio::io::split(theirs);
+            let (far_out, far_in) = tokio::io::split(far);
             tokio::spawn(carry(ours_out, far_in, self.delay, self.faults.clone()));
             tokio::spawn(carry(far_out, ours_in, self.delay, self.faults.clone()));
             theirs = end;

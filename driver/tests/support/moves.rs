@@ -55,7 +55,8 @@ fn draw(seed: u64, nth: u64, below: u64) -> u64 {
 
 /// Sends notes until `over` is set, and returns their numbers.
 async fn send(hub: Hub, seed: u64, first: u64, over: Arc<AtomicBool>) -> Vec<u64> {
-    let (child, mut sent) = (hub.child_ref::<Notes>("c").unwrap(), Vec::new());
+    let child = hub.child_ref::<Notes>("c").unwrap();
+    let mut sent = Vec::new();
     for number in (first..).take_while(|_| !over.load(Ordering::Relaxed)) {
         let note = Some(Note(number, true));
         if draw(seed, number, 3) > 0 {

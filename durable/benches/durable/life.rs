@@ -83,8 +83,10 @@ impl Store {
             Self::Sqlite(dir) => AnyStore::new(Sqlite::open(dir.path().join("store.db"))),
             Self::Postgres(url, _) => AnyStore::new(Postgres::new(url).unwrap()),
         };
-        let (mut config, mut budget) = (HubConfig::new(HubId::new("bench").unwrap()), Budget::default());
-        (config.first_start, budget.bytes) = (true, 64 << 20);
+        let mut config = HubConfig::new(HubId::new("bench").unwrap());
+        let mut budget = Budget::default();
+        config.first_start = true;
+        budget.bytes = 64 << 20;
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let hub = process_hub_durable::simulation::without_audit(node.hub(config));
         let hub = hub.state_store(store).durable_budget(budget).durable::<D>().start().await.unwrap();
@@ -140,7 +142,8 @@ async fn keyed(child: &DurableRef<Counter>, number: u64) -> u64 {
 
 /// Gives the child `old` a long history, and compares it with young children in the same store.
 pub(super) async fn life(store: Store) {
-    let ((node, hub), began) = (store.start().await, Instant::now());
+    let (node, hub) = store.start().await;
+    let began = Instant::now();
     let old = Arc::new(counter(&hub, "old"));
     let stage = |name: &str| {
         let megabytes = memory_stats::memory_stats().unwrap().physical_mem >> 20;
@@ -176,7 +179,9 @@ pub(super) async fn life(store: Store) {
     assert!(keyed(&old, 0).await <= APPENDS + SENDERS + 1_000, "the first key is remembered");
     assert_eq!(old.query(()).await, Ok(APPENDS + SENDERS + KEYS));
 
-    let (mut calls, mut bytes, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut calls = Vec::new();
+    let mut bytes = Vec::new();
+    let mut wakes = Vec::new();
     for round in 0..ROUNDS as u64 {
         let mut both = Vec::new();
         for child in [old.clone(), Arc::new(counter(&hub, &format!("young {round}")))] {
@@ -216,7 +221,9 @@ pub(super) async fn life(store: Store) {
 
 pub(super) async fn hot(store: Store) {
     let (_node, hub) = store.start().await;
-    let (child, mut random, mut ascending) = (Arc::new(counter(&hub, "hot")), Vec::new(), Vec::new());
+    let child = Arc::new(counter(&hub, "hot"));
+    let mut random = Vec::new();
+    let mut ascending = Vec::new();
     for round in 0..ROUNDS as u64 {
         let with_keys = rate(with!(child, |number| keyed(&child, round << 32 | number).await)).await;
         let without = rate(with!(child, |_number| child.call(Change::Add).await.unwrap())).await;
@@ -242,13 +249,16 @@ pub(super) async fn overload(store: Store) {
         latencies.sort();
         latencies[count / 2]
     };
-    let (slow, before, began) = (hub.durable_ref::<Counter>("slow").unwrap(), others(1_000).await, Instant::now());
+    let slow = hub.durable_ref::<Counter>("slow").unwrap();
+    let before = others(1_000).await;
+    let began = Instant::now();
     let call = async |number: u64| {
         tokio::time::sleep(Duration::from_millis(50 * number)).await;
         slow.call(Change::AddSlowly).await.ok().map(|_| began.elapsed())
     };
     let (calls, during) = tokio::join!(join_all((0..1_200).map(call)), others(2_000));
-    let (acknowledged, applied) = (calls.iter().flatten().count(), slow.query(()).await.unwrap());
+    let acknowledged = calls.iter().flatten().count();
+    let applied = slow.query(()).await.unwrap();
     let in_time = calls.iter().flatten().filter(|at| at.as_secs() < 60).count();
     println!("at twice its capacity: {in_time} of a possible 600 acknowledged in a minute");
     println!(

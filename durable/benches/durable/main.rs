@@ -140,7 +140,8 @@ impl Cluster {
 
 /// The usual way without durable children: lock the row, change it, commit.
 async fn plain_call(pool: &Pool, id: u64) {
-    let (mut client, id) = (pool.get().await.unwrap(), id.to_string());
+    let mut client = pool.get().await.unwrap();
+    let id = id.to_string();
     let select = client.prepare_cached("SELECT body FROM plain WHERE id = $1 FOR UPDATE").await.unwrap();
     let update = client.prepare_cached("UPDATE plain SET body = $2 WHERE id = $1").await.unwrap();
     let transaction = client.transaction().await.unwrap();
@@ -254,7 +255,9 @@ async fn calls() {
         )
         .await;
         let plain = || with!(pool, |number| plain_call(&pool, scatter(number, CHILDREN)).await);
-        let (mut loads, mut latencies, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut loads = Vec::new();
+        let mut latencies = Vec::new();
+        let mut wakes = Vec::new();
         for _ in 0..ROUNDS {
             loads.push((under_load(edit()).await, under_load(plain()).await));
             latencies.push((latency(500, edit()).await, latency(500, plain()).await));
@@ -291,18 +294,21 @@ async fn rates(store: &str) {
         |ids| with!(cluster, |number| cluster.document(scatter(number, ids)).call(Change::Edit(0)).await.unwrap());
     run(CALLERS, |id| id < CHILDREN, with!(cluster, |id| cluster.document(id).call(Change::Edit(0)).await.unwrap()))
         .await;
-    let (spread, hot) = (rate(edit(CHILDREN)).await, rate(edit(1)).await);
+    let spread = rate(edit(CHILDREN)).await;
+    let hot = rate(edit(1)).await;
     println!("{store}, calls a second: {spread:.0} on {CHILDREN} children, {hot:.0} on one");
 }
 
 async fn alarms() {
     const ALARMS: u64 = 100_000;
     let (url, pool) = database("alarms", 1).await;
-    let (cluster, due) = (Arc::new(Cluster::start(&url, 3).await), SystemTime::now() + Duration::from_secs(25));
+    let cluster = Arc::new(Cluster::start(&url, 3).await);
+    let due = SystemTime::now() + Duration::from_secs(25);
     run(CALLERS, |id| id < ALARMS, with!(cluster, |id| cluster.document(id).call(Change::RingAt(due)).await.unwrap()))
         .await;
     Arc::into_inner(cluster).unwrap().stop().await;
-    let (cluster, is_over) = (Arc::new(Cluster::start(&url, 3).await), Arc::new(AtomicBool::new(false)));
+    let cluster = Arc::new(Cluster::start(&url, 3).await);
+    let is_over = Arc::new(AtomicBool::new(false));
     tokio::time::sleep(due.duration_since(SystemTime::now()).unwrap()).await;
     let call =
         with!(cluster, |number| cluster.document(ALARMS + number % 100).call(Change::Edit(STATE)).await.unwrap());
@@ -340,15 +346,19 @@ async fn scale() {
         pool.get().await.unwrap().batch_execute(&copy).await.unwrap();
         stores.push((children, url));
     }
-    let (mut starts, mut joins, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut joins = Vec::new();
+    let mut wakes = Vec::new();
     for round in 0..ROUNDS as u64 {
         let mut both = Vec::new();
         for (children, url) in &stores {
-            let (children, began) = (*children, Instant::now());
+            let children = *children;
+            let began = Instant::now();
             let mut cluster = Cluster::start(url, 1).await;
             let started = began.elapsed();
             cluster.grow(url).await;
-            let (joined, cluster) = (began.elapsed() - started, Arc::new(cluster));
+            let joined = began.elapsed() - started;
+            let cluster = Arc::new(cluster);
             let wake = with!(cluster, |number| assert_eq!(
                 cluster.document(scatter(round << 32 | number, children)).query(()).await,
                 Ok(1)

@@ -68,7 +68,8 @@ pub(super) async fn search(store: &str) {
                 let durables = hubs[at].0.durables();
                 latency(50, move |number| {
                     let place = 100 + scatter(round << 32 | number, SIZES[at] - 200) as i64;
-                    let (durables, search) = (durables.clone(), search(place));
+                    let durables = durables.clone();
+                    let search = search(place);
                     async move { assert_eq!(durables.search("order", &search).await.unwrap().hits.len(), len) }
                 })
             };

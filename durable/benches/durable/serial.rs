@@ -67,11 +67,14 @@ struct Share {
 fn shares(holds: &Holds, calls: usize) -> BTreeMap<&'static str, Share> {
     let mut shares = BTreeMap::<_, Share>::new();
     for ((name, _), (count, time)) in holds.iter().filter(|((name, _), _)| !name.contains("::store::")) {
-        let (share, micros) = (shares.entry(*name).or_default(), time.as_secs_f64() * 1e6 / calls as f64);
+        let share = shares.entry(*name).or_default();
+        let micros = time.as_secs_f64() * 1e6 / calls as f64;
         if micros > share.micros {
-            (share.micros, share.holds) = (micros, *count as f64 / calls as f64);
+            share.micros = micros;
+            share.holds = *count as f64 / calls as f64;
         }
-        (share.instances, share.sum) = (share.instances + 1, share.sum + micros);
+        share.instances += 1;
+        share.sum = share.sum + micros;
     }
     shares
 }
@@ -97,7 +100,8 @@ fn measure(title: &str, children: u64, budget: Budget) {
     };
     runtime.block_on(run(CALLERS, move |id| id < children, edit.clone()));
     let round = |round: u64| {
-        let (began, edit) = (Instant::now(), edit.clone());
+        let began = Instant::now();
+        let edit = edit.clone();
         let calls = run(CALLERS, move |_| began.elapsed() < ROUND, move |at| edit(scatter(round << 32 | at, children)));
         let (calls, holds) = time_locks(|| runtime.block_on(calls).len());
         shares(&holds, calls)

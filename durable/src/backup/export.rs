@@ -91,10 +91,13 @@ impl Archive {
             Some(Cursor(id, Some(mark))) => (ListPage { ids: vec![id.clone()], next: Some(id) }, Some(mark)),
             cursor => (self.list(kind, cursor.as_ref().map(|Cursor(id, _)| id), PAGE_IDS).await?, None),
         };
-        let (mut page, mut bytes, is_late) = (RecordPage::default(), 0, self.timer());
+        let mut page = RecordPage::default();
+        let mut bytes = 0;
+        let is_late = self.timer();
         let seals = self.terms().mark >= crate::machine::Mark::Six;
         let cursor = |id: &ChildId, mark| Some(encode_value(&Cursor(id.clone(), mark)));
-        let (mut unread, mut largest) = (ids.as_slice(), 0);
+        let mut unread = ids.as_slice();
+        let mut largest = 0;
         while !unread.is_empty() {
             let (ids, later) = unread.split_at(batch_len(bytes, largest).min(unread.len()));
             unread = later;
@@ -117,7 +120,8 @@ impl Archive {
                 let Some((version, record, rest)) = read.map_err(|error| error.about(kind, id.as_str()))? else {
                     continue;
                 };
-                (bytes, largest) = (bytes + record.len(), record.len().max(largest));
+                bytes = bytes + record.len();
+                largest = record.len().max(largest);
                 page.records.push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));
                 page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
                 if rest.is_some() || bytes >= PAGE_BYTES || (is_alone || ids.last() == Some(id)) && is_late() {
@@ -138,7 +142,8 @@ impl Archive {
             return self.inbox_versions(after).await;
         }
         let ListPage { ids, next } = self.list(kind, after, PAGE_IDS).await?;
-        let (mut page, is_late) = (VersionPage::default(), self.timer());
+        let mut page = VersionPage::default();
+        let is_late = self.timer();
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
                 page.digest = page.digest.wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
@@ -153,8 +158,10 @@ impl Archive {
 
     /// One page of an export in the record formats 1 and 2.
     pub(crate) async fn export_plain(&self, kind: &str, after: Option<&ChildId>) -> Result<ExportPage, DurableError> {
-        let (ListPage { ids, next }, is_late) = (self.list(kind, after, PAGE_IDS).await?, self.timer());
-        let (mut page, mut bytes) = (ExportPage::default(), 0);
+        let ListPage { ids, next } = self.list(kind, after, PAGE_IDS).await?;
+        let is_late = self.timer();
+        let mut page = ExportPage::default();
+        let mut bytes = 0;
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
                 let record =
@@ -177,7 +184,9 @@ impl Archive {
         ids: &[ChildId],
         loaded: &[Found],
     ) -> Result<Vec<Option<Bytes>>, DurableError> {
-        let (terms, mut records, mut open) = (self.terms(), vec![None; ids.len()], Vec::new());
+        let terms = self.terms();
+        let mut records = vec![None; ids.len()];
+        let mut open = Vec::new();
         let heads: Vec<_> = loaded.iter().map(|found| read_head(&found.as_ref()?.1).ok()).collect();
         for (at, (found, head)) in loaded.iter().zip(&heads).enumerate() {
             let (Some((version, body)), Some(head)) = (found, head) else { continue };
@@ -189,7 +198,8 @@ impl Archive {
         }
         let Some(store) = self.store.rows() else { return Ok(records) };
         for round in 0..=SHARED_READS {
-            let (mut reading, mut reads) = (Vec::new(), Vec::new());
+            let mut reading = Vec::new();
+            let mut reads = Vec::new();
             for (at, mut collector) in open.drain(..) {
                 match collector.read(&self.key(kind, &ids[at])) {
                     Some(_) if round == SHARED_READS || collector.bytes() >= SHARED_BYTES => {}
@@ -223,7 +233,8 @@ impl Archive {
     ) -> Result<Option<(Version, Bytes, Option<Mark>)>, DurableError> {
         for _ in 0..ATTEMPTS {
             let Some((version, body)) = found else { return if mark.is_some() { Err(changed()) } else { Ok(None) } };
-            let (head, first) = (read_head(&body)?, Mark::first(version));
+            let head = read_head(&body)?;
+            let first = Mark::first(version);
             if mark.is_none() && head.is_whole() {
                 return Ok(Some((version, body, None)));
             }
@@ -254,8 +265,10 @@ impl Archive {
             if Record::decode(&body).is_err() {
                 return Ok(Some(body));
             }
-            let (head, terms) = (read_head(&body)?, self.terms());
-            let (mut whole, mut start) = (head.clone(), Mark::first(version));
+            let head = read_head(&body)?;
+            let terms = self.terms();
+            let mut whole = head.clone();
+            let mut start = Mark::first(version);
             while let Some(Part { rows, end, .. }) = self.read_part(kind, id, (version, &head), start).await? {
                 if !whole.fold(&rows, terms.expiry_ms, terms.sizes.record) || whole.outbox.parked_len() > 0 {
                     return Err(too_large());
@@ -278,7 +291,8 @@ impl Archive {
         stored: (Version, &Record),
         start: Mark,
     ) -> Result<Option<Part>, DurableError> {
-        let (key, mut collector) = (self.key(kind, id), Collector::new(self.terms(), stored, start));
+        let key = self.key(kind, id);
+        let mut collector = Collector::new(self.terms(), stored, start);
         while let Some(read) = collector.as_mut().and_then(|collector| collector.read(&key)) {
             let store = self.store.rows().ok_or_else(|| invalid("it has rows, but `StateStore::rows` gives none"))?;
             let page = one_each(self.ask(store.read(std::slice::from_ref(&read))).await?, 1)?.pop().unwrap_or_default();

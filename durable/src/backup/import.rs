@@ -58,9 +58,11 @@ impl Archive {
         let mut parts = self.parts(kind, records, self.is_restoring()).await?;
         self.register_kind(kind).await?;
         self.fit_indexes(kind, &mut parts).await?;
-        let (mut parts, mut imported) = (parts.into_iter().peekable(), Imported::default());
+        let mut parts = parts.into_iter().peekable();
+        let mut imported = Imported::default();
         while parts.peek().is_some() {
-            let (mut ids, mut batch) = (Vec::new(), Vec::new());
+            let mut ids = Vec::new();
+            let mut batch = Vec::new();
             while let Some((id, part)) = parts.next_if(|(id, _)| ids.len() < BATCH && !ids.contains(id)) {
                 ids.push(id);
                 batch.push(part);
@@ -114,7 +116,8 @@ impl Archive {
         if let Some(node) = self.node().filter(|_| !self.terms().may_extend()) {
             node.keep_control_if_joined().await;
         }
-        let (terms, mut seen) = (self.terms(), BTreeSet::new());
+        let terms = self.terms();
+        let mut seen = BTreeSet::new();
         let mut read = |id: &ChildId, bytes: &[u8]| {
             let sealed = unseal(kind, id.as_str(), bytes).map_err(invalid)?;
             let mut part = Part::decode(sealed.unwrap_or(bytes)).map_err(refused)?;
@@ -135,7 +138,9 @@ impl Archive {
 
     /// Gives the heads this node's index if they lack it, and takes theirs away if the store cannot hold one.
     async fn fit_indexes(&self, kind: &str, parts: &mut [(ChildId, Part)]) -> Result<(), DurableError> {
-        let (terms, rows, mut has_index) = (self.terms(), self.store.rows(), false);
+        let terms = self.terms();
+        let rows = self.store.rows();
+        let mut has_index = false;
         let store = rows.as_ref().and_then(|rows| rows.index()).filter(|_| terms.has_rows && terms.may_extend());
         let known = self.node().and_then(|node| Some((node, node.kind(kind).ok()?)));
         for (_, part) in parts {
@@ -162,9 +167,13 @@ impl Archive {
         replace: bool,
         imported: &mut Imported,
     ) -> Result<(), DurableError> {
-        let (terms, mut writes, mut ending) = (self.terms(), Vec::new(), BTreeSet::new());
+        let terms = self.terms();
+        let mut writes = Vec::new();
+        let mut ending = BTreeSet::new();
         for ((id, part), found) in ids.iter().zip(parts).zip(self.load(kind, ids).await?) {
-            let (present, expected, is_last) = (present(&found), found.map(|it| it.0), part.head().is_some());
+            let present = present(&found);
+            let expected = found.map(|it| it.0);
+            let is_last = part.head().is_some();
             let is_same = match (&present, expected) {
                 (Present::Found(head), Some(version)) if !replace && !head.is_importing => {
                     self.holds(kind, id, (version, head), &part).await?

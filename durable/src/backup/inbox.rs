@@ -52,7 +52,8 @@ impl Archive {
     }
 
     pub(super) async fn export_inbox(&self, after: Option<&[u8]>) -> Result<RecordPage, DurableError> {
-        let (after, mut page) = (after.map_or(Ok(0), number)?, RecordPage::default());
+        let after = after.map_or(Ok(0), number)?;
+        let mut page = RecordPage::default();
         for message in self.read_inbox(after, 1_024).await? {
             let id = ChildId::new(format!("{:020}", message.number)).map_err(invalid)?;
             page.digest = page.digest.wrapping_add(stable_hash(id.as_str().as_bytes()));

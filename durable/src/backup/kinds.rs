@@ -51,7 +51,9 @@ impl Archive {
             let all = Erasure { confirmed: true, ..Erasure::default() };
             erase_inbox(node, kind, &all).await?;
         }
-        let (archive, mut after, is_late) = (self.clone().with_any_kind(), after.cloned(), self.timer());
+        let archive = self.clone().with_any_kind();
+        let mut after = after.cloned();
+        let is_late = self.timer();
         loop {
             let ListPage { ids, next } = archive.list(kind, after.as_ref(), BATCH).await?;
             self.purge_children(node, kind, ids).await?;
@@ -109,7 +111,8 @@ impl Archive {
         let unfinished = Record { is_importing: true, ..Record::default() }.row(true, 0);
         let index = Index::change(&Index::unknown(), &None).filter(|_| rows.is_some());
         while !ids.is_empty() {
-            let (select, limit) = (Select::Ascending(Bytes::new(), vec![0xff; PREFIX].into()), PURGED_ROWS / ids.len());
+            let select = Select::Ascending(Bytes::new(), vec![0xff; PREFIX].into());
+            let limit = PURGED_ROWS / ids.len();
             let read = |id| RowRead { key: self.key(kind, id), select: select.clone(), limit, value_bytes: None };
             let pages = match &rows {
                 Some(rows) => {
@@ -182,7 +185,8 @@ async fn require_known_kinds(node: &DurableLayer) -> Result<(), DurableError> {
             "node {absent} is down, and may have the kind: start it without the kind, or run `process-hub forget {absent}`"
         )));
     }
-    let (own, steering) = (&node.layer.hub().member().node, node.layer.hub().operator().steering());
+    let own = &node.layer.hub().member().node;
+    let steering = node.layer.hub().operator().steering();
     let mut others = steering.nodes.iter().filter(|(name, _)| *name != own);
     others.find(|(_, it)| !it.labels.iter().any(|label| is_store_label(label))).map_or(Ok(()), |(name, _)| {
         Err(invalid(format!(
@@ -196,7 +200,8 @@ fn require_unused(hub: &Hub, kind: &str) -> Result<(), DurableError> {
     if !is_name(kind) {
         return Err(invalid(format!("{kind:?} is no name of a durable kind: correct the name")));
     }
-    let (durables, steering) = (hub.durables(), hub.operator().steering());
+    let durables = hub.durables();
+    let steering = hub.operator().steering();
     // In maintenance no node has the labels that show its kinds.
     durables.maintenance().map(Maintenance::error).map_or(Ok(()), Err)?;
     let offers = steering.nodes.iter().find(|(_, it)| it.labels.iter().any(|label| is_label_of(label, kind)));

@@ -117,7 +117,8 @@ impl Durables {
         if !control.is_held_by(token) {
             return Err(control.reason().unwrap_or(Maintenance::Restore).error());
         }
-        let (began, mut renewed) = (node.layer.now(), node.layer.now());
+        let began = node.layer.now();
+        let mut renewed = node.layer.now();
         loop {
             let host = shard_host(node).or_else(|| possible_stand_in(node));
             if host.is_none() && node.layer.now().since(began) >= wait_for_unseen(node, purpose) {
@@ -171,7 +172,8 @@ impl Durables {
 
 /// Fails if a node may be of a release that knows no maintenance. Once format 3 is enabled, a node that is down is not.
 async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
-    let (members, may_extend) = (node.layer.hub().members(), node.terms().may_extend());
+    let members = node.layer.hub().members();
+    let may_extend = node.terms().may_extend();
     let checkup = node.layer.checkup().await;
     let older = checkup.iter().flat_map(|checkup| checkup.nodes_below(Mark::Rows.protocol()).cloned());
     let older: Vec<_> = older.filter(|name| !may_extend || members.iter().any(|member| member.node == *name)).collect();

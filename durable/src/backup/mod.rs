@@ -71,7 +71,8 @@ type Found = Option<(Version, Bytes)>;
 
 impl Archive {
     pub(crate) fn of(node: &DurableLayer) -> Self {
-        let (store, hub) = (node.state.storage.heads().clone(), node.layer.hub().id().to_string());
+        let store = node.state.storage.heads().clone();
+        let hub = node.layer.hub().id().to_string();
         Self { store, hub, via: Via::Node(node.clone()), takes_any_kind: false, keeps_events: false }
     }
 

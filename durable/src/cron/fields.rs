@@ -87,7 +87,8 @@ impl Fields {
     /// The first matching second of a day, from `second` on.
     fn first_time(&self, second: i64) -> Option<i64> {
         let minutes = (second + 59) / 60;
-        let (hour, minute) = ((minutes / 60) as i8, (minutes % 60) as i8);
+        let hour = (minutes / 60) as i8;
+        let minute = (minutes % 60) as i8;
         let (hour, minute) = match self.minutes.first_from(minute) {
             Some(minute) if self.hours.has(hour) => (hour, minute),
             _ => (self.hours.first_from(hour + 1)?, self.minutes.first_from(0)?),
@@ -99,7 +100,9 @@ impl Fields {
         if !self.months.has(date.month()) {
             return false;
         }
-        let (day, last, weekday) = (date.day(), date.days_in_month(), date.weekday().to_sunday_zero_offset());
+        let day = date.day();
+        let last = date.days_in_month();
+        let weekday = date.weekday().to_sunday_zero_offset();
         let nearest = |day| day <= last && self.nearest_workdays.has(day);
         // Saturday moves to Friday and Sunday to Monday, unless that would leave the month.
         let is_nearest_workday = match weekday {

@@ -64,7 +64,8 @@ impl Schedule {
                 // A skipped reading fires as the period begins.
                 return Some(start.max(reading - offset));
             }
-            (start, passed) = (end, passed.max(end + offset));
+            start = end;
+            passed = passed.max(end + offset);
         }
         None
     }

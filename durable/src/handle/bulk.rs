@@ -73,9 +73,11 @@ fn map_key(bytes: &[u8], of_type: &str) -> Value {
 fn row_line(index: &RowIndex, row: &Entry) -> Option<Value> {
     let (sort, rest) = row.key.get(PREFIX..)?.split_first()?;
     let (name, key) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
-    let (name, key) = (str::from_utf8(name).ok()?, &key[1..]);
+    let name = str::from_utf8(name).ok()?;
+    let key = &key[1..];
     let place: [Field; 2] = if *sort == b'l' {
-        let (number, bounds) = (u64::from_be_bytes(key.try_into().ok()?), index.logs.get(name)?);
+        let number = u64::from_be_bytes(key.try_into().ok()?);
+        let bounds = index.logs.get(name)?;
         (number >= bounds.first).then(|| [("log", name.into()), ("number", number.into())])?
     } else {
         let layout = index.layouts.get(format!("map/{name}").as_str());
@@ -104,7 +106,8 @@ impl Durables {
         let (node, _) = self.with_store(kind)?;
         require_own_store(node)?;
         let ListPage { ids, next } = ids_under(node, kind, prefix, after, false).await?;
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut bytes = 0;
         for ids in ids.chunks(BATCH) {
             let bodies = bodies(node, kind, ids).await?;
             for (id, body) in ids.iter().zip(bodies) {
@@ -174,13 +177,15 @@ impl Durables {
         if !(1..=MAX_KEY).contains(&key.len()) {
             return Err(invalid(format!("the key has {} bytes: give one of 1 to {MAX_KEY}", key.len())));
         }
-        let (typed, timeout) = (&node.state.kinds[number], timeout.unwrap_or(TIMEOUT));
+        let typed = &node.state.kinds[number];
+        let timeout = timeout.unwrap_or(TIMEOUT);
         let encoded = message.map(|json| typed.encode_json(json, false)).transpose();
         let encoded = encoded.map_err(|problem| invalid(format!("the message does not fit: {problem}")))?;
         let request = message.map(|json| request_digest("", &encode_value(json)));
 
         // Each child's line so far, and whether the child gets a request.
-        let (mut lines, mut requests) = (Vec::<(Vec<Field>, bool)>::new(), Vec::new());
+        let mut lines = Vec::<(Vec<Field>, bool)>::new();
+        let mut requests = Vec::new();
         for ids in ids.chunks(BATCH) {
             let bodies = bodies(node, kind, ids).await?;
             for (id, body) in ids.iter().zip(bodies) {

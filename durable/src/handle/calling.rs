@@ -83,7 +83,8 @@ impl DurableLayer {
         Extras { principal, must_exist, is_brief }: Extras,
     ) -> Result<Bytes, DurableError> {
         let about = |error: DurableError| error.about(self.state.names[address.kind], address.id.as_str());
-        let (mut metered, mut awaited) = (self.state.reporter.meter(&self.layer, address), None);
+        let mut metered = self.state.reporter.meter(&self.layer, address);
+        let mut awaited = None;
         let mut numbered = || {
             let (guard, key) = Awaited::new(self, address);
             awaited = Some(guard);

@@ -150,13 +150,16 @@ impl Durables {
     pub async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<Vec<ChildId>, DurableError> {
         let (node, kind) = self.with_store(kind)?;
         require_own_store(node)?;
-        let (space, limit) = (node.state.config.kinds[kind].space.clone(), limit.min(LONGEST_PAGE));
-        let (mut listing, mut ids) = (Listing { space, after: after.cloned(), limit, with_deleted: false }, Vec::new());
+        let space = node.state.config.kinds[kind].space.clone();
+        let limit = limit.min(LONGEST_PAGE);
+        let mut listing = Listing { space, after: after.cloned(), limit, with_deleted: false };
+        let mut ids = Vec::new();
         // Each page has a timeout of its own, since a store may have to pass over any number of deleted children.
         loop {
             let ListPage { ids: more, next } = node.ask_store(node.state.storage.heads().list_page(&listing)).await?;
             ids.extend(more);
-            (listing.after, listing.limit) = (next, limit.saturating_sub(ids.len()));
+            listing.after = next;
+            listing.limit = limit.saturating_sub(ids.len());
             if listing.after.is_none() || listing.limit == 0 {
                 return Ok(ids);
             }
@@ -249,7 +252,8 @@ impl Durables {
     }
 
     pub(super) async fn record(&self, kind: &str, id: &str) -> Result<Option<Record>, DurableError> {
-        let ((node, _), (_, address)) = (self.with_store(kind)?, self.address(kind, id)?);
+        let (node, _) = self.with_store(kind)?;
+        let (_, address) = self.address(kind, id)?;
         require_own_store(node)?;
         let found = load(node, address.kind, &[address.id]).await?.pop().flatten();
         found.map(|(_, body)| read_head(&body)).transpose().map_err(|error| error.about(kind, id))

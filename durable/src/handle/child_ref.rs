@@ -180,7 +180,8 @@ impl<D: Durable> DurableRef<D> {
     where
         D: Publisher,
     {
-        let (query, began) = (self.encode(query)?, self.node.layer.now());
+        let query = self.encode(query)?;
+        let began = self.node.layer.now();
         let fails = |kind, text: &str| DurableError::new(kind, text).about(D::KIND, self.address.id.as_str());
         // Subscribing comes first, so that no change falls between the query and the subscription.
         let mut updates = self.subscribe().await?;

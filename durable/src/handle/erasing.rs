@@ -96,9 +96,12 @@ pub struct ErasurePage {
 impl ErasurePage {
     /// Adds a later page to this one.
     pub fn append(&mut self, later: Self) {
-        (self.live, self.deleted) = (self.live + later.live, self.deleted + later.deleted);
-        (self.unsent, self.parked) = (self.unsent + later.unsent, self.parked + later.parked);
-        (self.pending, self.next) = (self.pending + later.pending, later.next);
+        self.live = self.live + later.live;
+        self.deleted = self.deleted + later.deleted;
+        self.unsent = self.unsent + later.unsent;
+        self.parked = self.parked + later.parked;
+        self.pending = self.pending + later.pending;
+        self.next = later.next;
         self.inbox += later.inbox;
         if let Some((first, last)) = later.range {
             self.range = Some((self.range.take().map_or(first, |(earlier, _)| earlier), last));
@@ -159,7 +162,8 @@ impl Durables {
             next = None;
         }
         for ids in ids.chunks(BATCH) {
-            let (bodies, mut visits) = (bodies(node, kind, ids).await?, Vec::new());
+            let bodies = bodies(node, kind, ids).await?;
+            let mut visits = Vec::new();
             for (id, body) in ids.iter().zip(bodies) {
                 visits.push(self.visit(node, kind, id, body, erasure.confirmed));
             }
@@ -190,7 +194,8 @@ impl Durables {
     ) -> Result<ErasurePage, DurableError> {
         let Some(body) = body else { return Ok(ErasurePage::default()) };
         let head = read_head(&body).ok();
-        let (found, is_erased) = (ErasurePage::of(id, head.as_ref()), head.as_ref().is_some_and(Record::is_erased));
+        let found = ErasurePage::of(id, head.as_ref());
+        let is_erased = head.as_ref().is_some_and(Record::is_erased);
         let head = head.unwrap_or_default();
         let Ok(address) = node.kind(kind).map(|kind| Address::new(kind, id.clone())) else {
             return Ok(if is_erased && !head.rows.exists() { ErasurePage::default() } else { found });

@@ -67,8 +67,8 @@ async fn inbox_page(
     only_parked: bool,
     after: u64,
 ) -> Result<Vec<InboxMessage>, DurableError> {
-    let (kind, prefix) = (kind.map(str::to_owned), prefix.to_owned());
-    let read = InboxRead::List { after, kind, prefix, only_parked, limit: 1_000, bytes: 1 << 20 };
+    let kind = kind.map(str::to_owned);
+    let read = InboxRead::List { after, kind, prefix: prefix.to_owned(), only_parked, limit: 1_000, bytes: 1 << 20 };
     Ok(node.ask_store(node.state.storage.inbox()?.messages(node.layer.hub().id().as_str(), &read)).await?)
 }
 
@@ -78,7 +78,9 @@ pub(crate) async fn erase_inbox(node: &DurableLayer, kind: &str, erasure: &Erasu
     if node.state.storage.inbox().is_err() {
         return Ok(0);
     }
-    let (kind, mut after, mut count) = ((kind != INBOX).then_some(kind), 0, 0);
+    let kind = (kind != INBOX).then_some(kind);
+    let mut after = 0;
+    let mut count = 0;
     loop {
         let mut page = inbox_page(node, kind, &erasure.prefix, false, after).await?;
         let Some(last) = page.last() else { return Ok(count) };

@@ -75,7 +75,8 @@ impl Durables {
     /// # Errors
     /// The same as for `Durables::info`.
     pub async fn recent_events(&self, kind: &str, id: &str, limit: u8) -> Result<Vec<(u64, Value)>, DurableError> {
-        let ((node, address), mut found) = (self.address(kind, id)?, Vec::new());
+        let (node, address) = self.address(kind, id)?;
+        let mut found = Vec::new();
         if node.state.config.kinds[address.kind].keep_events.is_zero() {
             return Ok(found);
         }
@@ -103,8 +104,8 @@ impl Durables {
         timeout: Option<Duration>,
     ) -> Result<Value, DurableError> {
         let (node, address) = self.address(kind, id)?;
-        let (typed, invalid) =
-            (&node.state.kinds[address.kind], |text| DurableError::new(ErrorKind::Invalid, text).about(kind, id));
+        let typed = &node.state.kinds[address.kind];
+        let invalid = |text| DurableError::new(ErrorKind::Invalid, text).about(kind, id);
         let what = if call.is_some() { "message" } else { "query" };
         let bytes = typed
             .encode_json(json, call.is_none())

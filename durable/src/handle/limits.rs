@@ -45,7 +45,8 @@ impl Durables {
     /// When this node has no such activity, a limit is zero, or some nodes do not speak protocol 6: nothing has changed.
     /// When the store fails: the change may have been stored.
     pub async fn change_limits(&self, activity: &str, change: impl Fn(&mut Limits)) -> Result<(), DurableError> {
-        let (node, known) = (self.open_node()?, self.activities());
+        let node = self.open_node()?;
+        let known = self.activities();
         require_own_store(node)?;
         let Some(mut limits) = known.iter().find(|it| it.name == activity).map(|it| it.overrides) else {
             let names = Vec::from_iter(known.iter().map(|it| it.name));
@@ -59,7 +60,8 @@ impl Durables {
         }
         require_protocol_6(node)?;
         node.change_control(|control| control.change_limits(activity, &change)).await?;
-        let (hub, limits) = (node.layer.hub().id(), node.state.host.settings().overrides(activity));
+        let hub = node.layer.hub().id();
+        let limits = node.state.host.settings().overrides(activity);
         tracing::info!(%hub, activity, ?limits, "an operator has changed the limits of an activity");
         Ok(())
     }

@@ -69,7 +69,8 @@ impl Durables {
         let (node, kind) = self.with_store(kind)?;
         require_own_store(node)?;
         let until_ms = node.layer.wall_clock_ms().saturating_add(millis(REMIND_EVERY + REMIND_EVERY / 4));
-        let (space, shards) = (node.state.config.kinds[kind].space.clone(), (0..=u8::MAX).collect());
+        let space = node.state.config.kinds[kind].space.clone();
+        let shards = (0..=u8::MAX).collect();
         let due = node
             .ask_store(node.state.storage.heads().due(&Scan { space, shards, until_ms, after, limit: PAGE }))
             .await?;
@@ -88,7 +89,8 @@ impl Durables {
     /// # Errors
     /// When the kind is unknown, the store fails, or the record cannot be read.
     pub async fn messages(&self, kind: &str, id: &str, after: Option<u64>) -> Result<Vec<SentMessage>, DurableError> {
-        let ((node, address), from) = (self.address(kind, id)?, after.map_or(0, |after| after.saturating_add(1)));
+        let (node, address) = self.address(kind, id)?;
+        let from = after.map_or(0, |after| after.saturating_add(1));
         let ranges = [message_name(from), report_name(from)].map(names_from);
         let record = self.record_with(kind, id, &ranges, PAGE).await?.unwrap_or_default();
         let outbox = &record.outbox;
@@ -97,7 +99,8 @@ impl Durables {
         let end = if record.spilled.is_some() { ends[0].min(ends[1]) } else { u64::MAX };
         let unsent = outbox.messages.range(from..).map(|(number, sent)| SentMessage::new(*number, sent, false));
         let parked = outbox.parked.range(from..).map(|(number, sent)| SentMessage::new(*number, sent, true));
-        let (mut messages, mut last) = (unsent.chain(parked).collect::<Vec<_>>(), u64::MAX);
+        let mut messages = unsent.chain(parked).collect::<Vec<_>>();
+        let mut last = u64::MAX;
         let key = |number| record.rows.key(&rows::parked_key(number)).filter(|_| outbox.parked_rows > 0);
         if let Some((from, to)) = key(from).zip(key(u64::MAX)) {
             for entry in node.read_rows(&address, Select::Ascending(from, to), PAGE).await?.entries {

@@ -39,7 +39,8 @@ impl Durables {
 
     async fn find_key(&self, kind: &str, id: &str, record: Record, key: &str) -> Result<Option<Seen>, DurableError> {
         let Record { mut keys, rows, .. } = record;
-        let ((node, address), name) = (self.address(kind, id)?, CallKey::Named(key.into()));
+        let (node, address) = self.address(kind, id)?;
+        let name = CallKey::Named(key.into());
         if let Some(row) = rows.key(&named_key(key)).filter(|_| keys.find(&name).is_none()) {
             for entry in node.read_rows(&address, Select::Keys(vec![row]), 1).await?.entries {
                 keys.move_in(&entry.key[PREFIX..], &entry.value).map_err(unreadable)?;

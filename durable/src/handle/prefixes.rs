@@ -22,8 +22,8 @@ pub(super) async fn ids_under(
 ) -> Result<ListPage, DurableError> {
     let invalid = |problem| DurableError::new(ErrorKind::Invalid, problem);
     let first = Selector::Prefix(prefix).first().map_err(invalid)?.filter(|exact| Some(exact) > after);
-    let (space, after) = (space(node.layer.hub().id().as_str(), kind), first.as_ref().or(after).cloned());
-    let listing = Listing { space, after, limit: PAGE, with_deleted };
+    let space = space(node.layer.hub().id().as_str(), kind);
+    let listing = Listing { space, after: first.as_ref().or(after).cloned(), limit: PAGE, with_deleted };
     let ListPage { ids, next } = node.ask_store(node.state.storage.heads().list_page(&listing)).await?;
     let is_under = |id: &ChildId| id.as_str().starts_with(prefix);
     Ok(ListPage { ids: first.into_iter().chain(ids).take_while(is_under).collect(), next: next.filter(is_under) })

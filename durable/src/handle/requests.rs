@@ -58,7 +58,8 @@ impl Durables {
     }
 
     async fn dismiss(&self, kind: &str, id: &str, request: &str, fails: bool) -> Result<bool, DurableError> {
-        let ((node, address), about) = (self.address(kind, id)?, |error: DurableError| error.about(kind, id));
+        let (node, address) = self.address(kind, id)?;
+        let about = |error: DurableError| error.about(kind, id);
         let request = request_id(request).map_err(about)?;
         let record = self.record_with(kind, id, &[names_from(request_name(request))], 1).await?;
         let Some(mut pending) = record.and_then(|mut it| it.pending.remove(&request)) else {
@@ -73,7 +74,8 @@ impl Durables {
         }
         let is_found = !node.request(&address, Ask::Dismiss { request, fails }, TIMEOUT).await?.is_empty();
         if is_found {
-            let (hub, request) = (node.layer.hub().id(), pending.name.as_str());
+            let hub = node.layer.hub().id();
+            let request = pending.name.as_str();
             tracing::warn!(%hub, kind, id, request, fails, "an operator has ended a request");
         }
         Ok(is_found)

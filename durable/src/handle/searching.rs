@@ -50,7 +50,8 @@ impl Durables {
         let busy =
             || DurableError::new(ErrorKind::Overloaded, "too many searches wait on this node: send fewer at once");
         let _permit = node.layer.within(TIMEOUT / 3, node.state.side_reads.permit_search()).await.ok_or_else(busy)?;
-        let (name, declared) = (node.state.names[kind], node.state.kinds[kind].declared_index());
+        let name = node.state.names[kind];
+        let declared = node.state.kinds[kind].declared_index();
         read.versions = IndexVersions::default().alike(name, declared, &read.name);
         let mut found = node.ask_store(node.state.storage.index()?.search(&read)).await?;
         if found.is_partial {
@@ -80,7 +81,9 @@ impl Durables {
             let text = "indexes begin once all nodes speak protocol 5: upgrade or forget the other nodes";
             return Err(DurableError::new(ErrorKind::Store, text));
         }
-        let (ids, began, mut step) = (self.list(kind, after, PAGE).await?, node.layer.now(), Reindexed::default());
+        let ids = self.list(kind, after, PAGE).await?;
+        let began = node.layer.now();
+        let mut step = Reindexed::default();
         for batch in ids.chunks(BATCH) {
             self.maintenance().map_or(Ok(()), |reason| Err(reason.error()))?;
             reindex(node, number, batch.to_vec(), &mut step).await?;
@@ -119,7 +122,9 @@ async fn reindex(
     step: &mut Reindexed,
 ) -> Result<(), DurableError> {
     for _ in 0..ATTEMPTS {
-        let (found, terms, mut writes) = (load(node, kind, &ids).await?, node.terms(), Vec::new());
+        let found = load(node, kind, &ids).await?;
+        let terms = node.terms();
+        let mut writes = Vec::new();
         for (id, (expected, body)) in ids.drain(..).zip(found).filter_map(|(id, found)| Some((id, found?))) {
             let indexed = async {
                 let head = Record::decode(&body).map_err(|refusal| refusal.text)?;

@@ -72,9 +72,13 @@ where
     let about = |error: DurableError| error.about(kind, address.id.as_str());
     let shard =
         node.shard_id(kind, &address.id).map_err(|error| about(DurableError::new(ErrorKind::Invalid, error)))?;
-    let (owned, child, known) = (node.clone(), address.clone(), Arc::new(Mutex::new(Known::None)));
+    let owned = node.clone();
+    let child = address.clone();
+    let known = Arc::new(Mutex::new(Known::None));
     let check = move || -> Task<Option<Position>> {
-        let (node, child, known) = (owned.clone(), child.clone(), known.clone());
+        let node = owned.clone();
+        let child = child.clone();
+        let known = known.clone();
         Box::pin(async move { stored_position(&node, &child, &known).await.ok() })
     };
     let replays = after.is_some() || !node.state.config.kinds[address.kind].keep_events.is_zero();
@@ -86,9 +90,11 @@ where
             let unknown = Mutex::default();
             let head = persist(node, || stored_position(node, address, &unknown));
             let head = node.layer.within(deadline.since(node.layer.now()), head).await.flatten();
-            let (owned, child) = (node.clone(), address.clone());
+            let owned = node.clone();
+            let child = address.clone();
             let read = move |after| -> Task<_> {
-                let (node, child) = (owned.clone(), child.clone());
+                let node = owned.clone();
+                let child = child.clone();
                 Box::pin(async move { persist(&node, || stored_events(&node, &child, after)).await })
             };
             return head.map(|head| subscription.replaying(head, after, read)).ok_or_else(|| about(slow()));
@@ -143,7 +149,8 @@ pub(super) async fn stored_events(
     let Some((from, to)) = key(first).zip(key(u64::MAX)).filter(|_| is_behind) else {
         return Ok((head, Vec::new()));
     };
-    let (mut before, mut events) = (head, Vec::new());
+    let mut before = head;
+    let mut events = Vec::new();
     for entry in node.read_rows(address, Select::Ascending(from, to), PAGE).await?.entries {
         let Some(Name::Event(at)) = Name::of(&entry.key[PREFIX..]) else { break };
         if events.is_empty() {

@@ -81,7 +81,8 @@ impl Search {
             Bound::Excluded(value) => (None, Some(value)),
             Bound::Unbounded => (None, None),
         };
-        let ((from, above), (to, below)) = (split(range.start_bound()), split(range.end_bound()));
+        let (from, above) = split(range.start_bound());
+        let (to, below) = split(range.end_bound());
         Self { name: name.to_owned(), from, above, to, below, ..Self::default() }
     }
 
@@ -128,7 +129,8 @@ impl Search {
         let (mut from, mut below) = self.bounds()?;
         let mut ids = (!self.id_prefix.is_empty()).then(|| self.id_prefix.clone()..beyond(&self.id_prefix));
         if let Some(ids) = ids.take_if(|_| from.0 == below.0) {
-            (from.1, below.1) = (from.1.max(ids.start), below.1.min(ids.end));
+            from.1 = from.1.max(ids.start);
+            below.1 = below.1.min(ids.end);
         }
         if let Some(cursor) = &self.after {
             let (value, id) =
@@ -138,7 +140,8 @@ impl Search {
                 false => from = from.max((value, successor(&id))),
             }
         }
-        let (name, is_descending) = (self.name.clone(), self.descending);
+        let name = self.name.clone();
+        let is_descending = self.descending;
         Ok(IndexRead {
             space,
             version,
@@ -177,7 +180,8 @@ impl Search {
     /// The page for the store's answer to [`Search::read`].
     pub(crate) fn page(&self, found: IndexPage, config: &Config, kind: usize) -> Result<SearchPage, DurableError> {
         // Rule 74: a child without the current index would be missed in silence.
-        let (mut hits, is_partial) = (found.hits, found.is_partial);
+        let mut hits = found.hits;
+        let is_partial = found.is_partial;
         if is_partial && !self.partial {
             let kind = config.kinds[kind].name;
             let text = format!(

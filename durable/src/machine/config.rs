@@ -119,7 +119,8 @@ pub(crate) struct Policy {
 #[cfg(test)]
 impl Policy {
     pub(crate) const fn for_test(name: &'static str, timeout_s: u64, attempts: u32, at_once: usize) -> Self {
-        let (timeout, backoff) = (Duration::from_secs(timeout_s), Duration::from_secs(1));
+        let timeout = Duration::from_secs(timeout_s);
+        let backoff = Duration::from_secs(1);
         let limits = Limits { rate: None, concurrency: None, is_paused: false };
         Self { name, timeout, attempts, backoff, at_once, limits, has_notices: false }
     }

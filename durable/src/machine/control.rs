@@ -201,7 +201,8 @@ impl Control {
     pub(crate) fn end_maintenance(&mut self, token: Option<u64>) {
         let needs_operator = matches!(self.reason(), Some(Maintenance::Moved | Maintenance::Held));
         if token.is_none_or(|token| self.is_held_by(token) && !needs_operator) {
-            (self.maintenance, self.finishing) = (None, None);
+            self.maintenance = None;
+            self.finishing = None;
         }
     }
 
@@ -359,7 +360,8 @@ impl Controller {
 
     pub(crate) fn written(&mut self, now: Now, version: Version, control: Control) {
         self.see(now, Some(version), control);
-        (self.stranger.2, self.has_lost_limits) = (true, false);
+        self.stranger.2 = true;
+        self.has_lost_limits = false;
     }
 
     /// `None` before the first read.
@@ -368,7 +370,8 @@ impl Controller {
         let keep_keys =
             config.kinds.iter().map(|kind| control.keep_keys.get(kind.name).copied().map(Duration::from_millis));
         let clock = Some((control.clock_ms.saturating_add(millis(SLACK)), *at));
-        let (limits, holds_attempts) = (control.limits().clone(), control.finishing.is_some());
+        let limits = control.limits().clone();
+        let holds_attempts = control.finishing.is_some();
         Some(Settings { mark: control.mark(), has_rows, clock, keep_keys: keep_keys.collect(), limits, holds_attempts })
     }
 

@@ -127,7 +127,9 @@ pub(crate) struct Job {
 
 impl Job {
     pub(crate) fn new(record: &Record, work: Work) -> Self {
-        let (state, published, logs) = (record.state.clone(), record.position().number, record.rows.logs.clone());
+        let state = record.state.clone();
+        let published = record.position().number;
+        let logs = record.rows.logs.clone();
         Self { state, published, logs, layouts: record.rows.layouts.clone(), work, call: None, principal: None }
     }
 }

@@ -124,7 +124,8 @@ impl Permits {
             for policy in &kind.activities {
                 let pool = activities.entry(policy.name).or_default();
                 pool.at_once = policy.at_once;
-                (pool.own, pool.limits) = (policy.limits, policy.limits);
+                pool.own = policy.limits;
+                pool.limits = policy.limits;
                 pool.kinds.insert(index);
             }
         }
@@ -237,7 +238,8 @@ impl Permits {
     /// Rule 90: puts the children that have moved first, where a stop or a limit of the cluster holds up those that stay.
     /// One that stays then delays no referral.
     pub(super) fn prefer_moved(&mut self, kind: usize) {
-        let (is_stopping, hosted) = (self.runners.stopping.contains(&kind), &self.hosted);
+        let is_stopping = self.runners.stopping.contains(&kind);
+        let hosted = &self.hosted;
         let held = self.activities.iter_mut().filter(|(_, pool)| is_stopping || pool.limits != Limits::default());
         for queue in held.filter_map(|(_, pool)| pool.queues.get_mut(&kind)) {
             queue.make_contiguous().sort_by_key(|waiter| hosted.contains(&(kind, waiter.child.shard)));

@@ -102,7 +102,8 @@ impl Relay {
         let mut begun = Vec::new();
         for (kind, lane) in self.lanes.iter_mut().enumerate() {
             let page: Vec<_> = firsts.iter().filter(|first| first.kind == self.config.kinds[kind].name).collect();
-            let (mut bytes, mut has_more) = (lane.rounds.values().sum::<usize>(), page.len() >= self.config.sizes.page);
+            let mut bytes = lane.rounds.values().sum::<usize>();
+            let mut has_more = page.len() >= self.config.sizes.page;
             for first in page {
                 let is_ready = is_due(now, first.retry_ms);
                 if is_ready {
@@ -177,7 +178,8 @@ impl Relay {
     /// The change to the first message of a round that was not taken, unless the next round can simply try it again.
     pub(crate) fn judge(&self, now: Now, kind: usize, round: &[InboxMessage], fates: &[Fate]) -> Option<InboxChange> {
         let at = fates.iter().position(|fate| !matches!(fate, Fate::Taken))?;
-        let (message, mut retry) = (round.get(at)?, Schedule { at_ms: 0, attempts: round.get(at)?.attempts });
+        let message = round.get(at)?;
+        let mut retry = Schedule { at_ms: 0, attempts: round.get(at)?.attempts };
         retry.postpone(now.wall_ms);
         let is_rejected = fates[at].rejection().is_some();
         let (parked, error) = match &fates[at] {

@@ -173,7 +173,8 @@ impl Repeat {
         if !self.has_key {
             self.longest_attempt += LONGEST_ATTEMPT;
         }
-        (self.cause, self.pause) = (Some(error), (pause * 2).min(LONGEST_PAUSE));
+        self.cause = Some(error);
+        self.pause = (pause * 2).min(LONGEST_PAUSE);
         Continue(pause)
     }
 

@@ -54,7 +54,9 @@ impl Scanner {
     }
 
     pub(super) fn stop(&mut self) {
-        (self.next, self.pass, self.oldest) = (None, None, None);
+        self.next = None;
+        self.pass = None;
+        self.oldest = None;
     }
 
     /// When the scanner wants its next page.
@@ -98,7 +100,8 @@ impl Scanner {
     }
 
     pub(super) fn failed(&mut self, now: Now) {
-        (self.is_asking, self.pass) = (false, None);
+        self.is_asking = false;
+        self.pass = None;
         self.next = self.next.map(|_| now.time + AFTER_FAILURE);
         self.oldest = self.oldest.map(|(at_ms, _)| (at_ms, None));
     }

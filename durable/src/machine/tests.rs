@@ -41,7 +41,9 @@ pub(super) fn send(to: &str, bytes: usize) -> Order {
 fn with_rows() -> Record {
     let mut record = Record::default();
     record.rows.key_to_put(b"p", 0, || 1);
-    (record.rows.keys_until_ms, record.outbox.parked_rows, record.outbox.resend.at_ms) = (u64::MAX, 1, u64::MAX);
+    record.rows.keys_until_ms = u64::MAX;
+    record.outbox.parked_rows = 1;
+    record.outbox.resend.at_ms = u64::MAX;
     record
 }
 
@@ -313,7 +315,10 @@ fn few_alarms_run_at_once_and_each_is_postponed_first() {
 
 #[test]
 fn timers_displace_idle_children_and_later_timers() {
-    let mut bench = Bench::new(|config| (config.budget.bytes, config.sizes.page) = (10_000, 1));
+    let mut bench = Bench::new(|config| {
+        config.budget.bytes = 10_000;
+        config.sizes.page = 1;
+    });
     bench.wake("a");
     let later = (0..100).map(|id| Due(15_000, address(&id.to_string()).id));
     bench.input(Input::Scanned(0, Ok(later.collect())));
@@ -378,7 +383,10 @@ fn a_message_to_oneself_waits_until_the_one_before_is_stored_as_applied() {
 
 #[test]
 fn the_two_rows_of_a_call_do_not_evict_each_other() {
-    let mut bench = Bench::new(|config| (config.sizes.page, config.sizes.rows) = (1, 1));
+    let mut bench = Bench::new(|config| {
+        config.sizes.page = 1;
+        config.sizes.rows = 1;
+    });
     bench.enable_rows();
     bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 0, redeliver: false });
     bench.found("a", &with_rows());
@@ -459,7 +467,10 @@ fn a_report_comes_before_an_overdue_alarm() {
 
 #[test]
 fn waiting_senders_leave_room_for_their_receivers() {
-    let mut bench = Bench::new(|config| (config.budget.children, config.sizes.alarms) = (4, 1));
+    let mut bench = Bench::new(|config| {
+        config.budget.children = 4;
+        config.sizes.alarms = 1;
+    });
     let mut record = Record::default();
     record.apply(send("z", 1), 0, || 1);
     bench.input(Input::Scanned(0, Ok(["a", "b", "c", "d"].map(|id| Due(0, address(id).id)).into())));
@@ -519,7 +530,8 @@ fn a_shard_that_ends_finishes_its_writes_and_passes_other_calls_back() {
 
 #[test]
 fn a_node_offers_to_host_until_its_store_has_failed_for_30_s() {
-    let (mut health, at) = (Health::default(), Time::from_millis);
+    let mut health = Health::default();
+    let at = Time::from_millis;
     health.probed(at(0), Err(down()));
     assert!(!health.offers(at(0)), "it has never reached the store");
     health.probed(at(1), Ok(StoreId(1)));
@@ -549,7 +561,9 @@ fn an_interrupted_attempt_keeps_its_deadline() {
     let mut bench = Bench::new(|config| config.kinds[0].activities.push(policy));
     bench.enable_rows();
     let mut pending = Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000);
-    (pending.stage, pending.retry.at_ms, pending.retry.attempts) = (Stage::Running(7), 45_000, 1);
+    pending.stage = Stage::Running(7);
+    pending.retry.at_ms = 45_000;
+    pending.retry.attempts = 1;
     let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
     record.pending.insert(1, pending);
     let result = Err(ActivityError::unknown("its node has left"));

@@ -56,7 +56,8 @@ impl Throttle {
 
     pub(super) fn reserve(&mut self) {
         invariant!(self.has_tokens(1), "rule 100: a permit is taken without a token: {self:?}");
-        (self.credit, self.reserved) = (self.credit.saturating_sub(TOKEN), self.reserved + 1);
+        self.credit = self.credit.saturating_sub(TOKEN);
+        self.reserved += 1;
     }
 
     /// The attempt of a reserved token begins.

@@ -68,7 +68,8 @@ impl<'a> Probe<'a> {
     }
 
     fn learn(self, halt: Halt) -> Halt {
-        let (name, is_on_the_way) = (bare(self.name), self.path.is_some_and(|path| !path.is_empty()));
+        let name = bare(self.name);
+        let is_on_the_way = self.path.is_some_and(|path| !path.is_empty());
         let mut refusals = self.prober.refusals.borrow_mut();
         let refusals = refusals.entry(name).or_default();
         match halt {
@@ -209,9 +210,10 @@ impl<'a> Deserializer<'a> for Probe<'a> {
     }
 
     fn deserialize_struct<V: Visitor<'a>>(self, _: &'static str, fields: Names, visitor: V) -> Result<V::Value, Halt> {
-        let (first, name) = (self.arrive(Form::Struct(fields))?, bare(self.name));
-        let (again, required) =
-            (first.filter(|step| matches!(step, Step::Twice(_))), self.prober.required(name, fields));
+        let first = self.arrive(Form::Struct(fields))?;
+        let name = bare(self.name);
+        let again = first.filter(|step| matches!(step, Step::Twice(_)));
+        let required = self.prober.required(name, fields);
         let others = required.iter().copied().map(Step::Field).filter(|step| Some(*step) != first);
         match visitor.visit_map(self.parts(first.into_iter().chain(again).chain(others).collect())) {
             Err(Halt::Missing(field)) if !required.contains(&field) => {

@@ -155,7 +155,8 @@ impl Prober {
 /// This runs in production, so it invents no value, and sees neither a map's values nor a tuple's later elements.
 pub(crate) fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
     let prober = Prober { invents_nothing: true, ..Prober::default() };
-    let (mut paths, mut words) = (vec![Vec::new()], String::new());
+    let mut paths = vec![Vec::new()];
+    let mut words = String::new();
     while let Some(path) = paths.pop() {
         let form = prober.look::<T>(&path).map_or(Form::Opaque, |(form, _)| form);
         words += &if form == Form::Opaque { format!("{versions:?}") } else { format!("{form:?}") };

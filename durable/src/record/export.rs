@@ -214,7 +214,8 @@ impl<'a> Collector<'a> {
         if page.version != Some(self.version) {
             return None;
         }
-        let (from, last) = (self.next.take()?, page.entries.last().filter(|_| read.is_full(&page.entries)));
+        let from = self.next.take()?;
+        let last = page.entries.last().filter(|_| read.is_full(&page.entries));
         self.next = self.after(&from, last.map(|entry| &*entry.key));
         for entry in page.entries.into_iter().filter(|entry| self.terms.keeps_events || is_counted(entry)) {
             let key = entry.key.clone();
@@ -285,7 +286,9 @@ impl Record {
 
     /// The record without its index and its account of rows, after [`Record::fold`] has taken them all.
     pub(crate) fn folded(mut self) -> Self {
-        (self.rows, self.outbox.parked_rows, self.index) = (RowIndex::default(), 0, None);
+        self.rows = RowIndex::default();
+        self.outbox.parked_rows = 0;
+        self.index = None;
         self.unspill();
         self
     }

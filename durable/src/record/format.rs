@@ -94,7 +94,8 @@ impl Record {
         let callers = Converted(&self.keys.callers, |it| (it.expires_ms, it.floor, &it.outcomes));
         let named = Converted(&self.keys.named, |it| (it.expires_ms, &it.outcome));
         let outbox = (sender, next, resend, Converted(messages, |it| (&it.to, &it.message)));
-        let (plain, config) = ((&self.state, &self.alarms, (callers, named), outbox), bincode::config::standard());
+        let plain = (&self.state, &self.alarms, (callers, named), outbox);
+        let config = bincode::config::standard();
         // The results can be ignored: these types always encode, and writing to a `Vec` cannot fail.
         let _ = bincode::serde::encode_into_std_write(plain, bytes, config);
         if let Some(published) = self.published {

@@ -55,7 +55,8 @@ impl Terms {
         let [until_ms, kept_ms] = [1, 2].map(|times| self.expiry_ms.saturating_add(times * RESTORED_MESSAGES_MS));
         let extend = |sent: &mut Sent| {
             if (1..until_ms).contains(&sent.until_ms) {
-                (sent.since_ms, sent.until_ms) = (self.wall_ms, until_ms);
+                sent.since_ms = self.wall_ms;
+                sent.until_ms = until_ms;
             }
         };
         for (name, value, expires_ms) in &mut part.rows {
@@ -68,7 +69,8 @@ impl Terms {
                 && *expires_ms < Some(kept_ms)
                 && let Ok(caller) = decode_value::<Caller>(value)
             {
-                (*value, *expires_ms) = (encode_value(&Caller { expires_ms: kept_ms, ..caller }), Some(kept_ms));
+                *value = encode_value(&Caller { expires_ms: kept_ms, ..caller });
+                *expires_ms = Some(kept_ms);
             }
         }
         let End::Head(head, _) = &mut part.end else { return };
@@ -119,8 +121,11 @@ impl Terms {
             _ => return None,
         };
         // An importing head has no due time, because no node could do its work.
-        (head.is_importing, head.imported, head.rows.clean_at_ms) = (true, Some(part.start), None);
-        let (mut steps, mut puts) = (Vec::new(), Vec::new());
+        head.is_importing = true;
+        head.imported = Some(part.start);
+        head.rows.clean_at_ms = None;
+        let mut steps = Vec::new();
+        let mut puts = Vec::new();
         for (name, mut value, expires_ms) in part.rows {
             Item::edit(&name, &mut value, |item| {
                 if let Item::Request(_, pending) = item {
@@ -182,14 +187,18 @@ impl Terms {
     fn renewed(&self, mut head: Record, emptied: Record, random: u128) -> Record {
         let exported = std::mem::replace(&mut head.rows, emptied.rows);
         if head.rows.exists() {
-            (head.rows.logs, head.rows.keys_until_ms) = (exported.logs, exported.keys_until_ms);
+            head.rows.logs = exported.logs;
+            head.rows.keys_until_ms = exported.keys_until_ms;
             head.rows.layouts = exported.layouts;
             head.rows.logs.values_mut().for_each(|bounds| bounds.cleaned = bounds.first);
             // The first clean-up finds the time of the next.
             head.rows.clean_by(self.expiry_ms);
         }
         if self.mark < Mark::Six {
-            head.pending.values_mut().for_each(|pending| (pending.runner, pending.abandoned_ms) = (None, 0));
+            head.pending.values_mut().for_each(|pending| {
+                pending.runner = None;
+                pending.abandoned_ms = 0;
+            });
             head.pending.values_mut().for_each(|pending| pending.notice = None);
         }
         head.pending.values_mut().for_each(Self::doubt);
@@ -261,9 +270,11 @@ mod tests {
 
     /// A child that has sent and published this many times.
     fn child(times: u64) -> Record {
-        let (mut record, id) = (Record::default(), "z".parse().unwrap());
+        let mut record = Record::default();
+        let id = "z".parse().unwrap();
         record.apply(Order::Send { kind: "k".into(), id, message: "m".into() }, 0, || 7);
-        (record.outbox.next, record.published) = (times, Some(Published { epoch: 7, count: times, expires_ms: 9 }));
+        record.outbox.next = times;
+        record.published = Some(Published { epoch: 7, count: times, expires_ms: 9 });
         record
     }
 
@@ -281,7 +292,8 @@ mod tests {
 
     #[test]
     fn receivers_outlast_the_messages_of_an_old_backup() {
-        let (terms, mut old) = (Terms { wall_ms: 1 << 40, expiry_ms: 1 << 40, ..TERMS }, child(1));
+        let terms = Terms { wall_ms: 1 << 40, expiry_ms: 1 << 40, ..TERMS };
+        let mut old = child(1);
         let caller = Caller { expires_ms: 20, floor: 3, ..Caller::default() };
         old.outbox.messages.values_mut().for_each(|sent| sent.until_ms = 10);
         old.keys.callers.insert(1, caller.clone());
@@ -290,7 +302,8 @@ mod tests {
         let rows = vec![row(crate::record::rows::caller_key(2)), row(crate::record::rows::named_key("k"))];
         let mut part = Part { start: Default::default(), rows: rows.clone(), end: End::Head(old.into(), 2) };
         terms.prolong(&mut part);
-        let (head, kept_ms) = (part.head().unwrap(), terms.expiry_ms + 2 * RESTORED_MESSAGES_MS);
+        let head = part.head().unwrap();
+        let kept_ms = terms.expiry_ms + 2 * RESTORED_MESSAGES_MS;
         let kept = Caller { expires_ms: kept_ms, ..caller.clone() };
         assert_eq!(head.outbox.messages[&0].until_ms, terms.expiry_ms + RESTORED_MESSAGES_MS);
         assert_eq!((&head.keys.callers[&1], head.rows.keys_until_ms), (&kept, kept_ms));
@@ -299,7 +312,8 @@ mod tests {
 
     #[test]
     fn a_store_gets_no_format_3_before_it_is_enabled() {
-        let (terms, mut child) = (Terms { mark: Mark::Plain, ..TERMS }, child(1));
+        let terms = Terms { mark: Mark::Plain, ..TERMS };
+        let mut child = child(1);
         let part = |child: &Record| terms.fit(Part::decode(&child.encode(true)).unwrap());
         let steps = terms.import(part(&child).unwrap(), Present::Unreadable, &mut || 8).unwrap();
         assert_eq!(steps[0].0.as_ref().unwrap().body[3], 2);

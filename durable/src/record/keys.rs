@@ -126,7 +126,8 @@ impl Keys {
     }
 
     pub(crate) fn insert(&mut self, key: &CallKey, outcome: Outcome, identity: Option<Identity>, expires_ms: u64) {
-        let (digest, origin) = (identity.map(|it| it.0), identity.and_then(|it| it.1));
+        let digest = identity.map(|it| it.0);
+        let origin = identity.and_then(|it| it.1);
         let name = if let CallKey::Named(name) = key { name.len() } else { ENTRY };
         self.at_most = self.at_most.map(|bytes| bytes + ENTRY + name + outcome.size());
         match key {

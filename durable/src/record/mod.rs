@@ -278,7 +278,8 @@ impl Record {
                 (self.state, self.alarms, self.pending) = Default::default();
                 self.rows.delete_data(wall_ms, random);
                 if let Some(spilled) = &mut self.spilled {
-                    (spilled.alarms, spilled.requests) = (0, 0);
+                    spilled.alarms = 0;
+                    spilled.requests = 0;
                     spilled.prune();
                 }
             }

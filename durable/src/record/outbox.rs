@@ -174,7 +174,8 @@ impl Outbox {
 
     /// Gives that count to the first message for each receiver, after a load.
     pub(crate) fn restore_attempts(&mut self) {
-        let (attempts, mut seen) = (self.resend.attempts, BTreeSet::new());
+        let attempts = self.resend.attempts;
+        let mut seen = BTreeSet::new();
         let plain = self.messages.values_mut().filter(|sent| attempts > 0 && sent.until_ms == 0);
         plain.filter(|sent| seen.insert(sent.to.clone())).for_each(|sent| sent.retry.attempts = attempts);
     }
@@ -188,7 +189,8 @@ impl Outbox {
     }
 
     pub(crate) fn backlog(&self) -> Backlog {
-        let (failed, parked) = (self.messages.values().find(|sent| sent.retry.attempts > 0), self.parked_len());
+        let failed = self.messages.values().find(|sent| sent.retry.attempts > 0);
+        let parked = self.parked_len();
         let parked_since_ms = (parked > 0).then_some(self.parked_since_ms);
         Backlog { unsent_since_ms: failed.map(|sent| sent.since_ms), parked, parked_since_ms }
     }

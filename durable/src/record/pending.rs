@@ -94,7 +94,9 @@ pub(crate) enum Stage {
 impl Pending {
     pub(crate) fn new(name: &str, request: Bytes, target: Target, since_ms: u64, until_ms: u64) -> Self {
         let at_ms = if matches!(target, Target::Child(..)) { until_ms } else { since_ms };
-        let (name, stage, retry) = (name.into(), Stage::Waiting, Schedule { at_ms, attempts: 0 });
+        let name = name.into();
+        let stage = Stage::Waiting;
+        let retry = Schedule { at_ms, attempts: 0 };
         let (error, perhaps, is_cancelled, runner, abandoned_ms) = Default::default();
         Self {
             name,
@@ -148,16 +150,21 @@ impl Pending {
 
     /// Lets an activity wait for its next attempt.
     pub(crate) fn wait_until(&mut self, at_ms: u64) {
-        (self.stage, self.retry.at_ms, self.runner) = (Stage::Waiting, at_ms, None);
+        self.stage = Stage::Waiting;
+        self.retry.at_ms = at_ms;
+        self.runner = None;
     }
 
     pub(crate) fn end(&mut self, result: Result<Bytes, FailureKind>, wall_ms: u64) {
         if result.is_ok() {
-            (self.error, self.notice) = (String::new(), None);
+            self.error = String::new();
+            self.notice = None;
         }
         // Rule 79: an abandoned attempt may still take effect, so the child must not undo the activity yet.
         let at_ms = if result.is_ok() { wall_ms } else { wall_ms.max(self.abandoned_ms) };
-        (self.stage, self.retry, self.runner) = (Stage::Ended(result), Schedule { at_ms, attempts: 0 }, None);
+        self.stage = Stage::Ended(result);
+        self.retry = Schedule { at_ms, attempts: 0 };
+        self.runner = None;
     }
 
     /// Whether an attempt may still land.
@@ -175,7 +182,9 @@ impl Pending {
     }
 
     pub(crate) fn fail_by_operator(&mut self, wall_ms: u64) {
-        (self.error, self.perhaps, self.notice) = (BY_OPERATOR.to_owned(), true, None);
+        self.error = BY_OPERATOR.to_owned();
+        self.perhaps = true;
+        self.notice = None;
         self.end(Err(FailureKind::Failed), wall_ms);
     }
 

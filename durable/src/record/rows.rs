@@ -194,7 +194,8 @@ impl RowIndex {
 
     /// The stored key for a row that is about to be written.
     pub(crate) fn key_to_put(&mut self, name: &[u8], wall_ms: u64, random: impl FnOnce() -> u128) -> Bytes {
-        let (area, generation) = (Area::of(name), self.generation(Area::of(name)));
+        let area = Area::of(name);
+        let generation = self.generation(Area::of(name));
         if generation.number == 0 {
             generation.number = fresh(wall_ms, random());
         }
@@ -234,7 +235,8 @@ impl RowIndex {
 
     pub(super) fn set_log(&mut self, name: SmolStr, first: u64, next: u64) {
         let bounds = self.logs.entry(name).or_default();
-        (bounds.first, bounds.next) = (first, next);
+        bounds.first = first;
+        bounds.next = next;
     }
 
     /// Brings the next clean-up forward to this time, unless it is earlier already.

@@ -51,7 +51,8 @@ fn format_2_keeps_its_bytes() {
 
 /// A record with something in every field of format 3.
 fn extended() -> Record {
-    let (mut record, retry) = (whole(), Schedule { at_ms: 6_500, attempts: 2 });
+    let mut record = whole();
+    let retry = Schedule { at_ms: 6_500, attempts: 2 };
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
     record.keys.insert(&CallKey::Named("order-18".into()), Outcome::Reply("ok".into()), Some((77, None)), 8_500);
     record.keys.set_failing(9, Failing { number: 3, retry, error: "it has panicked".into() }, 9_900);
@@ -66,7 +67,9 @@ fn extended() -> Record {
         record.rows.key_to_put(&name, 3_000, || 6);
     }
     record.apply(Order::Log { name: "lines".into(), first: 4, next: 9 }, 0, || 0);
-    (record.outbox.parked_rows, record.rows.keys_until_ms, record.is_importing) = (2, 7_700, true);
+    record.outbox.parked_rows = 2;
+    record.rows.keys_until_ms = 7_700;
+    record.is_importing = true;
     record
 }
 
@@ -83,8 +86,8 @@ fn format_3_keeps_its_bytes() {
 
 #[test]
 fn an_index_keeps_its_bytes() {
-    let (mut index, path) =
-        (crate::Index::new(2), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-index.bin"));
+    let mut index = crate::Index::new(2);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-index.bin");
     index.text("status", "7");
     index.integer("total", -7);
     let record = Record { index: Some(index.into()), ..whole() };
@@ -96,7 +99,8 @@ fn pending_requests_keep_their_bytes() {
     use crate::FailureKind::{Cancelled, Failed, Rejected, TimedOut};
     let failures = [Rejected, Failed, TimedOut, Cancelled].map(|kind| Stage::Ended(Err(kind)));
     let stages = [Stage::Queued, Stage::Running(5), Stage::Ended(Ok("paid".into()))].into_iter().chain(failures);
-    let (mut record, asked) = (whole(), Target::Child(ChildId::new("m").unwrap(), 0));
+    let mut record = whole();
+    let asked = Target::Child(ChildId::new("m").unwrap(), 0);
     record.pending.insert(1 << 100, Pending::new("mailer", "hi".into(), asked, 1_000, 9_000));
     for (id, stage) in (1..).zip(stages) {
         let new = Pending::new("charge", "card".into(), Target::Outside("k1".into()), 1_000, u64::MAX);
@@ -118,7 +122,8 @@ fn origins_keep_their_bytes() {
 
 #[test]
 fn principals_keep_their_bytes() {
-    let (mut record, origin) = (extended(), Origin { form: 4, request: None, principal: Some(6) });
+    let mut record = extended();
+    let origin = Origin { form: 4, request: None, principal: Some(6) };
     record.keys.insert(&CallKey::Named("own".into()), Outcome::Reply("ok".into()), Some((77, Some(origin))), 8_500);
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-principal.bin"), record);
 }
@@ -137,22 +142,30 @@ fn layouts_keep_their_bytes() {
 #[test]
 fn an_import_for_protocol_5_drops_origins_and_layouts() {
     let with = |origin: Option<Origin>| {
-        let (mut head, named) = (extended(), CallKey::Named("k".into()));
+        let mut head = extended();
+        let named = CallKey::Named("k".into());
         head.keys.insert(&named, Outcome::Reply("ok".into()), Some((77, origin)), 8_500);
         let rows = head.keys.clone().move_out(0, |_| false).into_iter().map(|it| (it.key, it.value, it.expires_ms));
         head.rows.layouts.extend(origin.map(|_| ("log/lines".into(), Layout { version: 1, ..Layout::default() })));
         export::Part { start: export::Mark::default(), rows: rows.collect(), end: export::End::Head(head.into(), 0) }
     };
-    let (mark, sizes) = (crate::machine::Mark::Rows, crate::simulation::Sizes::REAL);
-    let terms = import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, keeps_events: false, sizes };
+    let terms = import::Terms {
+        wall_ms: 5,
+        expiry_ms: 5,
+        mark: crate::machine::Mark::Rows,
+        has_rows: true,
+        keeps_events: false,
+        sizes: crate::simulation::Sizes::REAL,
+    };
     assert_eq!(terms.fit(with(Some(Origin { form: 4, request: None, principal: None }))), Ok(with(None)));
 }
 
 #[test]
 fn a_record_that_is_full_of_the_smallest_keys_can_be_read() {
-    let (mut record, origin) =
-        (Record::default(), Origin { form: u64::MAX, request: Some(u64::MAX), principal: Some(u64::MAX) });
-    let (name, identity) = (|number: usize| CallKey::Named(format!("{number:04x}").into()), (u64::MAX, Some(origin)));
+    let mut record = Record::default();
+    let origin = Origin { form: u64::MAX, request: Some(u64::MAX), principal: Some(u64::MAX) };
+    let name = |number: usize| CallKey::Named(format!("{number:04x}").into());
+    let identity = (u64::MAX, Some(origin));
     for number in 0..2 * MAX_RECORD / (ENTRY + 4) {
         record.keys.insert(&name(number), Outcome::Reply("".into()), Some(identity), u64::MAX);
     }
@@ -161,7 +174,8 @@ fn a_record_that_is_full_of_the_smallest_keys_can_be_read() {
 
 #[test]
 fn the_order_of_a_list_counts_in_a_request_but_not_in_a_message() {
-    let (there, back) = (encode_value(&vec![vec!["a", "b"]]), encode_value(&vec![vec!["b", "a"]]));
+    let there = encode_value(&vec![vec!["a", "b"]]);
+    let back = encode_value(&vec![vec!["b", "a"]]);
     assert_ne!(request_digest("move", &there), request_digest("move", &back));
     assert_eq!(digest(&there), digest(&back));
 }
@@ -194,7 +208,8 @@ fn calls_are_compared_by_their_requests_and_else_within_one_type() {
 #[test]
 fn a_runner_keeps_its_bytes() {
     let new = Pending::new("charge", "card".into(), Target::Outside("k1".into()), 1_000, u64::MAX);
-    let (mut record, runner) = (whole(), Some(Runner { id: u64::MAX - 1, check_ms: 6_000 }));
+    let mut record = whole();
+    let runner = Some(Runner { id: u64::MAX - 1, check_ms: 6_000 });
     record.pending.insert(1, Pending { stage: Stage::Running(5), runner, abandoned_ms: 5_000, ..new });
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-runner.bin"), record);
 }
@@ -241,8 +256,8 @@ fn rows_keep_their_bytes() {
     let line = |it: &crate::store::Entry| {
         format!("{} {:?} [{}]\n", hex(&record.rows.key(&it.key).unwrap()), it.expires_ms, hex(&it.value))
     };
-    let (text, path) =
-        (entries.iter().map(line).collect::<String>(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rows-1.txt"));
+    let text = entries.iter().map(line).collect::<String>();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rows-1.txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &text).unwrap();
     }
@@ -254,7 +269,8 @@ fn rows_keep_their_bytes() {
 /// A head whose queues are in rows, and an item for each agenda.
 fn spilled() -> (Record, Vec<spill::Item>) {
     use spill::{Item, Lane};
-    let (mut head, asked) = (whole(), Target::Child(ChildId::new("m").unwrap(), 0));
+    let mut head = whole();
+    let asked = Target::Child(ChildId::new("m").unwrap(), 0);
     let sent = Sent { ask: Some(1), ..head.outbox.messages[&0].clone() };
     let charge = Pending::new("charge", "card".into(), Target::Outside("k1".into()), 1_000, 9_000);
     let failing = Lane { numbers: vec![0], more: Some(4), at_ms: 6_000, is_failing: true };
@@ -270,7 +286,9 @@ fn spilled() -> (Record, Vec<spill::Item>) {
     ];
     items.iter().for_each(|item| head.move_out(item));
     let spilled = head.spilled.as_mut().unwrap();
-    (spilled.due_ms, spilled.failing_since_ms, spilled.tried_ms) = (1_000, Some(900), Some(800));
+    spilled.due_ms = 1_000;
+    spilled.failing_since_ms = Some(900);
+    spilled.tried_ms = Some(800);
     head.rows.key_to_put(b"u", 0, || 6);
     head.rows.end_events(Position { epoch: 7, number: 2 }, 3_000);
     (head, items)
@@ -301,8 +319,14 @@ fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
     let (head, items) = spilled();
     let rows = items.iter().flat_map(|item| item.names().map(move |name| (name, encode_value(item), None))).collect();
     let part = export::Part { start: export::Mark::default(), rows, end: export::End::Head(head.into(), 0) };
-    let (mark, sizes) = (crate::machine::Mark::Rows, crate::simulation::Sizes::REAL);
-    let terms = import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, keeps_events: false, sizes };
+    let terms = import::Terms {
+        wall_ms: 5,
+        expiry_ms: 5,
+        mark: crate::machine::Mark::Rows,
+        has_rows: true,
+        keeps_events: false,
+        sizes: crate::simulation::Sizes::REAL,
+    };
     let fitted = terms.fit(part.clone()).unwrap();
     let head = fitted.head().unwrap();
     assert_eq!((fitted.rows.len(), head.spilled.is_some(), head.outbox.messages[&0].ask), (0, false, None));

@@ -79,7 +79,9 @@ impl Comparison {
             (Shape::Samples(written), Shape::Samples(read)) => self.samples(place, written, read),
             _ if is_blob(written) && is_blob(read) => {}
             _ => {
-                let ((writer, reader), written, read) = (self.names(), named(written), named(read));
+                let (writer, reader) = self.names();
+                let written = named(written);
+                let read = named(read);
                 let text = format!(
                     "{writer} writes {written}, and {reader} reads {read}: keep the type, and add a field or variant"
                 );

@@ -119,7 +119,8 @@ impl Release {
         if last.format != FORMAT {
             return Err(invalid(format!("it has format {}, not {FORMAT}", last.format)));
         }
-        let (this, mut found) = (self.description()?, Vec::new());
+        let this = self.description()?;
+        let mut found = Vec::new();
         let mut report = |fault: Fault, place: &str, text: String| found.push((fault, Problem::new(place, text)));
         for (way, writer, reader) in [(Way::Forward, &last, &this), (Way::Back, &this, &last)] {
             let fault = way.fault(Fault::New);
@@ -166,7 +167,8 @@ impl Release {
     }
 
     fn description(&self) -> Result<Description, Problems> {
-        let (mut parts, mut problems) = (BTreeMap::new(), self.mistakes.clone());
+        let mut parts = BTreeMap::new();
+        let mut problems = self.mistakes.clone();
         for (place, part) in &self.parts {
             let (shape, found) = (part.describe)(&self.samples);
             problems.extend(found.lacking.iter().map(|name| {
@@ -215,7 +217,8 @@ fn conversion(
         part.rewrite(version, bytes)
             .unwrap_or_else(|| Err(format!("`{migrate}` has panicked for a value of version {version}")))
     };
-    let (misfits, mut found) = (shapes(Way::Forward, false, place, &last.shape, &this.shape), Vec::new());
+    let misfits = shapes(Way::Forward, false, place, &last.shape, &this.shape);
+    let mut found = Vec::new();
 
     if let Some(error) = values.iter().find_map(|value| read(old.version, value).err()) {
         let text = format!(
@@ -300,14 +303,16 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
         report(place, format!("its rows have versions from the kind: {remedy}"));
     }
     let Some((declared, _)) = part.index.filter(|_| old.index_version > 0) else { return };
-    let (mut names, mut changed) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut changed = BTreeSet::new();
     for (value, before) in &last.values {
         let Some((before, now)) = before.as_ref().zip(part.index(old.version, &unhex(value))) else { continue };
         changed.extend(before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name)).cloned());
         names.extend(now.into_keys());
     }
     for name in names {
-        let (place, version) = (format!("{}/index/{name}", place.trim_end_matches("/state")), old.index_version);
+        let place = format!("{}/index/{name}", place.trim_end_matches("/state"));
+        let version = old.index_version;
         let is_listed = declared.names.iter().any(|(listed, _)| *listed == name);
         if changed.contains(&name) && declared.since(&name) <= version {
             report(

@@ -228,8 +228,10 @@ impl<D: Durable> Types<D> {
         key: &'static str,
         has_key: fn(&[u8]) -> bool,
     ) -> Self {
-        let (table, kind) = (table.comparing(), (D::VERSION, D::READS));
-        let ((version, reads), has_own_version) = (table.versions(kind), table.version.is_some());
+        let table = table.comparing();
+        let kind = (D::VERSION, D::READS);
+        let (version, reads) = table.versions(kind);
+        let has_own_version = table.version.is_some();
         let stored = Stored {
             version,
             reads,

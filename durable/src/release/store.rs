@@ -53,7 +53,9 @@ impl Release {
         let absent =
             || DurableError::new(ErrorKind::Invalid, format!("the store has no hub `{hub}`: check both names"));
         let clock_ms = stored_control(store, hub).await?.ok_or_else(absent)?.clock_ms;
-        let (mut scan, mut records, mut rows) = (Scan { release: self, clock_ms, failures: BTreeMap::new() }, 0, 0);
+        let mut scan = Scan { release: self, clock_ms, failures: BTreeMap::new() };
+        let mut records = 0;
+        let mut rows = 0;
         for kind in &self.kinds {
             let mut listing = Listing { space: space(hub, kind), after: None, limit: BATCH, with_deleted: true };
             loop {
@@ -132,7 +134,8 @@ impl Scan<'_> {
     }
 
     fn request(&mut self, child: Child<'_>, pending: &Pending) {
-        let (kind, name) = (child.0, &pending.name);
+        let kind = child.0;
+        let name = &pending.name;
         let (request, result) = match pending.key() {
             Some(_) => (format!("{kind}/activity/{name}"), format!("{kind}/output/{name}")),
             None => {
@@ -151,7 +154,8 @@ impl Scan<'_> {
         let decoded = match (name.split_first(), Name::of(name)) {
             (Some((sort @ (b'm' | b'l'), rest)), _) => {
                 let mut halves = rest.splitn(2, |byte| *byte == 0);
-                let (table, key) = (halves.next().unwrap_or_default(), halves.next().unwrap_or_default());
+                let table = halves.next().unwrap_or_default();
+                let key = halves.next().unwrap_or_default();
                 let label = format!("{}/{}", if *sort == b'm' { "map" } else { "log" }, String::from_utf8_lossy(table));
                 let layout = head.rows.layouts.get(label.as_str()).cloned().unwrap_or_default();
                 return self.run(child, format!("{}/{label}", child.0), |part| {

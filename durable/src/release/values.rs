@@ -120,7 +120,8 @@ impl Recorded<'_> {
     /// The parts that this release reads as other values. An alias or a new default also changes the bytes, so a change
     /// is a loss only in a number, or if two different values become one. A message may drop a field.
     pub(super) fn lost(&self, rewrite: Rewrite<'_>, is_stored: bool) -> Vec<Problem> {
-        let (mut sources, mut lost) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        let mut sources = BTreeMap::<_, Vec<_>>::new();
+        let mut lost = BTreeSet::new();
         for (old, new) in self.values.iter().filter_map(|it| Tree::of(it).zip(Tree::of(&rewrite(it).ok()?))) {
             sources.entry(new).or_default().push(old);
         }

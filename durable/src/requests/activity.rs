@@ -201,11 +201,11 @@ impl AnyActivity {
             limits: Limits { rate: A::RATE, concurrency: A::CONCURRENCY, is_paused: false },
             has_notices: false,
         };
-        let (type_id, retry_for) = (TypeId::of::<A>(), A::RETRY_FOR);
+        let type_id = TypeId::of::<A>();
         Self {
             type_id,
             policy,
-            retry_for,
+            retry_for: A::RETRY_FOR,
             backoff: A::backoff,
             run: |request, attempt| Box::pin(run::<A>(request, attempt)),
         }

@@ -32,7 +32,9 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
     if stored == written || byte_counts(stored) == byte_counts(written) {
         return None;
     }
-    let (tree, mut tried, mut unknown) = (Tree::of(stored)?, Vec::new(), None);
+    let tree = Tree::of(stored)?;
+    let mut tried = Vec::new();
+    let mut unknown = None;
     tree.changes(Some(&Tree::of(written)?), &mut Vec::new(), &mut |path, part, counterpart| {
         let (sort, name) = match (path.last(), part, counterpart) {
             (Some(Branch::Key(Tree::Text(name))), _, None) if !part.is_blank() => ("field", name),
@@ -96,7 +98,8 @@ impl Distortion {
 /// Whether the type reads a number in `sent` as another one. A repeated division ends at 0, and then looks like trimming.
 fn changes_a_number(sent: &[u8], received: &[u8], rewrite: fn(&[u8]) -> Option<Bytes>) -> bool {
     let Some((sent, received)) = Tree::of(sent).zip(Tree::of(received)) else { return false };
-    let (mut trials, mut is_changed) = (0, false);
+    let mut trials = 0;
+    let mut is_changed = false;
     sent.changes(Some(&received), &mut Vec::new(), &mut |path, part, _| {
         if matches!(part, Tree::Unsigned(_) | Tree::Negative(_)) && !is_changed && trials < MOST_TRIALS {
             trials += 1;

@@ -82,7 +82,8 @@ impl Tree {
                 entries.iter().map(|(key, value)| (Branch::Key(key), value, others.get(key))).collect()
             }
             (Self::List(items), Some(Self::List(others))) if items.len() == others.len() => {
-                let (before, after) = (BTreeSet::from_iter(items), BTreeSet::from_iter(others));
+                let before = BTreeSet::from_iter(items);
+                let after = BTreeSet::from_iter(others);
                 let mut new = others.iter().filter(|item| !before.contains(item));
                 let is_in_order = items.iter().zip(others).all(|(item, other)| item == other || !after.contains(item));
                 let gone = items.iter().enumerate().filter(|(_, item)| !after.contains(item));

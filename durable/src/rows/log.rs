@@ -146,13 +146,15 @@ impl<R: Deref<Target = Rows>, V: DeserializeOwned> LogReader<R, V> {
             Bound::Excluded(number) => *number,
             Bound::Unbounded => u64::MAX,
         };
-        let (numbers, key) = (self.numbers(), |number| log_key(self.log.table.name, number));
+        let numbers = self.numbers();
+        let key = |number| log_key(self.log.table.name, number);
         let range = Select::Ascending(key(from.max(numbers.start)), key(to.min(numbers.end)));
         self.decode(self.rows.range(range, limit).await).await
     }
 
     pub async fn last(&self, limit: usize) -> Vec<(u64, V)> {
-        let (numbers, key) = (self.numbers(), |number| log_key(self.log.table.name, number));
+        let numbers = self.numbers();
+        let key = |number| log_key(self.log.table.name, number);
         let mut entries = self.rows.range(Select::Descending(key(numbers.start), key(numbers.end)), limit).await;
         entries.reverse();
         self.decode(entries).await

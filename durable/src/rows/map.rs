@@ -210,7 +210,8 @@ impl<R: Deref<Target = Rows>, K: MapKey, V: DeserializeOwned> MapReader<R, K, V>
 
     async fn entries(&self, table: Table<V>, range: Select, limit: usize) -> Vec<(K, V)> {
         let layout = layout::<K, V>(&self.rows, table).await;
-        let (entries, prefix) = (self.rows.range(range, limit).await, map_key(table.name, &[]).len());
+        let entries = self.rows.range(range, limit).await;
+        let prefix = map_key(table.name, &[]).len();
         let decode = |entry: Entry| {
             let misfit = || Refusal::new(Why::Unreadable, "has a key of another type: give the new map another name");
             Ok((

@@ -129,7 +129,8 @@ impl Rows {
     /// The stored values of the rows with these names.
     async fn get(&self, names: &[Option<Bytes>]) -> Vec<Option<Bytes>> {
         let unchanged: BTreeSet<_> = names.iter().flatten().filter(|name| !self.changes.contains_key(*name)).collect();
-        let (mut select, mut found) = (Some(Select::Keys(unchanged.into_iter().cloned().collect())), Changes::new());
+        let mut select = Some(Select::Keys(unchanged.into_iter().cloned().collect()));
+        let mut found = Changes::new();
         while let Some(keys) = select.filter(|keys| *keys != Select::Keys(Vec::new())) {
             let page = self.read(keys.clone(), names.len()).await;
             select = page.rest(keys);
@@ -141,7 +142,9 @@ impl Rows {
 
     /// The first rows of a range: at most `limit` and about [`PAGE_BYTES`], and none only if the range is empty.
     async fn range(&self, range: Select, limit: usize) -> Vec<Entry> {
-        let (mut select, mut entries, mut bytes) = (Some(range), Vec::<Entry>::new(), 0);
+        let mut select = Some(range);
+        let mut entries = Vec::<Entry>::new();
+        let mut bytes = 0;
         while let Some(range) = select.filter(|_| entries.len() < limit && bytes < PAGE_BYTES) {
             let wanted = limit - entries.len();
             // Ask for more after a page of removed rows, so that many removals do not cost a read each.

@@ -36,7 +36,8 @@ pub(crate) type Versions = (u32, u32);
 impl<V> Table<V> {
     /// Fails the build if the name is invalid.
     pub(super) const fn new(sort: &'static str, name: &'static str) -> Self {
-        let (bytes, mut at) = (name.as_bytes(), 0);
+        let bytes = name.as_bytes();
+        let mut at = 0;
         while at < bytes.len() && bytes[at].is_ascii_graphic() {
             at += 1;
         }
@@ -57,7 +58,8 @@ impl<V> Table<V> {
     }
 
     pub(super) const fn with_inherited(self, versions: RangeInclusive<u32>) -> Self {
-        let (first, last) = (*versions.start(), *versions.end());
+        let first = *versions.start();
+        let last = *versions.end();
         assert!(first <= last, "`inherited` needs the lower version first");
         let version = if let Some(version) = self.version { version } else { first };
         Self { inherited: (first, last), ..self }.with_version(version)
@@ -109,9 +111,11 @@ impl<V> Table<V> {
     where
         V: DeserializeOwned,
     {
-        let ((own, reads), unreadable) = (self.versions(kind), |text: String| Refusal::new(Why::Unreadable, text));
+        let (own, reads) = self.versions(kind);
+        let unreadable = |text: String| Refusal::new(Why::Unreadable, text);
         let (version, bytes) = stored.split_first_chunk().ok_or_else(|| unreadable("is damaged".to_owned()))?;
-        let (version, is_version_read) = (u32::from_be_bytes(*version), AtomicBool::new(false));
+        let version = u32::from_be_bytes(*version);
+        let is_version_read = AtomicBool::new(false);
         if version > reads {
             let text = format!("has version {version}, and its node reads up to {reads}: upgrade that node");
             return Err(Refusal::new(Why::Newer, text));
@@ -179,7 +183,8 @@ mod tests {
 
     #[test]
     fn only_a_release_that_has_removed_the_conversion_erases_its_record() {
-        let (plain, before) = (Table::<u64>::new("map", "owed"), Layout { migrated: Some(1), ..Layout::default() });
+        let plain = Table::<u64>::new("map", "owed");
+        let before = Layout { migrated: Some(1), ..Layout::default() };
         assert_eq!(plain.write((0, 1), 1, 0, "u32", &before).1.migrated, Some(1));
         assert_eq!(plain.write((2, 2), 2, 0, "u32", &before).1.migrated, None);
     }

@@ -199,7 +199,8 @@ impl InboxTable {
         let mut kinds = LiteMap::new_vec();
         for it in self.of(hub) {
             let sum = kinds.entry(&it.kind).or_insert(InboxBacklog { kind: it.kind.clone(), ..Default::default() });
-            (sum.waiting, sum.parked) = (sum.waiting + u64::from(!it.parked), sum.parked + u64::from(it.parked));
+            sum.waiting = sum.waiting + u64::from(!it.parked);
+            sum.parked = sum.parked + u64::from(it.parked);
             sum.oldest_ms = sum.oldest_ms.into_iter().chain((!it.parked).then_some(it.sent_ms)).min();
         }
         kinds.into_iter().map(|(_, sum)| sum).collect()
@@ -215,13 +216,18 @@ impl InboxTable {
             }
             &InboxChange::Fail { number, attempts, retry_ms, parked, ref error } => {
                 let Some(it) = self.0.get_mut(&at(number)) else { return 0 };
-                (it.attempts, it.retry_ms, it.parked, it.error) = (attempts, retry_ms, parked, Some(error.clone()));
+                it.attempts = attempts;
+                it.retry_ms = retry_ms;
+                it.parked = parked;
+                it.error = Some(error.clone());
                 1
             }
             InboxChange::Retry(numbers) => {
                 let mut retry = |number: u64| {
                     let it = self.0.get_mut(&at(number))?;
-                    (it.attempts, it.retry_ms, it.parked) = (0, 0, false);
+                    it.attempts = 0;
+                    it.retry_ms = 0;
+                    it.parked = false;
                     it.error.take()
                 };
                 numbers.iter().filter_map(|number| retry(*number)).count()

@@ -115,7 +115,8 @@ impl RowPage {
 impl RowRead {
     /// Takes rows that match, in their order, until the page is full. Pulls no further row from the iterator.
     pub fn fill(&self, matching: impl IntoIterator<Item = Entry>) -> Vec<Entry> {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for entry in matching {
             bytes += entry.value.len();
             page.push(if self.value_bytes.is_some() { entry } else { Entry { value: Bytes::new(), ..entry } });
@@ -163,7 +164,8 @@ impl RowWrite {
 
     /// The size of the head and the changes, in bytes.
     pub(crate) fn size(&self) -> usize {
-        let (puts, removals) = (self.puts.iter(), self.removals.iter());
+        let puts = self.puts.iter();
+        let removals = self.removals.iter();
         let rows = puts.map(|put| put.key.len() + put.value.len()).chain(removals.map(Bytes::len));
         self.head.row.as_ref().map_or(0, |row| row.body.len()) + rows.sum::<usize>()
     }

@@ -30,7 +30,8 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
     let name = launch.permit.name();
     let note = |mishap, text| node.note(&address, &Note::Request(name.into(), mishap, text));
     let observe = |result: Option<&_>| {
-        let (observer, key) = (node.state.observer.iter(), node.state.config.key(&address));
+        let observer = node.state.observer.iter();
+        let key = node.state.config.key(&address);
         observer.for_each(|it| it.attempted(&key, name, &launch.key, launch.number, result));
     };
     observe(None);
@@ -91,10 +92,14 @@ async fn custom_backoff_ms(node: &DurableLayer, kind: usize, name: &str, number:
 }
 
 async fn run_attempt(node: &DurableLayer, address: &Address, launch: &Launch) -> Result<Bytes, ActivityError> {
-    let (kind, name, number) = (node.state.names[address.kind], launch.permit.name(), launch.number);
+    let kind = node.state.names[address.kind];
+    let name = launch.permit.name();
+    let number = launch.number;
     let activity = activity(node, address.kind, name);
     let activity = activity.ok_or_else(|| ActivityError::unavailable("`results` no longer declares it"))?;
-    let (env, child, key) = (Env::Node(node.clone()), address.id.clone(), launch.key.clone());
+    let env = Env::Node(node.clone());
+    let child = address.id.clone();
+    let key = launch.key.clone();
     let attempt = Attempt { env, hub: node.layer.hub().clone(), kind, child, key, number };
     let code = (activity.run)(launch.activity.clone(), attempt);
     let guarded = node.layer.guard(activity.policy.timeout, code);

@@ -74,7 +74,8 @@ impl Probing {
             match storage.prepare(&node.layer, config).await {
                 Err(error) if error.trouble() == StoreTrouble::Unreachable || needs_rows => return Err(error),
                 Err(error) if self.rows.is_none() => {
-                    let (hub, text) = (node.layer.hub().id(), error.to_string());
+                    let hub = node.layer.hub().id();
+                    let text = error.to_string();
                     tracing::warn!(target: LOG, %hub, error = text, "the store has no table for rows, so keys can fill a child's record");
                     self.rows = Some(Err(error));
                 }
@@ -144,8 +145,8 @@ impl Probing {
             // An absent node counts as protocol 0.
             let step = awaited_step(&older, &Vec::from_iter(checkup.nodes_below(1).cloned()));
             if older != self.older.0 || step != self.older.1 {
-                let (protocol, held_by) =
-                    (next.protocol(), older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" "));
+                let protocol = next.protocol();
+                let held_by = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
                 tracing::info!(target: LOG, %hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
                 self.older = (older, step);
             }
@@ -169,7 +170,8 @@ impl Probing {
     }
 
     fn warn(&mut self, node: &DurableLayer) {
-        let (hub, warning) = (node.layer.hub().id(), self.controller.warning(node.now()));
+        let hub = node.layer.hub().id();
+        let warning = self.controller.warning(node.now());
         if std::mem::replace(&mut self.warned, warning.as_ref().map(discriminant)) == self.warned {
             return;
         }
@@ -228,7 +230,8 @@ impl Probing {
 
 /// Reports the members that have joined with a protocol from before the store's mark.
 fn report_old_nodes(node: &DurableLayer, control: &Control) {
-    let (protocols, needed) = (node.layer.hub().operator().protocols(), control.mark().protocol());
+    let protocols = node.layer.hub().operator().protocols();
+    let needed = control.mark().protocol();
     let old = Vec::from_iter(protocols.iter().filter(|(_, it)| **it < needed).map(|(node, _)| node.as_str()));
     let problem = match &old[..] {
         _ if control.has_unknown_mark() => "a later release than this node's".to_owned(),

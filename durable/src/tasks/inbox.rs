@@ -49,7 +49,8 @@ fn decode(_: &dyn AnyKind, _: &str) -> Result<Bytes, String> {
 /// Rule 107: applications can send only under the mark of protocol 6, because an older node would neither take their
 /// messages nor copy them.
 pub(super) fn may_have_inbox(node: &DurableLayer) -> bool {
-    let (mark, has_rows) = (node.terms().mark, node.terms().has_rows);
+    let mark = node.terms().mark;
+    let has_rows = node.terms().has_rows;
     cfg!(feature = "json") && mark >= Mark::Six && has_rows && node.state.storage.inbox().is_ok()
 }
 
@@ -68,7 +69,8 @@ pub(super) async fn start_relay(node: &DurableLayer) -> bool {
 
 impl Relaying {
     async fn run(self, mut last: Result<(), StoreError>) {
-        let (node, mut is_logged) = (&self.node, false);
+        let node = &self.node;
+        let mut is_logged = false;
         let Ok(inbox) = node.state.storage.inbox() else { return };
         while node.layer.hub().is_alive() {
             if let Err(error) = &last {
@@ -80,7 +82,8 @@ impl Relaying {
                 last = node.state.storage.change_inbox(&node.layer, &InboxChange::Open).await.map(drop);
                 continue;
             }
-            let (hint, began) = (inbox.hinted(), node.layer.now());
+            let hint = inbox.hinted();
+            let began = node.layer.now();
             last = self.poll(inbox).await;
             is_logged &= last.is_err();
             // Slow polls take at most half of a connection's time.
@@ -95,7 +98,8 @@ impl Relaying {
 
     async fn poll(&self, inbox: &dyn InboxStore) -> Result<(), StoreError> {
         let Self { node, relay, .. } = self;
-        let (hub, state) = (node.layer.hub().id().as_str(), &node.state);
+        let hub = node.layer.hub().id().as_str();
+        let state = &node.state;
         if (0..state.kinds.len()).all(|kind| state.host.hosted_shards(kind) == 0) {
             return Ok(());
         }
@@ -119,7 +123,9 @@ impl Relaying {
     }
 
     async fn pass_on(self, child: Recipient, round: Vec<InboxMessage>) {
-        let (node, kind, mut messages) = (&self.node, child.0, Vec::new());
+        let node = &self.node;
+        let kind = child.0;
+        let mut messages = Vec::new();
         for message in &round {
             // Decoding runs the user's code, which may panic.
             let decoded = node.layer.guard(STORE_TIMEOUT, async { decode(&*node.state.kinds[kind], &message.message) });
@@ -148,8 +154,11 @@ impl Relaying {
         round: &[InboxMessage],
         decoded: &[Result<(ChildId, Bytes), Fate>],
     ) -> Option<usize> {
-        let (node, kind) = (&self.node, child.0);
-        let (mut answers, mut after, mut fates) = (Vec::new(), None, Vec::new());
+        let node = &self.node;
+        let kind = child.0;
+        let mut answers = Vec::new();
+        let mut after = None;
+        let mut fates = Vec::new();
         for (message, decoded) in round.iter().zip(decoded) {
             let Ok((id, bytes)) = decoded.clone() else { break };
             answers.push(self.post(kind, id, message, bytes, &mut after));
@@ -184,7 +193,9 @@ impl Relaying {
 
     fn report(&self, (kind, id): &Recipient, failure: &InboxChange, fates: &[Fate]) {
         let node = &self.node;
-        let (hub, name, now) = (node.layer.hub().id(), node.state.names[*kind], node.layer.now());
+        let hub = node.layer.hub().id();
+        let name = node.state.names[*kind];
+        let now = node.layer.now();
         match failure {
             InboxChange::Fail { number, parked: true, error, .. } => {
                 report_inbox(node, "inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
@@ -215,7 +226,8 @@ impl Relaying {
         message: Bytes,
         after: &mut Option<CallId>,
     ) -> oneshot::Receiver<Answer> {
-        let (state, (sender, answer)) = (&self.node.state, oneshot::channel());
+        let state = &self.node.state;
+        let (sender, answer) = oneshot::channel();
         let form = || *state.fingerprints[kind].get_or_init(|| state.kinds[kind].fingerprint());
         let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None, principal: None }));
         let number = self.node.register(shard_of(&id), Waiter::Post(sender));

@@ -29,7 +29,8 @@ struct Surveyed {
 
 /// One node reports for all kinds, also for those that no node has.
 pub(super) async fn survey_inbox(node: DurableLayer) {
-    let (hub, mut last) = (node.layer.hub(), Surveyed::default());
+    let hub = node.layer.hub();
+    let mut last = Surveyed::default();
     check_inbox(&node, &mut last, false).await;
     while hub.is_alive() {
         node.sleep(SURVEY_EVERY).await;
@@ -81,7 +82,8 @@ async fn check_inbox(node: &DurableLayer, last: &mut Surveyed, counts: bool) -> 
 }
 
 fn report_schema(node: &DurableLayer, found: Inspection, last: &mut Inspection) {
-    let (hub, Inspection { flaw, sql, senders }) = (node.layer.hub().id(), &found);
+    let hub = node.layer.hub().id();
+    let Inspection { flaw, sql, senders } = &found;
     if let Some(flaw) = flaw {
         // Finding `store_schema` (warning): while the [inbox's schema](../durable/inbox.md#roles-and-schemas) has a
         //   flaw
@@ -103,7 +105,8 @@ fn report_schema(node: &DurableLayer, found: Inspection, last: &mut Inspection) 
 
 /// Reports that the store refuses the relay's requests.
 pub(super) fn report_refused_relay(node: &DurableLayer, error: &StoreError, is_logged: bool) {
-    let (hub, text) = (node.layer.hub().id(), error.to_string());
+    let hub = node.layer.hub().id();
+    let text = error.to_string();
     // The survey logs these statements in a form that can be pasted.
     let error = text.split_once("; an administrator").map_or(text.clone(), |(problem, _)| format!("{problem})"));
     if !is_logged {

@@ -74,7 +74,8 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
         end_stand_ins(node).await;
     }
     let kinds = node.state.names.iter().enumerate().filter(|(kind, _)| !(offers && node.state.leaves.has_ceded(*kind)));
-    let (hub, labels) = (node.layer.hub(), kinds.map(|(_, name)| label(identity, name)).collect::<Labels>());
+    let hub = node.layer.hub();
+    let labels = kinds.map(|(_, name)| label(identity, name)).collect::<Labels>();
     match (node.layer.offer_labels(labels, offers).await, maintenance) {
         (Ok(()), _) if offers => {
             tracing::info!(target: LOG, hub = %hub.id(), store = %identity, "this node hosts durable children")
@@ -96,7 +97,8 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
 }
 
 async fn probe_store(node: DurableLayer) {
-    let (hub, mut trouble) = (node.layer.hub(), Trouble::default());
+    let hub = node.layer.hub();
+    let mut trouble = Trouble::default();
     loop {
         let (interval, failure) = {
             let health = node.state.condition.health();
@@ -130,7 +132,8 @@ async fn probe_store(node: DurableLayer) {
 /// Rule 19: every node periodically declares the missing shards, since an operator may stop a shard or the hub may
 /// lose one.
 async fn keep_shards(node: DurableLayer) {
-    let (hub, mut trouble) = (node.layer.hub(), Trouble::default());
+    let hub = node.layer.hub();
+    let mut trouble = Trouble::default();
     if hub.joined().await.is_err() {
         return;
     }
@@ -165,7 +168,8 @@ async fn keep_shards(node: DurableLayer) {
 async fn follow_move(node: &DurableLayer) {
     let former = node.state.probing.try_lock().ok().and_then(|probing| probing.moved_from());
     let Some(former) = former.filter(|_| !node.layer.hub().is_locked()) else { return };
-    let (hub, Survey { missing, foreign, .. }) = (node.layer.hub(), survey(node));
+    let hub = node.layer.hub();
+    let Survey { missing, foreign, .. } = survey(node);
     let is_former = |spec: Arc<ChildSpec>| spec.requires.iter().any(|it| *it == label(former, spec.kind.as_str()));
     // After a failure, the next round tries again.
     if foreign.is_empty() && missing.is_empty() {
@@ -177,7 +181,8 @@ async fn follow_move(node: &DurableLayer) {
 
 /// Stops the shards that are declared for another store, and returns their number.
 pub(crate) async fn adopt_store(node: &DurableLayer) -> Result<usize, DurableError> {
-    let (hub, foreign) = (node.layer.hub(), survey(node).foreign);
+    let hub = node.layer.hub();
+    let foreign = survey(node).foreign;
     if let Some(pid) = foreign.iter().find_map(|id| hub.child(id).pid()) {
         let text = format!("node {} still runs shards of the former store: restart it on the new one first", pid.node);
         return Err(DurableError::new(ErrorKind::OtherStore, text));

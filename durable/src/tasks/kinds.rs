@@ -173,7 +173,8 @@ impl<D: Durable> AnyKind for Typed<D> {
         let scope = layer::spans_are_on().then(|| node.scope(D::KIND, &address.id, &job));
         let running = Box::pin(async move {
             let reader = D::ROWS.then(|| Arc::new(Reader::new(node.clone(), address.clone())));
-            let (env, rows) = (Env::Node(node.clone()), reader.clone().map(Source::Node));
+            let env = Env::Node(node.clone());
+            let rows = reader.clone().map(Source::Node);
             let callback = async { run::<D>(env, address, job, rows).await.unwrap_or_else(Ran::Refused) };
             let ran = match &reader {
                 Some(reader) => node.layer.guard(NEVER, Box::pin(reader.supervise(D::TURN_TIMEOUT, callback))).await,
@@ -222,7 +223,8 @@ pub(crate) async fn run<D: Durable>(
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
     // `migrate_state` drops fields on purpose.
     let may_erase = !matches!(work, Work::Query(_)) && state.as_ref().is_some_and(|state| state.version >= D::VERSION);
-    let (before, mut child) = (state.as_ref().map(|state| state.bytes.clone()), read_state::<D>(state)?);
+    let before = state.as_ref().map(|state| state.bytes.clone());
+    let mut child = read_state::<D>(state)?;
     let unknown = before.as_ref().filter(|_| may_erase).and_then(|stored| unknown_part(stored, &child));
     let rows = Rows::new::<D>(rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);

@@ -44,7 +44,8 @@ impl Stopping {
 
     /// Waits for the running attempts, each for at most its activity's `TIMEOUT`.
     pub async fn attempts_end(&self) {
-        let (node, began) = (&self.0, self.0.layer.now());
+        let node = &self.0;
+        let began = self.0.layer.now();
         let longest = || {
             let running: Vec<_> = node.state.host.permits().filter(|(_, taken, _)| *taken > 0).collect();
             node.state
@@ -83,8 +84,8 @@ impl fmt::Debug for Stopping {
 /// Whether another node can host a kind, and stays.
 fn has_taker(node: &DurableLayer, kind: usize) -> bool {
     let Some(identity) = node.state.condition.identity() else { return false };
-    let (hub, view) =
-        (node.layer.hub(), view(&node.layer, node.terms().mark, &label(identity, node.state.names[kind])));
+    let hub = node.layer.hub();
+    let view = view(&node.layer, node.terms().mark, &label(identity, node.state.names[kind]));
     hub.operator().steering().nodes.iter().any(|(node, steering)| {
         let is_able = view.seats.get(node).is_some_and(|seat| seat.weight > 0 && !seat.is_failing);
         is_able && *node != hub.member().node && steering.labels.iter().all(|label| label != LEAVING)
@@ -98,9 +99,11 @@ pub(super) fn review_runners(node: &DurableLayer) {
 
 /// Keeps the host's runners and this node's labels in step with the hub and with the leaves.
 pub(super) async fn keep_runners(node: DurableLayer) {
-    let (mut is_announced, mut withdrawn) = (false, BTreeSet::new());
+    let mut is_announced = false;
+    let mut withdrawn = BTreeSet::new();
     while node.layer.hub().is_alive() {
-        let (hub_changes, own_changes) = (node.layer.placement_changed(), node.state.leaves.changed());
+        let hub_changes = node.layer.placement_changed();
+        let own_changes = node.state.leaves.changed();
         review_runners(&node);
         let (is_leaving, ceded) = node.state.leaves.intent();
         if is_leaving != is_announced
@@ -174,7 +177,8 @@ fn log_wait(node: &DurableLayer, at_most: Duration) {
 /// Rule 77: a leave waits for the running attempts, and interrupts those that would outlast `until`.
 pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
     begin_leave(&node);
-    let (hub, now) = (node.layer.hub().id(), node.layer.now());
+    let hub = node.layer.hub().id();
+    let now = node.layer.now();
     let wait = until.since(now) - SETTLE.min(until.since(now) / 5);
     log_wait(&node, wait);
     let is_hurried = || node.state.leaves.is_hurried();
@@ -201,7 +205,8 @@ pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
 /// Rule 76: waits until the children that are still queued here have written their records as due.
 async fn store_queues(node: &DurableLayer, until: Time) {
     node.state.leaves.set_ending();
-    let (began, has_queue) = (node.layer.now(), node.state.host.permits().any(|(_, _, queued)| queued > 0));
+    let began = node.layer.now();
+    let has_queue = node.state.host.permits().any(|(_, _, queued)| queued > 0);
     review_runners(node);
     while has_queue && node.layer.hub().is_alive() {
         let children: usize = node.state.host.permits().map(|(_, taken, queued)| taken + queued).sum();

@@ -93,7 +93,9 @@ impl DurableLayer {
 
     /// The terms under which this node imports and exports children.
     pub(crate) fn terms(&self) -> Terms {
-        let (settings, now, config) = (self.state.host.settings(), self.now(), &self.state.config);
+        let settings = self.state.host.settings();
+        let now = self.now();
+        let config = &self.state.config;
         Terms {
             wall_ms: now.wall_ms,
             expiry_ms: settings.expiry_ms(now),
@@ -134,7 +136,8 @@ impl DurableLayer {
         select: Select,
         limit: usize,
     ) -> Result<RowPage, StoreError> {
-        let (key, value_bytes) = (self.state.config.key(address), Some(self.state.config.sizes.record));
+        let key = self.state.config.key(address);
+        let value_bytes = Some(self.state.config.sizes.record);
         self.state.side_reads.rows(&self.layer, RowRead { key, select, limit, value_bytes }).await
     }
 
@@ -199,7 +202,8 @@ impl DurableLayer {
                 }
             }
         };
-        let (now, mut effects) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut effects = Vec::new();
         let tick_at = self.state.host.step(now, input, &mut effects, &publish);
         let is_reply = |effect: &mut _| matches!(effect, Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..));
         for effect in effects.extract_if(.., is_reply) {
@@ -293,7 +297,8 @@ impl DurableLayer {
                 Input::Fetched(addresses, pages)
             }
             Effect::Write(addresses, writes) => {
-                let (began, written) = (self.layer.now(), storage.write(&self.layer, writes).await);
+                let began = self.layer.now();
+                let written = storage.write(&self.layer, writes).await;
                 if written.iter().all(|written| matches!(written, Written::Unknown(_))) {
                     self.state.condition.write_failed();
                 }

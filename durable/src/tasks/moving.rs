@@ -22,7 +22,8 @@ fn is_idle_for_move(node: &DurableLayer) -> bool {
 }
 
 pub(super) async fn announce_idle(node: &DurableLayer) {
-    let (hub, is_idle) = (node.layer.hub(), is_idle_for_move(node));
+    let hub = node.layer.hub();
+    let is_idle = is_idle_for_move(node);
     let steering = hub.operator().steering();
     if steering.nodes.get(&hub.member().node).is_some_and(|it| it.labels.iter().any(|it| it == IDLE) != is_idle) {
         // After a failure, the next probe tries again.
@@ -32,7 +33,8 @@ pub(super) async fn announce_idle(node: &DurableLayer) {
 
 /// The members that may run attempts. A member on another store never learns of the move.
 fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
-    let (own, steering) = (&node.layer.hub().member().node, node.layer.hub().operator().steering());
+    let own = &node.layer.hub().member().node;
+    let steering = node.layer.hub().operator().steering();
     let store = node.state.condition.identity().map(|store| label(store, ""));
     let busy = steering.nodes.iter().filter(|(name, it)| {
         let is_idle = if *name == own { is_idle_for_move(node) } else { it.labels.iter().any(|it| it == IDLE) };
@@ -46,10 +48,13 @@ fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
 
 /// Keeps all nodes from beginning attempts, and waits until they have stored their results. Calls go on meanwhile.
 pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), DurableError> {
-    let (hub, number, deadline) = (node.layer.hub(), node.layer.random_u64(), node.layer.now() + WAIT);
+    let hub = node.layer.hub();
+    let number = node.layer.random_u64();
+    let deadline = node.layer.now() + WAIT;
     node.change_control(|control| control.finishing = Some(number)).await?;
     loop {
-        let (busy, protocols) = (busy_nodes(node), hub.operator().protocols());
+        let busy = busy_nodes(node);
+        let protocols = hub.operator().protocols();
         let is_older =
             |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < STORE_IDLE_SINCE);
         let Some(awaited) = busy.iter().find(|node| !is_older(node)) else {
@@ -59,10 +64,8 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
             return Ok(());
         };
         if node.layer.now() >= deadline {
-            let (problem, remedy) = (
-                "no attempt begins while a move waits, but queued activities still time out",
-                "wait, or end the move's command",
-            );
+            let problem = "no attempt begins while a move waits, but queued activities still time out";
+            let remedy = "wait, or end the move's command";
             node.layer.warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
             let text = format!("node {awaited} still runs activities, whose results a move would lose: try again");
             return Err(DurableError::new(ErrorKind::Overloaded, text));

@@ -77,7 +77,9 @@ impl Reader {
 
     /// Runs a callback for at most `limit`, not counting its reads. Rule 26: an outage must not become its outcome.
     pub(super) async fn supervise(&self, limit: Duration, callback: impl Future<Output = Ran>) -> Ran {
-        let (layer, mut callback, mut timer) = (&self.node.layer, pin!(callback), None);
+        let layer = &self.node.layer;
+        let mut callback = pin!(callback);
+        let mut timer = None;
         let began = layer.now();
         poll_fn(|cx| {
             let polled = callback.as_mut().poll(cx);

@@ -73,9 +73,13 @@ struct Reindexer {
 
 impl Reindexer {
     async fn run(self) {
-        let (hub, name, any) = (self.node.layer.hub(), self.name, Search::equal("_", 0).partial());
+        let hub = self.node.layer.hub();
+        let name = self.name;
+        let any = Search::equal("_", 0).partial();
         let mut failure: Option<(Time, String)> = None;
-        let (mut pass, mut ended, mut pause) = (Pass::default(), self.node.layer.now(), Duration::ZERO);
+        let mut pass = Pass::default();
+        let mut ended = self.node.layer.now();
+        let mut pause = Duration::ZERO;
         while hub.joined().await.is_ok() && hub.is_alive() {
             self.node.sleep(LOOK_EVERY).await;
             let Ok(page) = hub.durables().search(name, &any).await else { continue };
@@ -88,7 +92,8 @@ impl Reindexer {
                 None => {
                     let rested = self.node.layer.now().since(ended);
                     let Some(result) = self.reindex_all(&mut pass).await else { continue };
-                    (ended, pause) = (self.node.layer.now(), next_pause(pause, rested));
+                    ended = self.node.layer.now();
+                    pause = next_pause(pause, rested);
                     failure = match result {
                         Ok(finished) => finished.problem().map(|problem| (ended + RETRY_AFTER, problem)),
                         Err(error) => Some((ended + pause, error.to_string())),
@@ -100,13 +105,15 @@ impl Reindexer {
 
     /// Goes on with a pass until its end or an error. `None` once that is no longer this node's job.
     async fn reindex_all(&self, pass: &mut Pass) -> Option<Result<Pass, DurableError>> {
-        let (hub, name) = (self.node.layer.hub(), self.name);
+        let hub = self.node.layer.hub();
+        let name = self.name;
         while self.leads_reindex().await && self.is_unopposed().await {
             let step = match hub.durables().reindex(name, pass.after.as_ref()).await {
                 Ok(step) => step,
                 Err(error) => return Some(Err(error)),
             };
-            let (written, failed) = (pass.written + step.written, pass.failed + step.failed.len());
+            let written = pass.written + step.written;
+            let failed = pass.failed + step.failed.len();
             let example = pass.example.take().or(step.failed.into_iter().next());
             *pass = Pass { after: step.next, written, failed, example };
             let place = pass.after.as_ref().map_or("its end".to_owned(), |id| format!("`{id}`"));
@@ -121,9 +128,11 @@ impl Reindexer {
 
     /// Whether the hub has its quorum, this node is the first of the kind's hosts, and all others have its version of the index.
     async fn leads_reindex(&self) -> bool {
-        let (hub, name) = (self.node.layer.hub(), self.name);
+        let hub = self.node.layer.hub();
+        let name = self.name;
         let Some(wanted) = self.node.state.condition.identity().map(|store| label(store, name)) else { return false };
-        let (steering, members) = (hub.operator().steering(), hub.members());
+        let steering = hub.operator().steering();
+        let members = hub.members();
         let is_host =
             |node: &NodeId| steering.nodes.get(node).is_some_and(|it| it.labels.iter().any(|it| *it == wanted));
         let mut hosts: Vec<_> = members.iter().map(|member| member.node.clone()).filter(is_host).collect();
@@ -145,7 +154,8 @@ impl Reindexer {
     /// Rule 91: whether this node's proposal of its version stands in the control record. A node beyond a partition is no
     /// member, but shares the store.
     async fn is_unopposed(&self) -> bool {
-        let (name, version) = (self.name, self.version);
+        let name = self.name;
+        let version = self.version;
         if self.node.terms().mark < Mark::Six || self.proposed_version().await == Some(version) {
             return true;
         }
@@ -172,7 +182,8 @@ impl Reindexer {
 
     fn report_progress(&self, progress: &str) {
         let name = self.name;
-        let (message, remedy) = (format!("the reindex of {name} {progress}"), "finish the deployment, and wait");
+        let message = format!("the reindex of {name} {progress}");
+        let remedy = "finish the deployment, and wait";
         self.node.layer.vitals().report(
             self.node.layer.now(),
             REPORT_LASTS,

@@ -28,9 +28,11 @@ const REVIEW_PAUSE: Duration = Duration::from_millis(20);
 const WATCH_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) async fn keep_stand_ins(node: DurableLayer) {
-    let (hub, mut had_any) = (node.layer.hub(), false);
+    let hub = node.layer.hub();
+    let mut had_any = false;
     loop {
-        let (changed, is_alive) = (node.layer.placement_changed(), hub.is_alive());
+        let changed = node.layer.placement_changed();
+        let is_alive = hub.is_alive();
         let next = review(&node);
         if !is_alive {
             return;
@@ -50,7 +52,8 @@ pub(super) async fn keep_stand_ins(node: DurableLayer) {
 
 /// Returns the time of the next review.
 fn review(node: &DurableLayer) -> Time {
-    let (State { config, host, condition, leaves, stand_ins, routes, .. }, layer) = (&*node.state, &node.layer);
+    let State { config, host, condition, leaves, stand_ins, routes, .. } = &*node.state;
+    let layer = &node.layer;
     let around = Surroundings { layer, config, host, condition, leaves };
     stand_ins.review(around, routes, |input| node.input(input)).unwrap_or(layer.now() + REVIEW_EVERY)
 }
@@ -88,7 +91,8 @@ pub(super) async fn end_stand_ins(node: &DurableLayer) {
 
 /// A member that may still stand in, because it has a label of this store (rule 48).
 pub(crate) fn possible_stand_in(node: &DurableLayer) -> Option<NodeId> {
-    let (steering, prefix) = (node.layer.hub().operator().steering(), label(node.state.condition.identity()?, ""));
+    let steering = node.layer.hub().operator().steering();
+    let prefix = label(node.state.condition.identity()?, "");
     let labelled = steering.nodes.iter().find(|(_, it)| it.labels.iter().any(|label| label.starts_with(&prefix)));
     labelled.map(|(node, _)| node.clone())
 }
@@ -109,7 +113,8 @@ pub(crate) fn wait_for_unseen(node: &DurableLayer, purpose: Maintenance) -> Dura
 
 /// Gives this node the label [`FAILING`] while it has no contact with the store.
 pub(super) async fn watch_contact(node: DurableLayer) {
-    let (hub, mut is_announced) = (node.layer.hub(), false);
+    let hub = node.layer.hub();
+    let mut is_announced = false;
     let Ok(test) = Controller::new(hub.id().as_str(), String::new()).map(|it| [it.read()]) else { return };
     while hub.is_alive() {
         let calls_wait = node.state.waiters.unanswered() > 0;

@@ -51,7 +51,8 @@ impl Load {
         let mut load = Self { answers: Vec::new(), has_ended: Arc::default(), callers: JoinSet::new() };
         for id in 0..len {
             let counter = hub.durable_ref::<Counter>(id.to_string().as_str()).unwrap();
-            let (counter, answers) = (counter.with_timeout(Duration::from_secs(60)), Arc::<AtomicU64>::default());
+            let counter = counter.with_timeout(Duration::from_secs(60));
+            let answers = Arc::<AtomicU64>::default();
             let has_ended = load.has_ended.clone();
             load.answers.push(answers.clone());
             load.callers.spawn(async move {

@@ -42,8 +42,10 @@ async fn an_open_sender_delays_only_a_move() {
     let Some(url) = database("inbox_open") else { return };
     let (_node, hub) = start(Postgres::new(&url).unwrap()).await;
     hub.ready().await.unwrap();
-    let (mut slow, mut other) = (connect(&url).await, connect(&pooled(&url)).await);
-    let (late, undone) = (slow.transaction().await.unwrap(), other.transaction().await.unwrap());
+    let mut slow = connect(&url).await;
+    let mut other = connect(&pooled(&url)).await;
+    let late = slow.transaction().await.unwrap();
+    let undone = other.transaction().await.unwrap();
     item("c", "late").send_postgres(&late).await.unwrap();
     item("c", "undone").send_postgres(&undone).await.unwrap();
     undone.rollback().await.unwrap();
@@ -52,7 +54,8 @@ async fn an_open_sender_delays_only_a_move() {
     late.commit().await.unwrap();
     has(&hub, "c", &["quick", "late"]).await;
 
-    let (durables, open) = (hub.durables(), slow.transaction().await.unwrap());
+    let durables = hub.durables();
+    let open = slow.transaction().await.unwrap();
     item("c", "open").send_postgres(&open).await.unwrap();
     other.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
     let token = durables.begin_maintenance(Maintenance::Moved).await.unwrap().token;

@@ -246,7 +246,8 @@ async fn locked_rows_delay_only_their_children() {
         load.advance(0, 1).await;
         let began = Instant::now();
         load.advance(0, 100).await;
-        let (free, began) = (began.elapsed(), Instant::now());
+        let free = began.elapsed();
+        let began = Instant::now();
         let lock = Transaction::begin(&url, "SELECT FROM process_hub_children WHERE id IN ('0', '1') FOR UPDATE");
         load.advance(2, 100).await;
         println!("100 calls each took {free:?}, and {:?} beside two locked rows", began.elapsed());

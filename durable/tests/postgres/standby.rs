@@ -23,7 +23,8 @@ fn cluster(url: &str) -> String {
 /// `reveal` makes a commit visible while it waits for the standby.
 async fn no_reply_before_the_standby_confirms(is_pooled: bool, reveal: impl Fn(&Server)) {
     let Some(primary) = Server::primary() else { return };
-    let (standby, pooler) = (primary.synchronous_standby().await, is_pooled.then(|| primary.pooler()));
+    let standby = primary.synchronous_standby().await;
+    let pooler = is_pooled.then(|| primary.pooler());
     let (_node, hub) = start(Postgres::new(&pooler.as_ref().unwrap_or(&primary).url()).unwrap()).await;
     let cart = cart(&hub, "c").with_timeout(Duration::from_secs(60));
     assert_eq!(cart.ask(add("tea")).await, Ok(1));
@@ -62,7 +63,8 @@ async fn a_cancelled_commit_confirms_nothing_behind_a_pooler() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_standby_is_named_and_leaves_no_commit_waiting() {
     let Some(primary) = Server::primary() else { return };
-    let (standby, pooler) = (primary.synchronous_standby().await, primary.pooler());
+    let standby = primary.synchronous_standby().await;
+    let pooler = primary.pooler();
     let urls = [primary.url(), pooler.url()];
     for url in &urls {
         conformance::run(|| Postgres::new(url).unwrap()).await.unwrap();

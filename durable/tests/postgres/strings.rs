@@ -91,15 +91,17 @@ async fn mean_the_same_as_to_psql() {
         return println!("\nresult: {}", opened.map_or_else(|error| error.to_string(), |_| "ok".to_owned()));
     }
     let (Some(url), Some(self_signed)) = (database("strings"), Server::primary()) else { return };
-    let (dir, home, secret) = (variable("TEST_SERVERS"), tempfile::tempdir().unwrap(), "only-for-tests");
+    let dir = variable("TEST_SERVERS");
+    let home = tempfile::tempdir().unwrap();
+    let secret = "only-for-tests";
     self_signed.set("ssl_key_file", &format!("{dir}/self-signed.key"));
     self_signed.set("ssl_cert_file", &format!("{dir}/self-signed.crt"));
     for role in ["certified", "only_plain", "only_tls", "\"odd one\""] {
         sql(&url, &format!("CREATE ROLE {role} LOGIN SUPERUSER PASSWORD '{secret}'"));
     }
     sql(&url, r#"ALTER ROLE "odd one" PASSWORD 'a b''c\:@'"#);
-    let (standby, role) =
-        (variable("TEST_POSTGRES_STANDBY"), "SELECT count(*) FROM pg_roles WHERE rolname = 'odd one'");
+    let standby = variable("TEST_POSTGRES_STANDBY");
+    let role = "SELECT count(*) FROM pg_roles WHERE rolname = 'odd one'";
     until("the standby has the database", async || sql(&format!("{standby}/postgres"), role) == "1").await;
     std::fs::create_dir(home.path().join(".postgresql")).unwrap();
     std::fs::copy(format!("{dir}/authority.crt"), home.path().join(".postgresql/root.crt")).unwrap();

@@ -132,13 +132,15 @@ pub(crate) async fn costs_grow_linearly<S: StateStore>(connect: impl Fn(&str) ->
             let (node, hub) = start(Counted(connect(&format!("{load}_{size}")), written.clone())).await;
             let began = Instant::now();
             work(&hub, load, size).await;
-            let (took, megabytes) = (began.elapsed().as_secs_f64(), written.load(Ordering::Relaxed) as f64 / 1e6);
+            let took = began.elapsed().as_secs_f64();
+            let megabytes = written.load(Ordering::Relaxed) as f64 / 1e6;
             let memory = memory_stats::memory_stats().map_or(0, |stats| stats.physical_mem >> 20);
             println!("{load}, {size}: {took:.1} s, {megabytes:.1} MB written, {memory} MiB in the process");
             costs.push((took, megabytes));
             node.shutdown().await;
         }
-        let (time, bytes) = (costs[1].0 / costs[0].0, costs[1].1 / costs[0].1);
+        let time = costs[1].0 / costs[0].0;
+        let bytes = costs[1].1 / costs[0].1;
         println!("{load}: ten times the size takes {time:.1} times the time, and {bytes:.1} times the bytes");
         assert!(bytes < 20.0, "{load} writes more than linearly");
     }
@@ -147,7 +149,8 @@ pub(crate) async fn costs_grow_linearly<S: StateStore>(connect: impl Fn(&str) ->
 /// Measures unrelated work beside receivers that hang, and senders that wait for one of them.
 pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
     let (_node, hub) = start(store).await;
-    let (receivers, senders) = (size() / 100, size() / 10 * 4);
+    let receivers = size() / 100;
+    let senders = size() / 10 * 4;
     let send = async |from: String, to: &str, task: Task| {
         worker(&hub, &from).call(Task::Send(to.into(), 0..1, task.into())).await.unwrap();
     };
@@ -200,11 +203,14 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
 
 /// Repeats some work throughout a span, and returns its longest time. The work gets the number of its round.
 async fn longest(span: Duration, work: impl AsyncFn(usize)) -> Duration {
-    let (end, mut longest, mut round) = (Instant::now() + span, Duration::ZERO, 0);
+    let end = Instant::now() + span;
+    let mut longest = Duration::ZERO;
+    let mut round = 0;
     while Instant::now() < end {
         let began = Instant::now();
         work(round).await;
-        (longest, round) = (longest.max(began.elapsed()), round + 1);
+        longest = longest.max(began.elapsed());
+        round += 1;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     longest

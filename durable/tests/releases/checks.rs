@@ -135,7 +135,8 @@ fn cents() -> Map<u32, u64> {
 
 #[test]
 fn careless_changes_are_rejected_with_their_place() {
-    let (card, checked) = (Method::Card { last: 1 }, Checked::Card { last: 1, code: 2 });
+    let card = Method::Card { last: 1 };
+    let checked = Checked::Card { last: 1, code: 2 };
     for (last, this, problem) in [
         (message::<Step>(), message::<Renamed>(), "hook/message::Deliver: this release lacks this variant"),
         (message::<Step>(), message::<Renamed>(), "hook/message::Enqueue: the last release lacks this variant"),
@@ -225,7 +226,8 @@ fn changes_that_keep_the_shape_and_lose_values_are_rejected() {
         (state::<Holds<Vec<u8>>, 10>(), state::<Holds<BTreeSet<u8>>, 110>(), "hook/state.value"),
         (state::<Defaulted, 0>(), state::<Post, 0>(), "hook/state.number"),
     ] {
-        let (last, this) = (last.describe().unwrap(), this.retired("hook/reply"));
+        let last = last.describe().unwrap();
+        let this = this.retired("hook/reply");
         let problems = this.check(&last).expect_err(place);
         assert_eq!(Vec::from_iter(problems.list().iter().map(|it| &it.place)), [place], "{problems}");
         assert_eq!(this.retired(place).check(&last), Ok(()));
@@ -234,7 +236,8 @@ fn changes_that_keep_the_shape_and_lose_values_are_rejected() {
 
 #[test]
 fn a_leftover_waiver_fails_the_test() {
-    let (file, release) = (tempfile::NamedTempFile::new().unwrap(), state::<Post, 110>().one_way("hook/state"));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let release = state::<Post, 110>().one_way("hook/state");
     std::fs::write(&file, state::<Post, 0>().describe().unwrap()).unwrap();
     release.assert_follows(&file);
     std::fs::write(&file, release.describe().unwrap()).unwrap();
@@ -260,7 +263,8 @@ pub(crate) async fn finds_unreadable_values<S: StateStore>(connect: impl Fn() ->
     assert_eq!((checked.result, checked.rows), (Ok(()), 1_201));
     node.shutdown().await;
 
-    let (store, before) = (connect(), versions());
+    let store = connect();
+    let before = versions();
     let careless = Release::new().kind(types::<Numbered, Renamed, Numbered, 1>().map(Map::<u64, u64>::new("owed")));
     let problems = careless.check_store(&store, "shop").await.unwrap().result.unwrap_err();
     let found = problems.list().iter().map(|it| format!("{} {}", it.place, it.text.split(' ').next().unwrap()));

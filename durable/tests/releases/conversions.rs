@@ -137,7 +137,8 @@ fn a_conversion_must_read_each_stored_field() {
         (state::<Converted, 11>(), state::<Converted, 22>(), "state.loans"),
         (rows(queue::<Single>(0)), rows(queue::<Unconverted>(1)), "map/queue.loan"),
     ] {
-        let (this, place) = (this.one_way("book"), format!("book/{field}"));
+        let this = this.one_way("book");
+        let place = format!("book/{field}");
         assert_rejected(&last, &this, &format!("{place}: this release would lose this field"));
         assert_accepted(&last, &this.retired(&place));
     }
@@ -162,7 +163,8 @@ fn a_conversion_that_needs_real_values_takes_them_from_samples() {
 
 #[test]
 fn a_new_shape_needs_a_version_that_the_last_release_refuses() {
-    let (last, remedy) = (state::<Single, 1>(), "needs a `VERSION` above the last release's `READS`, which is 1");
+    let last = state::<Single, 1>();
+    let remedy = "needs a `VERSION` above the last release's `READS`, which is 1";
     for this in [state::<Converted, 11>(), state::<Converted, 12>(), state::<Both, 12>()] {
         assert_rejected(&last, &this.one_way("book"), remedy);
     }

@@ -55,7 +55,8 @@ fn reports(hub: &Hub, words: &str) -> bool {
 }
 
 pub(crate) async fn rolls_out_and_back<S: StateStore>(connect: impl Fn() -> S) {
-    let (on, tries) = (|| Search::equal("status", "on"), || Search::range("tries", 0..));
+    let on = || Search::equal("status", "on");
+    let tries = || Search::range("tries", 0..);
     let (n1, old) = start::<1>("n1", None, connect()).await;
     set(&old, "asleep", 1).await;
     set(&old, "broken", -1).await;

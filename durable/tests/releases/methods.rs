@@ -50,7 +50,8 @@ where
     D::Message: Default,
     D::Query: Default,
 {
-    let (mut number, mut error) = (0, None);
+    let mut number = 0;
+    let mut error = None;
     until("a child is on the other node", async || {
         number += 1;
         let desk = hub.durable_ref::<D>(format!("d{number}")).unwrap();

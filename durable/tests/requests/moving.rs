@@ -6,7 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn a_move_waits_for_the_attempts_of_another_node_and_begins_none() {
-    let (old, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let old = TempDir::new().unwrap();
+    let new = TempDir::new().unwrap();
     let first = Office::open(&old).await;
     first.occupy().await;
     let second = Office::on(node("n2", Some(&first.node)).await, &old).await;

@@ -24,12 +24,14 @@ pub(super) struct Proxy {
 impl Proxy {
     pub(super) fn before(url: &str) -> Self {
         let (place, server) = url.split_once("http://").unwrap();
-        let (listener, state) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<State>>::default());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let state = Arc::<Mutex<State>>::default();
         let proxy = Self { url: format!("{place}http://{}", listener.local_addr().unwrap()), state: state.clone() };
         let server = server.to_owned();
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let (server, state) = (server.clone(), state.clone());
+                let server = server.clone();
+                let state = state.clone();
                 thread::spawn(move || serve(&client, &server, &state));
             }
         });
@@ -52,13 +54,15 @@ fn serve(mut client: &TcpStream, server: &str, state: &Mutex<State>) -> io::Resu
     if let Some((_, status, code)) = state.lock().unwrap().refusal.filter(|(start, ..)| head.starts_with(start)) {
         return client.write_all(&made_up(status, &format!("<Error><Code>{code}</Code></Error>")));
     }
-    let (mut server, mut answer) = (TcpStream::connect(server)?, Vec::new());
+    let mut server = TcpStream::connect(server)?;
+    let mut answer = Vec::new();
     server.write_all(&[head.as_bytes(), &body].concat())?;
     server.read_to_end(&mut answer)?;
     let mut state = state.lock().unwrap();
     if state.ignores_conditions && answer.starts_with(b"HTTP/1.1 412") {
         answer = made_up(200, "");
     }
-    (state.requests, state.answered_bytes) = (state.requests + 1, state.answered_bytes + answer.len());
+    state.requests += 1;
+    state.answered_bytes = state.answered_bytes + answer.len();
     client.write_all(&answer)
 }

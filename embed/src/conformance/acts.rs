@@ -56,7 +56,9 @@ impl World<'_> {
             self.hurry_callers();
             self.run(millis(100))?;
         }
-        let (name, id, hub) = (NAMES[node], self.ids[child].clone(), self.config.id.clone());
+        let name = NAMES[node];
+        let id = self.ids[child].clone();
+        let hub = self.config.id.clone();
         let span = |longest: u64| millis(1 + longest * u64::from(amount) / 255);
         self.hurry_callers();
         match kind {
@@ -140,14 +142,16 @@ impl World<'_> {
         self.probes.add_line(format_args!("A caller starts {id} through {}", NAMES[node]));
         let kind = ChildKind::new("probe").map_err(|error| (Rule::Error, format!("{error}")))?;
         let children = [ChildSpec::new(id, kind, self.last_number.to_le_bytes())].into();
-        let (hub, options) = (self.config.id.clone(), StartOptions { timeout: TIMEOUT, ..StartOptions::default() });
+        let hub = self.config.id.clone();
+        let options = StartOptions { timeout: TIMEOUT, ..StartOptions::default() };
         self.ask(node, Request::Start { hub, children, options }, OpenRequest::Start(child, self.last_number));
         Ok(())
     }
 
     /// Asks `node` to move a child to the first or second of the nodes that do not own it.
     fn migrate(&mut self, node: usize, child: usize, choice: usize) {
-        let (id, hub) = (self.ids[child].clone(), self.config.id.clone());
+        let id = self.ids[child].clone();
+        let hub = self.config.id.clone();
         let owner = self.hub(node).and_then(|hub| hub.owner(&id));
         let mut others = self.hosts.iter().map(|host| &host.name).filter(|name| Some(*name) != owner);
         let Some(to) = others.nth(choice).cloned() else { return };
@@ -187,9 +191,11 @@ impl World<'_> {
 
     /// Lets a node's writes fail or hang, unless its disk was bad just before: the core would call those writes overdue.
     fn break_disk(&mut self, node: usize, fails: bool, span: Duration) {
-        let (now, mut storage) = (self.probes.now, self.hosts[node].files.storage());
+        let now = self.probes.now;
+        let mut storage = self.hosts[node].files.storage();
         if storage.is_bad_until + millis(2_000) < now {
-            (storage.is_bad_until, storage.fails) = (now + span, fails);
+            storage.is_bad_until = now + span;
+            storage.fails = fails;
             let verb = if fails { "fails" } else { "hangs" };
             self.probes.add_line(format_args!("The disk of {} {verb} for {span:?}", NAMES[node]));
         }

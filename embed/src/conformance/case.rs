@@ -104,7 +104,8 @@ impl Case {
     /// Half of the seeds have only planned acts, or only crashes beside them, so that the strictest checks stay on.
     pub(super) fn draw(seed: u64) -> Self {
         let worst = [Kind::Outage, Kind::Stranger, Kind::Outage, Kind::Break][(seed % 4) as usize];
-        let (kinds, mut rng) = (KINDS.partition_point(|(kind, _)| *kind <= worst), ChaCha8Rng::seed_from_u64(!seed));
+        let kinds = KINDS.partition_point(|(kind, _)| *kind <= worst);
+        let mut rng = ChaCha8Rng::seed_from_u64(!seed);
         Self { seed, acts: (0..ACTS).map(|_| Act::new(KINDS[rng.random_range(0..kinds)].0, rng.random())).collect() }
     }
 
@@ -120,7 +121,8 @@ impl Case {
 
     /// Like `from_bytes`, but half of the acts are messages.
     pub(super) fn with_messages(mut bytes: &[u8]) -> Self {
-        let (seed, mut acts) = (bytes.split_off_first().map_or(0, |seed| u64::from(*seed)), Vec::new());
+        let seed = bytes.split_off_first().map_or(0, |seed| u64::from(*seed));
+        let mut acts = Vec::new();
         while let Some((&[kind, numbers @ ..], rest)) = bytes.split_first_chunk::<4>()
             && acts.len() < MAX_SCENARIO_ACTS
         {

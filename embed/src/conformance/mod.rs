@@ -231,7 +231,8 @@ impl Conformance {
         start: Start<'_>,
         summary: &mut Summary,
     ) -> Result<(), Failure> {
-        let (mut world, mut begun) = (World::new(case.seed, self.has_disk, has_scenario, start), 0);
+        let mut world = World::new(case.seed, self.has_disk, has_scenario, start);
+        let mut begun = 0;
         let run = || {
             if *case != Case::lost_peer() {
                 world.form()?;

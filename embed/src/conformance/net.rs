@@ -126,7 +126,8 @@ impl NodeSockets<'_> {
 
 impl Sockets for NodeSockets<'_> {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
-        let (Net { ends, isolated_node: cut, .. }, mut rejected) = (&mut *self.net, Vec::new());
+        let Net { ends, isolated_node: cut, .. } = &mut *self.net;
+        let mut rejected = Vec::new();
         for (number, end) in ends.iter_mut().filter(|(_, end)| end.node == self.node && end.link.is_none()) {
             if end.due(*cut).is_some_and(|at| at <= self.now) {
                 end.arrivals.pop_front();

@@ -70,8 +70,10 @@ fn decode(state: &[u8]) -> Result<(Pid, Vec<u64>), BoxError> {
 impl Probes {
     pub(super) fn new(is_cold: bool) -> Self {
         let mut premises = Premises::new(Faults::Planned);
-        (premises.has_quorum, premises.moves_are_cold) = (true, is_cold);
-        (premises.some_hand_over, premises.all_hand_over) = (true, true);
+        premises.has_quorum = true;
+        premises.moves_are_cold = is_cold;
+        premises.some_hand_over = true;
+        premises.all_hand_over = true;
         let checker = Checker::new(premises.checks());
         let (now, story, broken, stages, busy_until, refuses) = Default::default();
         Self { now, checker, premises, aborted_moves: 0, story, broken, stages, busy_until, failing_method: refuses }
@@ -130,7 +132,8 @@ impl Children for Probes {
     }
 
     fn handle(&mut self, probe: &mut Probe, message: &[u8]) -> Result<Vec<u8>, BoxError> {
-        let (operation, Probe { id, pid, .. }) = (number(message), &*probe);
+        let operation = number(message);
+        let Probe { id, pid, .. } = &*probe;
         let when = match self.stages.get(pid) {
             Some(Stage::Serving) => None,
             Some(Stage::Frozen) => Some("after its state was taken: return the mailbox with `ChildEvent::State`"),

@@ -65,7 +65,8 @@ impl<S: Scenario> Driver for Server<S> {
         let (Request::Call { to, payload, .. } | Request::Cast { to, payload, .. }) = &mut request else {
             return self.node.request(request);
         };
-        let (child, (operation, drawn)) = (to.id().clone(), split(payload));
+        let child = to.id().clone();
+        let (operation, drawn) = split(payload);
         let (choice, bytes) = drawn.split_first().unwrap_or((&0, &[]));
         let message = self.shared.borrow_mut().scenario.message(&child, *choice, bytes);
         *payload = [operation, &message].concat().into();
@@ -75,7 +76,8 @@ impl<S: Scenario> Driver for Server<S> {
     }
 
     fn turn(&mut self, now: Time, sockets: &mut dyn Sockets, probes: &mut Probes) -> Result<Replies, BoxError> {
-        let (mut shared, children) = (self.shared.borrow_mut(), &mut self.children);
+        let mut shared = self.shared.borrow_mut();
+        let children = &mut self.children;
         let effects = self.node.pump(now, sockets, &mut Observed { shared: &mut shared, children, probes })?;
         let is_frame = self.next_frame_at <= now;
         if is_frame {

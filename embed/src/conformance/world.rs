@@ -93,14 +93,16 @@ fn valid<T>(name: Result<T, impl core::fmt::Debug>) -> T {
 
 impl<'a> World<'a> {
     pub(super) fn new(seed: u64, has_disk: bool, has_scenario: bool, start: Start<'a>) -> Self {
-        let (mut rng, is_cold) = (ChaCha8Rng::seed_from_u64(seed), seed % 3 == 2);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let is_cold = seed % 3 == 2;
         let mut config = HubConfig::new(valid(HubId::new("test")));
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
         let mut probes = Probes::new(is_cold);
         probes.add_line(format_args!("The hub has `majority:3`, and {} swap", if is_cold { "cold" } else { "hot" }));
         let host = |name| Host { name: valid(NodeId::new(name)), files: SimFiles::new(rng.random()), process: None };
-        let (hosts, ids) = (NAMES.map(host), ["ann", "bob", "cyd", "dot"].map(|id| valid(ChildId::new(id))));
+        let hosts = NAMES.map(host);
+        let ids = ["ann", "bob", "cyd", "dot"].map(|id| valid(ChildId::new(id)));
         let net = Net::new(rng.random());
         Self {
             start,
@@ -130,13 +132,16 @@ impl<'a> World<'a> {
         self.probes.add_line(format_args!("{name} starts"));
         let mut config = NodeConfig::new(name.clone(), NAMES[node]);
         config.join = NAMES.map(Into::into).into();
-        let (cookie, boot) = (valid(Cookie::new("the secret of the conformance test")), Boot(now.0 / 1_000 + 1));
+        let cookie = valid(Cookie::new("the secret of the conformance test"));
+        let boot = Boot(now.0 / 1_000 + 1);
         let setup = Setup::with_seed(config, self.config.clone(), cookie, boot, self.rng.random());
         files.storage().advance(now);
         let driver = (self.start)(setup, Box::new(files.clone()));
         let driver = driver.map_err(|error| (Rule::Error, format!("{name} cannot start: {error}")))?;
         let (turns, confirmed, listed, open, was_ready, is_leaving, has_left) = Default::default();
-        let (began, wakes_at, runs_from) = (now, Some(now), now);
+        let began = now;
+        let wakes_at = Some(now);
+        let runs_from = now;
         *process = Some(Process {
             driver,
             began_at: began,
@@ -183,7 +188,8 @@ impl<'a> World<'a> {
 
     /// Lets a caller on `node` watch the instance of a child that the node lists.
     pub(super) fn monitor(&mut self, node: usize, child: usize) {
-        let (hub, id) = (self.config.id.clone(), self.ids[child].clone());
+        let hub = self.config.id.clone();
+        let id = self.ids[child].clone();
         let Some(copy) = self.hub(node).and_then(|hub| hub.registry().lookup(&id)?.placements.pop()) else { return };
         let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return };
         let request = process.driver.request(Request::Monitor { hub, id: id.clone(), pid: copy.pid.clone() });
@@ -239,7 +245,8 @@ impl<'a> World<'a> {
             return Ok(());
         };
         files.storage().advance(now);
-        let (age, mut sockets) = (Time::ZERO + now.since(process.began_at), self.net.sockets(now, node));
+        let age = Time::ZERO + now.since(process.began_at);
+        let mut sockets = self.net.sockets(now, node);
         let replies = process.driver.turn(age, &mut sockets, &mut self.probes);
         let replies = replies.map_err(|error| (Rule::Error, format!("the turn of {name} fails: {error}")))?;
         drop(sockets);
@@ -259,7 +266,8 @@ impl<'a> World<'a> {
         }
         if let Some(hub) = core.hub(&self.config.id) {
             process.was_ready |= hub.readiness().is_ok();
-            let (confirmed, succeeded_at) = (hub.confirmed_write(), files.storage().succeeded_at);
+            let confirmed = hub.confirmed_write();
+            let succeeded_at = files.storage().succeeded_at;
             if core::mem::replace(&mut process.confirmed, confirmed) < confirmed
                 && succeeded_at.is_none_or(|at| now.since(at) > MAX_REACTION_TIME)
             {
@@ -295,7 +303,8 @@ impl<'a> World<'a> {
                 (child, Event::Replied { operation, to: number(reply) })
             }
             (Some(OpenRequest::Message(child, operation)), Reply::Call(Err(error))) => {
-                let (was_sound, may_have_been_handled) = (self.probes.broken.is_none(), error.may_have_been_handled());
+                let was_sound = self.probes.broken.is_none();
+                let may_have_been_handled = error.may_have_been_handled();
                 self.probes.record(&self.ids[child], Event::Failed { operation, may_have_been_handled });
                 if let Some((_, text)) = self.probes.broken.as_mut().filter(|_| was_sound) {
                     *text += &format!(" on {node}: {error}");
@@ -314,7 +323,8 @@ impl<'a> World<'a> {
         if self.rng.random_ratio(1, 4) {
             self.probes.busy_until = now + Duration::from_millis(self.rng.random_range(1..60));
         }
-        let (node, child) = (self.rng.random_range(0..NODES), self.rng.random_range(0..CHILDREN));
+        let node = self.rng.random_range(0..NODES);
+        let child = self.rng.random_range(0..CHILDREN);
         if self.takes_messages(node) {
             let is_cast = self.rng.random_ratio(1, 4);
             let len = if self.has_scenario { self.rng.random_range(1..=17) } else { 0 };
@@ -332,7 +342,8 @@ impl<'a> World<'a> {
             return;
         }
         self.last_number += 1;
-        let (hub, to) = (self.config.id.clone(), Target::Child(self.ids[child].clone()));
+        let hub = self.config.id.clone();
+        let to = Target::Child(self.ids[child].clone());
         let payload =
             [&self.last_number.to_le_bytes()[..], if self.has_scenario { bytes } else { &[] }].concat().into();
         let request = match is_cast {

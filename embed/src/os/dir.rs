@@ -52,7 +52,9 @@ impl Files for Dir {
     }
 
     fn replace(&mut self, name: &str, content: Bytes) {
-        let (dir, path, lock) = (self.path.clone(), self.path.join(name), self.lock.clone());
+        let dir = self.path.clone();
+        let path = self.path.join(name);
+        let lock = self.lock.clone();
         let (done, outcome): (Sender<io::Result<()>>, _) = mpsc::channel();
         let unstarted = done.clone();
         let write = move || {

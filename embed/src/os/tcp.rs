@@ -129,7 +129,9 @@ impl Sockets for Tcp {
     }
 
     fn connect(&mut self, link: LinkId, addr: &str) {
-        let (seed, news, is_name) = (Addr::new(addr), self.dial_events.0.clone(), addr.parse::<SocketAddr>().is_err());
+        let seed = Addr::new(addr);
+        let news = self.dial_events.0.clone();
+        let is_name = addr.parse::<SocketAddr>().is_err();
         if is_name && self.reported_hosts.len() < limits::MEMBERS && self.reported_hosts.insert(seed.clone()) {
             drop(news.send(DialEvent::Search(SearchEvent::LookingUp { seed: seed.clone() })));
         }

@@ -62,11 +62,14 @@ fn watches(inputs: &[Input]) -> Vec<RequestId> {
 #[test]
 fn open_watches_travel_and_timers_count_as_dropped() {
     let mut host = Host(crate::fuzz::setup("n", 1).node_and_links().unwrap().0, Instances::new(8), Watchers(vec![]));
-    let (hub, id, deadline) = (|| HubId::new("n").unwrap(), || ChildId::new("w").unwrap(), Duration::MAX);
+    let hub = || HubId::new("n").unwrap();
+    let id = || ChildId::new("w").unwrap();
+    let deadline = Duration::MAX;
     let pid: Pid = "n/1/1".parse().unwrap();
     let token = || Token { lineage: 0, counter: 1, node: pid.node.clone(), boot: pid.boot };
     let start = |sequence, standby| {
-        let (spec, pid) = (ChildSpec::new(id(), "k".parse().unwrap(), []).into(), Pid { sequence, ..pid.clone() });
+        let spec = ChildSpec::new(id(), "k".parse().unwrap(), []).into();
+        let pid = Pid { sequence, ..pid.clone() };
         Effect::Start { hub: hub(), spec, pid, token: token(), role: Role::Active, standby }
     };
     let first = watches(&host.apply(start(1, false)));
@@ -79,8 +82,14 @@ fn open_watches_travel_and_timers_count_as_dropped() {
 
     watches(&host.apply(start(2, true))).into_iter().for_each(|id| host.answer(id));
     host.apply(Effect::Belongings(belongings));
-    let (state, why) = (Default::default(), StateUse::Handover);
-    let loaded = host.apply(Effect::GiveState { hub: hub(), id: id(), sequence: 2, state, why, deadline });
+    let loaded = host.apply(Effect::GiveState {
+        hub: hub(),
+        id: id(),
+        sequence: 2,
+        state: Default::default(),
+        why: StateUse::Handover,
+        deadline,
+    });
     assert!(loaded.iter().any(|it| matches!(it, Input::Dropped { cause: DropCause::Unsupported, count: 1, .. })));
     watches(&loaded).into_iter().for_each(|id| host.answer(id));
     assert_eq!(host.2.0, ["a"], "neither a frozen instance nor a standby gets a report");

@@ -68,8 +68,11 @@ impl Files for Storage {
 
 impl Custom {
     pub(crate) fn new(defect: Defect, setup: Setup, files: Box<dyn Files + Send>) -> Result<Self, BoxError> {
-        let ((node, links), mut files, hub) = (setup.node_and_links()?, Storage(files, defect), setup.hub.id.clone());
-        let (mut disk, mut requests) = (Disk::open(&mut files, &setup.cluster, &setup.node.name, &hub)?, 0);
+        let (node, links) = setup.node_and_links()?;
+        let mut files = Storage(files, defect);
+        let hub = setup.hub.id.clone();
+        let mut disk = Disk::open(&mut files, &setup.cluster, &setup.node.name, &hub)?;
+        let mut requests = 0;
         let mut inputs = VecDeque::from(disk.start_up(setup.hub, setup.options, || {
             requests += 1;
             RequestId(requests)
@@ -78,8 +81,11 @@ impl Custom {
             Defect::NoDiskInput => drop(inputs.pop_front()),
             Defect::DiskAfterOpen => inputs.swap(0, 1),
             Defect::NoMayMove => {
-                let (starts, moves) = (Duration::ZERO, Duration::from_secs(1));
-                inputs.push_back(Input::HandlerLimits { hub: hub.clone(), starts, moves });
+                inputs.push_back(Input::HandlerLimits {
+                    hub: hub.clone(),
+                    starts: Duration::ZERO,
+                    moves: Duration::from_secs(1),
+                });
             }
             _ => {}
         }
@@ -101,7 +107,8 @@ impl Custom {
         let text = |error: BoxError| error.to_string().into();
         match effect {
             Effect::Start { hub, spec, pid, token, role, standby } => {
-                let (sequence, instance) = (pid.sequence, Instance::new(hub, spec, pid, token, role));
+                let sequence = pid.sequence;
+                let instance = Instance::new(hub, spec, pid, token, role);
                 let started = probes.start(&instance).map(|mut probe| {
                     if !standby {
                         probes.serve(&mut probe, &instance);
@@ -113,14 +120,16 @@ impl Custom {
             }
             Effect::Serve { sequence, token, .. } if self.defect != Defect::ServeIgnored => {
                 let running = self.instances.get_mut(&sequence)?;
-                (running.instance.token, running.serves) = (token, true);
+                running.instance.token = token;
+                running.serves = true;
                 probes.serve(&mut running.probe, &running.instance);
             }
             Effect::Deliver { sequence, call, payload, .. } => {
                 self.instances.get_mut(&sequence)?.mailbox.push(Queued { call, payload });
             }
             Effect::TakeState { sequence, attempt, .. } => {
-                let (running, mut queued) = (self.instances.get_mut(&sequence)?, Vec::new());
+                let running = self.instances.get_mut(&sequence)?;
+                let mut queued = Vec::new();
                 if self.defect != Defect::NoFreeze {
                     running.serves = false;
                     queued.extend(running.mailbox.drain(..).filter(|_| self.defect != Defect::MailboxDropped));
@@ -182,7 +191,9 @@ impl Driver for Custom {
             SocketEvent::Closed(link) => links.closed(link),
             _ => {}
         });
-        let (mut tick, mut effects, mut replies) = (Some(Input::Tick), Effects::new(), Vec::new());
+        let mut tick = Some(Input::Tick);
+        let mut effects = Effects::new();
+        let mut replies = Vec::new();
         while let Some(input) = self.next_input().or_else(|| tick.take()) {
             self.node.step(now, input, &mut effects);
             for effect in effects.drain() {

@@ -141,7 +141,8 @@ fn inherited_mailbox_enters_a_smaller_one_without_loss() {
     game.pump();
     let sequence = game.0.serving().find(|(it, _)| it.spec.id == id("a")).unwrap().0.pid.sequence;
     game.0.end(sequence, ExitReason::Normal);
-    (game.1.is_busy, game.1.mailbox_capacity) = (false, Some(4));
+    game.1.is_busy = false;
+    game.1.mailbox_capacity = Some(4);
     (0..40).for_each(|_| drop(game.pump()));
     let call = game.0.call(id("a"), "x", MINUTE);
     assert_eq!(game.pump(), [(call, counted(21))]);
@@ -165,7 +166,8 @@ fn error_of_a_child_and_unknown_service_reach_the_caller() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     let call = game.0.call(id("a"), "", MINUTE);
     assert_eq!(game.pump(), [(call, Reply::Call(Err(CallError::Failed(id("a"), "an empty message".into()))))]);
-    let (hub, node) = (game.0.hub().unwrap().config().id.clone(), game.0.node().member().node.clone());
+    let hub = game.0.hub().unwrap().config().id.clone();
+    let node = game.0.node().member().node.clone();
     let to = Target::Pid(id("health"), Pid::services(node));
     game.0.request(Request::Call { hub, to, payload: "x".into(), timeout: MINUTE });
     assert!(
@@ -175,7 +177,8 @@ fn error_of_a_child_and_unknown_service_reach_the_caller() {
 
 #[test]
 fn unreadable_spec_is_reported_once() {
-    let (mut game, mut instances) = (Game::new(setup("n", 1), Memory::default()), Instances::new(1));
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    let mut instances = Instances::new(1);
     game.0.start([ChildSpec::new(id("c"), Kind::new("other").unwrap(), [])]);
     game.pump();
     let hub = game.0.hub().unwrap().config().id.clone();
@@ -257,14 +260,16 @@ fn monitors_report_an_idle_child_and_a_leave() {
 #[test]
 fn a_child_sets_the_size_of_its_mailbox() {
     let mut game = Game::new(setup("n", 1), Memory::default());
-    (game.1.is_busy, game.1.mailbox_capacity) = (true, Some(1));
+    game.1.is_busy = true;
+    game.1.mailbox_capacity = Some(1);
     let calls = [(); 2].map(|()| game.0.call(id("a"), "x", MINUTE));
     assert_eq!(game.pump(), [(calls[1], Reply::Call(Err(CallError::Overloaded(id("a")))))]);
 }
 
 #[test]
 fn node_without_children_names_the_setting_that_keeps_them_away() {
-    let (mut node, mut answers) = (Embedded::new(setup("n", 1), Memory::default()).unwrap(), String::new());
+    let mut node = Embedded::new(setup("n", 1), Memory::default()).unwrap();
+    let mut answers = String::new();
     for turn in 0..20 {
         if turn == 5 {
             node.call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);

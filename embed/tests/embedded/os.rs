@@ -46,11 +46,13 @@ struct Process(Embedded<u8>, Tcp);
 impl Process {
     fn new(name: &str, boot: u8, join: &[&str]) -> Self {
         // This takes the address that a dial of `localhost` tries first. Windows needs two seconds to refuse another.
-        let (tcp, mut setup) = (Tcp::bind("localhost:0").unwrap(), setup("hub", boot));
+        let tcp = Tcp::bind("localhost:0").unwrap();
+        let mut setup = setup("hub", boot);
         setup.node.name = name.parse().unwrap();
         setup.node.advertise = tcp.local_addr().unwrap().to_string().into();
         setup.node.join = join.iter().map(|addr| (*addr).into()).collect();
-        (setup.hub.partition, setup.hub.first_start) = (Default::default(), join.is_empty());
+        setup.hub.partition = Default::default();
+        setup.hub.first_start = join.is_empty();
         Self(Embedded::without_disk(setup).unwrap(), tcp)
     }
 

@@ -31,7 +31,8 @@ impl Authority {
 
     /// Writes a node's files as an editor on Windows saves them.
     fn write(&self, name: &str, files: &TlsFiles) {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.subject_alt_names = vec![SanType::URI(format!("processhub://default/{name}").try_into().unwrap())];
         let texts = [params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem(), self.0.pem()];
         for (path, text) in [&files.certificate, &files.key, &files.authority].into_iter().zip(texts) {
@@ -52,9 +53,14 @@ impl Authority {
 
 /// The node `a` founds the cluster, and runs all children.
 fn setup(name: &str) -> Setup {
-    let (mut setup, is_first) = (crate::fuzz::setup("hub", name.as_bytes()[0]), name == "a");
-    (setup.node.name, setup.node.advertise, setup.node.weight) = (name.parse().unwrap(), name.into(), is_first.into());
-    (setup.node.join, setup.hub.partition, setup.hub.first_start) = (vec!["a".into()], Default::default(), is_first);
+    let mut setup = crate::fuzz::setup("hub", name.as_bytes()[0]);
+    let is_first = name == "a";
+    setup.node.name = name.parse().unwrap();
+    setup.node.advertise = name.into();
+    setup.node.weight = is_first.into();
+    setup.node.join = vec!["a".into()];
+    setup.hub.partition = Default::default();
+    setup.hub.first_start = is_first;
     setup
 }
 
@@ -135,10 +141,12 @@ fn ends(capacity: usize, of_a: &Authority, of_b: &Authority) -> [Tls<Pipes>; 2] 
 /// Small pipes are full in both directions. Large pipes deliver more at once than rustls buffers.
 #[test]
 fn written_bytes_arrive_without_a_further_turn_of_the_writer() {
-    let (authority, data) = (Authority::new("ours"), Vec::from_iter((0..200_000).map(|n| (n % 251) as u8)));
+    let authority = Authority::new("ours");
+    let data = Vec::from_iter((0..200_000).map(|n| (n % 251) as u8));
     for capacity in [100, 1 << 20] {
         let mut ends = ends(capacity, &authority, &authority);
-        let (mut seen, mut sent) = (handshake(&mut ends), [0; 2]);
+        let mut seen = handshake(&mut ends);
+        let mut sent = [0; 2];
         assert_eq!(seen[0].secured, Some((seen[1].secured.as_ref().unwrap().0, vec!["b".parse().unwrap()])));
         for _ in 0..3_000 {
             for (end, sent) in ends.iter_mut().zip(&mut sent) {
@@ -157,7 +165,8 @@ fn written_bytes_arrive_without_a_further_turn_of_the_writer() {
 fn close_is_announced_and_later_bytes_are_ignored() {
     let authority = Authority::new("ours");
     let mut ends = ends(1 << 20, &authority, &authority);
-    let ([_, mut seen], [mut a, mut b]) = (handshake(&mut ends), ends);
+    let [_, mut seen] = handshake(&mut ends);
+    let [mut a, mut b] = ends;
     assert_eq!(a.write(LINK, b"bye"), 3);
     a.close(LINK);
     b.get_mut().open[&LINK][0].borrow_mut().extend([7; 10_000]);
@@ -167,7 +176,8 @@ fn close_is_announced_and_later_bytes_are_ignored() {
 
 #[test]
 fn both_sides_explain_a_foreign_certificate_until_its_files_are_replaced() {
-    let (ours, foreign) = (Authority::new("ours"), Authority::new("foreign"));
+    let ours = Authority::new("ours");
+    let foreign = Authority::new("foreign");
     let mut ends = ends(1 << 20, &ours, &foreign);
     let [a, b] = handshake(&mut ends);
     assert_eq!(a.end, "another authority has signed the certificate");
@@ -209,7 +219,8 @@ struct Cluster {
 
 impl Cluster {
     fn new(caller: &str) -> Self {
-        let (a, caller) = (Embedded::without_disk(setup("a")).unwrap(), Embedded::without_disk(setup(caller)).unwrap());
+        let a = Embedded::without_disk(setup("a")).unwrap();
+        let caller = Embedded::without_disk(setup(caller)).unwrap();
         let authority = Authority::new("ours");
         Self {
             a,
@@ -254,7 +265,9 @@ fn stalled_handshakes_end_and_keep_no_member_out() {
 
 #[test]
 fn call_that_races_with_an_idle_removal_starts_the_child_again() {
-    let (mut cluster, timeout, mut races) = (Cluster::new("b"), Duration::from_secs(5), 0);
+    let mut cluster = Cluster::new("b");
+    let timeout = Duration::from_secs(5);
+    let mut races = 0;
     let spec = ChildSpec::new(ChildId::new("c").unwrap(), Kind::new("counter").unwrap(), []);
     cluster.counters.idle_timeout = Some(Duration::from_millis(200));
     cluster.run(300);

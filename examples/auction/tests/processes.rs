@@ -110,7 +110,8 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
     let has_members =
         async |count| until("all agree", async || hub.readiness().is_ok() && hub.members().len() == count).await;
     has_members(4).await;
-    let (mut children, mut agents) = (Vec::new(), Vec::new());
+    let mut children = Vec::new();
+    let mut agents = Vec::new();
     for lot in (0..lots).map(|number| format!("lot{number}")) {
         children.push(hub.get_or_start::<Lot>(&lot, auction::EXTENSION).await?.id().clone());
         // The agents bid faster than the lot works, so its mailbox is never empty.

@@ -61,7 +61,8 @@ impl Durable for Room {
     }
 
     async fn query_rows(self, after: Option<u64>, rows: &Rows) -> Option<News> {
-        let (mut news, log) = (self.query(after)?, rows.log(LINES));
+        let mut news = self.query(after)?;
+        let log = rows.log(LINES);
         news.lines.extend(match after {
             Some(after) => log.range(after.saturating_add(1).., PAGE).await,
             None => log.last(PAGE).await,

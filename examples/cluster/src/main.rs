@@ -77,7 +77,8 @@ async fn demonstrate() -> Outcome {
     };
 
     println!("Three processes form a cluster, and start {COUNTERS} counters.");
-    let (mut n2, n3) = (spawn("n2")?, spawn("n3")?);
+    let mut n2 = spawn("n2")?;
+    let n3 = spawn("n3")?;
     for number in 0..COUNTERS {
         hub.get_or_start::<Counter>(format!("counter-{number}"), ()).await?.call(7).await?;
     }

@@ -91,7 +91,8 @@ impl Faulty {
 #[tokio::main]
 async fn deploy_faulty_release(addresses: &[String], aborts: usize) {
     let node = Node::builder("n0").listen(&addresses[0]).join(addresses).start().await.unwrap();
-    let (mut config, refused) = (HubConfig::new("pollers".parse().unwrap()), Arc::<AtomicUsize>::default());
+    let mut config = HubConfig::new("pollers".parse().unwrap());
+    let refused = Arc::<AtomicUsize>::default();
     config.set("partition", "majority:3").unwrap();
     config.set("migration", "hot:handover").unwrap();
     node.hub(config).resource(refused.clone()).child::<Faulty>().start().await.unwrap();
@@ -112,7 +113,8 @@ fn check(site: &Site, node: &mut Process) {
 fn run(moves: usize, aborts: usize, restarts: usize) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-    let (site, at) = (Site::with_period(Duration::from_millis(5)), listener.local_addr().unwrap().to_string());
+    let site = Site::with_period(Duration::from_millis(5));
+    let at = listener.local_addr().unwrap().to_string();
     runtime.spawn(site.clone().serve(listener));
     let addresses =
         [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|it| it.local_addr().unwrap().to_string());
@@ -159,7 +161,9 @@ fn no_reading_is_lost_in_a_hundred_moves_aborted_moves_and_a_roll() {
 #[tokio::test]
 async fn the_site_refuses_a_second_connection() -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let (site, at, mut open) = (Site::default(), listener.local_addr()?, Vec::new());
+    let site = Site::default();
+    let at = listener.local_addr()?;
+    let mut open = Vec::new();
     tokio::spawn(site.clone().serve(listener));
     for answer in ["1 1", "busy"] {
         let mut connection = Connection::to(at.to_string()).await?;

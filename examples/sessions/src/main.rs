@@ -30,7 +30,8 @@ async fn main() -> anyhow::Result<()> {
     let migration = "hot:handover:state_query_timeout=10s".parse()?;
     let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
     let hub = node.hub(config).resource(store).child::<Session>().start().await?;
-    let (mut signals, leave) = (Signals::new(), leave_on_signal(&node));
+    let mut signals = Signals::new();
+    let leave = leave_on_signal(&node);
     Admin::new(node.clone()).serve(bind(admin).await?)?;
     hub.ready().await?;
 

@@ -41,7 +41,9 @@ impl Session {
     async fn post(&mut self, Post(text): Post, reply: Responder<u32>, ctx: &mut Context<Self>) {
         self.status.last += 1;
         self.status.recent += 1;
-        let (store, id, number) = (self.store.clone(), ctx.id().clone(), self.status.last);
+        let store = self.store.clone();
+        let id = ctx.id().clone();
+        let number = self.status.last;
         ctx.spawn(async move { store.insert(id, number, text).await }, move |_, stored, _| match stored {
             Ok(_) => reply.send(number),
             Err(error) => reply.fail(error),
@@ -50,7 +52,8 @@ impl Session {
 
     /// Two sessions can invite each other at once, because neither waits in its handler.
     async fn invite(&mut self, Invite(guest): Invite, reply: Responder<u32>, ctx: &mut Context<Self>) {
-        let (hub, line) = (ctx.hub().clone(), Post(format!("{} invites you", ctx.id())));
+        let hub = ctx.hub().clone();
+        let line = Post(format!("{} invites you", ctx.id()));
         let post = async move { Ok(hub.get_or_start::<Session>(guest, ()).await?.ask(line).await?) };
         ctx.spawn(post, |_, posted: Result<u32, ChildError>, _| match posted {
             Ok(number) => reply.send(number),

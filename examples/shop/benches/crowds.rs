@@ -36,7 +36,8 @@ impl Shop {
 
     /// Queries and cancels the first orders while they are paying, one at a time, and prints the latencies.
     async fn sample(&self) {
-        let (mut queries, mut cancels) = (Vec::new(), Vec::new());
+        let mut queries = Vec::new();
+        let mut cancels = Vec::new();
         for id in (0..SAMPLE).map(|number| format!("o{number}")) {
             sleep(Duration::from_millis(10)).await;
             let began = Instant::now();
@@ -60,7 +61,8 @@ fn mebibytes(process: &Process) -> u64 {
 }
 
 async fn slow_payments(orders: u64) {
-    let ((shop, _node), began) = (Shop::open(1, orders).await, Instant::now());
+    let (shop, _node) = Shop::open(1, orders).await;
+    let began = Instant::now();
     shop.place(orders, "slow").await;
     println!("{orders} payments of 20 s are under way after {:.1?}", began.elapsed());
     shop.sample().await;
@@ -87,7 +89,8 @@ async fn subscribers(orders: u64) {
             updates
         })
     };
-    let (followers, began) = (Vec::from_iter(all.into_iter().map(follow)), Instant::now());
+    let followers = Vec::from_iter(all.into_iter().map(follow));
+    let began = Instant::now();
     shop.place(orders, "good").await;
     let _open = futures_util::future::try_join_all(followers).await.unwrap();
     println!("the orders are placed, and all subscribers have their first two events, after {:.1?}", began.elapsed());

@@ -31,7 +31,8 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_env_filter("warn").with_writer(std::io::stderr).init();
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let [port, store, origin] = arguments.as_slice() else { anyhow::bail!("give PORT STORE ORIGIN") };
-    let (tokens, token) = (Tokens::default(), std::env::var("TICKER_TOKEN").context("set TICKER_TOKEN")?);
+    let tokens = Tokens::default();
+    let token = std::env::var("TICKER_TOKEN").context("set TICKER_TOKEN")?;
     tokens.insert(token, Grant::new("reader").allow(Ticker::KIND, "", Verb::ALL))?;
 
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;

@@ -84,7 +84,8 @@ async fn main() -> Result<()> {
 
 /// Outsiders reach only the methods marked `public`, so none can forge the result of a charge.
 fn gateway(hub: Hub, token: &str) -> Result<Gateway> {
-    let (tokens, kinds) = (Tokens::default(), [Order::KIND, Item::KIND, Ledger::KIND]);
+    let tokens = Tokens::default();
+    let kinds = [Order::KIND, Item::KIND, Ledger::KIND];
     tokens.insert(token, kinds.iter().fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)))?;
     // The clerk is the only principal, so it may take all of the gateway.
     let mut limits = Limits::default();

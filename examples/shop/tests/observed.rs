@@ -13,13 +13,14 @@ use tracing_subscriber::fmt::format::FmtSpan;
 
 #[tokio::test]
 async fn asks_and_activities_have_spans_and_metrics() -> anyhow::Result<()> {
-    let (log, metrics) = (tempfile::NamedTempFile::new()?, PrometheusBuilder::new().install_recorder()?);
+    let log = tempfile::NamedTempFile::new()?;
+    let metrics = PrometheusBuilder::new().install_recorder()?;
     tracing_subscriber::fmt().with_ansi(false).with_span_events(FmtSpan::NEW).with_writer(log.reopen()?).init();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let payments: Payments = Arc::new(provider::Client::new(format!("http://{}", listener.local_addr()?))?);
     tokio::spawn(axum::serve(listener, provider::server(Arc::default(), Duration::ZERO)).into_future());
-    let (node, mut config) =
-        (Node::builder("n1").listen("127.0.0.1:0").start().await?, HubConfig::new("shop".parse()?));
+    let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
+    let mut config = HubConfig::new("shop".parse()?);
     config.first_start = true;
     let hub = kinds::register(node.hub(config)).state_store(Memory::default()).resource(payments).start().await?;
 

@@ -99,8 +99,10 @@ impl Cluster {
     ) -> Result<D::Reply, DurableError> {
         let mut via = rng_stream(self.world.seed, &format!("call {id} {text}")).random_range(0..self.size());
         via += (self.plan.timing_seed % self.size() as u64) as usize;
-        let (mut timeout, mut deadline) = (FIRST_ATTEMPT, self.world.now() + WAIT_TIMEOUT);
-        let (began, call_name) = (self.world.now(), || format!("the call of {} \"{id}\" with {text}", D::KIND));
+        let mut timeout = FIRST_ATTEMPT;
+        let mut deadline = self.world.now() + WAIT_TIMEOUT;
+        let began = self.world.now();
+        let call_name = || format!("the call of {} \"{id}\" with {text}", D::KIND);
         let shown = if lock(&self.world.log).is_polling { Event::Detail } else { Event::Note };
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());

@@ -29,7 +29,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 impl Cluster {
     pub(crate) async fn back_up(&self, via: usize) {
-        let (world, began) = (&*self.world, self.world.now());
+        let world = &*self.world;
+        let began = self.world.now();
         // The former store of a move refuses backups.
         let is_moot = || world.store_faults.has_move();
         self.operate("backup", via, is_moot, async |node| {
@@ -46,7 +47,8 @@ impl Cluster {
         let world = &*self.world;
         (*lock(&world.max_durable_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
         // A repeated move finds the children that an earlier one has left in the new store.
-        let (store, seeds) = (Memory::default(), Mutex::new(rng_stream(world.seed, "new store")));
+        let store = Memory::default();
+        let seeds = Mutex::new(rng_stream(world.seed, "new store"));
         let is_moot = || *lock(&world.store_faults.moving) == Move::Finished;
         self.operate("move", via, is_moot, async |node| {
             let seed = lock(&seeds).random();
@@ -111,7 +113,8 @@ async fn while_alive(node: &Running, command: impl Future<Output = Result<(), Ch
 
 async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
     let snapshot = node.hub.durables().archive()?.snapshot().await?;
-    let (snapshot, mut backup) = (snapshot.ok_or_else(|| ChildError::new("there is no snapshot"))?, Contents::new());
+    let snapshot = snapshot.ok_or_else(|| ChildError::new("there is no snapshot"))?;
+    let mut backup = Contents::new();
     for kind in snapshot.kinds() {
         let mut page = snapshot.export(kind, None).await?;
         loop {

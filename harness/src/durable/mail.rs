@@ -49,7 +49,8 @@ impl Mail {
     }
 
     pub(super) fn committed(&mut self, number: u64, to: Key, key: Option<&str>, bytes: Bytes) {
-        let (key, committed) = (key.map(|key| CallName::Named(key.into())), self.tick());
+        let key = key.map(|key| CallName::Named(key.into()));
+        let committed = self.tick();
         self.waiting.insert(number, Sent { to, key, bytes, committed, was_parked: false });
     }
 
@@ -78,7 +79,8 @@ impl Mail {
 
     pub(super) fn stored(&mut self, child: &Key, turn: &Applied) -> Verdict {
         let Cause::Call(name, bytes) = &turn.cause else { return Ok(()) };
-        let (call, key) = ((child.clone(), name.clone()), matches!(name, CallName::Named(_)).then_some(name));
+        let call = (child.clone(), name.clone());
+        let key = matches!(name, CallName::Named(_)).then_some(name);
         if self.is_used() && !self.calls.contains(&call) {
             let own = self.waiting.iter().filter(|(_, it)| it.to == *child && it.key.as_ref() == key);
             let alike = own.filter(|(_, it)| sorted(&it.bytes) == sorted(bytes));
@@ -86,7 +88,8 @@ impl Mail {
             let next = alike.min_by_key(|(number, it)| {
                 (it.bytes != *bytes, self.before(**number, it).is_some(), it.was_parked, it.committed)
             });
-            let (message, who) = (format_encoded(bytes), named(child));
+            let message = format_encoded(bytes);
+            let who = named(child);
             let Some((&number, sent)) = next else {
                 return Err((
                     Promise::AppliedOnce,
@@ -106,7 +109,8 @@ impl Mail {
     /// At rest a message is parked, waits behind one that fails, or has taken effect.
     pub(super) fn at_rest(&self, inbox: &InboxTable) -> Verdict {
         for (number, sent) in self.waiting.iter().filter(|(_, sent)| !self.is_repeat(sent)) {
-            let (message, who) = (format_encoded(&sent.bytes), named(&sent.to));
+            let message = format_encoded(&sent.bytes);
+            let who = named(&sent.to);
             let Some(row) = inbox.of_child(&sent.to).find(|row| row.number == *number) else {
                 return Err((Promise::NoCallLost, format!("{message} was committed for {who}, and is lost")));
             };

@@ -103,7 +103,8 @@ impl Mover<DurableError> for Operator {
         world.store.require_fence(world, "copies the children");
         let [source, target] =
             [self.source.clone(), target.clone()].map(|it| if with_events { it.with_events() } else { it });
-        let (mut pulled, mut tally) = (Pulled::default(), Tally::default());
+        let mut pulled = Pulled::default();
+        let mut tally = Tally::default();
         for kind in kinds {
             let mut page = source.export(kind, None).await?;
             loop {

@@ -94,7 +94,8 @@ impl Oracle {
     }
 
     pub(super) fn landed(&mut self, write: &Write, rows: Option<&RowTable>) -> Verdict {
-        let (key, stored) = (&write.key, write.row.as_ref().and_then(|row| inspect_with_rows(&row.body, rows)));
+        let key = &write.key;
+        let stored = write.row.as_ref().and_then(|row| inspect_with_rows(&row.body, rows));
         let alarms = stored.iter().flat_map(|(info, _)| &info.alarms);
         let state = stored.as_ref().and_then(|(_, state)| state.clone());
         let child = self.children.entry(key.clone()).or_default();
@@ -124,7 +125,8 @@ impl Oracle {
     }
 
     fn apply(&mut self, key: &Key, turn: Applied) -> Verdict {
-        let (child, who) = (self.children.entry(key.clone()).or_default(), || named(key));
+        let child = self.children.entry(key.clone()).or_default();
+        let who = || named(key);
         let has_succeeded = turn.reply.is_some();
         if let Cause::Call(name, message) | Cause::Send(name, message) = &turn.cause {
             let has_expired = |until_ms| matches!(name, CallName::Named(_)) && until_ms <= self.wall_ms;
@@ -200,7 +202,8 @@ impl Oracle {
         else {
             return Ok(());
         };
-        let (child, who) = (self.children.entry(key.clone()).or_default(), || named(key));
+        let child = self.children.entry(key.clone()).or_default();
+        let who = || named(key);
         match (asked, ended) {
             (Asked::Call(name, message), Ended::Done(reply)) => match child.calls.get(name) {
                 Some((stored, _)) if *stored == reply => Ok(()),
@@ -259,7 +262,8 @@ impl Oracle {
                     .iter()
                     .find(|alarm| alarm.at_ms == due_ms)
                     .map(|alarm| format!("the alarm \"{}\"", alarm.name));
-                let (work, late) = (work.as_deref().unwrap_or("the record"), (wall_ms - due_ms) / 1_000);
+                let work = work.as_deref().unwrap_or("the record");
+                let late = (wall_ms - due_ms) / 1_000;
                 return Err((Promise::AlarmsFire, format!("{work} of {} has been due for {late} s", named(key))));
             }
             if info.unsent > 0 && due_ms < wall_ms + RESEND_MS {

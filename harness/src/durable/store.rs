@@ -109,7 +109,8 @@ impl Store {
         let State { sites, current, backups, rng, oracle, .. } = &mut *lock(&self.state);
         let tables = &mut sites[*current].tables;
         let Some((version, row)) = tables.heads.get_mut(key) else { return false };
-        (*version, row.body) = (Version(rng.random()), row.body.slice(..row.body.len() / 2));
+        *version = Version(rng.random());
+        row.body = row.body.slice(..row.body.len() / 2);
         oracle.damaged(key);
         backups.values_mut().for_each(|moments| moments.changed(tables, key));
         true
@@ -155,15 +156,18 @@ impl Store {
                 lock(&world.subscriptions).record_store_move(kind_of(key), &key.id, before, after);
             }
         }
-        (next.tables, *current) = (tables, 1);
+        next.tables = tables;
+        *current = 1;
     }
 }
 
 impl State {
     fn land(&mut self, world: &World, (machine, site): Writer, with_rows: &RowWrite, is_late: bool) -> Written {
         let write = &with_rows.head;
-        let (node, child) = (|| name(machine), || named(&write.key));
-        let (turns, kind) = (self.oracle.turns(write.version), kind_of(&write.key));
+        let node = || name(machine);
+        let child = || named(&write.key);
+        let turns = self.oracle.turns(write.version);
+        let kind = kind_of(&write.key);
         let result = self.sites[site].tables.write(with_rows);
         // A write that conflicts with its own first attempt discards nothing.
         if lock(&world.log).keeps_events && !self.landed.contains(&write.version) {
@@ -207,7 +211,8 @@ impl State {
     /// Handles a write in a lossy store: picks one of its faults at random, or none.
     fn land_lossily(&mut self, world: &World, writer: Writer, write: &RowWrite) -> Written {
         let lost = || Written::Unknown(failure("its answer is lost"));
-        let (fate, delay) = (self.rng.random_range(0..8), self.rng.random_range(10..6_000));
+        let fate = self.rng.random_range(0..8);
+        let delay = self.rng.random_range(10..6_000);
         let now = (!matches!(fate, 0 | 1)).then(|| self.land(world, writer, write, false));
         if matches!(fate, 1 | 2) {
             self.late.push((world.now() + Duration::from_millis(delay), writer, write.clone()));
@@ -243,7 +248,8 @@ pub(super) struct Connection(pub(super) Process, pub(super) usize);
 impl Connection {
     /// Simulates the network delay of one request or answer. Fails if the store is down or the node is cut off from it.
     async fn travel(&self) -> Result<(), StoreError> {
-        let (world, faults) = (&self.0.world, &self.0.world.store_faults);
+        let world = &self.0.world;
+        let faults = &self.0.world.store_faults;
         let millis = lock(&world.store.state).rng.random_range(if faults.slow.is_closed() { 20..1_000 } else { 1..4 });
         world.sleep(Duration::from_millis(millis)).await;
         if faults.cut[self.0.machine].is_closed() {
@@ -332,7 +338,9 @@ impl RowStore for Connection {
 
     fn write<'a>(&'a self, writes: &'a [RowWrite]) -> BoxFuture<'a, Vec<Written>> {
         Box::pin(async move {
-            let (world, writer, wall_ms) = (&*self.0.world, (self.0.machine, self.1), self.0.wall_clock_ms());
+            let world = &*self.0.world;
+            let writer = (self.0.machine, self.1);
+            let wall_ms = self.0.wall_clock_ms();
             let land = |state: &mut State, write| {
                 state.wall_ms = wall_ms;
                 if world.store_faults.lossy.is_closed() {

@@ -83,7 +83,8 @@ fn committed_messages_must_take_effect_once_and_in_order() {
 fn a_backup_must_equal_the_store_at_some_moment() {
     let mut tables = Tables::default();
     let mut message = InboxMessage::default();
-    (message.kind, message.id) = ("kind".to_owned(), "a".to_owned());
+    message.kind = "kind".to_owned();
+    message.id = "a".to_owned();
     tables.inbox.0.insert(("hub".into(), 1), message);
     assert_eq!(broken(Moments::new(&tables).check(&stored_by_child(&tables))), None);
     assert_eq!(broken(Moments::new(&tables).check(&Contents::new())), Some(Promise::ConsistentBackup));

@@ -22,7 +22,8 @@ impl World {
 
     /// Checks the wait of work that was due at `since`, and happens now.
     pub(super) fn waited(&self, since: Duration, work: impl FnOnce() -> String) {
-        let (wait, limit) = (self.now().saturating_sub(since), *lock(&self.max_durable_wait));
+        let wait = self.now().saturating_sub(since);
+        let limit = *lock(&self.max_durable_wait);
         if let Some(limit) = limit.filter(|limit| wait > *limit) {
             self.noticed(format!("{} has waited for {wait:.1?}, and `Faults::longest_wait` is {limit:?}", work()));
         }

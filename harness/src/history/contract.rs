@@ -89,7 +89,8 @@ impl Contract {
 
     /// An operator changes the shared settings, resets the quorum, or forgets a node.
     pub(super) fn record_override(&mut self) {
-        (self.level, self.is_quorum_void) = (Faults::Any, true);
+        self.level = Faults::Any;
+        self.is_quorum_void = true;
     }
 
     pub(super) fn hub_opened(&mut self, machine: usize, config: &HubConfig) {
@@ -224,7 +225,8 @@ mod tests {
 
     /// The checks that are off two seconds after `acts` on three nodes, other than those of casts.
     fn disabled_checks(partition: &str, acts: fn(&mut Contract)) -> Vec<Check> {
-        let (mut contract, mut config) = (Contract::new(3), HubConfig::new(HubId::new("hub").unwrap()));
+        let mut contract = Contract::new(3);
+        let mut config = HubConfig::new(HubId::new("hub").unwrap());
         config.set("partition", partition).unwrap();
         config.migration = Migration::cold_swap().with_handover();
         for machine in 0..3 {

@@ -73,7 +73,8 @@ pub(super) fn node(machine: usize) -> NodeId {
 impl HubHistory {
     pub(super) fn new(id: HubId, size: usize, judges_children: bool) -> Self {
         let (requests, instances, ordinary, children, awaited, view_hashes, states) = Default::default();
-        let (contract, checker) = (Contract::new(size), Checker::new(HUB_CHECKS));
+        let contract = Contract::new(size);
+        let checker = Checker::new(HUB_CHECKS);
         Self {
             id,
             contract,
@@ -96,7 +97,8 @@ impl HubHistory {
 
     /// Judges the lookups of a cluster that should be at rest. `late` means that the cluster has had time for that.
     pub(crate) fn judge_lookups(&mut self, world: &World, mut part: Part, hubs: &[Hub], late: bool) -> Verdict {
-        let (mut specs, first) = (BTreeMap::new(), &hubs[0].member().node);
+        let mut specs = BTreeMap::new();
+        let first = &hubs[0].member().node;
         for hub in hubs {
             for (id, ChildLookup { spec, placements, .. }) in hub.children().lookups() {
                 let node = &hub.member().node;
@@ -156,11 +158,15 @@ impl HubHistory {
     fn on_child_event(&mut self, world: &World, key: InstanceKey, event: &ChildEvent) {
         self.detect_slow_callbacks(world);
         if let Some(it) = self.instances.get(&key) {
-            let (id, instance, order) = (&it.spec.id.clone(), &it.pid.clone(), it.stop_order);
+            let id = &it.spec.id.clone();
+            let instance = &it.pid.clone();
+            let order = it.stop_order;
             self.record(world, id, Event::Observed { instance, event, order });
         }
         let Some(it) = self.instances.get_mut(&key) else { return };
-        let (id, instance, start) = (&it.spec.id.clone(), &it.pid.clone(), it.start);
+        let id = &it.spec.id.clone();
+        let instance = &it.pid.clone();
+        let start = it.start;
         match event {
             ChildEvent::Started => {
                 it.serves = !it.is_standby;
@@ -176,7 +182,8 @@ impl HubHistory {
                 if !it.serves {
                     self.state_losses.snapshot_created(key.0, id);
                 }
-                let (token, operations) = (it.token.clone(), it.operations.iter().copied().collect());
+                let token = it.token.clone();
+                let operations = it.operations.iter().copied().collect();
                 self.child(id).snapshots.push(Snapshot {
                     bytes: bytes.clone(),
                     instance: instance.clone(),
@@ -209,7 +216,8 @@ impl HubHistory {
         let Some((bytes, why)) = it.pending_snapshots.pop_front().filter(|_| has_accepted) else {
             return self.contract.record_disturbance();
         };
-        let (id, instance) = (&it.spec.id.clone(), &it.pid.clone());
+        let id = &it.spec.id.clone();
+        let instance = &it.pid.clone();
         // No message has the number 0, so the checker rejects a state that no instance has given.
         let snapshot = self.children.get(id).and_then(|child| child.find_snapshot(&bytes, &it.merged)).cloned();
         let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.instance, it.operations));
@@ -323,16 +331,23 @@ impl HubHistory {
         match order {
             // A resumed instance may keep its token.
             Effect::Serve { token, .. } => {
-                (it.token, it.serves, is_granted) = (token.clone(), true, std::mem::take(&mut it.is_standby));
+                it.token = token.clone();
+                it.serves = true;
+                is_granted = std::mem::take(&mut it.is_standby);
             }
-            Effect::SetRole { role, token, .. } => (it.role, it.token, is_granted) = (*role, token.clone(), true),
+            Effect::SetRole { role, token, .. } => {
+                it.role = *role;
+                it.token = token.clone();
+                is_granted = true;
+            }
             Effect::TakeState { .. } => it.serves = false,
             Effect::GiveState { state, why, .. } => it.pending_snapshots.push_back((state.clone(), why.clone())),
             Effect::Stop { why, .. } => it.stop_order = Some(*why),
             _ => {}
         }
         if is_granted && it.role == Role::Active {
-            let (id, token) = (it.spec.id.clone(), &it.token.clone());
+            let id = it.spec.id.clone();
+            let token = &it.token.clone();
             self.record(world, &id, Event::Granted { token });
         }
         if resumes {
@@ -349,7 +364,9 @@ impl HubHistory {
     /// Records whether and how an instance serves now.
     fn record_serving(&mut self, world: &World, key: InstanceKey) {
         let Some(it) = self.instances.get(&key) else { return };
-        let (id, instance, token) = (&it.spec.id.clone(), &it.pid.clone(), &it.token.clone());
+        let id = &it.spec.id.clone();
+        let instance = &it.pid.clone();
+        let token = &it.token.clone();
         let serves = it.serves && it.stop_order.is_none();
         let event = if serves { Event::Serves { instance, role: it.role, token } } else { Event::Frozen { instance } };
         if serves && it.hands_over {
@@ -362,7 +379,8 @@ impl HubHistory {
     /// Records and returns the spec that a node lists.
     fn record_lookup(&mut self, world: &World, machine: usize, node: &Node, id: &ChildId) -> Option<Arc<ChildSpec>> {
         let mut declared = node.hub(&self.id)?.registry().declared(id);
-        let (spec, child) = (declared.next().cloned(), self.child(id));
+        let spec = declared.next().cloned();
+        let child = self.child(id);
         if declared.next().is_some() {
             child.has_concurrent_starts();
         }
@@ -383,7 +401,8 @@ impl HubHistory {
     }
 
     pub(super) fn record(&mut self, world: &World, id: &ChildId, event: Event<'_>) {
-        let (checks, checker) = (self.checks(world), &mut self.child(id).checker);
+        let checks = self.checks(world);
+        let checker = &mut self.child(id).checker;
         checker.keep_only(&checks);
         report_violation(world, checker.record(id, event));
     }

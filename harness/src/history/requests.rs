@@ -56,11 +56,13 @@ impl HubHistory {
         else {
             return;
         };
-        let (child, operation) = (child.clone(), self.requests.last_operation + 1);
+        let child = child.clone();
+        let operation = self.requests.last_operation + 1;
         let Some(trace) = trace_of(operation).filter(|_| self.ordinary_children.contains(&child)) else { return };
         let has_time = options.timeout >= MIN_PLANNED_TIMEOUT;
         options.trace = Some(trace);
-        (self.requests.last_operation, self.requests.last_sent_at) = (operation, world.now());
+        self.requests.last_operation = operation;
+        self.requests.last_sent_at = world.now();
         self.contract.may_fail_messages |= !self.contract.is_ready(machine);
         self.record(world, &child, Event::Send { node: &node(machine), operation });
         if options.is_call || options.waits_for_room {
@@ -72,7 +74,8 @@ impl HubHistory {
     pub(crate) fn record_handling(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {
         let Some((it, operation)) = self.instances.get_mut(&key).zip(operation_of(trace)) else { return };
         it.operations.insert(operation);
-        let (child, instance) = (it.spec.id.clone(), &it.pid.clone());
+        let child = it.spec.id.clone();
+        let instance = &it.pid.clone();
         match call {
             Some(call) => drop(self.requests.calls_in_progress.insert(call.clone(), operation)),
             None => drop(self.requests.delivered.remove(&operation)),

@@ -31,7 +31,8 @@ fn untagged_clash(untagged: &Method, other: &Method) -> Option<String> {
         return None;
     }
     let is_written_as_text = other.arguments.is_empty() && other.form_of(0) == ArgumentForm::Tuple;
-    let (untagged, other) = (&untagged.ident, &other.ident);
+    let untagged = &untagged.ident;
+    let other = &other.ident;
     let remedy = match types::name_without_option(&argument.ty)?.as_str() {
         "String" if is_written_as_text => format!("add the option `fields` to `{other}`"),
         "BTreeMap" | "HashMap" => "remove `untagged`".to_owned(),

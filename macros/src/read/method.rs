@@ -131,8 +131,8 @@ impl Method {
         };
         for cfg in parameters(&function.sig).flat_map(|it| &it.attrs).filter(|it| it.path().is_ident("cfg")) {
             let text = "a message has the same arguments in each build: put this `cfg` on the method";
-            let (condition, error) =
-                (cfg.parse_args::<TokenStream>().ok(), Error::new_spanned(cfg, text).to_compile_error());
+            let condition = cfg.parse_args::<TokenStream>().ok();
+            let error = Error::new_spanned(cfg, text).to_compile_error();
             let outer = function.attrs.iter().filter(|it| it.path().is_ident("cfg"));
             errors.0.push(quote!(#(#outer)* #[cfg(not(#condition))] #error));
         }
@@ -150,7 +150,8 @@ impl Method {
     }
 
     fn new(kind: &Kind, role: Role, mut options: MethodOptions, function: &ImplItemFn) -> Self {
-        let (ident, plain) = (function.sig.ident.clone(), function.sig.ident.unraw().to_string());
+        let ident = function.sig.ident.clone();
+        let plain = function.sig.ident.unraw().to_string();
         let checked = format_ident!("__{}_{plain}", kind.item_name(""));
         let case = if role == Role::Alarm { Case::Snake } else { kind.options.case };
         let attributes = |name| function.attrs.iter().filter(move |it| it.path().is_ident(name));
@@ -220,7 +221,8 @@ impl Method {
         let form = self.form_of(parameters.len());
         for (parameter, attributes) in parameters {
             self.check_argument(parameter, &attributes, form)?;
-            let (name, ty) = (self.argument_name(parameter), kind.resolve_self(&parameter.ty));
+            let name = self.argument_name(parameter);
+            let ty = kind.resolve_self(&parameter.ty);
             let checked = format_ident!("{}__{}", self.checked_alias, self.arguments.len());
             self.arguments.push(Argument { name, ty, checked_alias: checked, attributes });
         }
@@ -253,7 +255,8 @@ impl Method {
     fn read_responder(&mut self, kind: &Kind, signature: &Signature, reply: &Type) -> syn::Result<()> {
         let text = match (kind.macro_kind, self.role, &kind.options.reply, &signature.output) {
             (MacroKind::Child, Role::Call, None, ReturnType::Default) => {
-                (self.takes_responder, self.reply) = (true, kind.resolve_self(reply));
+                self.takes_responder = true;
+                self.reply = kind.resolve_self(reply);
                 self.streamed = types::type_argument(reply, "Streamed").map(|item| kind.resolve_self(item));
                 return Ok(());
             }
@@ -306,13 +309,17 @@ impl Method {
             match input {
                 FnArg::Typed(parameter) if context_name(parameter).is_some() => *parameter.ty = parse_quote!(#checked),
                 FnArg::Typed(parameter) => {
-                    let (name, ty, checked) = (self.argument_name(parameter), quote!(#checked), checked.clone());
+                    let name = self.argument_name(parameter);
+                    let ty = quote!(#checked);
+                    let checked = checked.clone();
                     self.arguments.push(Argument { name, ty, checked_alias: checked, attributes: Vec::new() });
                 }
                 FnArg::Receiver(_) => {}
             }
         }
-        (self.reply, self.streamed, self.signature_error) = (quote!(#checked), None, Some(error.to_compile_error()));
+        self.reply = quote!(#checked);
+        self.streamed = None;
+        self.signature_error = Some(error.to_compile_error());
     }
 
     /// The form in which this method writes so many arguments.

@@ -118,7 +118,8 @@ impl Kind {
                 return Err(block.into_token_stream());
             }
         };
-        let (options, items) = (KindOptions::read(sort, options, errors), std::mem::take(&mut block.items));
+        let options = KindOptions::read(sort, options, errors);
+        let items = std::mem::take(&mut block.items);
         let mut kind = Self {
             macro_kind: sort,
             options,

@@ -72,7 +72,9 @@ pub(super) fn extension_trait<'a>(
     let (name, bound, kind, allow) =
         (kind.item_name(suffix), checks::state_bound(kind), kind.item_name(""), allow_lints(kind));
     let item = |TypedMethod { method, takes_key, receiver, arguments, output, body }| {
-        let (conditions, key, own) = (&method.cfg_attributes, key(), &method.ident);
+        let conditions = &method.cfg_attributes;
+        let key = key();
+        let own = &method.ident;
         let (ident, key, manner) = match takes_key {
             true => (format_ident!("{own}_once"), quote!(#key: &str,), " under an idempotency key"),
             false => (own.clone(), quote!(), ""),
@@ -119,7 +121,8 @@ fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
 }
 
 fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, takes_key: bool) -> TypedMethod<'a> {
-    let (key, wrapped) = (key(), wrapped(enums, method));
+    let key = key();
+    let wrapped = wrapped(enums, method);
     let body = match (method.role, takes_key) {
         (Role::Query, _) => quote!(Self::read(self, #wrapped)),
         (_, true) => quote!(Self::ask_once(self, #key, #wrapped)),
@@ -130,7 +133,8 @@ fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, takes_key: bool) ->
 }
 
 fn on_test_child<'a>(kind: &Kind, enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
-    let (request, unwrap) = (enums.requests_of(method).value(method), reply_extractor(kind, method));
+    let request = enums.requests_of(method).value(method);
+    let unwrap = reply_extractor(kind, method);
     let (receiver, run) = match method.role {
         Role::Query => (quote!(&self), quote!(query)),
         _ => (quote!(&mut self), quote!(call)),
@@ -155,23 +159,29 @@ fn wrapper_trait(kind: &Kind, method: &Method) -> TokenStream {
 }
 
 fn wrapped(enums: &Enums<'_>, method: &Method) -> TokenStream {
-    let (wrapper, request) = (wrapper(method), enums.requests_of(method).value(method));
+    let wrapper = wrapper(method);
+    let request = enums.requests_of(method).value(method);
     quote!(#wrapper { request: #request })
 }
 
 /// The function that takes a method's reply out of the kind's.
 pub(super) fn reply_extractor(kind: &Kind, method: &Method) -> TokenStream {
-    let (wrapper, wrapper_trait) = (wrapper(method), wrapper_trait(kind, method));
+    let wrapper = wrapper(method);
+    let wrapper_trait = wrapper_trait(kind, method);
     quote!(<#wrapper as #wrapper_trait>::from_reply)
 }
 
 pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let definition = |method: &Method| {
-        let (conditions, wrapper, wrapper_trait) =
-            (&method.cfg_attributes, wrapper(method), wrapper_trait(kind, method));
-        let (request, reply, replies) = (enums.requests_of(method).ty(), enums.reply_of(method), enums.reply_type());
+        let conditions = &method.cfg_attributes;
+        let wrapper = wrapper(method);
+        let wrapper_trait = wrapper_trait(kind, method);
+        let request = enums.requests_of(method).ty();
+        let reply = enums.reply_of(method);
+        let replies = enums.reply_type();
         let into = if method.role == Role::Query { quote!(into_query) } else { quote!(into_message) };
-        let (pattern, bound) = (enums.reply(method, &quote!(__reply)), checks::state_bound(kind));
+        let pattern = enums.reply(method, &quote!(__reply));
+        let bound = checks::state_bound(kind);
         quote! {
             #(#conditions)*
             struct #wrapper { request: #request }

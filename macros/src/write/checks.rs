@@ -59,7 +59,8 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
             let ignored =
                 ignored.map(|it| format!("`{it}` does not apply to the route's body: add the option `fields`"));
             let Some(text) = options.asymmetric_option(name).or(ignored) else { continue };
-            let (conditions, allowed) = (&method.cfg_attributes, &method.allow_attributes);
+            let conditions = &method.cfg_attributes;
+            let allowed = &method.allow_attributes;
             let item = Ident::new("SERDE_ATTRIBUTE", name.span());
             all.extend(quote! {
                 #(#conditions)* #(#allowed)*

@@ -9,21 +9,27 @@ use super::{allow_lints, invoke};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
-    let (ty, name, overrides, allow) = (kind.ty(), &kind.options.kind, &kind.overrides, allow_lints(kind));
-    let (message, reply) = (enums.messages.ty(), enums.reply_type());
+    let ty = kind.ty();
+    let name = &kind.options.kind;
+    let overrides = &kind.overrides;
+    let allow = allow_lints(kind);
+    let message = enums.messages.ty();
+    let reply = enums.reply_type();
     let start = kind.with_role(Role::Start).next();
     let arguments = start.map_or(&[][..], |start| &start.arguments);
     let args = tuple(arguments.iter().map(|argument| &argument.checked_alias));
     let pattern = tuple(arguments.iter().map(|argument| &argument.name));
     let started = match start {
         Some(start) => {
-            let (output, value) = (&start.reply, invoke(start));
+            let output = &start.reply;
+            let value = invoke(start);
             quote_spanned!(start.output_span=> <#output as ::process_hub::__private::Started<Self>>::into_result(#value))
         }
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };
     let handover = super::handover::callbacks(kind);
-    let (mailbox, idle) = (kind.options.mailbox.iter(), kind.options.idle.iter());
+    let mailbox = kind.options.mailbox.iter();
+    let idle = kind.options.idle.iter();
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
@@ -59,8 +65,11 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 }
 
 fn arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
-    let (conditions, pattern, value) = (&method.cfg_attributes, enums.messages.value(method), invoke(method));
-    let (replies, variant) = (&enums.replies, &method.variant);
+    let conditions = &method.cfg_attributes;
+    let pattern = enums.messages.value(method);
+    let value = invoke(method);
+    let replies = &enums.replies;
+    let variant = &method.variant;
     let reply = if method.takes_responder {
         quote!({
             let __responder = __context.reply_later().map(#replies::#variant);

@@ -9,8 +9,12 @@ use super::{allow_lints, checks, invoke};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
-    let (ty, name, overrides) = (kind.ty(), &kind.options.kind, &kind.overrides);
-    let (message, query, reply) = (enums.messages.ty(), enums.queries.ty(), enums.reply_type());
+    let ty = kind.ty();
+    let name = &kind.options.kind;
+    let overrides = &kind.overrides;
+    let message = enums.messages.ty();
+    let query = enums.queries.ty();
+    let reply = enums.reply_type();
     let reads_rows =
         enums.queries.methods.iter().any(|method| method.takes_context && method.cfg_attributes.is_empty());
     let rows = (reads_rows && kind.overridden("ROWS").is_none()).then(|| {
@@ -29,7 +33,9 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
         kind.overridden("alarm").is_none().then(|| alarm(kind)),
     ];
-    let (callbacks, allow, bound) = (callbacks.iter().flatten(), allow_lints(kind), checks::state_bound(kind));
+    let callbacks = callbacks.iter().flatten();
+    let allow = allow_lints(kind);
+    let bound = checks::state_bound(kind);
     quote! {
         impl ::process_hub::durable::Durable for #ty #bound {
             const KIND: &'static str = #name;
@@ -47,8 +53,11 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
 fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let arms = enums.messages.methods.iter().map(|method| {
-        let (conditions, pattern, value) = (&method.cfg_attributes, enums.messages.value(method), invoke(method));
-        let (replies, variant) = (&enums.replies, &method.variant);
+        let conditions = &method.cfg_attributes;
+        let pattern = enums.messages.value(method);
+        let value = invoke(method);
+        let replies = &enums.replies;
+        let variant = &method.variant;
         let reply = match &kind.options.reply {
             _ if method.options.is_err_final => enums.reply(method, &quote!({ __context.make_err_final(); #value })),
             _ if method.role == Role::Call => enums.reply(method, &value),
@@ -89,14 +98,16 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
 /// Runs a method that has no caller, as a `Result<(), ChildError>`.
 fn outcome(method: &Method) -> TokenStream {
-    let (output, value) = (&method.reply, invoke(method));
+    let output = &method.reply;
+    let value = invoke(method);
     quote_spanned!(method.output_span=> <#output as ::process_hub::__private::Outcome>::into_result(#value))
 }
 
 fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let is_err = quote!(::process_hub::__private::Returned(__reply).is_err());
     let arms = kind.with_role(Role::Call).map(|method| {
-        let (conditions, pattern) = (&method.cfg_attributes, enums.reply(method, &quote!(__reply)));
+        let conditions = &method.cfg_attributes;
+        let pattern = enums.reply(method, &quote!(__reply));
         quote!(#(#conditions)* #pattern => #is_err,)
     });
     let body =
@@ -111,7 +122,9 @@ fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
 fn results(enums: &Enums<'_>) -> TokenStream {
     let declarations = enums.messages.methods.iter().filter(|it| it.signature_error.is_none()).filter_map(|method| {
-        let (first, asked, place) = (&method.arguments.first()?.ty, &method.options.asked_type, method.ident.span());
+        let first = &method.arguments.first()?.ty;
+        let asked = &method.options.asked_type;
+        let place = method.ident.span();
         let declare = match method.role {
             Role::Result => quote_spanned!(place=> activity::<#first>),
             Role::Answer => quote_spanned!(place=> ask::<#asked>),
@@ -119,10 +132,12 @@ fn results(enums: &Enums<'_>) -> TokenStream {
             Role::Unreadable => quote_spanned!(place=> unreadable),
             Role::Start | Role::Call | Role::Query | Role::Alarm => return None,
         };
-        let (conditions, names) = (&method.cfg_attributes, method.arguments.iter().map(|argument| &argument.name));
+        let conditions = &method.cfg_attributes;
+        let names = method.arguments.iter().map(|argument| &argument.name);
         // With a type for each argument, the compiler blames the wrong one.
         let typed = method.arguments.iter().map(|argument| {
-            let (name, ty) = (&argument.name, &argument.ty);
+            let name = &argument.name;
+            let ty = &argument.ty;
             quote!(let #name: #ty = #name;)
         });
         let message = enums.messages.value(method);
@@ -138,7 +153,8 @@ fn results(enums: &Enums<'_>) -> TokenStream {
 fn is_result(enums: &Enums<'_>) -> Option<TokenStream> {
     let methods = enums.messages.methods.iter().filter(|it| it.role.is_result() && it.signature_error.is_none());
     let arms = Vec::from_iter(methods.map(|method| {
-        let (conditions, pattern) = (&method.cfg_attributes, enums.messages.value(method));
+        let conditions = &method.cfg_attributes;
+        let pattern = enums.messages.value(method);
         quote!(#(#conditions)* #pattern => true,)
     }));
     (!arms.is_empty()).then(|| {
@@ -155,7 +171,8 @@ fn needs_query_rows(method: &Method) -> bool {
 }
 
 fn query_arm(enums: &Enums<'_>, method: &Method, reply: &TokenStream) -> TokenStream {
-    let (conditions, pattern) = (&method.cfg_attributes, enums.queries.value(method));
+    let conditions = &method.cfg_attributes;
+    let pattern = enums.queries.value(method);
     quote!(#(#conditions)* #pattern => #reply,)
 }
 

@@ -32,7 +32,9 @@ impl Requests<'_> {
 
     /// A request as a pattern or an expression, with the arguments in variables of their names.
     pub(super) fn value(&self, method: &Method) -> TokenStream {
-        let (name, variant, names) = (&self.name, &method.variant, method.arguments.iter().map(|it| &it.name));
+        let name = &self.name;
+        let variant = &method.variant;
+        let names = method.arguments.iter().map(|it| &it.name);
         match method.form_of(method.arguments.len()) {
             _ if self.bare_method().is_some() => tuple(names),
             ArgumentForm::Fields => quote!(#name::#variant { #(#names),* }),
@@ -52,7 +54,8 @@ impl Requests<'_> {
                 ArgumentForm::Tuple if method.arguments.is_empty() => quote!(),
                 ArgumentForm::Tuple => quote!((#(#types),*)),
             };
-            let (untagged, head) = (method.is_untagged.then(|| quote!(#[serde(untagged)])), variant_head(method));
+            let untagged = method.is_untagged.then(|| quote!(#[serde(untagged)]));
+            let head = variant_head(method);
             quote!(#untagged #head #content)
         };
         methods.into_iter().map(variant).collect()
@@ -99,7 +102,8 @@ impl<'a> Enums<'a> {
 
     /// A call's or a query's reply as a pattern or an expression.
     pub(super) fn reply(&self, method: &Method, content: &TokenStream) -> TokenStream {
-        let (replies, variant) = (&self.replies, &method.variant);
+        let replies = &self.replies;
+        let variant = &method.variant;
         if self.kind.options.reply.is_some() { content.clone() } else { quote!(#replies::#variant(#content)) }
     }
 
@@ -126,14 +130,17 @@ impl<'a> Enums<'a> {
             }
         });
         let variants = self.messages.methods.iter().chain(&self.queries.methods).map(|method| {
-            let (head, reply) = (variant_head(method), &method.checked_alias);
+            let head = variant_head(method);
+            let reply = &method.checked_alias;
             if method.role.is_result() { head } else { quote!(#head(#reply)) }
         });
         placeholder.into_iter().chain(variants).collect()
     }
 
     fn definition(&self, name: &Ident, content: &str, variants: &[TokenStream]) -> TokenStream {
-        let (derives, serde, allow) = (&self.kind.options.derives, serde(), allow_lints(self.kind));
+        let derives = &self.kind.options.derives;
+        let serde = serde();
+        let allow = allow_lints(self.kind);
         let documentation = format!("The {content} of the kind `{}`.", self.kind.item_name(""));
         quote! {
             #[doc = #documentation]

@@ -21,7 +21,8 @@ struct Body<'a> {
 impl<'a> Body<'a> {
     fn of(method: &'a Method) -> Self {
         let arguments = method.arguments.get(method.options.takes_principal.into()..).unwrap_or_default();
-        let (form, names) = (method.form_of(arguments.len()), arguments.iter().map(|argument| &argument.name));
+        let form = method.form_of(arguments.len());
+        let names = arguments.iter().map(|argument| &argument.name);
         let (ty, value) = match form {
             ArgumentForm::Fields => {
                 let name = format_ident!("__{}Body", method.variant, span = Span::call_site());
@@ -50,7 +51,10 @@ fn route(method: &Method) -> String {
 
 /// The types of the bodies, and the implementations of `Public` and of the client's `Kind`.
 pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
-    let (ty, name, bound, mut items) = (kind.ty(), &kind.options.kind, checks::state_bound(kind), TokenStream::new());
+    let ty = kind.ty();
+    let name = &kind.options.kind;
+    let bound = checks::state_bound(kind);
+    let mut items = TokenStream::new();
     if cfg!(feature = "client") && kind.macro_kind == MacroKind::Durable {
         items.extend(quote! {
             impl ::process_hub::client::Kind for #ty {
@@ -60,7 +64,9 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     }
     for (method, body) in public(kind).map(|method| (method, Body::of(method))) {
         if cfg!(any(feature = "client", feature = "gateway")) && body.form == ArgumentForm::Fields {
-            let (conditions, serde, name) = (&method.cfg_attributes, enums::serde(), &body.ty);
+            let conditions = &method.cfg_attributes;
+            let serde = enums::serde();
+            let name = &body.ty;
             let fields = enums::fields(body.arguments);
             items.extend(quote!(#(#conditions)* #serde struct #name #fields));
         }
@@ -82,8 +88,10 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
 /// For a type without a schema or without statuses, the compiler picks the methods of `Fallback`, which do nothing.
 fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
-    let (Body { arguments, ty, value, form }, route) = (Body::of(method), route(method));
-    let (request, unwrap) = (enums.requests_of(method).value(method), calls::reply_extractor(kind, method));
+    let Body { arguments, ty, value, form } = Body::of(method);
+    let route = route(method);
+    let request = enums.requests_of(method).value(method);
+    let unwrap = calls::reply_extractor(kind, method);
     let create = match (method.role, method.arguments.first().filter(|_| method.options.takes_principal)) {
         (_, Some(Argument { name, .. })) => {
             quote!(query_as(#route, |#name, #value| { let #name = ::core::convert::Into::into(#name); #request }, #unwrap))
@@ -98,7 +106,8 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
         (_, fields) if fields.is_empty() => quote!(.field(::process_hub::gateway::Field::<()>::flattened())),
         (_, fields) => fields,
     };
-    let (conditions, reply) = (&method.cfg_attributes, enums.checked_reply_of(method));
+    let conditions = &method.cfg_attributes;
+    let reply = enums.checked_reply_of(method);
     quote! {
         #(#conditions)*
         let __exposed = __exposed.endpoint(
@@ -112,7 +121,8 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
 fn field(Argument { name, checked_alias: checked, attributes, .. }: &Argument) -> Option<TokenStream> {
     let options = Some(SerdeOptions::of(attributes)).filter(|it| !it.has("skip") && !it.has("skip_deserializing"))?;
     // A custom function may read any JSON, and serde then demands the field even for an `Option`.
-    let (name, is_custom) = (options.name(name, "deserialize"), options.has("with") || options.has("deserialize_with"));
+    let name = options.name(name, "deserialize");
+    let is_custom = options.has("with") || options.has("deserialize_with");
     let field = match (options.has("flatten"), options.has("default"), is_custom) {
         (true, ..) => quote!(flattened()),
         (_, true, _) => quote!(optional(#name)),
@@ -127,7 +137,9 @@ fn field(Argument { name, checked_alias: checked, attributes, .. }: &Argument) -
 pub(super) fn client(kind: &Kind, enums: &Enums<'_>) -> Option<(TokenStream, TokenStream)> {
     public(kind).next().filter(|_| cfg!(feature = "client"))?;
     let typed = |method, is_once| {
-        let (Body { arguments, ty, value, .. }, route, key) = (Body::of(method), route(method), calls::key());
+        let Body { arguments, ty, value, .. } = Body::of(method);
+        let route = route(method);
+        let key = calls::key();
         let send = match (method.role, is_once) {
             (Role::Query, _) => quote!(Self::query(self, ::process_hub::client::Query::new(#route), &__body)),
             (_, true) => quote!(Self::call_once(self, #key, ::process_hub::client::Call::new(#route), &__body)),

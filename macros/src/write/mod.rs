@@ -17,8 +17,12 @@ use self::enums::Enums;
 use crate::read::{Kind, MacroKind, Method, Role, cfg_attributes_of};
 
 pub(crate) fn all(kind: &Kind) -> TokenStream {
-    let (enums, block, ty) = (Enums::of(kind), &kind.block, kind.ty());
-    let (aliases, warnings, definitions) = (checks::aliases(kind), checks::warnings(kind), enums.definitions());
+    let enums = Enums::of(kind);
+    let block = &kind.block;
+    let ty = kind.ty();
+    let aliases = checks::aliases(kind);
+    let warnings = checks::warnings(kind);
+    let definitions = enums.definitions();
     let publisher = kind.events.iter().map(|event| {
         let conditions = cfg_attributes_of(event);
         quote!(#(#conditions)* impl ::process_hub::Publisher for #ty { #event })
@@ -28,7 +32,9 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
         MacroKind::Durable => durable::implementation(kind, &enums),
     };
     let (traits, implementations): (Vec<_>, Vec<_>) = calls::traits(kind, &enums).into_iter().unzip();
-    let (wrappers, routes, allow) = (calls::wrappers(kind, &enums), gateway::items(kind, &enums), allow_lints(kind));
+    let wrappers = calls::wrappers(kind, &enums);
+    let routes = gateway::items(kind, &enums);
+    let allow = allow_lints(kind);
     quote! {
         #block
         #aliases

@@ -47,7 +47,8 @@ impl CopyPerTwoMembers {
     /// Decodes a strategy from its `version()`, which encodes the model and the signal. `None` if the number is out of
     /// range.
     fn numbered(version: usize) -> Option<Self> {
-        let (model, signal) = (MODELS.get(version / SIGNALS.len())?, SIGNALS[version % SIGNALS.len()]);
+        let model = MODELS.get(version / SIGNALS.len())?;
+        let signal = SIGNALS[version % SIGNALS.len()];
         Some(Self { model: *model, signal })
     }
 }

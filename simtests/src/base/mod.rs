@@ -21,7 +21,8 @@ pub(crate) fn micros(span: Duration) -> u64 {
 pub(crate) fn grown_matrix<T: Clone>(matrix: &[T], hosts: usize, fill: &T) -> Vec<T> {
     let wide = hosts + 1;
     let cell = |at: usize| {
-        let (from, to) = (at / wide, at % wide);
+        let from = at / wide;
+        let to = at % wide;
         if from < hosts && to < hosts { &matrix[from * hosts + to] } else { fill }
     };
     (0..wide * wide).map(|at| cell(at).clone()).collect()

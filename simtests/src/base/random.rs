@@ -119,13 +119,15 @@ impl Random {
 
     /// A log-uniform number from `low` to `high`: each order of magnitude is equally likely.
     pub(crate) fn log_between(&mut self, low: u64, high: u64) -> u64 {
-        let (low, high) = (low.max(1), high.max(1));
+        let low = low.max(1);
+        let high = high.max(1);
         if low >= high {
             return low;
         }
         // To avoid floating point, pick a random power of two in the range, then a uniform number between that power
         // and the next.
-        let (from, to) = (low.ilog2(), high.ilog2());
+        let from = low.ilog2();
+        let to = high.ilog2();
         let power = self.between(u64::from(from), u64::from(to));
         let first = (1u64 << power).max(low);
         let last = ((1u64 << power) - 1).saturating_mul(2).saturating_add(1).min(high);

@@ -85,7 +85,8 @@ pub(crate) struct Bounds {
 /// How many rounds of anti-entropy it takes until a change has reached all members.
 fn anti_entropy_rounds(hub: &HubConfig, nodes: usize) -> u64 {
     let Some(recipients) = hub.synchronization.recipients() else { return 1 };
-    let (mut reached, mut rounds) = (1, 0);
+    let mut reached = 1;
+    let mut rounds = 0;
     while reached < nodes {
         reached *= recipients + 1;
         rounds += 1;

@@ -16,7 +16,8 @@ fn under_replicated(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
     if !gives || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
         return Vec::new();
     }
-    let (copies, steering) = (hub.copies(), hub.steering());
+    let copies = hub.copies();
+    let steering = hub.steering();
     let able = |spec: &ChildSpec| {
         let nodes = steering.nodes.values();
         nodes
@@ -24,7 +25,8 @@ fn under_replicated(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
             .count()
     };
     let problem = |(id, row): (&ChildId, Lookup)| {
-        let (has, should) = (hub.owners(id).len(), copies.min(able(row.spec.as_deref()?)));
+        let has = hub.owners(id).len();
+        let should = copies.min(able(row.spec.as_deref()?));
         (has < should).then(|| (id.clone(), has, should))
     };
     hub.registry().iter().filter_map(problem).collect()

@@ -203,7 +203,8 @@ impl History {
     /// Handles an event of the instance with this number.
     fn on_child_event(&mut self, host: HostId, sequence: u64, seen: &Seen<'_>, truth: &Truth) {
         let Some(this) = truth.instance(host, sequence) else { return };
-        let (instance, token) = (&this.pid, &this.token);
+        let instance = &this.pid;
+        let token = &this.token;
         let mut record = |event| self.record(host, &this.id, event);
         let serves = Event::Serves { instance, role: this.role, token };
         if let Seen::Input { input: Input::Child { event, .. }, .. } = *seen {

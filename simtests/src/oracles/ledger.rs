@@ -301,7 +301,9 @@ fn note_child_exit(truth: &mut Truth, host: HostId, sequence: u64, reason: &Exit
     // An instance that is frozen for a handover passes its state to a successor. Its exit ends the child only if that
     // state is refused.
     let goes_on = instance.frozen;
-    let (id, version, asked) = (instance.id.clone(), instance.version, instance.is_being_ended());
+    let id = instance.id.clone();
+    let version = instance.version;
+    let asked = instance.is_being_ended();
     truth.ledger.observe_all(host, &id);
     if !asked && let Some(start) = truth.ledger.starts.get_mut(&version) {
         start.maybe_stopped = true;
@@ -325,7 +327,8 @@ fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
             if let (Some(spec), Ok(GetOrStartOutcome::Started)) = (spec, outcome)
                 && let Some((_, start)) = truth.ledger.starts.range_mut(attempt_versions(&spec)).next_back()
             {
-                (start.accepted, start.has_succeeded) = (true, true);
+                start.accepted = true;
+                start.has_succeeded = true;
             }
         }
         Reply::Start(outcome) => {

@@ -122,8 +122,15 @@ impl Observer {
                 (0..).zip(&oracles).filter(|(_, watcher)| wants(watcher)).map(|(index, _)| index).collect()
             })
             .collect();
-        let (history, proofs) = (History::new(Vec::new()), Proofs::default());
-        Self { truth: Truth::new(hosts, bounds), history, oracles, wanted, proofs, violations: Vec::new() }
+        let history = History::new(Vec::new());
+        Self {
+            truth: Truth::new(hosts, bounds),
+            history,
+            oracles,
+            wanted,
+            proofs: Proofs::default(),
+            violations: Vec::new(),
+        }
     }
 
     /// The ids of all oracles.

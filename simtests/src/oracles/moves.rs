@@ -40,7 +40,10 @@ impl DeterministicOwners {
                 }
                 // 1 is the default weight, so setting it changes nothing.
                 Request::Steer { act: Steer::Weight(1), .. } => {}
-                Request::Steer { act: Steer::Cordon, .. } => (self.are_all_exempt, self.has_pins) = (true, true),
+                Request::Steer { act: Steer::Cordon, .. } => {
+                    self.are_all_exempt = true;
+                    self.has_pins = true;
+                }
                 Request::Steer { act: Steer::Drain { .. } | Steer::Weight(_), .. } => self.are_all_exempt = true,
                 Request::Start { children, options, .. } => {
                     self.are_all_exempt |= options.child_mapping.is_some();
@@ -53,7 +56,8 @@ impl DeterministicOwners {
                 _ => {}
             },
             Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => {
-                (self.are_all_exempt, self.has_pins) = (true, true)
+                self.are_all_exempt = true;
+                self.has_pins = true;
             }
             _ => {}
         }
@@ -69,10 +73,12 @@ impl DeterministicOwners {
         let mut counts: BTreeMap<(&Labels, &NodeId), u32> = BTreeMap::new();
         for (id, row, _) in census.rows.iter().filter(|(id, ..)| id.as_str().contains(".shard.")) {
             let (Some(spec), Some(place)) = (&row.spec, row.placements.first()) else { continue };
-            let (nodes, node) = (&census.steering.nodes, &place.pid.node);
+            let nodes = &census.steering.nodes;
+            let node = &place.pid.node;
             let weight =
                 |it: &NodeSteering| if it.labels.cover(&spec.requires) && !it.draining { it.weight } else { 0 };
-            let (own, total) = (nodes.get(node).map_or(0, weight), nodes.values().map(weight).sum::<u32>());
+            let own = nodes.get(node).map_or(0, weight);
+            let total = nodes.values().map(weight).sum::<u32>();
             let count = counts.entry((&spec.requires, node)).or_default();
             *count += 1;
             let fits = total == 0 || *count * total <= 320 * own || (*count - 1) * total < 256 * own;

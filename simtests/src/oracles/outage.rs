@@ -62,7 +62,8 @@ impl Outage {
 
     fn fault(&mut self, link: (HostId, HostId), on: bool, truth: &Truth) {
         if on && std::mem::take(&mut self.is_healthy) {
-            (self.began_at, self.cut_links) = (Some(truth.now), BTreeSet::new());
+            self.began_at = Some(truth.now);
+            self.cut_links = BTreeSet::new();
         }
         if on {
             self.cut_links.insert(link);

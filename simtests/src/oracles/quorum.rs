@@ -120,7 +120,8 @@ impl Oracle for NoStartWhenLocked {
             return self.judge_locked(truth, verdict);
         }
         let Seen::Effect { host, effect: Effect::Start { spec, pid, .. } } = *seen else { return };
-        let (view, needed) = (truth.hosts[host].view.len(), truth.bounds.quorum);
+        let view = truth.hosts[host].view.len();
+        let needed = truth.bounds.quorum;
         if needed > 0 {
             verdict.check(view >= needed, host, &spec.id, || format!("{pid} is started with {view} of {needed}"));
         }

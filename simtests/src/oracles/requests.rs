@@ -116,7 +116,8 @@ impl Oracle for AnsweredOnce {
             // The simulator cancels only get-or-starts and monitors, which are then answered at once.
             Seen::Input { host, input: Input::Cancel { id, .. } } => {
                 if let Some(due) = self.open.get_mut(&(host, *id)) {
-                    (due.at, due.if_locked) = (truth.now, truth.now);
+                    due.at = truth.now;
+                    due.if_locked = truth.now;
                 }
             }
             Seen::Effect { host, effect: Effect::Reply { id, .. } } => {

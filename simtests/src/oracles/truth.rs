@@ -254,7 +254,8 @@ impl Truth {
     /// Whether two hosts have the same settled view, and since when.
     #[must_use]
     pub(crate) fn settled_together(&self, one: HostId, other: HostId) -> Option<u64> {
-        let (one, other) = (&self.hosts[one], &self.hosts[other]);
+        let one = &self.hosts[one];
+        let other = &self.hosts[other];
         if one.view_hash != other.view_hash || one.view != other.view {
             return None;
         }
@@ -475,7 +476,8 @@ impl Truth {
             return None;
         }
         let inside: Vec<HostId> = own.view.iter().map(|member| self.host_of(member)).collect::<Option<_>>()?;
-        let (mut since, mut relays) = (0, 0);
+        let mut since = 0;
+        let mut relays = 0;
         for one in &inside {
             let truth = &self.hosts[*one];
             let ready = truth.phase == Some(Phase::Ready);

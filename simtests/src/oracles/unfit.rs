@@ -32,7 +32,8 @@ impl Unfit {
                 event: ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) },
                 ..
             } => {
-                let (limit, instance) = (self.max_failures?, truth.instance(host, *sequence)?);
+                let limit = self.max_failures?;
+                let instance = truth.instance(host, *sequence)?;
                 let failures = self.failures.entry((host, instance.id.clone())).or_default();
                 *failures += u32::from(instance.stop_reason.is_none());
                 (*failures >= limit).then(|| instance.id.clone())

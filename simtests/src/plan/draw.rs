@@ -22,7 +22,8 @@ const LOSSY_STRATEGIES: [&str; 4] = ["dynamic-quorum", "own-rule", "autonomous",
 
 impl Plan {
     pub(crate) fn draw(options: &Options) -> Plan {
-        let (seed, preset) = (options.seed, presets::words(options));
+        let seed = options.seed;
+        let preset = presets::words(options);
         let mut point = Point::draw(seed, &preset);
         let nodes = [ManyNodes, TwoNodes, Nodes].into_iter().find_map(|it| point.size(it)).unwrap_or(1).min(64);
         let children = point.size(ManyChildren).or(point.size(Children)).unwrap_or(1);
@@ -89,9 +90,12 @@ impl Plan {
     pub(crate) fn set_rates(&self, world: &mut World) {
         let rate = |feature| self.point.rate(feature);
         let net = &mut world.net_faults;
-        (net.relayed_twice, net.relayed_late) = (rate(RelayedTwice), rate(RelayedLate));
-        (net.corrupted, net.misdelivered) = (rate(Corrupted), rate(Misdelivered));
-        (net.acknowledged_late, net.timer_twice) = (rate(AckLate), rate(TimerTwice));
+        net.relayed_twice = rate(RelayedTwice);
+        net.relayed_late = rate(RelayedLate);
+        net.corrupted = rate(Corrupted);
+        net.misdelivered = rate(Misdelivered);
+        net.acknowledged_late = rate(AckLate);
+        net.timer_twice = rate(TimerTwice);
         world.disk_failure_rate = rate(DiskFails);
         world.child_faults = ChildFaults {
             start_fails: rate(StartFails),
@@ -176,8 +180,10 @@ fn wanted_strategies(options: &Options, preset: &str, point: &mut Point) -> Want
 }
 
 fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) -> (HubConfig, Names) {
-    let (usual, is_healthy) = (HubConfig::new(hub_id()), point.faults() <= Faults::Crashes);
-    let (mut hub, wanted) = (usual.clone(), wanted_strategies(options, preset, point));
+    let usual = HubConfig::new(hub_id());
+    let is_healthy = point.faults() <= Faults::Crashes;
+    let mut hub = usual.clone();
+    let wanted = wanted_strategies(options, preset, point);
     let mut random = Random::new(options.seed, Stream::Hub);
     let mut sync_interval = random.millis(300, 5_000).max(Duration::from_millis(point.get(RareRepair)));
     if point.has(UsualTimeouts) {
@@ -187,7 +193,9 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
     let names = strategies::draw(&mut hub, options.seed, &wanted, facts)
         .unwrap_or_else(|error| unreachable!("`Options::with` has checked the strategies: {error}"));
     if is_healthy || point.has(UsualTimeouts) {
-        (hub.lease, hub.pause_bound, hub.concurrent_moves) = (usual.lease, usual.pause_bound, usual.concurrent_moves);
+        hub.lease = usual.lease;
+        hub.pause_bound = usual.pause_bound;
+        hub.concurrent_moves = usual.concurrent_moves;
         let migration = match &hub.migration {
             Migration::ColdSwap { .. } => Migration::cold_swap(),
             Migration::HotSwap { .. } => Migration::hot_swap(),
@@ -196,15 +204,19 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
         hub.migration = if hub.migration.hands_over() { migration.with_handover() } else { migration };
         match &mut hub.partition {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
-                (*initial_cluster_size, *track_max_size) = (nodes as u32, true);
+                *initial_cluster_size = nodes as u32;
+                *track_max_size = true;
             }
             Partition::StaticQuorum { startup_confirm, .. } => *startup_confirm = true,
             _ => {}
         }
     } else {
-        (hub.stop_timeout, hub.barrier_timeout) = (random.millis(100, 2_000), random.millis(500, 5_000));
-        (hub.restart_window, hub.restart_backoff) = (random.millis(500, 4_000), random.millis(1, 200));
-        (hub.max_restarts, hub.past_lives) = (random.log_between(1, 100) as u32, random.log_between(1, 7) as u32);
+        hub.stop_timeout = random.millis(100, 2_000);
+        hub.barrier_timeout = random.millis(500, 5_000);
+        hub.restart_window = random.millis(500, 4_000);
+        hub.restart_backoff = random.millis(1, 200);
+        hub.max_restarts = random.log_between(1, 100) as u32;
+        hub.past_lives = random.log_between(1, 7) as u32;
         hub.recovery_grace = random.millis(100, 5_000);
     }
     hub.clock_drift_ppm = point.size(WorstDrift).map_or(hub.clock_drift_ppm, |ppm| ppm as u32);
@@ -213,6 +225,7 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
 
 /// Other strategies for the time before all nodes restart. The callers depend on the distribution, so that one stays.
 fn earlier_hub(hub: &HubConfig, distribution: &'static str, nodes: usize, random: &mut Random) -> Option<HubConfig> {
-    let (mut before, wanted) = (hub.clone(), [Some(distribution), None, None, None, None]);
+    let mut before = hub.clone();
+    let wanted = [Some(distribution), None, None, None, None];
     strategies::draw(&mut before, random.next_u64(), &wanted, RunFacts::of(hub, nodes)).ok().map(|_| before)
 }

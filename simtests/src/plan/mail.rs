@@ -16,7 +16,8 @@ const MESSAGE_BUDGET: u64 = 300;
 const MAX_BURST_TIME: u64 = 400_000;
 
 pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
-    let (reports_room, has_belongings) = (point.has(Feature::ReportsRoom), point.has(Feature::Belongings));
+    let reports_room = point.has(Feature::ReportsRoom);
+    let has_belongings = point.has(Feature::Belongings);
     // Without reports of room, or beside an older node, one step passes on a whole burst.
     let may_be_large = point.faults() <= Faults::Crashes && reports_room;
     let most = if may_be_large && random.chance(250_000) { limits::WAITING_MESSAGES + 100 } else { 32 };
@@ -34,11 +35,13 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
         Act::RollOut { ref order, .. } => (order.first().copied(), None),
         _ => return None,
     };
-    let (most, sent) = (world.mail.setup.burst, world.counts.get("burst_message").copied().unwrap_or(0));
+    let most = world.mail.setup.burst;
+    let sent = world.counts.get("burst_message").copied().unwrap_or(0);
     if most == 0 || sent >= MESSAGE_BUDGET || !world.admits_act(&next.act) {
         return None;
     }
-    let (mut hosts, mut movers) = (world.running_hosts(), Vec::new());
+    let mut hosts = world.running_hosts();
+    let mut movers = Vec::new();
     for &host in &hosts {
         let idle = world.hosts[host].children.idle();
         let children = idle.filter_map(|id| id.as_str().strip_prefix('c')?.parse::<usize>().ok());
@@ -53,7 +56,8 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
         1..8 if sent == 0 => 1 << 20,
         _ => 0,
     };
-    let (first, bytes) = ((1 << 48) + ((nth as u64) << 16), ((volume / most) as usize).min(limits::PAYLOAD));
+    let first = (1 << 48) + ((nth as u64) << 16);
+    let bytes = ((volume / most) as usize).min(limits::PAYLOAD);
     // Casts that wait for room enter only the first half of a mailbox.
     let count = if sent == 0 || random.coin() { most } else { most / 4 };
     let mut acts = vec![Act::Burst { host: home, child, burst: Burst { first, count, bytes, waits: false } }];

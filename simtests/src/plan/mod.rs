@@ -45,7 +45,8 @@ impl Plan {
     /// Summarises the plan in one line.
     pub(crate) fn describe(&self) -> String {
         let Self { point, children, setup: Setup { nodes, faults_until, drill, .. }, .. } = self;
-        let (strategies, seconds) = (self.strategies.join(" "), faults_until / SECOND);
+        let strategies = self.strategies.join(" ");
+        let seconds = faults_until / SECOND;
         format!("{strategies} nodes {nodes} children {children} faults {seconds} s drill {drill:?}:{point}")
     }
 }

@@ -40,7 +40,8 @@ impl RunFacts {
 
 /// Writes a strategy into `hub`. Its timeouts are short enough to expire within a run.
 fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) {
-    let (nodes, sync_interval) = (facts.nodes as u32, facts.sync_interval);
+    let nodes = facts.nodes as u32;
+    let sync_interval = facts.sync_interval;
     let signal = [Signal::None, Signal::Active, Signal::Passive, Signal::All][random.below(4)];
     let is_passive = name == "active-passive" || name == "own-redundancy" && random.coin();
     let model = if is_passive { Model::ActivePassive } else { Model::ActiveActive };
@@ -69,7 +70,8 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
             hub.migration = Migration::ColdSwap { handover: true, state_ttl, state_query_timeout };
         }
         "hot-swap" | "hot-handover" => {
-            let (child_migration_timeout, retention) = (random.millis(300, 3_000), random.millis(100, 2_000));
+            let child_migration_timeout = random.millis(300, 3_000);
+            let retention = random.millis(100, 2_000);
             let handover = name == "hot-handover";
             hub.migration = Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, retention };
         }
@@ -92,7 +94,8 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
             hub.partition = Partition::StaticQuorum { quorum_size: majority(nodes), startup_confirm };
         }
         "dynamic-quorum" => {
-            let (quorum_size, threshold_time) = (random.between(30, 90) as u32, random.millis(500, 10_000));
+            let quorum_size = random.between(30, 90) as u32;
+            let threshold_time = random.millis(500, 10_000);
             hub.partition = Partition::DynamicQuorum { quorum_size, threshold_time };
         }
         "majority-quorum" => {
@@ -113,7 +116,8 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
 pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFacts) -> Result<Names, String> {
     let mut refused = String::new();
     for attempt in 0..MAX_TRIES {
-        let (mut drawn, mut random) = (hub.clone(), Random::keyed(seed, Purpose::Strategies, [attempt]));
+        let mut drawn = hub.clone();
+        let mut random = Random::keyed(seed, Purpose::Strategies, [attempt]);
         let names: Names = std::array::from_fn(|kind| {
             let allowed = STRATEGIES[kind].iter().copied().filter(|(name, _)| !facts.excluded.contains(name));
             wanted[kind].or(random.weighted(allowed)).unwrap_or_default()
@@ -122,7 +126,8 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
         drawn.concurrent_moves = [1, 2, 8, 256, 256][random.below(5)];
         if drawn.partition.is_leased() {
             // A lease may be shorter or longer than the detection of a failure.
-            (drawn.lease, drawn.pause_bound) = (random.millis(512, 8_000), random.millis(200, 2_000));
+            drawn.lease = random.millis(512, 8_000);
+            drawn.pause_bound = random.millis(200, 2_000);
         }
         match drawn.check() {
             Ok(()) => {

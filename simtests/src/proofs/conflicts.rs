@@ -65,7 +65,9 @@ impl Checks {
 
     /// WINNER: a start that nobody has stopped yields only to a start with a lower dot.
     fn check_winner(&mut self, at: &CheckContext<'_>, id: &ChildId, start: u64) {
-        let (own, starts, host) = (at.node_entry(&mut self.nodes), &at.truth.ledger.starts, at.node.host);
+        let own = at.node_entry(&mut self.nodes);
+        let starts = &at.truth.ledger.starts;
+        let host = at.node.host;
         if !own.has_met_peer
             && starts.get(&start).is_some_and(|it| it.declared_by == (host, at.truth.hosts[host].incarnation))
         {

@@ -79,7 +79,8 @@ fn context_of(body: &HubMessage) -> Option<&WireContext> {
 
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (own, host) = (at.node_entry(&mut self.nodes), at.node.host);
+        let own = at.node_entry(&mut self.nodes);
+        let host = at.node.host;
         match event {
             Event::Received(from, body) => {
                 if let HubMessage::Pull { round, lives: incarnations, .. } = *body {
@@ -106,7 +107,8 @@ impl Checks {
                 self.forgotten.insert(node.clone());
             }
             Event::Input(Input::Request { request: Request::Restore { .. }, .. }) => {
-                (own.context, own.restored_token) = (None, self.tokens.entry(host).or_default().saved);
+                own.context = None;
+                own.restored_token = self.tokens.entry(host).or_default().saved;
             }
             // TOKEN: a restored node continues its tokens 2^20 higher, and keeps their lineage.
             Event::Effect(Effect::Start { token, .. }) => {

@@ -56,7 +56,8 @@ impl Gap {
 
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (own, tick) = (at.node_entry(&mut self.nodes), at.record.tick);
+        let own = at.node_entry(&mut self.nodes);
+        let tick = at.record.tick;
         match event {
             Event::Received(from, &HubMessage::Batch { epoch, number: 0, .. }) => {
                 let gap = own.gaps.entry(from.clone()).or_default();

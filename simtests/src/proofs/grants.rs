@@ -95,7 +95,8 @@ impl Checks {
 
     /// GRANTED: a grant begins one instance. A restart needs no grant, if its claim has lasted.
     fn check_start(&mut self, at: &CheckContext<'_>, spec: &ChildSpec) {
-        let (own, id) = (at.node_entry(&mut self.nodes), &spec.id);
+        let own = at.node_entry(&mut self.nodes);
+        let id = &spec.id;
         let restarts = |last: &u64| {
             at.instance(*last).is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
         };
@@ -152,7 +153,8 @@ impl Checks {
 /// COPIES: among members whose last marks are of one view, a new instance finds a place free. Under cold swap a copy
 /// holds its place until it has ended. Hot swap adds one place for each copy.
 fn check_copies(at: &CheckContext<'_>, spec: &ChildSpec) {
-    let (node, truth) = (at.node, at.truth);
+    let node = at.node;
+    let truth = at.truth;
     let epoch = |of: &Node| {
         Some(*of.marks.last_key_value().filter(|(_, (mark, _))| [mark.view, of.view_hash] == [node.view_hash; 2])?.0)
     };

@@ -80,7 +80,8 @@ impl Checks {
             }
             // MERGE: a standby is given one state, and no copy merges a state that went into it.
             Event::Effect(Effect::GiveState { id, sequence, state, why, deadline, .. }) => {
-                let (copy, state) = (copies.entry(*sequence).or_default(), stable_hash(state));
+                let copy = copies.entry(*sequence).or_default();
+                let state = stable_hash(state);
                 let is_new = match why {
                     StateUse::Handover => !std::mem::replace(&mut copy.was_handed, true),
                     StateUse::Merge { .. } => !copy.ancestors.contains(&state) || copy.ancestors.len() > MAX_ANCESTORS,

@@ -86,7 +86,8 @@ impl Joiner {
 
     /// EMPTY: such a joiner waits only for acknowledgements, for marks and, with leases, for a confirming round.
     fn check(&self, at: &CheckContext<'_>) {
-        let (node, host) = (at.node, &at.truth.hosts[at.node.host]);
+        let node = at.node;
+        let host = &at.truth.hosts[at.node.host];
         let Some(progress) = self.progress_at else { return };
         let own = node.marks.values().next_back().map(|(mark, _)| (mark.view, mark.number));
         let has_marked = |member| {

@@ -60,7 +60,8 @@ fn processes(at: &CheckContext<'_>) -> BTreeSet<Process> {
 
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
+        let node = at.node;
+        let own = at.node_entry(&mut self.nodes);
         match event {
             Event::Other(&Seen::StatePersisted { promises: Some((known, _)), .. }) => own.saved_ballot = known.ballot,
             Event::Other(&Seen::Confirmed { ballot: (_, ballot), .. }) => {
@@ -77,7 +78,8 @@ impl Checks {
                     is_confirmed_by_others: awaits_disk && voters.len() >= node.quorum().0,
                     started: Vec::new(),
                 });
-                (own.is_confirming, own.min_quorum) = (true, own.min_quorum.or(Some(usize::MAX)));
+                own.is_confirming = true;
+                own.min_quorum = own.min_quorum.or(Some(usize::MAX));
             }
             Event::StepEnded => {
                 own.is_confirming = false;
@@ -151,7 +153,8 @@ impl Checks {
         let earlier = at.record.nodes[..at.node.id].iter().filter(|node| node.host == at.node.host);
         let mut forgotten = earlier.flat_map(|node| self.nodes[node.id].voted_views()).filter(is_missed);
         let has_gap = forgotten.any(|view| basis.is_some_and(|basis| basis.tick < view.tick));
-        let (present, missed) = (processes(at), || own.confirmed.iter().filter(is_missed));
+        let present = processes(at);
+        let missed = || own.confirmed.iter().filter(is_missed);
         let mut started = missed().flat_map(|view| &view.started).filter_map(|sequence| at.instance(*sequence));
         let is_whole = missed().all(|view| view.members.is_subset(&present))
             && started.all(|it| !it.known_up || report.started.contains(&hash(&it.id)));

@@ -30,7 +30,9 @@ struct Presence {
 
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (own, node, now) = (at.node_entry(&mut self.nodes), at.node, at.truth.now);
+        let own = at.node_entry(&mut self.nodes);
+        let node = at.node;
+        let now = at.truth.now;
         match event {
             Event::Input(Input::Request {
                 request:
@@ -58,7 +60,8 @@ impl Checks {
             }
             Event::Received(_, HubMessage::Bye) | Event::Sent(_, HubMessage::Bye) => own.last_acknowledged_peer = None,
             Event::Received(_, HubMessage::Same { .. } | HubMessage::Digests { .. }) => {
-                (own.has_compared, own.is_comparing) = (true, true);
+                own.has_compared = true;
+                own.is_comparing = true;
             }
             Event::Other(&Seen::View { phase, .. }) => {
                 let before = own.phase.replace(phase);

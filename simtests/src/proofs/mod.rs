@@ -186,7 +186,8 @@ impl CheckContext<'_> {
         let mut findings = self.findings.borrow_mut();
         *findings.check_counts.entry(step).or_default() += 1;
         if !holds {
-            let (time, host) = (self.truth.now, Some(self.node.host));
+            let time = self.truth.now;
+            let host = Some(self.node.host);
             findings.violations.push(Violation { oracle: step, time, host, child: None, text: text() });
         }
     }

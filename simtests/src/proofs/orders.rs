@@ -48,8 +48,8 @@ impl Checks {
             Event::Sent(_, HubMessage::Hello(hello)) => {
                 let terms = &hello.terms;
                 let is_ordered = |it: &&Field| terms.overridden.iter().any(|(name, _)| *name == it.0);
-                (*ordered, own.generation) =
-                    (terms.shared.iter().filter(is_ordered).cloned().collect(), terms.generation);
+                *ordered = terms.shared.iter().filter(is_ordered).cloned().collect();
+                own.generation = terms.generation;
             }
             // These two inputs may end an order, and no hello need follow at once.
             Event::Received(_, HubMessage::Hello(hello)) if hello.terms.generation >= own.generation => {

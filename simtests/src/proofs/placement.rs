@@ -101,7 +101,8 @@ impl NodeState {
         if number != *sent {
             return;
         }
-        (*sent, *is_listed) = (number + 1, *is_listed || batch.snapshot == Snapshot::Last);
+        *sent = number + 1;
+        *is_listed = *is_listed || batch.snapshot == Snapshot::Last;
         // EPOCH: the epochs of a stream's marks only grow, and no grant is of a view whose mark the home still holds.
         if let Some(mark) = batch.installed.filter(|mark| mark.number != 0) {
             let before = std::mem::replace(marked, mark.number);

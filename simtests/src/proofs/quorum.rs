@@ -58,7 +58,8 @@ fn runs_none(at: &CheckContext<'_>, host: HostId) -> bool {
 
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
+        let node = at.node;
+        let own = at.node_entry(&mut self.nodes);
         own.check_release_is_final(at, event);
         match event {
             Event::Other(&Seen::StatePersisted { promises, .. }) => {
@@ -117,7 +118,8 @@ impl Checks {
     /// FENCE: a node answers from within a view only F after its last vote for any outsider. RESTART: its vote confirms
     /// the view only its present F after such votes of its earlier incarnations.
     fn check_vote(&mut self, at: &CheckContext<'_>, to: &Member, round: u64, mark: u64, ballot: u64) {
-        let (node, now) = (at.node, at.truth.now);
+        let node = at.node;
+        let now = at.truth.now;
         let votes = self.votes.entry(node.host).or_default();
         if mark != 0 && node.view_hash == node.view_hash_before {
             let confirms = node.marks.get(&mark).is_some_and(|(mark, _)| ballot > mark.ballot);
@@ -197,7 +199,8 @@ impl Checks {
 /// ROUND: a node confirms a view only once each member has answered from within it, in a round that began after all
 /// marks and asked for a ballot above theirs, and a quorum has reported that ballot.
 fn check_round(at: &CheckContext<'_>, ballot: u64) {
-    let (node, record) = (at.node, at.record);
+    let node = at.node;
+    let record = at.record;
     let others = || node.view.iter().filter_map(|member| record.node(member)).filter(|other| other.id != node.id);
     let follows_marks = |answer: &LeaseAnswer| {
         let precedes = |(mark, tick): &(Mark, u64)| {
@@ -232,7 +235,8 @@ impl LeaseHolder {
     /// LEASE: a lease ends at most one `lease` after the node asked for each vote of a quorum, and none of those votes
     /// is from an epoch that the node has left. Its own vote needs its disk like any other.
     fn check_lease(&mut self, at: &CheckContext<'_>, until: u64) {
-        let (node, now) = (at.node, at.truth.now);
+        let node = at.node;
+        let now = at.truth.now;
         let after_lease = node.rule().map_or(0, |rule| micros(rule.after_lease));
         self.leases.push((at.record.tick, until + after_lease));
         if until <= std::mem::replace(&mut self.lease_until, until) {

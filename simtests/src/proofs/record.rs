@@ -146,8 +146,11 @@ impl Node {
     }
 
     pub(super) fn end_step(&mut self) {
-        (self.view_hash_before, self.size_before, self.min_size) = (self.view_hash, self.size, self.size);
-        (self.quorum_state, self.has_switched) = (self.sending, false);
+        self.view_hash_before = self.view_hash;
+        self.size_before = self.size;
+        self.min_size = self.size;
+        self.quorum_state = self.sending;
+        self.has_switched = false;
     }
 
     fn configure(&mut self, config: &HubConfig) {
@@ -164,7 +167,8 @@ impl Node {
 
     fn sent(&mut self, body: &HubMessage, now: u64, tick: u64) {
         if let Some(known) = quorum_state_of(body) {
-            (self.sending, self.min_size) = (known, self.min_size.min(known.size));
+            self.sending = known;
+            self.min_size = self.min_size.min(known.size);
         }
         if let HubMessage::LeaseAsk { round: number, ballot, .. } = *body
             && self.rounds.back().is_none_or(|last| last.number < number)
@@ -232,7 +236,8 @@ impl Record {
             self.running.insert(host, self.nodes.len());
             self.nodes.push(Node { id: self.nodes.len(), host, booted_at: truth.now, ..Node::default() });
         }
-        let (id, tick) = (*self.running.get(&host)?, self.tick);
+        let id = *self.running.get(&host)?;
+        let tick = self.tick;
         match event {
             Event::Sent(_, body) => {
                 if let Some(mark) = self.own_batch(id, body).and_then(|batch| batch.installed) {
@@ -256,17 +261,20 @@ impl Record {
             Event::Other(&Seen::View { member, view, hash, .. }) => {
                 self.members.insert(member.clone(), id);
                 let node = &mut self.nodes[id];
-                (node.view, node.view_hash) = (view.to_vec(), hash);
+                node.view = view.to_vec();
+                node.view_hash = hash;
                 node.views.entry(hash).or_insert_with(|| (view.to_vec(), tick));
             }
             Event::Other(&Seen::Size { size, .. }) => {
                 let node = &mut self.nodes[id];
-                (node.size, node.min_size) = (size, node.min_size.min(size));
+                node.size = size;
+                node.min_size = node.min_size.min(size);
             }
             Event::Other(&Seen::Configured { config, protocol, ppm, .. }) => {
                 self.has_excess_drift |= ppm.unsigned_abs() > config.clock_drift_ppm.into();
                 let node = &mut self.nodes[id];
-                (node.protocol, node.ppm) = (protocol, ppm);
+                node.protocol = protocol;
+                node.ppm = ppm;
                 if node.config.as_ref() != Some(config) {
                     node.configure(config);
                 }

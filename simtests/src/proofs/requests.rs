@@ -145,7 +145,8 @@ impl Sender {
     /// REMOVED: a stop succeeds only once all members have received and acknowledged it. RECORDED: a start, only once
     /// one other member has, or with leases a quorum. An acknowledgement counts only behind the batches that it names.
     fn replied(&mut self, at: &CheckContext<'_>, id: RequestId, reply: &Reply) {
-        let (node, open) = (at.node, self.open.remove(&id).unwrap_or_default());
+        let node = at.node;
+        let open = self.open.remove(&id).unwrap_or_default();
         let others: Vec<Process> = node.stable_peers(at.record).map(|(_, other)| other.id).collect();
         let has = |other: Process, child: &ChildId| {
             let received = [Some(child.clone()), None].map(|child| open.received.get(&(other, child)));

@@ -101,7 +101,8 @@ impl Checks {
     }
 
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
+        let node = at.node;
+        let own = at.node_entry(&mut self.nodes);
         own.departure.see(at, event);
         own.check_dropped_name(at, event);
         match event {
@@ -110,7 +111,8 @@ impl Checks {
                 own.saved_quorum_epoch = state.promised().map(|(known, _)| known.epoch);
             }
             Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => {
-                (own.may_found, own.is_resetting) = (true, true);
+                own.may_found = true;
+                own.is_resetting = true;
             }
             Event::Input(Input::Request { request: Request::Steer { act: Steer::Forget { .. }, .. }, .. }) => {
                 self.has_forgotten = true
@@ -152,7 +154,8 @@ impl Checks {
                         format!("it follows a step to size {}, with {names} old and new names", node.size)
                     });
                 }
-                (own.handles_lease_answer, own.is_resetting) = (false, false);
+                own.handles_lease_answer = false;
+                own.is_resetting = false;
                 own.note_reading(at);
                 own.has_joined = at.truth.hosts[node.host].phase.is_some_and(|phase| phase != Phase::Joining);
             }
@@ -208,7 +211,8 @@ impl Entry {
         if self.has_joined || !at.node.is_guarded() {
             return;
         }
-        let (node, (needed, most)) = (at.node, at.node.quorum());
+        let node = at.node;
+        let (needed, most) = at.node.quorum();
         let last = node.rounds.back().map(|round| round.number);
         let answers = || node.answers.iter().filter(|answer| Some(answer.round.number) == last);
         if count(answers().filter(|answer| answer.standing == Standing::Counted)) >= needed {
@@ -223,7 +227,8 @@ impl Entry {
     /// newcomer votes only once as many members have voted for it as it has read from. RETURN: that quorum
     /// includes no promise that the node has returned.
     fn check_first_vote(&self, at: &CheckContext<'_>, to: &Member) {
-        let (node, host) = (at.node, &at.truth.hosts[at.node.host]);
+        let node = at.node;
+        let host = &at.truth.hosts[at.node.host];
         if host.incarnation == 1 || self.is_unguarded || self.inherited_from.is_some() && !self.is_stale {
             return;
         }
@@ -260,7 +265,8 @@ impl Entry {
     /// A returned place is free, unless the node has promised it again in a later round.
     fn check_newcomer_place(&mut self, at: &CheckContext<'_>, to: &Member, round: u64) {
         self.promised_places.entry(to.clone()).and_modify(|last| *last = round.max(*last));
-        let (node, is_new) = (at.node, |member: &Member| !self.known_names.contains(&member.node));
+        let node = at.node;
+        let is_new = |member: &Member| !self.known_names.contains(&member.node);
         let is_current = self.last_sent_names.known.epoch == self.highest_quorum_epoch && !node.has_switched;
         if !node.is_guarded() || node.grows() || self.inherited_from.is_some() || !is_current || !is_new(to) {
             return;
@@ -280,7 +286,8 @@ impl Entry {
             self.dropped_in = None;
         }
         let (Some(list), Some(me)) = (memory_of(body), &at.truth.hosts[at.node.host].member) else { return };
-        let (step, is_listed) = ((list.known.epoch, list.known.lineage), list.names.contains(&me.node));
+        let step = (list.known.epoch, list.known.lineage);
+        let is_listed = list.names.contains(&me.node);
         let last = &self.last_sent_names;
         match event {
             // A change of rule, or an older node, can begin an epoch without a list of names.
@@ -317,7 +324,8 @@ impl Entry {
     /// epoch. It lowers the size at most by one, and only if it drops no name and follows the
     /// author's own step in this view.
     fn check_shrink_step(&mut self, at: &CheckContext<'_>, next: &WireMemory) {
-        let (node, last) = (at.node, next.known.epoch - 1);
+        let node = at.node;
+        let last = next.known.epoch - 1;
         let within = |hash| {
             let has_marked = move |it: &LeaseAnswer| {
                 at.record.node(&it.from).is_some_and(|by| by.marked_at(hash, it.mark).is_some())

@@ -48,7 +48,8 @@ impl Checks {
     /// WISH: a node changes the settings by itself only to values that all members have wished for, and only if
     /// the members outnumber the nodes that the node has lost.
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
+        let node = at.node;
+        let own = at.node_entry(&mut self.nodes);
         match event {
             Event::Received(from, HubMessage::Hello(hello)) => {
                 let terms = &hello.terms;

@@ -91,7 +91,8 @@ impl Checks {
                 });
                 out.has_grants |= !batch.grants.is_empty();
                 if out.stream_epoch < *epoch {
-                    (out.stream_epoch, out.began) = (*epoch, at.truth.now);
+                    out.stream_epoch = *epoch;
+                    out.began = at.truth.now;
                 }
             }
             // The node has dropped the member itself, and with the member its stream.

@@ -61,7 +61,8 @@ fn reported_features() -> impl Iterator<Item = &'static str> {
 impl Run {
     /// Counts the event that an act is about to cause. A partition counts only if it has split the views.
     pub(super) fn count_event(&mut self, act: &Act) {
-        let (world, truth) = (&self.world, &self.world.observer.truth);
+        let world = &self.world;
+        let truth = &self.world.observer.truth;
         let is_split = |from: usize, to: usize| {
             let is_lost = world.member(to).is_some_and(|member| !truth.hosts[from].view.contains(&member));
             truth.is_cut(from, to) && is_lost && !truth.is_down_or_joining(from)
@@ -102,7 +103,8 @@ impl Summary {
         let all = reported_features().flat_map(pairs).map(|pair| (runs(&pair), pair)).chain(checks);
         let thin: Vec<_> =
             all.filter(|(runs, _)| runs * 100 < self.runs).map(|(runs, name)| format!("{name} {runs}")).collect();
-        let (rows, thin) = (rows.join(", "), if thin.is_empty() { "nothing".to_owned() } else { thin.join(", ") });
+        let rows = rows.join(", ");
+        let thin = if thin.is_empty() { "nothing".to_owned() } else { thin.join(", ") };
         format!("runs with a healed partition/a crash/a leave: {rows}\nin fewer than one run of a hundred: {thin}")
     }
 

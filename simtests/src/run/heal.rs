@@ -84,14 +84,16 @@ impl Run {
         if self.world.may_have_other_settings() && self.bounds().lease > 0 && survivors.len() < self.world.hosts.len() {
             return false;
         }
-        let (nodes, partition) = (self.world.hosts.len(), &self.world.config.hub.partition);
+        let nodes = self.world.hosts.len();
+        let partition = &self.world.config.hub.partition;
         let size = match partition {
             Partition::MajorityQuorum { initial_cluster_size, .. } => nodes.max(*initial_cluster_size as usize),
             _ => nodes,
         };
         let size = u32::try_from(size).unwrap_or(u32::MAX);
         let (Some(needed), Some(most)) = (grants(partition, size), most_names(partition, size)) else { return true };
-        let (needed, most) = (needed as usize, most as usize);
+        let needed = needed as usize;
+        let most = most as usize;
         // Recovery needs all possible nodes, or a quorum of nodes that never restarted, or an operator's size reset.
         // The end of the faults restarts the nodes that are leaving.
         let stays =

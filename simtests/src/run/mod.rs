@@ -223,7 +223,8 @@ impl Run {
         let config = plan.setup.world_config().unwrap_or_else(|error| unreachable!("a drawn setup is valid: {error}"));
         let mut run = Self::new(plan.setup.clone(), config, DecisionSource::Drawn(generator));
         plan.set_rates(&mut run.world);
-        (run.about, run.strategies) = (plan.describe(), plan.strategies.to_vec());
+        run.about = plan.describe();
+        run.strategies = plan.strategies.to_vec();
         if plan.point.has(Feature::Endless) {
             run.last_stage = Stage::Faults;
         } else if !plan.setup.long_quiet {
@@ -251,8 +252,12 @@ impl Run {
         let watch = Observer::new(config.nodes.len(), config.bounds);
         let mut world = World::new(config, watch);
         setup.prepare(&mut world);
-        let (about, strategies, done) = (String::new(), Vec::new(), Vec::new());
-        let (until, stage, ends) = (Stage::Quiet, Stage::Faults, u64::MAX);
+        let about = String::new();
+        let strategies = Vec::new();
+        let done = Vec::new();
+        let until = Stage::Quiet;
+        let stage = Stage::Faults;
+        let ends = u64::MAX;
         let bound = world.config.bounds.converge;
         Self {
             setup,
@@ -283,14 +288,16 @@ impl Run {
     fn execute_with_history(&mut self, about: About) -> History {
         self.world.history = Some(Box::new(HistoryTap::new(about)));
         self.execute();
-        let (now, tap) = (self.world.now, self.world.history.take());
+        let now = self.world.now;
+        let tap = self.world.history.take();
         tap.map(|tap| tap.finish(now, &self.world.observer.violations)).unwrap_or_default()
     }
 
     /// Builds the metadata of the run's history.
     fn history_metadata(&self, title: String, key: String, repeat: String) -> About {
         let lanes = self.world.hosts.iter().map(|host| (host.config.name.as_str().to_owned(), false)).collect();
-        let (about, late_after) = (self.about.clone(), self.bounds().delay);
+        let about = self.about.clone();
+        let late_after = self.bounds().delay;
         About { title, key, repeat, about, late_after, lanes, most_steps: About::MOST_STEPS }
     }
 
@@ -427,7 +434,8 @@ impl Run {
     fn run_faults(&mut self) {
         while !self.is_over() {
             let world = self.world.next_time().unwrap_or(u64::MAX);
-            let (act, probe) = (self.next_act_time(), self.probed_at + PROBE_INTERVAL);
+            let act = self.next_act_time();
+            let probe = self.probed_at + PROBE_INTERVAL;
             let next = world.min(act).min(probe);
             if next > self.setup.faults_until {
                 break;

@@ -31,7 +31,8 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
     }
     let mut search = Search { run, log, inputs_left: 0 };
     let Some((same, out)) = search.nearest() else { return Ok(None) };
-    let (without, rest) = (search.describe(&out), search.without(&out));
+    let without = search.describe(&out);
+    let rest = search.without(&out);
     let parted = search.log.get(same).map_or(time, |(at, _)| *at);
     let mut run = Run::repeat(&rest)?;
     // Let the passing run continue past the time of the violation, by as much time as passed between the divergence of
@@ -119,7 +120,8 @@ impl Search {
     /// Groups the events into pieces, ordered by time. The decisions of one fault form one piece. Quirks (single random
     /// mishaps) have no recorded time, so they are assumed to be spread evenly over the run.
     fn pieces(&self) -> Vec<Piece> {
-        let (decisions, quirks) = (self.run.decisions.len(), self.run.quirks.len());
+        let decisions = self.run.decisions.len();
+        let quirks = self.run.quirks.len();
         let mut pieces: Vec<(usize, Piece)> = (0..quirks).map(|at| (at * decisions, vec![decisions + at])).collect();
         let mut faults: BTreeMap<u32, Piece> = BTreeMap::new();
         for (at, decision) in self.run.decisions.iter().enumerate().filter(|(_, decision)| !is_heal(&decision.act)) {

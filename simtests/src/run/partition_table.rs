@@ -158,9 +158,10 @@ pub fn partition_table() -> String {
     for shape in shapes() {
         for (name, partition) in strategies(shape.nodes) {
             let outcome = worst_outcome(&shape, &partition);
-            let (serving, locked) = (list(&outcome.serving, shape.nodes), list(&outcome.locked, shape.nodes));
-            let (twice, healed) =
-                (format_seconds(outcome.longest_overlap, "never"), format_seconds(outcome.healed, "at once"));
+            let serving = list(&outcome.serving, shape.nodes);
+            let locked = list(&outcome.locked, shape.nodes);
+            let twice = format_seconds(outcome.longest_overlap, "never");
+            let healed = format_seconds(outcome.healed, "at once");
             // Writing to a String cannot fail.
             let _ = writeln!(text, "| {} | {name} | {serving} | {locked} | {twice} | {healed} |", shape.name);
         }

@@ -63,7 +63,8 @@ impl Run {
 
     /// Calls one of the children that run among `hosts`, which must answer.
     fn call_a_child(&mut self, hosts: &[HostId]) -> Option<()> {
-        let (host, now) = (*hosts.last()?, self.world.now);
+        let host = *hosts.last()?;
+        let now = self.world.now;
         let rows = self.world.hub(host)?.registry().iter();
         let running = rows.filter(|(_, row)| row.placements.iter().any(|copy| copy.role == Role::Active));
         let running: Vec<_> = running.map(|(id, _)| id.clone()).collect();

@@ -111,7 +111,8 @@ fn check_same_trace(report: &mut Report, again: &Report) {
 
 impl Summary {
     fn add(&mut self, report: Report) {
-        (self.seeds, self.runs) = (self.seeds + 1, self.runs + 1);
+        self.seeds += 1;
+        self.runs += 1;
         for (branch, reached) in &report.branches {
             *self.branches.entry(branch).or_default() += reached.steps;
         }

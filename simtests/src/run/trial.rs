@@ -65,8 +65,8 @@ impl Run {
         self.check_requests(survivors, &mut random);
         self.move_some(survivors, &mut random);
         if random.chance(250_000) {
-            (self.world.child_faults.state_refused, self.world.child_faults.adopt_refused) =
-                (STATE_REFUSAL_RATE, STATE_REFUSAL_RATE);
+            self.world.child_faults.state_refused = STATE_REFUSAL_RATE;
+            self.world.child_faults.adopt_refused = STATE_REFUSAL_RATE;
         }
         match random.below(6) {
             _ if self.is_over() => {}
@@ -118,8 +118,11 @@ impl Run {
     pub(super) fn check_requests(&mut self, survivors: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(survivors) else { return };
         self.trial_starts += 1;
-        let (hub, child, timeout) = (self.world.hub_id().clone(), NEW_CHILD + self.trial_starts, TRIAL_TIMEOUT);
-        let (id, start) = (child_id(child), self.start_request(child, host, survivors, timeout));
+        let hub = self.world.hub_id().clone();
+        let child = NEW_CHILD + self.trial_starts;
+        let timeout = TRIAL_TIMEOUT;
+        let id = child_id(child);
+        let start = self.start_request(child, host, survivors, timeout);
         self.expect_reply(
             host,
             "a start",
@@ -358,7 +361,8 @@ impl Run {
         self.world.steer(by, Steer::Pause);
         for _ in 0..random.between(0, 3) {
             self.run_until(self.world.now + random.log_between(1, SECOND));
-            let (ids, to) = (self.some_children(by, 4, random), random.pick(survivors).unwrap_or(by));
+            let ids = self.some_children(by, 4, random);
+            let to = random.pick(survivors).unwrap_or(by);
             self.migrate(by, ids, to);
         }
         self.run_until(self.world.now + random.log_between(1, 2 * SECOND));

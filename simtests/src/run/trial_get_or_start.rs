@@ -32,7 +32,8 @@ impl Run {
         }
         // Allow twice the usual time: forwarding the start and waiting for the child to appear in the registry take as
         // long as a second request.
-        let (description, within) = ("a get-or-start on each node", 2 * self.bounds().answers);
+        let description = "a get-or-start on each node";
+        let within = 2 * self.bounds().answers;
         self.expect_within(host, description, within, |run| {
             let open = asked.iter().find(|key| !run.world.replies.contains_key(*key));
             open.map(|(host, _)| format!("it is not answered on n{}", host + 1))

@@ -97,7 +97,8 @@ impl Run {
         self.trial_starts += 1;
         let mut start = self.start_request(NEW_CHILD + self.trial_starts, by, survivors, TRIAL_TIMEOUT);
         if let Request::Start { children, .. } = &mut start {
-            (children[0].id, children[0].requires) = (id.clone(), labels.clone());
+            children[0].id = id.clone();
+            children[0].requires = labels.clone();
         }
         self.expect_reply(
             by,

@@ -35,7 +35,8 @@ impl Run {
             else {
                 return;
             };
-            let (hub, to) = (self.world.hub_id().clone(), node_name(to));
+            let hub = self.world.hub_id().clone();
+            let to = node_name(to);
             let is_there = self.world.hub(by).is_some_and(|hub| hub.owner(&id) == Some(&to));
             let act = Steer::Migrate { id, to, timeout: TRIAL_TIMEOUT };
             self.expect_reply(by, "a move", Request::Steer { hub, act }, |reply| match reply {
@@ -109,7 +110,8 @@ impl Run {
         if hub.is_locked() || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
             return;
         }
-        let (nodes, by_weight) = (hub.steering().nodes, hub.config().distribution == Distribution::ConsistentHashing);
+        let nodes = hub.steering().nodes;
+        let by_weight = hub.config().distribution == Distribution::ConsistentHashing;
         let share = |weight: u32| !by_weight || weight > 0;
         let free = nodes.iter().filter(|(_, node)| !node.cordoned && !node.draining && share(node.weight));
         let free: BTreeSet<NodeId> = free.map(|(name, _)| name.clone()).collect();

@@ -60,7 +60,8 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     let mut best = decisions.clone();
     best.violates = Some(violation.oracle.to_owned());
     let before = best.len();
-    let (failed, seed) = (BTreeSet::new(), best.setup.seed);
+    let failed = BTreeSet::new();
+    let seed = best.setup.seed;
     let mut shrinker = Shrinker { best, violation, stage, tried_hashes: failed, tries: 0, inputs: 0, seed, reseeds: 0 };
     shrinker.truncate();
     loop {
@@ -126,7 +127,9 @@ impl Shrinker {
         self.inputs += inputs + SETUP_COST;
         match violation.filter(|violation| is_same(violation, &self.violation)) {
             Some(violation) => {
-                (self.best, self.violation, self.stage) = (smaller, violation, stage);
+                self.best = smaller;
+                self.violation = violation;
+                self.stage = stage;
                 self.truncate();
                 true
             }
@@ -213,7 +216,8 @@ impl Shrinker {
         stands_out: impl Fn(usize) -> bool,
         leave_out: impl Fn(&mut Decisions, &BTreeSet<usize>),
     ) {
-        let (whole, mut gone) = (self.best.clone(), BTreeSet::new());
+        let whole = self.best.clone();
+        let mut gone = BTreeSet::new();
         let mut likely = UndecidedPieces::new(pieces, stands_out);
         while !self.is_budget_spent() {
             let next = likely.next();

@@ -45,7 +45,8 @@ impl Grouping {
     /// The key of the group that the quirk at index `at` belongs to.
     pub(super) fn quirk_key(self, run: &Decisions, at: usize) -> (u8, u64, u64) {
         let quirk = &run.quirks[at];
-        let (kind, host) = (100 + quirk.what as u8, quirk.host as u64);
+        let kind = 100 + quirk.what as u8;
+        let host = quirk.host as u64;
         match self {
             Grouping::ByType | Grouping::ByTime => (kind, 0, 0),
             Grouping::ByTypeAndHosts => (kind, host, 0),
@@ -151,7 +152,8 @@ fn type_key(run: &Decisions, at: usize) -> Option<u8> {
 
 /// Whether two decisions may undo each other: they are about the same hosts, or the same child.
 pub(super) fn may_cancel_out(one: &Act, other: &Act) -> bool {
-    let (named, hosts) = (children(one), one.hosts());
+    let named = children(one);
+    let hosts = one.hosts();
     !is_heal(one)
         && !is_heal(other)
         && (children(other).iter().any(|child| named.contains(child))

@@ -24,12 +24,15 @@ impl UndecidedPieces {
     pub(super) fn next(&mut self) -> Vec<usize> {
         self.open.retain(|(_, likelihood)| *likelihood < PROBABILITY_ONE);
         self.open.sort_by_key(|(_, likelihood)| *likelihood);
-        let (mut best, mut most, mut none_is) = (0, 0, PROBABILITY_ONE);
+        let mut best = 0;
+        let mut most = 0;
+        let mut none_is = PROBABILITY_ONE;
         for (at, (_, likelihood)) in self.open.iter().enumerate() {
             none_is = none_is * (PROBABILITY_ONE - likelihood) / PROBABILITY_ONE;
             let gain = (at as u64 + 1) * none_is;
             if gain > most {
-                (best, most) = (at + 1, gain);
+                best = at + 1;
+                most = gain;
             }
         }
         let best = best.max(usize::from(!self.open.is_empty()));
@@ -65,7 +68,8 @@ mod tests {
     /// and the number of tries.
     fn reduce(pieces: usize, needed: &[usize]) -> (Vec<usize>, usize) {
         let mut left: Vec<usize> = (0..pieces).collect();
-        let (mut likely, mut tries) = (UndecidedPieces::new(pieces, |_| false), 0);
+        let mut likely = UndecidedPieces::new(pieces, |_| false);
+        let mut tries = 0;
         loop {
             let out = likely.next();
             if out.is_empty() {

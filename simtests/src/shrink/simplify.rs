@@ -82,7 +82,8 @@ impl Shrinker {
     /// Tries to reduce the run to each possible set of three nodes, with a quorum of two. A larger quorum would prevent
     /// removing nodes one by one.
     pub(super) fn smaller_quorum(&mut self) {
-        let (nodes, mut hub) = (self.best.setup.nodes, HubConfig::new(hub_id()));
+        let nodes = self.best.setup.nodes;
+        let mut hub = HubConfig::new(hub_id());
         let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= MAX_DECISIONS);
         if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
             return;
@@ -164,7 +165,8 @@ impl Shrinker {
     pub(super) fn cap_all_waits(&mut self) {
         for most in [1_000, 100_000, 1_000_000, 3_000_000] {
             let sooner = |run: &mut Decisions| {
-                let (mut before, mut by) = (0, 0);
+                let mut before = 0;
+                let mut by = 0;
                 for decision in &mut run.decisions {
                     by += (decision.at - before).saturating_sub(most);
                     before = decision.at;

@@ -538,7 +538,8 @@ impl Act {
                 (host, Request::Stop { hub, ids, options: StopOptions { wait, timeout: span(timeout) } })
             }
             Act::Call { host, child, operation, timeout } => {
-                let (to, payload) = (Target::Child(child_id(child)), payload(operation));
+                let to = Target::Child(child_id(child));
+                let payload = payload(operation);
                 (host, Request::Call { hub, to, payload, timeout: span(timeout) })
             }
             Act::Cast { host, child, operation } => {
@@ -548,7 +549,9 @@ impl Act {
                 (host, world.change_of(child, key, value, timeout))
             }
             Act::Migrate { host, child, to, timeout } => {
-                let (id, to, timeout) = (child_id(child), node_name(to), span(timeout));
+                let id = child_id(child);
+                let to = node_name(to);
+                let timeout = span(timeout);
                 return steer(host, Steer::Migrate { id, to, timeout });
             }
             Act::Drain { host, deadline } => return steer(host, Steer::Drain { deadline: span(deadline) }),

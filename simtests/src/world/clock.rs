@@ -64,7 +64,8 @@ impl HostClock {
         let mut boot = Boot(1_000_000_000 + cx.now / 1_000 * 1_000 + random.between(0, 999));
         if let Some(former) = self.boots.last() {
             // A real driver's clock starts near zero with its process.
-            (self.began_at, self.offset) = (cx.now, 1);
+            self.began_at = cx.now;
+            self.offset = 1;
             if lower {
                 boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
             }
@@ -79,7 +80,8 @@ impl HostClock {
             boot.0 += 1;
         }
         self.boots.push(boot);
-        (self.stepped_at, self.spins) = (cx.now, 0);
+        self.stepped_at = cx.now;
+        self.spins = 0;
         boot
     }
 

@@ -13,7 +13,9 @@ pub(crate) fn round_trip(message: &Message) -> Result<Message, String> {
 
 /// Whether the codec that does not copy large payloads agrees with the plain one, which `Links` uses.
 pub(crate) fn agrees_without_copy(message: &Message) -> bool {
-    let (packet, mut plain, mut frame) = (Packet(message.clone()), Vec::new(), Vec::new());
+    let packet = Packet(message.clone());
+    let mut plain = Vec::new();
+    let mut frame = Vec::new();
     let is_encoded = packet.encode_frame(PROTOCOL, &mut plain).is_ok();
     let Ok(tail) = packet.encode_frame_head(PROTOCOL, &mut frame) else { return !is_encoded };
     frame.extend_from_slice(&tail.unwrap_or_default());

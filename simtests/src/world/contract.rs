@@ -93,7 +93,7 @@ impl ContractState {
     pub(super) fn new(signed: Option<Contract>, bounds: Bounds, nodes: usize) -> Self {
         let contract = signed.unwrap_or(Contract { faults: Faults::Remembered, quorum: true });
         let contract = Contract { faults: contract.faults.min(Faults::Remembered), ..contract };
-        let (checks, voters) = (contract.checks(&bounds, nodes, Premises::default()), BTreeMap::new());
+        let checks = contract.checks(&bounds, nodes, Premises::default());
         Self {
             contract,
             signed,
@@ -106,7 +106,7 @@ impl ContractState {
             is_whole: false,
             has_formed: false,
             expendable_host: None,
-            voters,
+            voters: BTreeMap::new(),
             quorum: 0,
         }
     }
@@ -122,7 +122,8 @@ impl World {
 
     fn checks_under(&self, contract: Contract, bounds: &Bounds) -> Vec<Check> {
         let mut premises = Premises::default();
-        (premises.moves_are_whole, premises.accounts_for_casts) = (!self.two_releases, true);
+        premises.moves_are_whole = !self.two_releases;
+        premises.accounts_for_casts = true;
         premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
         premises.may_fail_messages = self.mail.may_fail;
         let mut checks = contract.checks(bounds, self.contract_state.nodes, premises);
@@ -252,8 +253,9 @@ impl World {
             let voters = booted.into_iter().filter(|host| !self.is_forgotten(*host));
             let voters = voters.map(|host| (host, first.config().partition.clone())).collect();
             (self.contract_state.voters, self.contract_state.quorum) = (voters, self.bounds_of(first.config()).quorum);
-            (self.contract_state.is_whole, self.contract_state.has_formed, self.contract_state.expendable_host) =
-                (true, true, None);
+            self.contract_state.is_whole = true;
+            self.contract_state.has_formed = true;
+            self.contract_state.expendable_host = None;
             (self.contract_state.losses, self.contract_state.loners) = Default::default();
         }
     }
@@ -357,7 +359,8 @@ impl World {
     }
 
     fn has_cut(&self) -> bool {
-        let (truth, hosts) = (&self.observer.truth, 0..self.hosts.len());
+        let truth = &self.observer.truth;
+        let hosts = 0..self.hosts.len();
         hosts.clone().any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
     }
 

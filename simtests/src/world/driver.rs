@@ -143,13 +143,14 @@ impl World {
             Arrival::Cancel { id } => self.step(host, Input::Cancel { hub: self.hub_id().clone(), id }),
             Arrival::Search(event) => self.step(host, Input::Search(event)),
             Arrival::Altering => {
-                let (hub, limit) = (self.hub_id().clone(), HANDLER_LIMIT);
+                let hub = self.hub_id().clone();
+                let limit = HANDLER_LIMIT;
                 self.step(host, Input::HandlerLimits { hub: hub.clone(), starts: Duration::ZERO, moves: limit });
                 self.step(host, Input::Altering { hub, wanted: true });
             }
             Arrival::Unreadable { id } => {
-                let (hub, reason) = (self.hub_id().clone(), "its arguments do not fit".into());
-                self.step(host, Input::Unreadable { hub, id, reason });
+                let hub = self.hub_id().clone();
+                self.step(host, Input::Unreadable { hub, id, reason: "its arguments do not fit".into() });
             }
             Arrival::DeferMove { sequence, limit } => {
                 self.step(host, Input::DeferMove { hub: self.hub_id().clone(), sequence, limit });

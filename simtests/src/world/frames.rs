@@ -22,7 +22,8 @@ impl World {
             self.record_lost(number, "there was no link");
             return self.apply_to_links(host, Effect::Send { to, lane, message: Packet(message) });
         };
-        let (socket, is_full) = (link.socket, link.is_congested && lane == Lane::Bulk);
+        let socket = link.socket;
+        let is_full = link.is_congested && lane == Lane::Bulk;
         self.sent[host] += 1;
         if let Some(pulse) = self.pulse(host, socket) {
             pulse.note_write();
@@ -39,7 +40,8 @@ impl World {
         self.check_codec(&message);
         self.check_version(socket, &message);
         let letter = InFlight { number, message };
-        let (sender, route) = (self.hosts[host].process.as_ref(), (host, (peer, self.hosts[peer].incarnation)));
+        let sender = self.hosts[host].process.as_ref();
+        let route = (host, (peer, self.hosts[peer].incarnation));
         if sender.is_some_and(|it| self.detours.delay_ack(context!(self), it.node.member(), route, &letter)) {
             return;
         }

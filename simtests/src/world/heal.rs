@@ -18,7 +18,8 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.net_faults =
         NetFaults { jitter: world.net_faults.jitter, uses_codec: world.net_faults.uses_codec, ..NetFaults::default() };
     world.detours.lose_all().into_iter().for_each(|number| world.record_lost(number, "it went astray"));
-    let (hosts, encoding) = (world.hosts.len(), world.common_encoding());
+    let hosts = world.hosts.len();
+    let encoding = world.common_encoding();
     for host in 0..hosts {
         world.hosts[host].service_time = 0;
         world.hosts[host].busy_until = world.hosts[host].busy_until.min(world.now);

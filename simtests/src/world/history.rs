@@ -83,7 +83,8 @@ impl HistoryTap {
     /// Adds the violations and returns the complete history.
     pub(crate) fn finish(mut self, now: u64, violations: &[Violation]) -> History {
         for violation in violations {
-            let (host, child) = (violation.host.map(lane), violation.child.as_deref());
+            let host = violation.host.map(lane);
+            let child = violation.child.as_deref();
             self.0.violation(violation.time, host, violation.oracle, child, &violation.text);
         }
         self.0.finish(now)

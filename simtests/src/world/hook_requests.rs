@@ -55,8 +55,16 @@ impl World {
                 let hub = &self.config.hub;
                 let guided = hub.distribution == Distribution::Guided;
                 let mapped = if guided { hub.redundancy.copies(self.config.nodes.len()) } else { 0 };
-                let (wait, check_existing, rollback) = (true, roll.coin(), false);
-                Act::Start { host, children: vec![declared], wait, timeout: TIMEOUT, check_existing, rollback, mapped }
+                let check_existing = roll.coin();
+                Act::Start {
+                    host,
+                    children: vec![declared],
+                    wait: true,
+                    timeout: TIMEOUT,
+                    check_existing,
+                    rollback: false,
+                    mapped,
+                }
             }
             1 => Act::Stop { host, children: vec![child], wait: true, timeout: TIMEOUT },
             _ => Act::Explain { host, child },

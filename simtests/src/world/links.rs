@@ -86,7 +86,8 @@ impl World {
 
     pub(super) fn handle_socket_event(&mut self, host: HostId, id: SocketId, event: SocketEvent) {
         let now = self.hosts[host].clock.at(self.now);
-        let (link, is_used) = (self.net.link_of(id), self.net.is_used(id));
+        let link = self.net.link_of(id);
+        let is_used = self.net.is_used(id);
         let Some((driver, node)) = self.link_driver(host) else { return };
         driver.needs_write |= !(is_used && matches!(event, SocketEvent::Received { .. }));
         match event {

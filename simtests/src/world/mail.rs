@@ -126,7 +126,8 @@ impl World {
 
     /// Queues a message in an instance's mailbox, unless the instance is not up or the mailbox is full.
     fn deliver(&mut self, host: HostId, id: ChildId, sequence: u64, message: Queued) {
-        let (call, operation) = (message.call.clone(), operation_of(&message.payload));
+        let call = message.call.clone();
+        let operation = operation_of(&message.payload);
         let Err(cause) = self.hosts[host].children.deliver(sequence, message, self.mailbox_capacity) else {
             self.record_mail(host, &id, Event::Delivered { operation });
             return self.begin_next_message(host, sequence);
@@ -165,7 +166,9 @@ impl World {
         let (snapshot, mut packed) =
             self.mail.setup.has_belongings.then(|| (stable_hash(state), Belongings::default()))?;
         let field = |word: u64| Bytes::from(word.to_le_bytes().repeat((word % 3) as usize));
-        (packed.timers, packed.watches, packed.events) = (field(snapshot), field(snapshot >> 8), field(snapshot >> 16));
+        packed.timers = field(snapshot);
+        packed.watches = field(snapshot >> 8);
+        packed.events = field(snapshot >> 16);
         self.record_mail(host, id, Event::Packed { snapshot, belongings: &packed });
         Some(Box::new(packed))
     }
@@ -175,10 +178,13 @@ impl World {
         while burst.count > 0 && self.takes_requests(host) {
             let mut payload = vec![0; burst.bytes.max(2 * size_of::<u64>())];
             payload[..size_of::<u64>()].copy_from_slice(&burst.first.to_le_bytes());
-            (burst.first, burst.count) = (burst.first + 1, burst.count - 1);
+            burst.first += 1;
+            burst.count -= 1;
             let mut options = SendOptions::call(Duration::from_secs(5));
-            (options.is_call, options.waits_for_room) = (burst.waits && burst.count == 0, burst.waits);
-            let (id, to) = (self.next_request_id(), Target::Child(child_id(child)));
+            options.is_call = burst.waits && burst.count == 0;
+            options.waits_for_room = burst.waits;
+            let id = self.next_request_id();
+            let to = Target::Child(child_id(child));
             self.mail.senders.extend(burst.waits.then_some((id, (child, burst))));
             self.count("burst_message");
             let request = Request::Send { hub: hub_id(), to, payload: payload.into(), options };

@@ -16,7 +16,8 @@ impl World {
             Some(value) => MetadataChange::new().set(key, &value.to_string()),
             None => MetadataChange::new().remove(key),
         };
-        let (hub, timeout) = (self.hub_id().clone(), Duration::from_micros(timeout));
+        let hub = self.hub_id().clone();
+        let timeout = Duration::from_micros(timeout);
         Request::ChangeMetadata { hub, id: child_id(child), change, timeout }
     }
 

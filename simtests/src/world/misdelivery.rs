@@ -29,7 +29,8 @@ impl World {
             return;
         };
         let Some(me) = self.member(host) else { return };
-        let (hub, body) = (hub.clone(), body.clone());
+        let hub = hub.clone();
+        let body = body.clone();
         let wrong = match roll.below(3) {
             0 => Message::Hub { hub: unknown_hub(), body },
             1 => Message::Relay { to: Member { boot: Boot(me.boot.0 - 1), ..me }, hub, body },

@@ -149,6 +149,7 @@ pub struct Reached {
 
 impl Reached {
     pub(super) fn add(&mut self, time: Option<u64>) {
-        (self.steps, self.last) = (self.steps + 1, time.or(self.last));
+        self.steps += 1;
+        self.last = time.or(self.last);
     }
 }

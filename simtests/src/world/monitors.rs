@@ -14,18 +14,21 @@ impl World {
     /// ahead of the instance's row, or race with the end. A third of the callers follow the name.
     pub(super) fn draw_monitors(&mut self, host: HostId, sequence: u64) {
         let Some(instance) = self.observer.truth.instance(host, sequence).filter(|_| !self.healed) else { return };
-        let (child, rate) = (&instance.id, self.child_faults.watched);
+        let child = &instance.id;
+        let rate = self.child_faults.watched;
         let Some(mut roll) = self.dice.roll_for(QuirkKind::Watched, rate, Occasion::Watch, host, child.as_str()) else {
             return;
         };
-        let (hub, id) = (self.hub_id().clone(), child.clone());
+        let hub = self.hub_id().clone();
+        let id = child.clone();
         let request = match roll.below(3) {
             0 => Request::Watch { hub, id, from: WatchFrom::Now },
             _ => Request::Monitor { hub, id, pid: instance.pid.clone() },
         };
         let up = self.running_hosts();
         for _ in 0..up.len().min(1 + roll.below(3)) {
-            let (watcher, id) = (up[roll.below(up.len())], self.next_request_id());
+            let watcher = up[roll.below(up.len())];
+            let id = self.next_request_id();
             self.defer_arrival(watcher, Arrival::Request { id, request: request.clone() });
             if roll.below(10) == 0 {
                 self.defer_arrival(watcher, Arrival::Cancel { id });
@@ -36,7 +39,8 @@ impl World {
     /// Sometimes gives an instance that has come up an idle time.
     pub(super) fn draw_idle_time(&mut self, host: HostId, sequence: u64) {
         let Some(instance) = self.observer.truth.instance(host, sequence) else { return };
-        let (child, rate) = (instance.id.as_str(), self.child_faults.idles);
+        let child = instance.id.as_str();
+        let rate = self.child_faults.idles;
         if let Some(mut roll) = self.dice.roll_for(QuirkKind::Idles, rate, Occasion::Idle, host, child) {
             let event = Event::Task((host, self.hosts[host].incarnation), Task::Child(sequence, ChildStep::Idle));
             self.queue.push(self.now + roll.span(1_000, 20_000_000), event);

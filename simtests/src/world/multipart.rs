@@ -26,7 +26,8 @@ impl World {
     /// has asked it for the next part.
     pub(super) fn note_partial_transfers(&mut self, host: HostId, lister: Option<&Member>, effects: &Effects) {
         let mut receivers: Vec<&Member> = Vec::new();
-        let (mut sends_part, mut asks) = (false, false);
+        let mut sends_part = false;
+        let mut asks = false;
         for effect in effects.iter() {
             let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect else { continue };
             match body {

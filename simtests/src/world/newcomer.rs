@@ -44,7 +44,8 @@ impl World {
     /// through a join address, so each host must have another as a join address, or be a join address of another.
     pub(crate) fn can_rejoin(&self, hosts: &[HostId]) -> bool {
         let is_join_address = |one: HostId, other: HostId| {
-            let (addr, join) = (address(other), &self.hosts[one].config.join);
+            let addr = address(other);
+            let join = &self.hosts[one].config.join;
             join.iter().any(|join| join.as_str() == addr || join.as_str() == alias(&addr))
         };
         let others = |one: HostId| hosts.iter().copied().filter(move |other| *other != one);

@@ -39,11 +39,14 @@ impl World {
     pub(super) fn observe_view(&mut self, host: HostId) -> bool {
         let Some(process) = self.hosts[host].process.as_mut() else { return false };
         let Some(hub) = process.node.hub(&self.config.hub.id) else { return false };
-        let (hash, phase) = (hub.view_hash(), hub.phase());
+        let hash = hub.view_hash();
+        let phase = hub.phase();
         let known = self.observer.truth.hosts[host].member.as_ref();
         let viewed = hash != process.view_hash || process.phase != Some(phase) || known != Some(process.node.member());
-        (process.view_hash, process.phase) = (hash, Some(phase));
-        let (size, locked) = (hub.cluster_size(), hub.is_locked());
+        process.view_hash = hash;
+        process.phase = Some(phase);
+        let size = hub.cluster_size();
+        let locked = hub.is_locked();
         self.observer.truth.hosts[host].locked = locked;
         let is_resized = std::mem::replace(&mut process.cluster_size, size) != size;
         self.observe_settings(host, viewed);
@@ -55,7 +58,9 @@ impl World {
         }
         let Some(process) = self.hosts[host].process.as_ref() else { return false };
         if let Some(hub) = process.node.hub(&self.config.hub.id).filter(|_| viewed) {
-            let (config, protocol, ppm) = (hub.config(), hub.max_protocol(), self.hosts[host].clock.ppm());
+            let config = hub.config();
+            let protocol = hub.max_protocol();
+            let ppm = self.hosts[host].clock.ppm();
             self.observer.see(self.now, &Seen::Configured { host, config, protocol, ppm });
             let view = hub.view();
             self.contract_state.is_whole &= view == self.observer.truth.hosts[host].view;

@@ -90,17 +90,20 @@ impl Operator {
             let host = *rollout.order.front()?;
             match (rollout.step, is_ready(host)) {
                 (Step::Next, Some(_)) => {
-                    (rollout.step, self.is_acting) = (Step::Leaves, true);
+                    rollout.step = Step::Leaves;
+                    self.is_acting = true;
                     return Some(Command::Leave(host, Duration::from_micros(rollout.deadline)));
                 }
                 (Step::Next | Step::Leaves, None) => {
-                    (rollout.step, self.is_acting) = (Step::Starts, true);
+                    rollout.step = Step::Starts;
+                    self.is_acting = true;
                     self.local_settings.insert(host, rollout.setting);
                     return Some(Command::Boot(host));
                 }
                 (Step::Starts, Some(true)) => {
                     rollout.order.pop_front();
-                    (rollout.step, rollout.until) = (Step::Next, cx.now + STEP_TIMEOUT);
+                    rollout.step = Step::Next;
+                    rollout.until = cx.now + STEP_TIMEOUT;
                 }
                 _ => return None,
             }

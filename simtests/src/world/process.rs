@@ -114,10 +114,12 @@ impl World {
         self.notify_oracles(&Seen::Died { host });
         self.trace.record(self.now, host, "crash", u64::from(silent));
         let this = &mut self.hosts[host];
-        (this.process, this.link_driver) = (None, None);
+        this.process = None;
+        this.link_driver = None;
         this.powered = !silent;
         let unread = std::mem::take(&mut this.inbox);
-        (this.children, this.tick) = (Children::default(), Timer::default());
+        this.children = Children::default();
+        this.tick = Timer::default();
         this.busy_until = 0;
         self.close_all(host, if silent { SocketState::Vanished } else { SocketState::Closed }, true);
         for arrival in unread {

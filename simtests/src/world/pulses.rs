@@ -37,7 +37,8 @@ impl World {
         };
         let stall = Duration::from_micros(if this.busy_until > self.now { self.now - turned_at } else { 0 });
         let period = this.config.membership.keepalive;
-        let (pulse, mut packets) = (pulses.links.entry(id).or_default(), vec![packet]);
+        let pulse = pulses.links.entry(id).or_default();
+        let mut packets = vec![packet];
         pulse.note_read(frame.len());
         let mut receivers = Vec::from_iter(pulse.answer_pings(&mut packets, || stall).then_some(member));
         // Frames arrive often enough to stand in for the driver's timer.

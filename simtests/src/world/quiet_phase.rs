@@ -40,7 +40,8 @@ impl World {
     /// The groups of running hosts that are all linked with each other, can find each other, and have no link to any
     /// other host. The guarantees promise progress for no other shape.
     pub(crate) fn connected_parts(&self) -> Vec<Vec<HostId>> {
-        let (truth, up) = (&self.observer.truth, self.running_hosts());
+        let truth = &self.observer.truth;
+        let up = self.running_hosts();
         let part_of = |host| Vec::from_iter(up.iter().copied().filter(|other| !truth.is_cut(host, *other)));
         let is_closed = |part: &Vec<HostId>| {
             let is_right =
@@ -65,7 +66,8 @@ impl World {
                     continue;
                 }
             };
-            let (oracle, text) = (Check::Rest.name(), format!("the node {text}, in a part of {} nodes", part.len()));
+            let oracle = Check::Rest.name();
+            let text = format!("the node {text}, in a part of {} nodes", part.len());
             return Err(Violation { oracle, time: self.now, host: Some(host), child: None, text });
         }
         let knows_all = serving.len() == self.hosts.len() || self.contract_state.checks.contains(&Check::Stopped);
@@ -166,7 +168,8 @@ impl World {
             }
         }
         let Some((_, hub)) = hubs().next() else { return part };
-        let (config, steering) = (hub.config(), hub.steering());
+        let config = hub.config();
+        let steering = hub.steering();
         let names_nodes = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_));
         // Without leases each node counts its own losses, so a part may be locked on some nodes only.
         let is_locked =

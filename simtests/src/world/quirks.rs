@@ -243,7 +243,8 @@ mod tests {
 
     #[test]
     fn hosts_draw_faults_independently() {
-        let (mut one, mut other) = (Dice::drawn(5), Dice::drawn(5));
+        let mut one = Dice::drawn(5);
+        let mut other = Dice::drawn(5);
         odd(&mut other, 2, 7);
         assert_eq!(odd(&mut one, 1, 50), odd(&mut other, 1, 50));
     }

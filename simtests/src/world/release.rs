@@ -68,7 +68,8 @@ impl World {
     /// Checks that a hub knows the version of each member of its view, and uses the lowest.
     pub(super) fn check_protocols(&mut self, host: HostId) {
         let Some(hub) = self.hub(host).filter(|_| self.two_releases && self.insider.is_none()) else { return };
-        let (known, used) = (hub.protocols(), hub.protocol());
+        let known = hub.protocols();
+        let used = hub.protocol();
         let is_wrong = hub.view().into_iter().any(|member| {
             let other = self.host_named(&member.node).filter(|other| self.member(*other).as_ref() == Some(&member));
             let spoken = other.and_then(|other| self.hosts[other].protocols.last());

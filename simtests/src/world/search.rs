@@ -32,7 +32,8 @@ impl World {
     /// Looks up an address that a node dials. Returns whether that succeeds.
     pub(super) fn look_up(&mut self, host: HostId, addr: &str) -> bool {
         let Some(from) = self.hosts[host].resolves_from else { return true };
-        let (seed, resolves) = (addr.into(), from <= self.now || self.healed);
+        let seed = addr.into();
+        let resolves = from <= self.now || self.healed;
         let event = if resolves { SearchEvent::Resolved { seed } } else { SearchEvent::LookUpFailed { seed } };
         self.defer_arrival(host, Arrival::Search(event));
         resolves

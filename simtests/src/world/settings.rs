@@ -126,7 +126,8 @@ impl World {
     /// view, so they are read only if `viewed` is set.
     pub(super) fn observe_settings(&mut self, host: HostId, viewed: bool) {
         let Some(hub) = self.settings.initial_bounds.and_then(|_| self.hub(host)) else { return };
-        let (is_settled, takes_part) = (hub.is_settled(), hub.phase() != Phase::Joining);
+        let is_settled = hub.is_settled();
+        let takes_part = hub.phase() != Phase::Joining;
         let config = viewed.then(|| hub.config().clone());
         self.observer.truth.hosts[host].is_settled = is_settled;
         let Some(config) = config else { return };
@@ -154,7 +155,8 @@ impl World {
         if !self.observer.truth.has_mixed_settings {
             return;
         }
-        let (truth, up) = (&self.observer.truth, self.running_hosts());
+        let truth = &self.observer.truth;
+        let up = self.running_hosts();
         let hubs: Vec<&Hub> = up.iter().filter_map(|host| self.hub(*host)).collect();
         let rests =
             |hub: &&Hub| hub.is_settled() && hub.view().len() == up.len() && hub.view_hash() == hubs[0].view_hash();
@@ -182,12 +184,14 @@ impl World {
     }
 
     fn set_bounds(&mut self, bounds: Bounds) {
-        (self.config.bounds, self.observer.truth.bounds) = (bounds, bounds);
+        self.config.bounds = bounds;
+        self.observer.truth.bounds = bounds;
     }
 
     pub(super) fn bounds_of(&self, config: &HubConfig) -> Bounds {
         let base = self.settings.initial_bounds.unwrap_or(self.config.bounds);
-        let (nodes, membership) = (self.config.nodes.len(), MembershipConfig::default());
+        let nodes = self.config.nodes.len();
+        let membership = MembershipConfig::default();
         let plain = |config| bounds(config, &membership, nodes, base.delay / 2, self.config.dial_timeout);
         let mut bounds = plain(config);
         // Add the extra convergence time that the run's initial limits allow for disks and handlers.

@@ -73,7 +73,8 @@ impl World {
     fn offer(&mut self, host: HostId, now: Time, input: &Input, effects: &mut Effects) -> Option<&'static str> {
         let this = &mut self.hosts[host];
         let Process { node, shortcuts, .. } = this.process.as_mut()?;
-        let (Shortcuts { open, routes, mailboxes, recall_at, .. }, ours) = (shortcuts, &self.config.hub.id);
+        let Shortcuts { open, routes, mailboxes, recall_at, .. } = shortcuts;
+        let ours = &self.config.hub.id;
         let serves = || {
             let hub = node.hub(ours).filter(|hub| !hub.is_locked());
             hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
@@ -145,7 +146,8 @@ impl Shortcuts {
             Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) => self.close(Some(member)),
             _ => {}
         }
-        let (concern, mut calls) = (Concern::of(input), 0);
+        let concern = Concern::of(input);
+        let mut calls = 0;
         for (peer, shortcut) in &mut self.open {
             if all || concern.is_some_and(|concern| shortcut.has(&concern)) {
                 calls += shortcut.sent() + shortcut.delivered();

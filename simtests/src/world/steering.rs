@@ -35,7 +35,8 @@ impl World {
         (self.config.hub, self.config.bounds) = *later;
         self.observer.truth.bounds = self.config.bounds;
         self.observer.truth.settings_generation += 1;
-        (self.settings, self.observer.truth.has_mixed_settings) = (super::settings::Settings::default(), false);
+        self.settings = super::settings::Settings::default();
+        self.observer.truth.has_mixed_settings = false;
     }
 
     /// Begins to restart these hosts one after the other.

@@ -21,7 +21,8 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
     c.start("n1", &(0..CHILDREN).map(|child| format!("c{child}")).collect::<Vec<_>>());
     c.children_start_slowly(true);
     c.boot("n3");
-    let (mut missing, mut spare) = (0, 0);
+    let mut missing = 0;
+    let mut spare = 0;
     for _ in 0..20_000 {
         c.run_for(Duration::from_millis(1));
         let copies: Vec<usize> = c.placed().values().map(Vec::len).collect();

@@ -11,7 +11,9 @@ pub(crate) fn cluster(migration: &str, mailbox: usize) -> Script {
     script.set("migration", migration).set("partition", "divergence").setup(|setup| {
         setup.contract = Some(Contract { faults: Faults::Planned, quorum: false });
         setup.mail = MailSetup { reports_room: true, handling: 10_000, ..MailSetup::default() };
-        (setup.mailbox, setup.long_quiet, setup.brief) = (Some(mailbox), false, true);
+        setup.mailbox = Some(mailbox);
+        setup.long_quiet = false;
+        setup.brief = true;
     });
     script.boot("n1").boot("n2").boot("n3");
     script.at(8 * SECOND).start("n1", &["c0"]);

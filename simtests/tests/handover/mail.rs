@@ -55,7 +55,8 @@ fn a_long_mailbox_outlasts_a_cold_move() {
 fn drawn_runs_move_full_mailboxes() {
     let mut options = Options::default();
     let moves = (0..20).filter(|seed| {
-        (options.profile, options.seed) = (Profile::Planned, *seed);
+        options.profile = Profile::Planned;
+        options.seed = *seed;
         run(&options, false).faults.contains_key("full_mailbox_moved")
     });
     assert_eq!(moves.take(5).count(), 5);

@@ -380,7 +380,9 @@ fn custom_migration_applies_per_child() {
     c.boot("n1");
     c.settle();
     let of = |prefix: &str| -> Vec<String> { (0..30).map(|number| format!("{prefix}{number}")).collect() };
-    let (hot, cold, plain) = (of("h"), of("s"), of("p"));
+    let hot = of("h");
+    let cold = of("s");
+    let plain = of("p");
     for children in [&hot, &cold, &plain] {
         c.start("n1", children);
         count_up(&mut c, "n1", children);

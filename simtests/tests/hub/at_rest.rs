@@ -141,10 +141,9 @@ fn pins_do_not_block_promotion_while_paused() {
 #[test]
 fn drain_completes_while_rebalancing_is_paused() {
     let mut c = Cluster::with(3, |hub| {
-        (hub.migration, hub.redundancy) = (
-            Migration::hot_swap(),
-            Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None },
-        );
+        hub.migration = Migration::hot_swap();
+        hub.redundancy =
+            Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None };
     });
     c.crash("n2");
     c.run_for_secs(10);
@@ -170,10 +169,9 @@ fn others(than: &str) -> BTreeSet<String> {
 #[test]
 fn cordoned_owner_leaves_no_surplus_copies() {
     let mut c = Cluster::with(6, |hub| {
-        (hub.migration, hub.redundancy) = (
-            Migration::hot_swap(),
-            Redundancy::Replication { factor: Factor::Copies(3), model: Model::ActiveActive, signal: Signal::None },
-        );
+        hub.migration = Migration::hot_swap();
+        hub.redundancy =
+            Redundancy::Replication { factor: Factor::Copies(3), model: Model::ActiveActive, signal: Signal::None };
     });
     let names: Vec<String> = (0..20).map(|child| format!("c{child}")).collect();
     c.start("n1", &names);
@@ -197,7 +195,8 @@ fn full_shutdown_does_not_wait() {
     {
         for migration in [Migration::default(), Migration::cold_swap().with_handover()] {
             let mut c = Cluster::with(5, |hub| {
-                (hub.partition, hub.synchronization) = (partition.clone(), synchronization.clone());
+                hub.partition = partition.clone();
+                hub.synchronization = synchronization.clone();
                 hub.migration = migration.clone();
             });
             let names: Vec<String> = (0..20).map(|child| format!("c{child}")).collect();

@@ -129,7 +129,8 @@ fn i5_started_and_removed_by_gossip() {
 #[ignore = "long"]
 fn i6_missed_changes_are_repaired_by_gossip() {
     let mut c = Cluster::with(6, gossip);
-    let (first, second) = (names("a", 1_000), names("b", 1_000));
+    let first = names("a", 1_000);
+    let second = names("b", 1_000);
     c.start("n1", &first);
     c.partition(&[&["n1", "n2"], &["n3", "n4", "n5", "n6"]]);
     c.run_for_secs(8);

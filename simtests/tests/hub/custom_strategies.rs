@@ -77,7 +77,8 @@ fn no_owner_for_x(child: &ChildSpec, members: &[Candidate], copies: usize) -> Ve
 
 /// Runs starts, a crash, a stop on one side of a partition, and a heal. The cluster must converge after each phase.
 fn converges_under_faults(c: &mut Cluster) {
-    let (children, before) = (names("c", 40), c.declared("n3"));
+    let children = names("c", 40);
+    let before = c.declared("n3");
     assert_eq!(c.start("n3", &children).status, Status::Ok);
     c.settle();
     c.assert_converged();

@@ -28,14 +28,16 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
     c.settle();
     let children = names("c", MANY);
-    let (inputs, messages) = (c.inputs(), c.messages());
+    let inputs = c.inputs();
+    let messages = c.messages();
     let started = c.start("n1", &children);
     assert_eq!((started.status, started.started.len()), (Status::Ok, MANY));
     c.settle();
     c.assert_converged();
     // Expect about one input per child, which reports that it is up, and far fewer messages, because one message
     // carries many children.
-    let (inputs, messages) = (per_mille(c.inputs(), inputs, MANY), per_mille(c.messages(), messages, MANY));
+    let inputs = per_mille(c.inputs(), inputs, MANY);
+    let messages = per_mille(c.messages(), messages, MANY);
     println!("start: {inputs} inputs and {messages} messages a thousand children");
     assert!(inputs < 2_000 && messages < 500, "{inputs} inputs, {messages} messages");
 
@@ -46,13 +48,16 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
     assert!(idle < 60, "{idle} messages a second between three idle nodes");
 
     let mut moves = |label: &str, change: fn(&mut Cluster), most: u64| {
-        let (inputs, messages, runs) = (c.inputs(), c.messages(), c.started());
+        let inputs = c.inputs();
+        let messages = c.messages();
+        let runs = c.started();
         change(&mut c);
         let took = c.settle();
         c.assert_converged();
         let moved = c.started() - runs;
         assert!((MANY / 6..MANY / 3).contains(&moved), "{label}: {moved} moved");
-        let (inputs, messages) = (per_mille(c.inputs(), inputs, moved), per_mille(c.messages(), messages, moved));
+        let inputs = per_mille(c.inputs(), inputs, moved);
+        let messages = per_mille(c.messages(), messages, moved);
         println!("{label}: {took:?}, {moved} moved, {inputs} inputs and {messages} messages a thousand of them");
         assert!(inputs < most && messages < 1_000, "{label}: {inputs} inputs, {messages} messages");
     };
@@ -69,11 +74,13 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
 fn f7_start_work_grows_linearly() {
     let work = |children: usize| {
         let mut c = Cluster::new(3);
-        let (inputs, messages) = (c.inputs(), c.messages());
+        let inputs = c.inputs();
+        let messages = c.messages();
         assert_eq!(c.start("n1", &names("c", children)).status, Status::Ok);
         (per_mille(c.inputs(), inputs, children), per_mille(c.messages(), messages, children))
     };
-    let (small, large) = (work(500), work(5_000));
+    let small = work(500);
+    let large = work(5_000);
     println!("inputs and messages a thousand children: {small:?} of 500, {large:?} of 5000");
     assert!(large.0 <= small.0 * 11 / 10 && large.1 <= small.1 * 11 / 10, "{small:?}, then {large:?}");
 }

@@ -53,7 +53,8 @@ fn started_and_removed_everywhere() {
 fn missed_changes_are_repaired() {
     let mut c = Cluster::new(6);
     let count = if crate::long() { 1_000 } else { 100 };
-    let (first, second) = (names("a", count), names("b", count));
+    let first = names("a", count);
+    let second = names("b", count);
     c.start("n1", &first);
     c.partition(&[&["n1", "n2"], &["n3", "n4", "n5", "n6"]]);
     c.run_for_secs(6);
@@ -108,7 +109,8 @@ fn hooks_fire_before_and_after_moves() {
     c.start("n1", &names("c", 40));
     c.boot("n2");
     c.settle();
-    let (mut announced, mut completed) = (Vec::new(), Vec::new());
+    let mut announced = Vec::new();
+    let mut completed = Vec::new();
     for event in c.hooks("n1") {
         match event {
             HookEvent::PreChildrenRedistribution { event, node, children } => {
@@ -254,7 +256,8 @@ fn i10_each_membership_change_reports_redistribution() {
         c.settle();
         assert_never_locked(&c);
     }
-    let (up, down) = (TopologyChange::NodeUp, TopologyChange::NodeDown);
+    let up = TopologyChange::NodeUp;
+    let down = TopologyChange::NodeDown;
     for node in c.up() {
         assert_eq!((redistributing(&c, &node, up), redistributed(&c, &node, up)), (12, 12), "{node}");
         assert_eq!((redistributing(&c, &node, down), redistributed(&c, &node, down)), (0, 0), "{node}");

@@ -45,7 +45,8 @@ fn crash_loop_costs_one_takeover() {
     for disks in [true, false] {
         let mut c = majority(disks);
         crash_loop(&mut c, 20, 1, 5);
-        let (down, once) = (c.downtime(), after_one_kill(disks));
+        let down = c.downtime();
+        let once = after_one_kill(disks);
         println!("disks: {disks}; down for {down:?}, and after one kill for {once:?}");
         assert!(down <= once + SLACK);
         c.settle();
@@ -60,7 +61,8 @@ fn one_restart_prolongs_no_takeover() {
         crash_loop(&mut c, 1, after, 10 - after);
         assert!(is_ready(&c, "n3"), "restarted after {after} s");
         c.run_for_secs(10);
-        let (down, once) = (c.downtime(), after_one_kill(true));
+        let down = c.downtime();
+        let once = after_one_kill(true);
         println!("restarted after {after} s; down for {down:?}, and without a restart for {once:?}");
         assert!(down <= once + SLACK);
     }
@@ -72,7 +74,8 @@ fn slow_crash_loop_costs_two_takeovers() {
     for disks in [true, false] {
         let mut c = majority(disks);
         crash_loop(&mut c, 8, 1, 14);
-        let (down, once) = (c.downtime(), after_one_kill(disks));
+        let down = c.downtime();
+        let once = after_one_kill(disks);
         assert!(down <= 2 * (once + 8 * SLACK), "{down:?}, disks: {disks}");
     }
 }
@@ -103,8 +106,14 @@ fn back_off_ends_when_the_quorum_needs_the_node() {
 fn back_off_keeps_no_member_from_leaving() {
     let mut c = majority(true);
     crash_loop(&mut c, 3, 1, 5);
-    let (hub, deadline) = (None, Duration::from_secs(30));
-    c.ask("n2", process_hub_core::driver::Request::TryLeave { hub, deadline, guards_last_copies: true });
+    c.ask(
+        "n2",
+        process_hub_core::driver::Request::TryLeave {
+            hub: None,
+            deadline: Duration::from_secs(30),
+            guards_last_copies: true,
+        },
+    );
     c.run_for_secs(6);
     assert_eq!(c.up(), ["n1", "n3"]);
     assert!(is_ready(&c, "n1") && is_ready(&c, "n3"));

@@ -8,7 +8,10 @@ use process_hub_simtests::decisions::*;
 #[test]
 fn raised_boot_numbers_do_not_collide() {
     let mut script = Script::new(107, 2);
-    script.setup(|setup| (setup.disks, setup.disks_lag) = (true, true));
+    script.setup(|setup| {
+        setup.disks = true;
+        setup.disks_lag = true;
+    });
     script.at(0).boot("n2");
     script.start("n2", &["c18"]).save("n2").switch_off("n2");
     script.boot_lower("n2").boot("n1");
@@ -22,9 +25,11 @@ fn raised_boot_numbers_do_not_collide() {
 #[test]
 fn a_brief_run_waits_for_a_lone_restored_node() {
     let mut script = Script::new(1, 2);
-    script
-        .set("recovery_grace", "20s")
-        .setup(|setup| (setup.disks, setup.brief, setup.long_quiet) = (true, true, false));
+    script.set("recovery_grace", "20s").setup(|setup| {
+        setup.disks = true;
+        setup.brief = true;
+        setup.long_quiet = false;
+    });
     script.at(0).boot("n1").boot("n2");
     script.at(4_000_000).start("n1", &["c0"]);
     script.at(5_000_000).crash("n1").crash("n2").heal_without(&["n1"], &["n2"], &[]);

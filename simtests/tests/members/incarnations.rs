@@ -197,7 +197,8 @@ fn churn_leaves_nothing_behind() {
     let before: Vec<usize> = c.up().iter().map(|node| c.state_size(node)).collect();
     let rounds = if crate::long() { 1_000 } else { 100 };
     for round in 1..rounds {
-        let (from, to) = (["n1", "n2", "n3"][round % 3], ["n1", "n2", "n3"][(round / 3) % 3]);
+        let from = ["n1", "n2", "n3"][round % 3];
+        let to = ["n1", "n2", "n3"][(round / 3) % 3];
         assert_eq!(c.start(from, &names(round)).status, Status::Ok);
         assert_eq!(c.stop(to, &names(round - 1)).status, Status::Ok);
     }

@@ -16,7 +16,8 @@ fn congestions(pause: Duration) -> [u64; 2] {
     for operation in 1_000..1_064_u64 {
         let mut payload = operation.to_le_bytes().to_vec();
         payload.resize(256 << 10, 0);
-        let (hub, to) = (HubId::new("hub").unwrap(), Target::Child(ChildId::new("c0").unwrap()));
+        let hub = HubId::new("hub").unwrap();
+        let to = Target::Child(ChildId::new("c0").unwrap());
         c.ask(sender, Request::Cast { hub, to, payload: payload.into() });
         c.run_for(pause);
     }

@@ -12,7 +12,8 @@ const NODES: usize = 16;
 fn cluster(running: usize) -> Cluster {
     let mut c = Cluster::unbooted(NODES, |hub| {
         let usual = HubConfig::new(hub.id.clone());
-        (hub.synchronization, hub.barrier_timeout) = (usual.synchronization, usual.barrier_timeout);
+        hub.synchronization = usual.synchronization;
+        hub.barrier_timeout = usual.barrier_timeout;
         hub.partition = Partition::Divergence;
     });
     c.cost_of(|c| c.boot_in_turn(running));
@@ -31,7 +32,8 @@ fn assert_no_drops(c: &Cluster, ill: &[&str]) {
 /// <https://github.com/hashicorp/consul/issues/916>
 #[test]
 fn overloaded_nodes_get_no_healthy_node_dropped() {
-    let (mut c, ill) = (cluster(NODES), ["n2", "n3"]);
+    let mut c = cluster(NODES);
+    let ill = ["n2", "n3"];
     ill.iter().for_each(|node| c.slow(node, Duration::from_millis(100)));
     c.run_for_secs(20);
     assert_no_drops(&c, &ill);

@@ -60,7 +60,8 @@ fn slow_processors_do_not_multiply_frames_under_a_quorum() {
 fn slow_members_drop_no_survivor_of_several_crashes() {
     let mut c = Cluster::unbooted(NODES, |hub| {
         let usual = HubConfig::new(hub.id.clone());
-        (hub.synchronization, hub.barrier_timeout) = (usual.synchronization, usual.barrier_timeout);
+        hub.synchronization = usual.synchronization;
+        hub.barrier_timeout = usual.barrier_timeout;
     });
     c.cost_of(|c| c.boot_in_turn(NODES));
     c.start("n1", &(0..100).map(|child| format!("c{child}")).collect::<Vec<_>>());

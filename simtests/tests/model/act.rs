@@ -173,7 +173,8 @@ impl Cluster {
         let boot = state.boots[at];
         state.nodes[at] = Some(self.boot(at, boot, false));
         for other in (0..NODES).filter(|other| *other != at) {
-            (state.linked[at][other], state.linked[other][at]) = (true, true);
+            state.linked[at][other] = true;
+            state.linked[other][at] = true;
             state.peer_status[at][other] = PeerStatus::Down;
             // Set the node to `Down` at each peer, so that peers that still know its previous incarnation will meet the
             // new one.
@@ -189,8 +190,11 @@ impl Cluster {
     /// Feeds one input to a hub, fires the timers that are due within [`SOON`], and carries out the effects.
     fn feed(&self, state: &mut State, at: usize, input: HubInput) {
         let Some(side) = &state.nodes[at] else { return };
-        let (mut hub, mut host, mut now) = (Hub::clone(&side.hub), Instances::clone(&side.host), side.now);
-        let (soon, mut next) = (now + SOON, Some((now, input)));
+        let mut hub = Hub::clone(&side.hub);
+        let mut host = Instances::clone(&side.host);
+        let mut now = side.now;
+        let soon = now + SOON;
+        let mut next = Some((now, input));
         while let Some((due, input)) = next {
             now = now.max(due);
             let mut outputs = Vec::new();
@@ -366,7 +370,8 @@ fn take(state: &mut State, ends: (usize, usize), place: usize) -> Option<Arc<InF
 /// Breaks the links of a node and drops the messages to it. With `both`, also drops the messages from it.
 fn break_links(state: &mut State, at: usize, both: bool) {
     for other in (0..NODES).filter(|other| *other != at) {
-        (state.linked[at][other], state.linked[other][at]) = (false, false);
+        state.linked[at][other] = false;
+        state.linked[other][at] = false;
         state.wires.remove(&(other, at));
         if both {
             state.wires.remove(&(at, other));

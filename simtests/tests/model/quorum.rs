@@ -84,7 +84,8 @@ fn holds(rule: &Partition, connected: u32, nodes: u32) -> bool {
 /// has a quorum. This holds for every rule that `is_safe` accepts.
 #[test]
 fn at_most_one_component_has_quorum() {
-    let (mut graphs, mut unsafe_seen) = (0, false);
+    let mut graphs = 0;
+    let mut unsafe_seen = false;
     for nodes in 1..=5_u32 {
         for graph in undirected(nodes as usize) {
             graphs += 1;

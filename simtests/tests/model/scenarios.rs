@@ -190,7 +190,8 @@ fn stop_survives_crash_and_partition() {
         }),
     ];
     let left = Budget { crashes: 1, cuts: 1, losses: u8::from(large()), ..Budget::default() };
-    let (crashable, cuttable) = (vec![2], vec![0]);
+    let crashable = vec![2];
+    let cuttable = vec![0];
     let scenario = Scenario {
         script: vec![Ask::Stop(1, CHILD_OF_N3)],
         budget: left,
@@ -276,8 +277,8 @@ fn a_node_dies_as_it_leaves() {
 }
 
 fn pair(mut scenario: Scenario) -> Scenario {
-    let (factor, model, signal) = (Factor::Copies(2), Serving::ActivePassive, Signal::All);
-    scenario.config.redundancy = Redundancy::Replication { factor, model, signal };
+    scenario.config.redundancy =
+        Redundancy::Replication { factor: Factor::Copies(2), model: Serving::ActivePassive, signal: Signal::All };
     scenario
 }
 

@@ -87,7 +87,9 @@ impl LiveNode {
             };
         }
         self.fingerprint = print::of_hub(&hub, now);
-        (self.hub, self.host, self.now) = (Arc::new(hub), Arc::new(host), now);
+        self.hub = Arc::new(hub);
+        self.host = Arc::new(host);
+        self.now = now;
     }
 
     /// This node's instances of a child, in any phase.

@@ -9,7 +9,10 @@ use process_hub_simtests::decisions::*;
 fn lone_drained_node_takes_mapped_children() {
     for empty in [Act::Drain { host: 0, deadline: 500_000 }, Act::Weight { host: 0, weight: 0 }] {
         let mut script = Script::new(169, 2);
-        script.setup(|setup| (setup.steered, setup.brief) = (true, true));
+        script.setup(|setup| {
+            setup.steered = true;
+            setup.brief = true;
+        });
         script.set("distribution", "guided");
         script.at(0).boot("n1");
         script.at(1000).boot("n2");

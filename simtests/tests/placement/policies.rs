@@ -80,7 +80,8 @@ enum Act {
 }
 
 fn some_act() -> impl Strategy<Value = Act> {
-    let (cordon, drain) = (Steer::Cordon, Steer::Drain { deadline: Duration::from_secs(1) });
+    let cordon = Steer::Cordon;
+    let drain = Steer::Drain { deadline: Duration::from_secs(1) };
     let labels = |some: &[&str]| Steer::Labels(some.iter().collect::<Labels>());
     let plain =
         [cordon.clone(), cordon, drain.clone(), drain, Steer::Uncordon, Steer::Undrain, Steer::Pause, Steer::Resume];
@@ -155,9 +156,12 @@ proptest! {
     fn nothing_is_left_to_grant_at_rest(
         (distribution, redundancy, migration) in some_hub(), acts in prop::collection::vec(some_act(), 1..16),
     ) {
-        let (guided, copies) = (distribution == Distribution::Guided, redundancy.copies(NODES));
+        let guided = distribution == Distribution::Guided;
+        let copies = redundancy.copies(NODES);
         let mut c = Cluster::with(NODES, |hub: &mut HubConfig| {
-            (hub.distribution, hub.redundancy, hub.migration) = (distribution, redundancy, migration);
+            hub.distribution = distribution;
+            hub.redundancy = redundancy;
+            hub.migration = migration;
         });
         c.steer("n1", Steer::Labels(["fast"].into_iter().collect())).expect("it may have labels");
         c.steer("n2", Steer::Labels(["fast"].into_iter().collect())).expect("it may have labels");

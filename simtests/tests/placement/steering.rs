@@ -23,7 +23,8 @@ fn move_target_waits_for_all_claims() {
     let mut c = Cluster::new(3);
     let owner = c.owners("n1", "a").remove(0);
     let others: Vec<String> = c.up().into_iter().filter(|node| *node != owner).collect();
-    let (mover, heir) = (&others[0], &others[1]);
+    let mover = &others[0];
+    let heir = &others[1];
     c.cut_one_way(&owner, heir);
     c.declare(mover, &["a"]);
     c.run_for(Duration::from_millis(20));

@@ -43,7 +43,8 @@ impl Decision<'_> {
     /// Placement without handover: misplaced copies end, and targets without a copy start one as soon as there are
     /// fewer copies than wanted.
     fn place(&mut self) {
-        let (wanted, serving) = (self.targets.len(), self.all(Phase::Serving));
+        let wanted = self.targets.len();
+        let serving = self.all(Phase::Serving);
         let placed = serving.iter().filter(|(node, _)| self.targets.contains(node)).count();
         // In a hot move a copy serves until its replacement does.
         let replaced = if self.hub.hot { serving.len().min(wanted) - placed } else { 0 };
@@ -58,7 +59,8 @@ impl Decision<'_> {
         if self.claims.iter().any(|(_, claim)| claim.start != self.start || claim.is_ending()) {
             return;
         }
-        let (mut serving, standbys) = (self.all(Phase::Serving), self.all(Phase::Standby));
+        let mut serving = self.all(Phase::Serving);
+        let standbys = self.all(Phase::Standby);
         if self.hub.leases {
             // At the end of a move, the old and the new copy are both reported as `Serving`. Under leases states are
             // never merged, so keep the newer copy, which ranks higher.

@@ -125,7 +125,8 @@ impl Node {
         for Pending { grant, .. } in std::mem::take(&mut self.pending) {
             self.unseen[grant.child] |= grant.claim.is_none() && hub.keeps(Rule::PendingGrants);
         }
-        (self.withdrawals, self.grant_peers) = (0, Nodes::default());
+        self.withdrawals = 0;
+        self.grant_peers = Nodes::default();
         if hub.keeps(Rule::GrantViews) {
             self.received = [None; CHILDREN];
         }

@@ -102,7 +102,8 @@ fn is_served(scenario: &Scenario, part: &[&Node], child: usize) -> bool {
 fn is_spread(copies: usize, part: &[&Node], child: usize) -> bool {
     let has = |node: &&&Node| node.own().claims[child].is_some();
     let is_open = |node: &&&Node| !node.own().seat.cordoned && !node.own().seat.draining;
-    let (count, open) = (part.iter().filter(has).count(), part.iter().filter(is_open).count());
+    let count = part.iter().filter(has).count();
+    let open = part.iter().filter(is_open).count();
     let is_full = part.iter().filter(is_open).all(|node| has(&node));
     let has_no_target = open == 0 || is_full && part.iter().any(|node| node.own().seat.cordoned);
     let is_drained = !part.iter().any(|node| node.own().seat.draining && has(&node));

@@ -203,7 +203,9 @@ impl<'a> RealCluster<'a> {
     }
 
     fn ask(&mut self, at: usize, number: u64, ask: Ask) {
-        let (hub, id, timeout) = (config(self.scenario).id, self.child.clone(), Duration::from_secs(60));
+        let hub = config(self.scenario).id;
+        let id = self.child.clone();
+        let timeout = Duration::from_secs(60);
         let request = match ask {
             Ask::Start { .. } => {
                 let children = vec![ChildSpec::new(id, Kind::new("kind").unwrap(), Vec::new())];
@@ -228,7 +230,8 @@ impl<'a> RealCluster<'a> {
 
     fn input(&mut self, at: usize, input: HubInput) {
         let Some(hub) = &mut self.hubs[at] else { return };
-        let (mut before, mut answers) = (phase(&self.instances[at]), Vec::new());
+        let mut before = phase(&self.instances[at]);
+        let mut answers = Vec::new();
         self.instances[at].step(hub, self.now, input, |output, instances| {
             let after = phase(instances);
             self.seen.extend(after.and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));

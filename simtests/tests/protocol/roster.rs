@@ -110,12 +110,14 @@ impl Search {
     fn learn(&self, node: &mut Node, at: usize, theirs: Memory) {
         let mine = &mut node.memory;
         if theirs.quorum_epoch == mine.quorum_epoch {
-            (mine.size, mine.names) = (mine.size.max(theirs.size), mine.names | theirs.names);
+            mine.size = mine.size.max(theirs.size);
+            mine.names = mine.names | theirs.names;
         } else if theirs.quorum_epoch > mine.quorum_epoch {
             let is_next = theirs.quorum_epoch == mine.quorum_epoch + 1 && self.keeps(Rule::KeepGrowth);
             let both = (mine.names | theirs.names).count_ones() as u8;
             *mine = Memory { size: if is_next { theirs.size.max(both) } else { theirs.size }, ..theirs };
-            (node.stepped, node.unaware) = (false, node.leads & !(1 << at));
+            node.stepped = false;
+            node.unaware = node.leads & !(1 << at);
             if node.counts && mine.names >> at & 1 == 0 {
                 if self.keeps(Rule::JoinAgain) {
                     *node = Node { memory: *mine, ..Node::default() };
@@ -134,7 +136,8 @@ impl Search {
             found.extend((next != cluster).then_some(next));
         };
         for (at, node) in cluster.nodes.into_iter().enumerate() {
-            let (me, memory): (Set, _) = (1 << at, node.memory);
+            let me: Set = 1 << at;
+            let memory = node.memory;
             for (other, peer) in cluster.nodes.iter().enumerate().filter(|(other, _)| *other != at) {
                 change(&|next| self.learn(&mut next.nodes[at], at, peer.memory));
                 let knows = peer.view == node.view
@@ -194,7 +197,8 @@ impl Search {
 
     /// Tries every order of events. Returns the number of states, or the first state with two quorums.
     fn run(&self) -> Result<usize, Cluster> {
-        let (mut seen, mut open) = (HashSet::new(), vec![self.first()]);
+        let mut seen = HashSet::new();
+        let mut open = vec![self.first()];
         while let Some(cluster) = open.pop() {
             if cluster.is_split() {
                 return Err(cluster);
@@ -208,7 +212,8 @@ impl Search {
 
     /// Takes random steps. Returns the first state with two quorums.
     fn walk(&self, walks: u32) -> Option<Cluster> {
-        let (mut dice, mut next) = (0x2545_f491_4f6c_dd1d_u64, Vec::new());
+        let mut dice = 0x2545_f491_4f6c_dd1d_u64;
+        let mut next = Vec::new();
         for _ in 0..walks {
             let mut cluster = self.first();
             for _ in 0..60 {
@@ -250,9 +255,11 @@ impl Roll {
 
     /// Whether the members would go from the present state to `next`.
     fn allows(&self, next: &Cluster) -> bool {
-        let (now, counting) = (&self.cluster, self.cluster.nodes_where(|node| node.counts));
+        let now = &self.cluster;
+        let counting = self.cluster.nodes_where(|node| node.counts);
         let first = counting.trailing_zeros() as usize;
-        let (leader, after) = (now.nodes[first], next.nodes[first].memory);
+        let leader = now.nodes[first];
+        let after = next.nodes[first].memory;
         let has_view = leader.leads == counting && members(counting).all(|at| now.nodes[at].view == now.views);
         if next.views > now.views {
             return !has_view && next.nodes[first].view == next.views && next.nodes[first].leads == counting;
@@ -278,7 +285,9 @@ impl Roll {
         let allowed = clusters.into_iter().filter(|next| self.allows(next));
         let mut found: Vec<Self> = allowed.map(|cluster| Self { cluster, ..self }).collect();
         for at in RESTARTS..NODES {
-            let (me, memory, mut next): (Set, _, _) = (1 << at, self.cluster.nodes[at].memory, self);
+            let me: Set = 1 << at;
+            let memory = self.cluster.nodes[at].memory;
+            let mut next = self;
             let may_return = at == RESTARTS && !self.has_restarted;
             // A node leaves only if a quorum stays.
             let is_spare = (self.cluster.voters(memory) & !me).count_ones() >= memory.needed();
@@ -291,7 +300,9 @@ impl Roll {
             } else if self.down & me != 0 && may_return {
                 let saved = Node { memory, counts: true, ..Node::default() };
                 next.cluster.nodes[at] = if self.has_disk { saved } else { Node::default() };
-                (next.down, next.leavers, next.has_restarted) = (self.down & !me, self.leavers & !me, true);
+                next.down = self.down & !me;
+                next.leavers = self.leavers & !me;
+                next.has_restarted = true;
             }
             found.extend((next != self).then_some(next));
         }
@@ -302,7 +313,8 @@ impl Roll {
     fn margins(has_disk: bool, remembers: bool) -> BTreeSet<i64> {
         let cluster = Self::SEARCH.first();
         let mut open = vec![Self { cluster, down: 0, has_restarted: false, leavers: 0, has_disk, remembers }];
-        let (mut seen, mut margins) = (HashSet::new(), BTreeSet::new());
+        let mut seen = HashSet::new();
+        let mut margins = BTreeSet::new();
         while let Some(mut roll) = open.pop() {
             roll.forget_history();
             if !seen.insert(roll) {
@@ -327,7 +339,9 @@ impl Roll {
             let is_gone = at > RESTARTS && self.down >> at & 1 == 1;
             *node = if is_gone { Node::default() } else { Node { view: u8::from(node.view == *views), ..*node } };
         }
-        (*views, *steps, *joins) = (1, 0, 1.min(*joins));
+        *views = 1;
+        *steps = 0;
+        *joins = 1.min(*joins);
     }
 }
 

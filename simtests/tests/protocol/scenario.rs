@@ -121,7 +121,8 @@ impl Scenario {
                 }
             }
             for other in cluster.nodes.iter().filter(|other| other.at != at) {
-                let (peer, parted) = (node.peers[other.at], cluster.is_parted(at, other.at));
+                let peer = node.peers[other.at];
+                let parted = cluster.is_parted(at, other.at);
                 if peer != 0 && (peer != other.boot || parted) {
                     actions.push(Action::Down(at, other.at));
                 } else if peer != 0 && other.peers[at] == node.boot && cluster.lags(&self.hub, node, other) {
@@ -188,7 +189,8 @@ impl Scenario {
             }
         }
         for (from, to) in pairs() {
-            let (node, other) = (&cluster.nodes[from], &cluster.nodes[to]);
+            let node = &cluster.nodes[from];
+            let other = &cluster.nodes[to];
             if !node.is_up() {
                 continue;
             }
@@ -215,7 +217,8 @@ impl Scenario {
         }
         actions.extend(cluster.up().filter(|node| node.lease.may_ask(now)).map(|node| Action::AskLease(node.at)));
         let can_grant = |(to, by): &(usize, usize)| {
-            let (asks, grants) = (&cluster.nodes[*to], &cluster.nodes[*by]);
+            let asks = &cluster.nodes[*to];
+            let grants = &cluster.nodes[*by];
             let sees = asks.view.has(*by) && grants.view.has(*to);
             asks.lease.waits_for(*by, now) && sees && !cluster.is_parted(*to, *by)
         };

@@ -204,7 +204,8 @@ fn false_suspicion_during_replica_move() {
     let left = Budget { suspicions: 1, ..Budget::default() };
     for (name, hot) in [("two copies, move, suspicion", false), ("two copies, hot move, suspicion", true)] {
         let plain = two_copies();
-        let (hub, script) = (Hub { hot, ..plain.hub }, vec![move_to(2, 1)]);
+        let hub = Hub { hot, ..plain.hub };
+        let script = vec![move_to(2, 1)];
         explore(name, Scenario { hub, runs: Some(PLAIN), script, budget: left, ..plain });
     }
 }
@@ -259,8 +260,9 @@ fn join_moves_nothing_while_paused() {
 
 #[test]
 fn replicas_follow_drain_cordon_and_pause() {
-    let (drain, cordon, pause) =
-        (steer(2, Steer::Drain(true)), steer(1, Steer::Cordon(true)), steer(0, Steer::Pause(true)));
+    let drain = steer(2, Steer::Drain(true));
+    let cordon = steer(1, Steer::Cordon(true));
+    let pause = steer(0, Steer::Pause(true));
     let left = Budget { ends: more(), ..Budget::default() };
     let with = |script| Scenario { runs: Some(PLAIN), script, budget: left, ..two_copies() };
     explore("two copies: drain, cordon", with(vec![drain, cordon]));

@@ -55,7 +55,8 @@ impl Wanted {
     /// no owner can take it.
     pub(crate) fn targets(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
         let mut targets = self.open_owners(claims);
-        let (paused, untaken) = (self.view.is_paused(), targets.is_empty() || targets != self.owners);
+        let paused = self.view.is_paused();
+        let untaken = targets.is_empty() || targets != self.owners;
         let runs = |(_, claim): &&(usize, Claim)| {
             claim.start == self.start && matches!(claim.phase, Phase::Serving | Phase::Waiting)
         };

@@ -88,7 +88,8 @@ impl Trace {
     /// `owners`. If there is none, the error is the number of events that the model could reproduce.
     pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), usize> {
         let mut open: Vec<(Cluster, usize)> = scenario.init_states().into_iter().map(|first| (first, 0)).collect();
-        let (mut visited, mut furthest) = (HashSet::new(), 0);
+        let mut visited = HashSet::new();
+        let mut furthest = 0;
         while let Some((cluster, done)) = open.pop() {
             furthest = furthest.max(done);
             if done == self.events.len() && self.may_end_in(scenario, &cluster) {

@@ -19,7 +19,8 @@ impl Node {
     pub(crate) fn install(&mut self, hub: &Hub) {
         let of =
             |node: usize| if self.peers[node] == 0 { 0 } else { member(self.peers[node], self.reports[node].term) };
-        let (members, seats) = (std::array::from_fn(of), self.reports.map(|report| report.seat));
+        let members = std::array::from_fn(of);
+        let seats = self.reports.map(|report| report.seat);
         let view = View { epoch: self.view.epoch, members, seats, pauses: self.own().pauses };
         let marks = self.reports.iter().map(|report| &report.mark);
         let any = marks.clone().map(|mark| mark.epoch).fold(view.epoch, u8::max);
@@ -45,7 +46,9 @@ impl Node {
 
     fn enter(&mut self, hub: &Hub, epoch: u8) {
         self.view.epoch = epoch;
-        (self.complete, self.lease.confirmed, self.lease.round.confirms) = (false, false, false);
+        self.complete = false;
+        self.lease.confirmed = false;
+        self.lease.round.confirms = false;
         self.continuity = std::array::from_fn(|child| self.continuity[child] && self.is_first(hub, child));
         self.end_grants(hub);
     }
@@ -73,7 +76,8 @@ impl Node {
     pub(crate) fn complete_view(&mut self, hub: &Hub) {
         let is_confirmed = !hub.leases || self.lease.confirmed || !hub.keeps(Rule::Confirmation);
         if self.is_marked(hub) && is_confirmed || !hub.keeps(Rule::Barrier) {
-            (self.complete, self.unseen) = (true, [false; CHILDREN]);
+            self.complete = true;
+            self.unseen = [false; CHILDREN];
             self.continuity = std::array::from_fn(|child| self.is_first(hub, child));
             self.own_mut().acted = true;
         }

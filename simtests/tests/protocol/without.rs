@@ -124,7 +124,8 @@ fn unsaved_grants_allow_two_instances() {
 /// model is small enough for such a search.
 #[test]
 fn early_resume_allows_two_instances() {
-    let (hub, left) = (Hub { leases: true, ..hot().hub }, Budget { suspicions: 1, ..Budget::default() });
+    let hub = Hub { leases: true, ..hot().hub };
+    let left = Budget { suspicions: 1, ..Budget::default() };
     let scenario = Scenario { hub, script: vec![move_to(2, 1)], budget: left, ..hot() };
     assert_eq!(steps_to(LEASED, scenario.clone()), None);
     assert_needed(LEASED, &[(Rule::LostHeirs, scenario)]);

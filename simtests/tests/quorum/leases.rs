@@ -96,7 +96,8 @@ fn stalled_node_has_older_tokens() {
     script.at(20_000_000).pause("n2", 20_000_000);
     for at in 0..20 {
         for child in &children {
-            let (child, operation): (usize, u64) = (child[1..].parse().unwrap(), 1_000 * at + 1);
+            let child: usize = child[1..].parse().unwrap();
+            let operation: u64 = 1_000 * at + 1;
             let act = Act::Call { host: 0, child, operation: operation + child as u64, timeout: 5_000_000 };
             script.at(35_000_000 + at * 500_000).act(act);
         }

@@ -29,7 +29,8 @@ fn events(c: &Cluster, kind: HookKind) -> usize {
 
 /// The takeover keeps each survivor busy for longer than a lease lasts.
 fn take_over(mut c: Cluster, service: Duration) {
-    let (before, locks) = (c.placed(), events(&c, HookKind::QuorumLost));
+    let before = c.placed();
+    let locks = events(&c, HookKind::QuorumLost);
     ALL.iter().for_each(|node| c.slow(node, service));
     c.crash("n3");
     c.run_for_secs(13);

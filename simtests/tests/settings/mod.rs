@@ -46,7 +46,12 @@ fn lease_change_during_partition_is_safe() {
 #[test]
 fn children_of_displaced_member_are_hidden() {
     let mut script = Script::new(5167, 6);
-    script.setup(|setup| (setup.delay, setup.jitter, setup.prompt, setup.clocks_jump) = (8_836, 0, true, true));
+    script.setup(|setup| {
+        setup.delay = 8_836;
+        setup.jitter = 0;
+        setup.prompt = true;
+        setup.clocks_jump = true;
+    });
     script.set("partition", "majority");
     script.at(0).boot("n6").wish("n2", "partition", "divergence").boot("n2").pause("n2", 8_204_375);
     script.at(3_000_000).act(start(1, [10])).heal_without(&["n2", "n4", "n6"], &[], &[]);

@@ -47,7 +47,8 @@ fn compared(decisions: &Decisions) -> Beside {
     rules.dedup();
     assert_eq!(rules, ["COLD"]);
     let found = beside(decisions, &history, 1_000_000).unwrap().unwrap();
-    let (other, parts) = (&found.history, usize::try_from(found.parts).unwrap());
+    let other = &found.history;
+    let parts = usize::try_from(found.parts).unwrap();
     assert_eq!(other.violations, []);
     assert!(other.end > history.end, "it goes on after the moment of the violation");
     assert_eq!(history.steps[..parts], other.steps[..parts]);
@@ -85,7 +86,9 @@ fn passing_run_has_no_counterpart() {
 #[ignore = "long"]
 fn the_program_writes_both_runs() {
     let file = |name: &str| std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let (made, kept, page) = (file("beside.json"), file("beside-history.json"), file("beside.html"));
+    let made = file("beside.json");
+    let kept = file("beside-history.json");
+    let page = file("beside.html");
     std::fs::write(&made, two_sides_serve(&["c0"], 1).to_json()).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_process-hub-sim"));
     let output = command.arg("replay").arg(&made).arg("--history").arg(&kept).arg("--html").arg(&page).arg("--beside");

@@ -75,7 +75,8 @@ fn regression_files_round_trip() {
     let recorded = record(&Options { seed: 3, seconds: Some(2), ..Options::default() }).1;
     for mut run in [Decisions::from_json(WRITTEN).expect("it is kept up to date"), recorded] {
         assert_eq!(Decisions::from_json(&run.to_regression()).as_ref(), Ok(&run));
-        (run.guards, run.violates) = ("LOCAL: a \"quoted\" text".to_owned(), Some("LOCAL".to_owned()));
+        run.guards = "LOCAL: a \"quoted\" text".to_owned();
+        run.violates = Some("LOCAL".to_owned());
         assert_eq!(Decisions::from_json(&run.to_regression()), Ok(run));
     }
 }

@@ -12,7 +12,8 @@ fn history(seed: u64) -> History {
 
 #[test]
 fn history_tracks_messages_without_changing_runs() {
-    let (mut fates, mut whats) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
+    let mut fates = std::collections::BTreeSet::new();
+    let mut whats = std::collections::BTreeSet::new();
     for seed in if crate::long() { 0..6 } else { 1..2 } {
         let history = history(seed);
         assert!(history.steps.is_sorted_by_key(|step| step.t), "seed {seed}");

@@ -11,7 +11,8 @@ fn shrunk_runs_violate_nothing() {
     assert!(!files.is_empty());
     let mut failures = Vec::new();
     for file in files {
-        let (text, file) = (std::fs::read_to_string(&file).unwrap(), file.display());
+        let text = std::fs::read_to_string(&file).unwrap();
+        let file = file.display();
         let run = Decisions::from_json(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
         assert!(!run.guards.is_empty(), "{file}: describe the case in the field `guards`");
         let report = replay(&run, false).unwrap_or_else(|error| panic!("{file}: {error}"));

@@ -22,7 +22,8 @@ proptest! {
 #[test]
 #[ignore = "long"]
 fn random_decisions_exercise_oracles_and_faults() {
-    let (mut checked, mut faults) = (BTreeSet::new(), BTreeSet::new());
+    let mut checked = BTreeSet::new();
+    let mut faults = BTreeSet::new();
     let mut state = 7_u32;
     for _ in 0..60 {
         let bytes = (0..400).map(|_| {

@@ -57,7 +57,9 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
     let child = |node| cluster.hub(node).child_ref::<Notes>("c").unwrap();
     let burst = async |number: u64| {
         let [caller, to] = ["caller", "to"].map(|purpose| cluster.pick((purpose, number), &[0, 1, 2]));
-        let (hub, child, notes) = (cluster.hub(to), child(caller), number * 100..number * 100 + 30);
+        let hub = cluster.hub(to);
+        let child = child(caller);
+        let notes = number * 100..number * 100 + 30;
         if number.is_multiple_of(3) {
             // Ignore the result: the move fails if the child is already on that node, or if a later move supersedes it.
             let _ = hub.operator().migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
@@ -88,6 +90,7 @@ fn direct_calls_apply_once_during_migration() {
         let simulation = Simulation::of(|hub| hub.child::<Notes>()).hub(migration).faults(dense.clone());
         simulation.seeds(seed..seed + 1).run(moves_under_calls);
     }
-    let (direct, moves) = (DIRECT.load(Ordering::Relaxed), MOVES.load(Ordering::Relaxed));
+    let direct = DIRECT.load(Ordering::Relaxed);
+    let moves = MOVES.load(Ordering::Relaxed);
     assert!(direct > 500 && moves > 12, "{direct} direct calls, {moves} moves");
 }

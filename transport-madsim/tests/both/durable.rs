@@ -107,7 +107,8 @@ pub(crate) async fn busy_day(cluster: Arc<Cluster>) {
 
 async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
     let pick = |purpose: &str, items: &[&'static str]| cluster.pick((purpose, number), items);
-    let (name, alarm) = (pick("account", &NAMES[..3]), pick("alarm", &["once", "often", "flaky"]).to_owned());
+    let name = pick("account", &NAMES[..3]);
+    let alarm = pick("alarm", &["once", "often", "flaky"]).to_owned();
     let ask = match cluster.pick(("operation", number), &(0..16).collect::<Vec<_>>()) {
         0..4 => return drop(cluster.query_durable::<Account<SLEEPY>>(name, ()).await.unwrap()),
         4..7 => Ask::Deposit(number),
@@ -137,7 +138,8 @@ async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
 
 fn cramped(hub: HubBuilder) -> HubBuilder {
     let mut budget = Budget::default();
-    (budget.children, budget.waiting_bytes) = (2, 2_000);
+    budget.children = 2;
+    budget.waiting_bytes = 2_000;
     hub.durable_budget(budget)
 }
 
@@ -149,8 +151,8 @@ fn durable_children_keep_their_promises_on_both_sides_of_partitions() {
 #[test]
 fn durable_children_keep_their_promises_under_a_quorum_and_a_small_budget() {
     let simulation = accounts().hub(|config| {
-        (config.partition, config.first_start) =
-            (Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true }, true);
+        config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
+        config.first_start = true;
     });
     simulation.resources(|hub, _| cramped(hub)).faults(Faults::any()).seeds(0..3).run(busy_day);
 }
@@ -202,7 +204,8 @@ impl<const VERSION: u32> Durable for Upgraded<VERSION> {
 
 #[test]
 fn states_survive_a_rolling_upgrade_and_its_reversal() {
-    let (old, new): (fn(_) -> _, fn(_) -> _) = (HubBuilder::durable::<Upgraded<0>>, HubBuilder::durable::<Upgraded<1>>);
+    let old: fn(_) -> _ = HubBuilder::durable::<Upgraded<0>>;
+    let new: fn(_) -> _ = HubBuilder::durable::<Upgraded<1>>;
     for (from, to) in [(old, new), (new, old)] {
         let faults = Faults::only([crate::sim::Fault::Upgrade]).at_most(2);
         Simulation::of(from).upgrade(to).faults(faults).seeds(0..1).run(|cluster| async move {

@@ -60,7 +60,8 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
             let boots = || [0, 1, 2].map(|index| cluster.node(index).member().boot);
             cluster.sleep(Duration::from_millis(300)).await;
             start(&cluster).await;
-            let (before, steering) = (boots(), cluster.hub(0).operator().steering());
+            let before = boots();
+            let steering = cluster.hub(0).operator().steering();
             let call = async |id| {
                 let mut call = std::pin::pin!(cluster.call::<Probe<1>>(cluster.pick(id, &NAMES), id));
                 let mut slow = std::pin::pin!(cluster.sleep(Duration::from_millis(60)));

@@ -19,9 +19,12 @@ impl Dice {
     /// Returns the order in which a `watch` wakes its tasks, and the branch that each task's `select!` takes.
     #[call]
     async fn roll(&mut self) -> Vec<(u8, u8)> {
-        let (go, (sender, mut rolls), mut all) = (watch::Sender::new(()), mpsc::unbounded_channel(), Vec::new());
+        let go = watch::Sender::new(());
+        let (sender, mut rolls) = mpsc::unbounded_channel();
+        let mut all = Vec::new();
         for task in 0..8 {
-            let (mut go, sender) = (go.subscribe(), sender.clone());
+            let mut go = go.subscribe();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 let _ = go.changed().await;
                 sender.send((task, tokio::select! { side = ready(0) => side, side = ready(1) => side }))

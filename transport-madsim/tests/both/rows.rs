@@ -42,7 +42,8 @@ impl Durable for Depot {
     type Reply = bool;
 
     async fn handle(&mut self, number: u64, ctx: &mut Turn<Self>) -> bool {
-        let (place, goods) = (number % 7, format!("{number:0>700}"));
+        let place = number % 7;
+        let goods = format!("{number:0>700}");
         let matches = ctx.map(SHELF).get(&place).await.as_ref() == self.shelf.get(&place);
         match self.shelf.remove(&place).filter(|_| number.is_multiple_of(3)) {
             Some(_) => ctx.map(SHELF).remove(&place).unwrap(),

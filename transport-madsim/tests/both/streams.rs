@@ -124,7 +124,8 @@ async fn read(layer: &Layer, mut updates: Subscription<(u64, u64)>, pause: Durat
 /// Spawns a subscriber in a node's process. Some subscribers read slowly, and some leave early.
 fn subscribe(cluster: &Cluster, number: u64, node: usize, name: &'static str, is_durable: bool) {
     let pause = Duration::from_millis(cluster.pick(("pause", number), &[0, 0, 0, 300]));
-    let (limit, layer) = (cluster.pick(("limit", number), &[3, usize::MAX, usize::MAX]), Layer::of(&cluster.hub(node)));
+    let limit = cluster.pick(("limit", number), &[3, usize::MAX, usize::MAX]);
+    let layer = Layer::of(&cluster.hub(node));
     layer.clone().spawn(async move {
         let updates = match is_durable {
             true => layer.hub().durable_ref::<Room>(name).unwrap().subscribe().await.ok(),
@@ -138,7 +139,8 @@ fn subscribe(cluster: &Cluster, number: u64, node: usize, name: &'static str, is
 
 /// Spawns a caller in a node's process, which checks that the streamed reply is either complete or ends with an error.
 fn call_radio(cluster: &Cluster, node: usize, name: &'static str, ask: Ask) {
-    let (hub, expected) = (cluster.hub(node), if let Ask::Post(_, times) = ask { times * 100 } else { 0 });
+    let hub = cluster.hub(node);
+    let expected = if let Ask::Post(_, times) = ask { times * 100 } else { 0 };
     Layer::of(&cluster.hub(node)).spawn(async move {
         let Ok(radio) = hub.get_or_start::<Radio>(name, ()).await else { return };
         let Ok(reply) = radio.call(ask).await else { return };
@@ -154,7 +156,8 @@ pub(crate) async fn chatter(cluster: Arc<Cluster>) {
         [true, false].into_iter().for_each(|is_durable| subscribe(&cluster, number, node, name, is_durable));
     }
     let operation = async |number| {
-        let (name, is_durable) = (cluster.pick(("name", number), &NAMES), cluster.pick(number, &[true, false]));
+        let name = cluster.pick(("name", number), &NAMES);
+        let is_durable = cluster.pick(number, &[true, false]);
         let node = cluster.pick(("node", number), &Vec::from_iter(0..cluster.size()));
         let ask = match cluster.pick(("operation", number), &Vec::from_iter(0..12)) {
             0..3 => return subscribe(&cluster, number, node, name, is_durable),
@@ -180,7 +183,8 @@ fn subscribers_get_each_event_once_or_a_gap() {
 #[test]
 fn a_subscription_to_a_durable_child_survives_sleep_and_moves_without_a_gap() {
     rooms().seeds(0..1).run(|cluster| async move {
-        let (hub, mut subscriptions) = (cluster.hub(0), Vec::new());
+        let hub = cluster.hub(0);
+        let mut subscriptions = Vec::new();
         for name in (0..12).map(|number| format!("r{number}")) {
             subscriptions.push((hub.durable_ref::<Room>(&name).unwrap().subscribe().await.unwrap(), name));
         }

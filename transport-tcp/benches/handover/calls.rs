@@ -100,7 +100,8 @@ async fn cluster(children: usize, rounds: usize) {
     let mut nodes = vec![(second, drained), (third, leaver)];
     let mut took = [const { Vec::new() }; 4];
     for round in 0..rounds {
-        let (began, name) = (Instant::now(), format!("n{}", round + 4));
+        let began = Instant::now();
+        let name = format!("n{}", round + 4);
         book.lock().unwrap().phase = "join";
         nodes.push(start(&name, Some(&first)).await);
         settled(&hub, &nodes, children).await;
@@ -188,7 +189,9 @@ async fn timed(act: impl Future<Output = ()>) -> Duration {
 
 async fn check(hub: &Hub, book: &Mutex<CallLog>) {
     let book = std::mem::take(&mut *book.lock().unwrap());
-    let (mut attempted, mut acknowledged, mut applied) = (0, 0, 0);
+    let mut attempted = 0;
+    let mut acknowledged = 0;
+    let mut applied = 0;
     for (n, sent) in book.children.iter().enumerate() {
         let reply = hub.child(&id(n)).typed::<Counter>().with_timeout(TIMEOUT).call(Ask::Applied).await.unwrap();
         let once: BTreeSet<u64> = reply.iter().copied().collect();

@@ -112,7 +112,8 @@ impl NodeProcess {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args([role, "--count", &count.to_string(), "--mib", &mib.to_string()]).args(more);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (to, from) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
+        let to = process.stdin.take().unwrap();
+        let from = BufReader::new(process.stdout.take().unwrap());
         NodeProcess { process, to, from }
     }
 

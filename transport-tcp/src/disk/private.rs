@@ -40,7 +40,8 @@ mod tests {
     #[tokio::test]
     async fn node_files_are_owner_only() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, record) = (dir.path().join("data"), dir.path().join("record"));
+        let data = dir.path().join("data");
+        let record = dir.path().join("record");
         let node = Node::builder("n1").data_dir(&data).record(&record, 1 << 20).start().await.unwrap();
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;

@@ -138,9 +138,15 @@ impl Writer {
         match piece {
             Piece::Beginning(beginning) => {
                 let former = self.list_earlier_files(&beginning);
-                let (finished, former) = (Vec::new(), former.unwrap_or_default());
-                let record =
-                    Record { beginning, file: None, next_segment: 0, next_step: 0, finished, earlier_files: former };
+                let former = former.unwrap_or_default();
+                let record = Record {
+                    beginning,
+                    file: None,
+                    next_segment: 0,
+                    next_step: 0,
+                    finished: Vec::new(),
+                    earlier_files: former,
+                };
                 self.record.insert(record).write_steps(&self.dir, 0, 0, |_| Ok(()))?;
                 self.make_room();
             }

@@ -38,7 +38,9 @@ impl NodeBuilder {
     async fn start_driver(self) -> Result<NodeHandle, StartError> {
         #[cfg(feature = "tls")]
         let files = self.tls.clone();
-        let (listen, runtime, window) = (Addr::new(&self.listen), Tokio::current(), self.busy_poll);
+        let listen = Addr::new(&self.listen);
+        let runtime = Tokio::current();
+        let window = self.busy_poll;
         let options = self.options().await?;
         #[cfg(feature = "tls")]
         let started = match files {
@@ -100,7 +102,8 @@ impl NodeBuilder {
             options.cluster = cluster.into();
         }
         options.membership = self.membership;
-        (options.weight, options.labels) = (self.weight, self.labels);
+        options.weight = self.weight;
+        options.labels = self.labels;
         options.max_protocol = self.max_protocol.unwrap_or(options.max_protocol);
         options.boot = self.boot;
         options.limits = self.limits;
@@ -114,7 +117,8 @@ impl NodeBuilder {
         };
         options.store = match self.data {
             Some(Data::Dir(dir)) => {
-                let (cluster, at) = (options.cluster.clone(), dir.clone());
+                let cluster = options.cluster.clone();
+                let at = dir.clone();
                 let opened = tokio::task::spawn_blocking(move || DataDir::open(at, &cluster)).await;
                 let data =
                     opened.map_err(|error| DataDirError::Io { path: dir, source: io::Error::other(error) })??;

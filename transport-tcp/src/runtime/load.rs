@@ -40,11 +40,13 @@ impl LoadMeter {
 
     fn cpu_permille(&self) -> u32 {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (now, used) = (Instant::now(), ProcessTime::now());
+        let now = Instant::now();
+        let used = ProcessTime::now();
         let elapsed = now - last.at;
         if elapsed >= MIN_INTERVAL {
             last.cpu_permille = cpu_share(used.duration_since(last.cpu_used), elapsed, processors::available());
-            (last.at, last.cpu_used) = (now, used);
+            last.at = now;
+            last.cpu_used = used;
         }
         last.cpu_permille
     }

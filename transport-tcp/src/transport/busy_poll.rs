@@ -110,7 +110,8 @@ mod tests {
         let (mut there, here) = tokio::io::duplex(8);
         there.write_all(b"1").await.unwrap();
         let reader = tokio::spawn(async move {
-            let (mut here, mut polls) = (BusyPoll::new(here, window), 0);
+            let mut here = BusyPoll::new(here, window);
+            let mut polls = 0;
             here.read_u8().await.unwrap();
             let mut next = pin!(here.read_u8());
             let counted = poll_fn(|cx| {
@@ -131,12 +132,14 @@ mod tests {
     async fn polls_after_arrival() -> usize {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let here = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (mut there, peeker) = (listener.accept().unwrap().0, here.try_clone().unwrap());
+        let mut there = listener.accept().unwrap().0;
+        let peeker = here.try_clone().unwrap();
         here.set_nonblocking(true).unwrap();
         let mut here = BusyPoll::new(tokio::net::TcpStream::from_std(here).unwrap(), Duration::from_secs(3_600));
         io::Write::write_all(&mut there, b"1").unwrap();
         here.read_u8().await.unwrap();
-        let (mut next, mut polls) = (pin!(here.read_u8()), 0);
+        let mut next = pin!(here.read_u8());
+        let mut polls = 0;
         poll_fn(|cx| {
             let read = next.as_mut().poll(cx);
             if polls == 0 {

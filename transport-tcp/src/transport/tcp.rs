@@ -129,7 +129,8 @@ async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
         }
         Err(io::ErrorKind::TimedOut.into())
     };
-    let (mut first, mut repeated) = (pin!(TcpStream::connect(addr)), pin!(repeated));
+    let mut first = pin!(TcpStream::connect(addr));
+    let mut repeated = pin!(repeated);
     poll_fn(|cx| match first.as_mut().poll(cx) {
         Poll::Pending => repeated.as_mut().poll(cx),
         ready => ready,

@@ -235,7 +235,8 @@ mod tests {
     #[tokio::test]
     async fn link_yields_channel_binding_and_names() {
         let authority = Authority::new();
-        let (n1, n2) = (authority.node("n1"), authority.node("n2"));
+        let n1 = authority.node("n1");
+        let n2 = authority.node("n2");
         let [dialled, accepted] = link(&n1, &n2).await.map(Result::unwrap);
         assert_eq!(dialled.exporter, accepted.exporter);
         assert_eq!(
@@ -269,7 +270,8 @@ mod tests {
 
     #[tokio::test]
     async fn client_learns_of_its_rejected_certificate() {
-        let (authority, other) = (Authority::new(), Authority::new());
+        let authority = Authority::new();
+        let other = Authority::new();
         // n2 trusts both authorities, so only n1 rejects its peer's certificate.
         let files = other.files("n2", |_| ());
         std::fs::write(&files.authority, authority.0.pem() + &other.0.pem()).unwrap();
@@ -316,7 +318,8 @@ mod tests {
     async fn files_reload_once_key_matches_certificate() {
         let authority = Authority::new();
         let files = authority.files("n2", |_| ());
-        let (n1, n2) = (authority.node("n1"), Tls::new(files.clone(), identity("n2")).unwrap());
+        let n1 = authority.node("n1");
+        let n2 = Tls::new(files.clone(), identity("n2")).unwrap();
         let own = || n2.0.credentials.configs().own_chain;
         let first = own();
         let TlsFiles { key, certificate, .. } = files;
@@ -374,14 +377,16 @@ mod tests {
         let span = |from, to| Some(SystemTime::from(year(from))..year(to).into());
         let root = Authority::new();
         let dates: Change = |params| {
-            (params.not_before, params.not_after) = (rcgen::date_time_ymd(2001, 1, 1), rcgen::date_time_ymd(3000, 1, 1))
+            params.not_before = rcgen::date_time_ymd(2001, 1, 1);
+            params.not_after = rcgen::date_time_ymd(3000, 1, 1);
         };
         assert_eq!(Tls::new(root.files("n1", dates), identity("n1")).unwrap().certificate_validity(), span(2001, 3000));
 
         let mut params = CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
         params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        (params.not_before, params.not_after) = (year(2010), year(2900));
+        params.not_before = year(2010);
+        params.not_after = year(2900);
         let issuer = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root.0).unwrap();
         let between = Authority(issuer, tempfile::tempdir().unwrap());
         let files = between.files("n1", dates);

@@ -95,7 +95,8 @@ impl Clone for Flawed {
 
 impl Runtime for Flawed {
     fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
-        let (flaw, turn) = (self.flaw, self.turn.clone());
+        let flaw = self.flaw;
+        let turn = self.turn.clone();
         tokio::spawn(async move {
             let _turn = match flaw {
                 "drops tasks" => return,
@@ -116,7 +117,8 @@ impl Runtime for Flawed {
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        let (flaw, left) = (self.flaw, at.since(self.now()));
+        let flaw = self.flaw;
+        let left = at.since(self.now());
         let micros = match flaw {
             "rounds sleeps down" => at.0 / 1_000 * 1_000,
             "short sleeps hang" if left < Duration::from_millis(1) => u64::MAX,

@@ -43,7 +43,8 @@ fn checked_copy(path: &Path) -> Outcome<(File, u64)> {
         true => Box::new(io::stdin().lock()),
         false => Box::new(BufReader::new(File::open(path).map_err(|error| bad(format!(": {error}")))?)),
     };
-    let (mut copy, mut count) = (BufWriter::new(tempfile::tempfile().map_err(no_copy)?), 0);
+    let mut copy = BufWriter::new(tempfile::tempfile().map_err(no_copy)?);
+    let mut count = 0;
     for id in IdList::new(source) {
         let id = id.map_err(|(number, problem)| bad(format!(", line {number}: {problem}")))?;
         writeln!(copy, "{id}").map_err(no_copy)?;
@@ -69,9 +70,13 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
         ));
     }
     let (route, unreplied) = if message.is_some() { ("call-each", "null") } else { ("delete-each", "deleted") };
-    let (hub, route) = (resolve_hub(&args.at)?, format!("/{route}/{}", encode_segment(&args.kind)));
-    let (mut ids, mut progress) = (BufReader::new(copy).lines(), Progress::new());
-    let (mut done, mut skipped, mut failed) = (0_u64, 0_u64, 0_u64);
+    let hub = resolve_hub(&args.at)?;
+    let route = format!("/{route}/{}", encode_segment(&args.kind));
+    let mut ids = BufReader::new(copy).lines();
+    let mut progress = Progress::new();
+    let mut done = 0_u64;
+    let mut skipped = 0_u64;
+    let mut failed = 0_u64;
     let again = "run the command again with the same --key: no child gets the effect twice";
     // An empty list takes one request too, which checks the kind and the message.
     loop {

@@ -91,10 +91,12 @@ impl Eraser {
 
     /// Erases until a pass finds nothing. Returns how many children the first pass has found.
     fn erase_all(&mut self, kinds: &[String]) -> Outcome<u64> {
-        let (mut erased, again) = (None, "then run the command again");
+        let mut erased = None;
+        let again = "then run the command again";
         self.erasure.confirmed = true;
         for number in 1..=PASSES {
-            let (mut found, doing) = (Found::default(), if number == 1 { "erasing" } else { "checking" });
+            let mut found = Found::default();
+            let doing = if number == 1 { "erasing" } else { "checking" };
             for kind in kinds {
                 self.pass(kind, doing, &mut found)
                     .map_err(|failure| failure.with_context("the erasure is unfinished"))?;
@@ -125,9 +127,11 @@ impl Eraser {
 
 pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     let mut erasure = Erasure::under(args.id.as_ref().or(args.prefix.as_ref()).cloned().unwrap_or_default());
-    (erasure.exact, erasure.force) = (args.id.is_some(), args.force);
+    erasure.exact = args.id.is_some();
+    erasure.force = args.force;
     let hub = resolve_hub(&args.at)?;
-    let (mut own, mut all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
+    let mut own = kinds(&hub)?;
+    let mut all = hub.get::<KindsRow>("/archive")?.kinds;
     own.push(INBOX.to_owned());
     if let Some(kind) = args.kind.iter().find(|kind| !all.contains(kind) && !own.contains(kind)) {
         return Err(
@@ -138,7 +142,8 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
         kinds.retain(|kind| args.kind.is_empty() || args.kind.contains(kind));
     }
     let mut eraser = Eraser { hub, erasure, progress: Progress::new(), is_json: args.at.client.json };
-    let (mut matching, mut foreign) = (Vec::new(), Vec::new());
+    let mut matching = Vec::new();
+    let mut foreign = Vec::new();
     for kind in &all {
         let mut found = Found::default();
         eraser.pass(kind, "counting", &mut found)?;
@@ -149,7 +154,8 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
             false => {}
         }
     }
-    let (has_own, selector) = (!matching.is_empty(), eraser.erasure.selector());
+    let has_own = !matching.is_empty();
+    let selector = eraser.erasure.selector();
     if !has_own && foreign.is_empty() && !args.force {
         selectors::reject_likely_typo(selector)?;
         warn(format_args!("no child with {selector} has data"));

@@ -82,7 +82,8 @@ fn json_id(text: &str) -> Result<String, String> {
         }),
     };
     id.map_err(|error| {
-        let (column, text) = (error.column(), error.to_string());
+        let column = error.column();
+        let text = error.to_string();
         let problem = text.rsplit_once(" at line ").map_or(text.as_str(), |(problem, _)| problem);
         format!("column {column} is not JSON with an id ({problem}): write \"ID\" or {{\"id\":\"ID\"}} on one line")
     })

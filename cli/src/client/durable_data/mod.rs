@@ -71,12 +71,14 @@ pub(super) fn check_state(hub: &HubClient, DurableId { kind, id, .. }: &DurableI
 
 /// Prints up to `limit` lines of a route's pages, as the node has written them. Returns their number.
 fn print_pages(hub: &HubClient, route: &str, mut after: Option<String>, limit: usize) -> Outcome<usize> {
-    let (mut count, mut failed) = (0, 0);
+    let mut count = 0;
+    let mut failed = 0;
     while count < limit && !is_closed() {
         let page: LinesRow<Box<RawValue>> = hub.get(&format!("{route}{}", parameter("after", after.as_deref())))?;
         for entry in page.lines.iter().take(limit - count) {
             line(entry.get());
-            (count, failed) = (count + 1, failed + usize::from(error_in(entry).is_some()));
+            count += 1;
+            failed = failed + usize::from(error_in(entry).is_some());
         }
         after = page.next;
         if after.is_none() {
@@ -91,7 +93,8 @@ fn print_pages(hub: &HubClient, route: &str, mut after: Option<String>, limit: u
 }
 
 pub(super) fn states(hub: &HubClient, kind: &str, args: &DurableList) -> Outcome {
-    let (limit, prefix) = (args.limit.unwrap_or(usize::MAX), parameter("prefix", args.prefix.as_deref()));
+    let limit = args.limit.unwrap_or(usize::MAX);
+    let prefix = parameter("prefix", args.prefix.as_deref());
     let route = format!("/durable/{}?states=true&limit={}{prefix}", encode_segment(kind), limit.min(10_000));
     if print_pages(hub, &route, args.after.clone(), limit)? == 0 && limit > 0 && args.after.is_none() {
         selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));

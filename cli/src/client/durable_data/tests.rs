@@ -20,7 +20,8 @@ fn lists_are_read_as_people_and_programs_write_them() {
 
 #[test]
 fn a_bad_line_is_named() {
-    let (utf_16, long) = (Vec::from_iter("a\n".encode_utf16().flat_map(u16::to_le_bytes)), vec![b'a'; 257]);
+    let utf_16 = Vec::from_iter("a\n".encode_utf16().flat_map(u16::to_le_bytes));
+    let long = vec![b'a'; 257];
     let lists: [(&[u8], u64, &str); 12] = [
         (&utf_16, 1, "UTF-16"),
         (&long, 1, "at most 256 bytes"),

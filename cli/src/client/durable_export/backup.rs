@@ -38,7 +38,8 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {}: {error}", path.display()));
     // An earlier backup stays until the new one is complete.
     let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(unwritable)?;
-    let (dir, name) = (real.parent().unwrap_or(&real), real.file_name().unwrap_or_default().to_string_lossy());
+    let dir = real.parent().unwrap_or(&real);
+    let name = real.file_name().unwrap_or_default().to_string_lossy();
     let file = NamedTempFile::with_prefix_in(format!("{name}.partial-"), dir)
         .map_err(|error| unwritable(error).hint("create its directory, or choose one that you may write"))?;
     let (children, pulled) = copy(&resolve_hub(args)?, file.as_file(), &unwritable)?;
@@ -75,7 +76,8 @@ pub(super) fn loss(earlier: &Path, new: &Path) -> Option<&'static str> {
 
 /// A file's last line. `None` unless the file ends like an export.
 fn ending(path: &Path) -> Option<Ending> {
-    let (mut file, mut tail) = (File::open(path).ok()?, Vec::new());
+    let mut file = File::open(path).ok()?;
+    let mut tail = Vec::new();
     let start = file.metadata().ok()?.len().saturating_sub(TAIL);
     file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut tail)).ok()?;
     match serde_json::from_slice(tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?).ok()? {
@@ -139,7 +141,9 @@ fn write(
     source: impl FnOnce(Take<'_>) -> Outcome<Pulled>,
 ) -> Outcome<(usize, Pulled)> {
     file.set_len(0).and_then(|()| file.rewind()).map_err(unwritable)?;
-    let (mut file, mut progress, mut records) = (BufWriter::new(file), Progress::new("copied"), 0);
+    let mut file = BufWriter::new(file);
+    let mut progress = Progress::new("copied");
+    let mut records = 0;
     let mut write = |entry: Line| {
         serde_json::to_writer(&mut file, &entry)
             .map_err(io::Error::from)

@@ -48,10 +48,12 @@ pub(super) fn read<E>(
     mut take: impl FnMut(String, String, String) -> Result<(), E>,
     error: impl Fn(u64, String, &str) -> E,
 ) -> Result<Option<Ending>, E> {
-    let (mut source, mut bytes) = (BufReader::new(source), Vec::new());
+    let mut source = BufReader::new(source);
+    let mut bytes = Vec::new();
     // `open` counts the records of the current export, and is `None` between exports. One file may hold several
     // exports.
-    let (mut open, mut ends) = (None, Vec::new());
+    let mut open = None;
+    let mut ends = Vec::new();
     for number in 1_u64.. {
         let bad =
             |problem| error(number, problem, "give the unchanged output of `process-hub durable export` or `backup`");

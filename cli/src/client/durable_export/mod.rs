@@ -53,12 +53,15 @@ fn kinds(hub: &HubClient) -> Outcome<Vec<String>> {
 }
 
 pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
-    let (hub, mut shards, mut after) = (resolve_hub(args)?, 0, None);
+    let hub = resolve_hub(args)?;
+    let mut shards = 0;
+    let mut after = None;
     let is_unknown = erase && stored_kinds(&hub)?.is_some_and(|kinds| kinds.iter().all(|it| it != kind));
     loop {
         let body = RetireBody { erase, after };
         let row: RetiredRow = hub.post(&format!("/retire/{}", encode_segment(kind)), &body, BATCH_TIME)?;
-        (shards, after) = (shards + row.shards, row.next);
+        shards = shards + row.shards;
+        after = row.next;
         if row.finished {
             break;
         }
@@ -95,7 +98,8 @@ pub(super) fn export(hub: &HubClient, kind: Option<&str>) -> Outcome {
     // A node of an earlier release has only the route for format 1, and no rows.
     let is_earlier = maintenance::reason(hub).is_err_and(|failure| failure.code() == "unknown_route");
     print(Line::Begin { durable_export: if is_earlier { 1 } else { FORMAT } })?;
-    let (mut records, mut progress) = (0, Progress::new("exported"));
+    let mut records = 0;
+    let mut progress = Progress::new("exported");
     let copied = pull(hub, &kinds, if is_earlier { Source::Plain } else { Source::Rows }, |kind, row| {
         progress.add(kind, &row);
         records += 1;
@@ -205,7 +209,8 @@ fn spool() -> Outcome<File> {
 
 /// Passes each record of the export from `path` to `take`, with its kind. Returns the last line of a single export.
 fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<Ending>> {
-    let (name, mut source) = (input::display_name(path), BufReader::new(source));
+    let name = input::display_name(path);
+    let mut source = BufReader::new(source);
     let head = source.fill_buf().map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     let other = file_type::describe_mismatch(Type::Backup, head);
     format::read(
@@ -236,7 +241,8 @@ impl Progress {
     fn add(&mut self, kind: &str, row: &RecordRow) {
         self.bytes += row.record.len();
         if self.last.0 != kind || self.last.1 != row.id {
-            (self.last, self.children) = ((kind.to_owned(), row.id.clone()), self.children + 1);
+            self.last = (kind.to_owned(), row.id.clone());
+            self.children += 1;
         }
         self.report();
     }

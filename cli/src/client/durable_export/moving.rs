@@ -91,7 +91,8 @@ impl<'a> Mover<Failure> for Moving<'a> {
     }
 
     fn catch_signals(&self, held: &Held) {
-        let (held, mut signals) = (held.clone(), Signals::new());
+        let held = held.clone();
+        let mut signals = Signals::new();
         self.runtime.spawn(async move {
             let signal = signals.next().await;
             held.stop(format!("the command was stopped ({signal})"));
@@ -106,7 +107,8 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
         (url, None) => url.as_ref().map(|url| url.expose().to_owned()).unwrap_or_default(),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let (runtime, hub) = (runtime.map_err(Failure::failed)?, resolve_hub(args)?);
+    let runtime = runtime.map_err(Failure::failed)?;
+    let hub = resolve_hub(args)?;
     let _context = runtime.enter();
     let store = AnyStore::from_url(url.trim()).map_err(|error| Failure::usage(error).with_context("the new store"))?;
     let cluster = hub.client.health()?.cluster;
@@ -119,7 +121,8 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
 
 /// Fails if the hub's shards belong to another store than the node's, and the node's store has no children.
 pub(crate) fn refuse_empty_store(hub: &HubClient) -> Outcome {
-    let (kinds, mut has_children) = (durable::kinds(hub)?, false);
+    let kinds = durable::kinds(hub)?;
+    let mut has_children = false;
     let listed = kinds.first().map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", encode_segment(kind))));
     if !matches!(listed, Some(Err(failure)) if failure.code() == "other_store") {
         return Ok(());

@@ -64,7 +64,8 @@ impl Preview {
 }
 
 fn hashed_ids(hub: &HubClient, kind: &str, hasher: &RandomState) -> Outcome<Vec<u64>> {
-    let (mut hashes, mut query) = (Vec::new(), Some(String::new()));
+    let mut hashes = Vec::new();
+    let mut query = Some(String::new());
     while let Some(after) = query {
         let page: IdsRow = hub.get(&format!("/durable/{}?limit=1000{after}", encode_segment(kind)))?;
         hashes.extend(page.ids.iter().map(|id| hasher.hash_one(id)));

@@ -83,9 +83,11 @@ fn settings_in(ending: &Ending) -> Outcome<Option<OperatorSettings>> {
 
 pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let &DurableRestore { at: ref args, file: ref path, replace, any_kind, hold, .. } = options;
-    let (hub, untouched) = (resolve_hub(args)?, |failure: Failure| failure.with_context("nothing was restored"));
+    let hub = resolve_hub(args)?;
+    let untouched = |failure: Failure| failure.with_context("nothing was restored");
     let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
-    let (archive, before) = (none_if_unknown_route::<ArchiveRow>(hub.get("/archive"))?, reason(&hub)?);
+    let archive = none_if_unknown_route::<ArchiveRow>(hub.get("/archive"))?;
+    let before = reason(&hub)?;
     let is_own = archive.as_ref().is_some_and(|row| row.store.is_some() && row.store == ending.store);
     let is_upgraded = archive.is_some_and(|row| row.settings.is_some());
     if hold && !is_upgraded {

@@ -42,7 +42,8 @@ pub(super) fn wait<T>(runtime: &Runtime, work: impl Future<Output = Result<T, Du
 
 impl Target<'_> {
     fn import(self, kind: &str, batch: &RecordsRow, mode: Mode, any_kind: bool) -> Outcome<ImportedRow> {
-        let (replace, path) = (mode == Mode::Replace, encode_segment(kind));
+        let replace = mode == Mode::Replace;
+        let path = encode_segment(kind);
         // A node of an earlier release refuses this option, even if it is false.
         let option = if any_kind { "any_kind=true&" } else { "" };
         match self {

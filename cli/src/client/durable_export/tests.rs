@@ -52,7 +52,8 @@ fn a_snapshot_that_breaks_off_is_no_backup() {
 #[test]
 fn a_backup_that_names_its_store_is_kept_from_one_that_names_none() {
     let path = |name: &str| std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
-    let (named, unnamed) = (path("durable-export-2-store.jsonl"), path("durable-export-2.jsonl"));
+    let named = path("durable-export-2-store.jsonl");
+    let unnamed = path("durable-export-2.jsonl");
     assert!(body::run(&std::fs::read(&named).unwrap()));
     assert_eq!(super::backup::loss(&named, &unnamed), Some("the new backup is of another store"));
     for earlier in [named.clone(), unnamed, path("store-that-is-absent"), path("../../Cargo.toml")] {

@@ -103,7 +103,8 @@ impl Machine {
             (State::Waiting | State::Running, Input::Lease { until, grace }) => {
                 // If the hub has lost its quorum, the node has no lease, and the deadline has passed. Count the
                 // grace period from now in that case, since now is still within the previous lease.
-                (self.lease_until, self.grace) = (until.max(now), grace);
+                self.lease_until = until.max(now);
+                self.grace = grace;
                 None
             }
             (State::Waiting, Input::Locked) => {
@@ -135,7 +136,8 @@ impl Machine {
     }
 
     fn stop(&mut self, since: Duration, cause: Cause) -> Action {
-        (self.state, self.end.cause) = (State::Stopping { kill_at: since.saturating_add(self.grace) }, cause);
+        self.state = State::Stopping { kill_at: since.saturating_add(self.grace) };
+        self.end.cause = cause;
         Action::Signal
     }
 

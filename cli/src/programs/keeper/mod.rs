@@ -72,7 +72,8 @@ async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
     let stops = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()];
     let mut stops = stops.into_iter().map(signal).collect::<io::Result<Vec<_>>>()?;
     let mut keeper = Keeper::new(plan)?;
-    let (mut machine, mut inputs) = (Machine::default(), Vec::new());
+    let mut machine = Machine::default();
+    let mut inputs = Vec::new();
     loop {
         keeper.read_orders(&mut inputs);
         keeper.try_lock(&mut inputs)?;

@@ -98,7 +98,8 @@ pub(crate) fn to_json_line(message: &impl Serialize) -> Vec<u8> {
 
 /// Passes the file descriptor for the program's standard input over the socket. Call this before sending any `Order`.
 pub(crate) fn send_stdin_fd(socket: &UnixStream, input: impl AsFd) -> io::Result<()> {
-    let (mut space, passed) = ([MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))], [input.as_fd()]);
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let passed = [input.as_fd()];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&passed));
     sendmsg(socket, &[IoSlice::new(b"\n")], &mut control, SendFlags::empty())?;

@@ -18,11 +18,14 @@ struct Process {
 impl Process {
     fn parse(stat: &str) -> Option<Self> {
         // Split at the last `)`, because the process name, which is in parentheses, may contain any character.
-        let (pid, rest) = (stat.split_once(' ')?.0, stat.rsplit_once(')')?.1);
+        let pid = stat.split_once(' ')?.0;
+        let rest = stat.rsplit_once(')')?.1;
         let [state, parent, group, session, ..] = rest.split_whitespace().take(4).collect::<Vec<_>>()[..] else {
             return None;
         };
-        let (pid, parent, session) = (pid.parse().ok()?, parent.parse().ok()?, session.parse().ok()?);
+        let pid = pid.parse().ok()?;
+        let parent = parent.parse().ok()?;
+        let session = session.parse().ok()?;
         Some(Self { pid, parent, group: group.parse().ok()?, session, is_zombie: state == "Z" })
     }
 }
@@ -52,7 +55,8 @@ pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Si
 /// has died, its descendants have other parents, but most are still in that session.
 fn descendants(keeper: i32, mut rest: Vec<Process>) -> Vec<Process> {
     rest.retain(|process| process.pid != keeper);
-    let (mut found, mut parents) = (Vec::new(), BTreeSet::from([keeper]));
+    let mut found = Vec::new();
+    let mut parents = BTreeSet::from([keeper]);
     while !parents.is_empty() {
         let is_below = |process: &mut Process| process.session == keeper || parents.contains(&process.parent);
         let children: Vec<_> = rest.extract_if(.., is_below).collect();

@@ -39,7 +39,9 @@ mod tests {
 
     #[test]
     fn delays_double_until_a_long_run() {
-        let (mut backoff, id, mut waited) = (Backoff::default(), ChildId::new("a").unwrap(), Duration::ZERO);
+        let mut backoff = Backoff::default();
+        let id = ChildId::new("a").unwrap();
+        let mut waited = Duration::ZERO;
         let delays = [0, 0, 0, 0, 0, 0, 29, 30, 0].map(|ran| {
             backoff.record_exit(Time::ZERO, &id, waited, Duration::from_secs(ran));
             waited = backoff.take(&id).unwrap().0;
@@ -50,7 +52,8 @@ mod tests {
 
     #[test]
     fn old_entries_are_dropped() {
-        let (mut backoff, [a, b]) = (Backoff::default(), ["a", "b"].map(|id| ChildId::new(id).unwrap()));
+        let mut backoff = Backoff::default();
+        let [a, b] = ["a", "b"].map(|id| ChildId::new(id).unwrap());
         backoff.record_exit(Time::ZERO, &a, Duration::ZERO, Duration::ZERO);
         backoff.record_exit(Time::from_millis(31_000), &b, Duration::ZERO, Duration::ZERO);
         assert_eq!((backoff.take(&a), backoff.take(&b)), (None, Some((FIRST_DELAY, Time::from_millis(32_000)))));

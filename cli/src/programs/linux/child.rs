@@ -61,7 +61,8 @@ impl Child for Program {
     /// Returns success before the program is launched, so that a program that fails at once does not count as a failed
     /// start. After a failed first start, the hub would remove the child.
     async fn start(Args { program: name, args }: Args, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        let (shared, label) = (ctx.resource::<Shared>()?, label(&name));
+        let shared = ctx.resource::<Shared>()?;
+        let label = label(&name);
         if !ctx.spec().requires.cover(&Labels::from_iter([&label])) {
             return Err(ChildError::new(format!("its spec must require the label `{label}`: add it to `requires`")));
         }
@@ -73,7 +74,8 @@ impl Child for Program {
         // A program that fails everywhere comes back from other nodes, and its delay must keep growing.
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
         let (waited, mut not_before) = delay.unwrap_or_default();
-        let (hub, id) = (ctx.hub().clone(), ctx.id().clone());
+        let hub = ctx.hub().clone();
+        let id = ctx.id().clone();
         Layer::of(&hub).vitals().allow_slow_starts(Self::KIND);
         if delay.is_some() && ctx.now() < not_before {
             tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
@@ -111,7 +113,9 @@ impl Program {
         let mut environment = program.environment(std::env::vars_os());
         let own = [ctx.id().to_string(), ctx.token().to_sortable_text(), args.to_string()];
         environment.extend(allowed::NODE_SET_VARIABLES.map(OsString::from).into_iter().zip(own.map(OsString::from)));
-        let (hub, id, calls) = (ctx.hub().clone(), ctx.id().clone(), self.calls.clone());
+        let hub = ctx.hub().clone();
+        let id = ctx.id().clone();
+        let calls = self.calls.clone();
         let task = supervise(
             Launch { hub, id, program, environment, calls },
             self.restart_rule,
@@ -141,7 +145,8 @@ async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
 /// Waits for the program's files, which a mount or a deployment may still bring, and reports the cause to `doctor` and
 /// `process-hub start`. The hub may move the child meanwhile. Returns false if a stop seems imminent.
 async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> bool {
-    let (layer, mut is_logged) = (Layer::of(hub), false);
+    let layer = Layer::of(hub);
+    let mut is_logged = false;
     let mut gives_up = layer.now() + MISSING_FILES_TIMEOUT;
     while let Some(problem) = installed::problem(program).await {
         if gives_up <= layer.now() {
@@ -175,7 +180,9 @@ async fn supervise(
     mut not_before: Time,
     mut stop: watch::Receiver<bool>,
 ) -> (Duration, Result<(), String>) {
-    let (layer, hub, id) = (Layer::of(&launch.hub), launch.hub.id(), &launch.id);
+    let layer = Layer::of(&launch.hub);
+    let hub = launch.hub.id();
+    let id = &launch.id;
     let mut has_finished = false;
     loop {
         let may_run = async {
@@ -198,7 +205,8 @@ async fn supervise(
             Ok(ended) => ended,
             Err(error) => return (Duration::ZERO, Err(format!("the program's keeper cannot be started: {error}"))),
         };
-        let (text, end) = (describe(&ended), ended.end);
+        let text = describe(&ended);
+        let end = ended.end;
         let is_clean = |end: End| match end.cause {
             Cause::Itself => end.exit == Some(Exit::Status(0)),
             Cause::Asked => !end.outlasted_grace,

@@ -73,7 +73,8 @@ impl Launch {
         };
         socket.set_nonblocking(true)?;
         let (reports, orders) = tokio::net::UnixStream::from_std(socket)?.into_split();
-        let ((stdout, their_stdout), (stderr, their_stderr)) = (io::pipe()?, io::pipe()?);
+        let (stdout, their_stdout) = io::pipe()?;
+        let (stderr, their_stderr) = io::pipe()?;
         let stdout = tokio::spawn(self.stream("stdout", self.calls.clone()).drain(receiver(stdout)?));
         let stderr = tokio::spawn(self.stream("stderr", None).drain(receiver(stderr)?));
 
@@ -89,7 +90,8 @@ impl Launch {
         };
         // Keep sending orders to the keeper and messages to the program until the keeper reports that the program has
         // ended. The keeper may report that without reading the last order.
-        let (mut orders, mut started) = (orders, None);
+        let mut orders = orders;
+        let mut started = None;
         let send = async {
             tokio::join!(self.send_orders(&mut orders, stop), feed);
             std::future::pending().await
@@ -113,7 +115,8 @@ impl Launch {
     }
 
     fn plan(&self) -> Plan {
-        let (hub, layer) = (&self.hub, Layer::of(&self.hub));
+        let hub = &self.hub;
+        let layer = Layer::of(&self.hub);
         Plan {
             command: self.program.command.clone(),
             directory: self.program.directory.clone(),
@@ -130,10 +133,12 @@ impl Launch {
     /// Keeps extending the deadline at which the keeper stops the program. Ends when the keeper is gone, or sends
     /// `Order::Stop` once `stop` is set.
     async fn send_orders(&self, orders: &mut OwnedWriteHalf, stop: &mut watch::Receiver<bool>) {
-        let (layer, mut waits_since) = (Layer::of(&self.hub), Some(Instant::now()));
+        let layer = Layer::of(&self.hub);
+        let mut waits_since = Some(Instant::now());
         while !*stop.borrow() {
             // Read the keeper's clock first, so that a stall between the two readings can only shorten the deadline.
-            let (shared, own) = (protocol::now(), layer.now());
+            let shared = protocol::now();
+            let own = layer.now();
             let left = layer.lease_end().map_or(NODE_SILENCE_TIMEOUT, |end| end.since(own));
             let grace = self.program.grace_in(&allowed::effective_config(&self.hub));
             if orders.write_all(&protocol::to_json_line(&Order::Lease { until: shared + left, grace })).await.is_err() {
@@ -142,7 +147,8 @@ impl Launch {
             if waits_since.take_if(|since| !left.is_zero() || since.elapsed() >= LONG_LEASE_WAIT).is_some()
                 && left.is_zero()
             {
-                let (hub, id) = (self.hub.id(), &self.id);
+                let hub = self.hub.id();
+                let id = &self.id;
                 tracing::warn!(%hub, %id, "the program waits until a quorum gives this node a lease: start more nodes");
             }
             if let Ok(Err(_)) =
@@ -158,7 +164,9 @@ impl Launch {
     /// Reads and logs the keeper's reports. Returns how the program ended, or `None` if the keeper died without
     /// reporting that.
     async fn read_reports(&self, reports: OwnedReadHalf, keeper: Pid, started: &mut Option<Instant>) -> Option<End> {
-        let (hub, id, mut lines) = (self.hub.id(), &self.id, BufReader::new(reports).lines());
+        let hub = self.hub.id();
+        let id = &self.id;
+        let mut lines = BufReader::new(reports).lines();
         let mut is_stuck = false;
         loop {
             let line = tokio::select! {
@@ -183,7 +191,10 @@ impl Launch {
     /// Reports a kill that does not finish, until the future is dropped.
     async fn report_stuck_kill(&self, keeper: Pid) -> Infallible {
         const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-        let (layer, hub, id, keeper) = (Layer::of(&self.hub), self.hub.id(), &self.id, keeper.as_raw_pid());
+        let layer = Layer::of(&self.hub);
+        let hub = self.hub.id();
+        let id = &self.id;
+        let keeper = keeper.as_raw_pid();
         let remedy = format!(
             "end those of `ps --ppid {keeper}` as root: they may be another user's, hidden by `hidepid`, or waiting for a disk"
         );

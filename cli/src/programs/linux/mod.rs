@@ -114,7 +114,8 @@ impl Programs {
         if let Some((job, _)) = self.job.clone().filter(|(_, id)| id == hub.id()) {
             let program = job.id.to_string();
             let spec = ChildSpec::of::<Program>(&program, Args { program: program.clone(), args: None });
-            let (spec, hub) = (spec.map_err(Failure::usage)?.requires([label(&program)]), hub.clone());
+            let spec = spec.map_err(Failure::usage)?.requires([label(&program)]);
+            let hub = hub.clone();
             let declare = {
                 let hub = hub.clone();
                 move || declare(hub.clone(), spec.clone())
@@ -127,7 +128,8 @@ impl Programs {
 
 /// Refuses an operator's change after which the hub's declared programs could not start again.
 fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
-    let (layer, mut config) = (Layer::of(hub), effective_config(hub));
+    let layer = Layer::of(hub);
+    let mut config = effective_config(hub);
     let is_program = |spec: &ChildSpec| spec.kind.as_str() == KIND;
     if layer.page(None, 1, |child| child.spec().is_some_and(is_program)).total == 0 {
         return Ok(());

@@ -36,8 +36,10 @@ impl Stream {
     /// Reads the stream to its end. Returns the beginning of the last line that was not blank.
     pub(super) async fn drain(self, mut pipe: pipe::Receiver) -> String {
         let mut lines = Splitter::new(if self.calls.is_some() { MAX_REPLY_BYTES } else { MAX_LINE_BYTES });
-        let (mut bytes, mut last) = (vec![0; 32 << 10], Vec::new());
-        let (mut budget, mut window_end) = (LogBudget::default(), Instant::now() + RATE_LIMIT_WINDOW);
+        let mut bytes = vec![0; 32 << 10];
+        let mut last = Vec::new();
+        let mut budget = LogBudget::default();
+        let mut window_end = Instant::now() + RATE_LIMIT_WINDOW;
         loop {
             let read = tokio::select! {
                 read = pipe.read(&mut bytes) => Some(read.unwrap_or(0)),
@@ -58,8 +60,12 @@ impl Stream {
                 line[..line.len().min(MAX_QUOTE_BYTES)].clone_into(&mut last);
                 let shown = &line[..line.len().min(MAX_LINE_BYTES)];
                 if budget.admits(shown.len()) {
-                    let (text, cut) = (String::from_utf8_lossy(shown), is_cut || shown.len() < line.len());
-                    let (hub, id, stream, cut) = (&self.hub, &self.id, self.name, cut.then_some(true));
+                    let text = String::from_utf8_lossy(shown);
+                    let cut = is_cut || shown.len() < line.len();
+                    let hub = &self.hub;
+                    let id = &self.id;
+                    let stream = self.name;
+                    let cut = cut.then_some(true);
                     tracing::info!(target: "program", %hub, %id, stream, cut, "{}", text.trim_end());
                 }
             });
@@ -77,7 +83,10 @@ impl Stream {
 
     fn log_dropped(&self, budget: &LogBudget) {
         if budget.dropped > 0 {
-            let (hub, id, stream, lines) = (&self.hub, &self.id, self.name, budget.dropped);
+            let hub = &self.hub;
+            let id = &self.id;
+            let stream = self.name;
+            let lines = budget.dropped;
             tracing::warn!(%hub, %id, stream, lines, "the program writes too much, so lines were dropped from the log");
         }
     }
@@ -95,7 +104,8 @@ impl LogBudget {
     fn admits(&mut self, bytes: usize) -> bool {
         let fits = self.lines < MAX_WINDOW_LINES && self.bytes < MAX_WINDOW_BYTES;
         if fits {
-            (self.lines, self.bytes) = (self.lines + 1, self.bytes + bytes);
+            self.lines += 1;
+            self.bytes = self.bytes + bytes;
         } else {
             self.dropped += 1;
         }
@@ -160,7 +170,8 @@ mod tests {
 
         #[test]
         fn lines_do_not_depend_on_reads(text in "[ab\n]{0,40}", size in 1..9_usize) {
-            let (mut splitter, mut lines) = (Splitter::new(4), Vec::new());
+            let mut splitter = Splitter::new(4);
+            let mut lines = Vec::new();
             for bytes in text.as_bytes().chunks(size).chain([&[][..]]) {
                 splitter.push(bytes, |line, is_cut| lines.push((line.to_vec(), is_cut)));
             }

@@ -13,7 +13,8 @@ use super::*;
 async fn a_customer_reads_finds_calls_and_follows_nothing_of_another() {
     let shop = Shop::open().await;
     let url = serve(shop.gateway()).await;
-    let (ann, bob) = (client(&url, "ann"), client(&url, "bob"));
+    let ann = client(&url, "ann");
+    let bob = client(&url, "bob");
     for (owner, id) in [(&ann, "ann:1"), (&bob, "bob:1"), (&ann, "ann:/../bob:1")] {
         assert_eq!(owner.child("order", id).call("add", &5).await, Ok(5));
     }
@@ -43,7 +44,8 @@ async fn a_customer_reads_finds_calls_and_follows_nothing_of_another() {
 
     let reader = Grant::new("eve").allow("order", "", &[Verb::Query]).allow("stock", "", Verb::ALL);
     shop.tokens.insert(token("eve"), reader).unwrap();
-    let (eve, order) = (client(&url, "eve"), client(&url, "eve").child("order", "bob:1"));
+    let eve = client(&url, "eve");
+    let order = client(&url, "eve").child("order", "bob:1");
     assert_eq!(order.query("total", &()).await, Ok(5));
     assert_eq!(code(order.call::<i64>("add", &1).await), "forbidden");
     assert_eq!(code(order.subscribe::<i64>().await), "forbidden");
@@ -61,7 +63,8 @@ async fn a_grant_of_named_routes_reaches_no_others() {
     let grant = Grant::new("eve").allow_calls("order", "eve:", &["add"]).allow_queries("order", "", &["total"]);
     shop.tokens.insert(token("eve"), grant).unwrap();
     let eve = client(&url, "eve");
-    let (own, other) = (eve.child("order", "eve:1"), eve.child("order", "bob:1"));
+    let own = eve.child("order", "eve:1");
+    let other = eve.child("order", "bob:1");
     assert_eq!(own.call("add", &5).await, Ok(5));
     assert_eq!(code(own.call::<()>("clear", &()).await), "forbidden");
     assert_eq!(code(own.query::<i64>("add", &()).await), "forbidden");
@@ -73,8 +76,10 @@ async fn a_grant_of_named_routes_reaches_no_others() {
 #[tokio::test]
 async fn only_the_named_parts_of_a_kind_are_exposed() {
     let shop = Shop::open().await;
-    let (url, bare) = (serve(shop.gateway()).await, serve(Gateway::new(shop.hub.clone())).await);
-    let (ann, order) = (client(&url, "ann"), client(&url, "ann").child("order", "ann:1"));
+    let url = serve(shop.gateway()).await;
+    let bare = serve(Gateway::new(shop.hub.clone())).await;
+    let ann = client(&url, "ann");
+    let order = client(&url, "ann").child("order", "ann:1");
     assert_eq!(code(order.call::<()>("Charged", &()).await), "unknown_route");
     assert_eq!(code(order.call::<()>("add", &Step::Charged(Charged)).await), "malformed_request");
     assert_eq!(code(ann.search("order", &Search::equal("margin", 1)).await), "bad_search");
@@ -131,7 +136,9 @@ async fn keys_belong_to_a_principal_and_outlast_its_token() {
 
 #[tokio::test]
 async fn revoking_a_token_ends_its_streams_in_a_users_router() {
-    let (shop, is_valid, mut limits) = (Shop::open().await, Arc::new(AtomicBool::new(true)), Limits::default());
+    let shop = Shop::open().await;
+    let is_valid = Arc::new(AtomicBool::new(true));
+    let mut limits = Limits::default();
     limits.recheck = Duration::from_millis(20);
     let session = is_valid.clone();
     let check = move |shown: String| {

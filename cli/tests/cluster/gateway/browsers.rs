@@ -29,7 +29,8 @@ async fn browsers_are_admitted_for_the_named_origins() {
 
 #[tokio::test]
 async fn a_token_in_the_url_keeps_its_plus() {
-    let (shop, secret) = (Shop::open().await, token("a+b/c="));
+    let shop = Shop::open().await;
+    let secret = token("a+b/c=");
     shop.tokens.insert(&secret, customer("ann")).unwrap();
     let url = serve(shop.gateway()).await;
     for spelling in [secret.clone(), secret.replace('+', "%2B")] {
@@ -39,12 +40,13 @@ async fn a_token_in_the_url_keeps_its_plus() {
 
 #[tokio::test]
 async fn only_an_event_source_receives_transient_errors_as_a_stream() {
-    let (shop, mut limits) = (Shop::open().await, Limits::default());
+    let shop = Shop::open().await;
+    let mut limits = Limits::default();
     limits.per_principal = 0;
     let check = |shown: String| std::future::ready(if shown == token("joe") { Err("down".into()) } else { Ok(None) });
     let url = serve(shop.gateway().limits(limits).authorize(check)).await;
-    let (line, rest) =
-        ("GET /v1/order/ann:1/events", "accept: text/event-stream\nlast-event-id: 7\nconnection: close\n\n");
+    let line = "GET /v1/order/ann:1/events";
+    let rest = "accept: text/event-stream\nlast-event-id: 7\nconnection: close\n\n";
     for (name, refusal, code) in [("ann", 429, "too_many"), ("joe", 503, "overloaded")] {
         let (head, stream) = send(&url, line, name, rest).await;
         assert!(head.starts_with("200") && head.contains("text/event-stream"), "{head}");

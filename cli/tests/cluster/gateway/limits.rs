@@ -38,7 +38,8 @@ async fn each_limit_refuses_until_there_is_room() {
 
 #[tokio::test]
 async fn large_and_malformed_bodies_are_refused() {
-    let (shop, mut limits) = (Shop::open().await, Limits::default());
+    let shop = Shop::open().await;
+    let mut limits = Limits::default();
     limits.body_bytes = 4;
     let url = serve(shop.gateway().limits(limits)).await;
     for (rest, begins) in [
@@ -59,7 +60,8 @@ async fn requests_without_a_token_keep_no_connection_open() {
     let shop = Shop::open().await;
     let url = serve(shop.gateway()).await;
     for (path, answered) in [("/openapi.json", 1), ("/other", 2)] {
-        let (mut stream, mut text) = (send(&url, "GET /openapi.json", "ann", "\n").await.1, String::new());
+        let mut stream = send(&url, "GET /openapi.json", "ann", "\n").await.1;
+        let mut text = String::new();
         stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: shop\r\n\r\n").repeat(3).as_bytes()).await.unwrap();
         stream.read_to_string(&mut text).await.unwrap();
         assert_eq!(text.matches("HTTP/1.1 4").count(), answered);

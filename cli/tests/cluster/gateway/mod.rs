@@ -103,7 +103,8 @@ fn customer(name: &str) -> Grant {
 
 impl Shop {
     async fn open() -> Self {
-        let (dir, tokens) = (tempfile::tempdir().unwrap(), Tokens::default());
+        let dir = tempfile::tempdir().unwrap();
+        let tokens = Tokens::default();
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let mut config = HubConfig::new("shop".parse().unwrap());
         config.first_start = true;

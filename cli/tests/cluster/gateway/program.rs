@@ -25,7 +25,8 @@ fn file(name: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, store) = (dir.path().join("gateway.toml"), format!("sqlite:{}", dir.path().join("store.db").display()));
+    let path = dir.path().join("gateway.toml");
+    let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let args = ["--gateway", path.to_str().unwrap(), "--store", &store, "--set", "first_start=true"];
     for (text, words) in [
         (file("old").replace("___", ""), "the token of \"ann\" is not 32 or more bytes"),
@@ -48,7 +49,8 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
         fs::write(dir.path().join("tls.pem"), made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
         made.cert.pem()
     };
-    let (first, node) = (issue(), Node::start("n1", &args));
+    let first = issue();
+    let node = Node::start("n1", &args);
     let line = node.logs(&["the gateway listens"]);
     let url = line.split(['=', '"', ' ']).find(|word| word.starts_with("https://")).unwrap();
     for _ in 0..3 {

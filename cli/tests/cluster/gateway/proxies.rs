@@ -35,7 +35,8 @@ async fn idle_connections_count_for_no_principal_and_give_way() {
 
 #[tokio::test]
 async fn the_idle_time_can_be_set() {
-    let (shop, mut limits) = (Shop::open().await, Limits::default());
+    let shop = Shop::open().await;
+    let mut limits = Limits::default();
     let url = with_limits(&shop, json!({"idle_seconds": 650})).await;
     let (_, connection) = send(&url, "POST /v1/order/ann:1/query/total", "ann", "\n").await;
     shop._kept.0.shutdown().await;
@@ -49,7 +50,8 @@ async fn the_idle_time_can_be_set() {
 
 #[tokio::test]
 async fn the_probe_needs_no_token_and_fails_before_the_node_leaves() {
-    let (shop, probes) = (Shop::open().await, Arc::new(Probes::default()));
+    let shop = Shop::open().await;
+    let probes = Arc::new(Probes::default());
     let url = serve(shop.gateway().probes(probes.clone())).await;
     assert_eq!(client(&url, "ann").child("order", "ann:1").call("add", &1).await, Ok(1));
     let ready = async {

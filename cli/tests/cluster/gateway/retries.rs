@@ -12,11 +12,13 @@ use super::*;
 
 #[tokio::test]
 async fn a_call_whose_answer_is_lost_takes_effect_once() {
-    let (shop, has_lost) = (Shop::open().await, Arc::new(AtomicBool::new(false)));
+    let shop = Shop::open().await;
+    let has_lost = Arc::new(AtomicBool::new(false));
     let mut urls = Vec::new();
     // Like a broken proxy, the gateway that is asked first loses all of its answers.
     for _ in 0..2 {
-        let (has_lost, is_broken) = (has_lost.clone(), Arc::new(std::sync::OnceLock::new()));
+        let has_lost = has_lost.clone();
+        let is_broken = Arc::new(std::sync::OnceLock::new());
         let proxy = move |answer: Response| {
             let is_broken = *is_broken.get_or_init(|| !has_lost.swap(true, Ordering::SeqCst));
             std::future::ready(if is_broken { StatusCode::BAD_GATEWAY.into_response() } else { answer })
@@ -43,8 +45,10 @@ async fn a_silent_gateway_leaves_the_outcome_of_a_call_open() {
 
 #[tokio::test]
 async fn a_subscription_resumes_without_a_gap() {
-    let (shop, (listener, url)) = (Shop::open().await, listen().await);
-    let (listener, order) = (listener.into_std().unwrap(), shop.hub.durable_ref::<Order>("ann:1").unwrap());
+    let shop = Shop::open().await;
+    let (listener, url) = listen().await;
+    let listener = listener.into_std().unwrap();
+    let order = shop.hub.durable_ref::<Order>("ann:1").unwrap();
     let start = || shop.gateway().serve(TcpListener::from_std(listener.try_clone().unwrap()).unwrap()).unwrap();
     let mut server = start();
     let mut updates = client(&url, "ann").child("order", "ann:1").subscribe::<Totals>().await.unwrap();
@@ -65,7 +69,8 @@ async fn a_gateway_is_not_asked_before_its_retry_after() {
     for (retry_after, times) in
         [("3600", 1), ("18446744073709551615", 1), ("Sun, 06 Nov 1994 09:00:00 GMT", 1), ("1", 2)]
     {
-        let ((listener, busy), asked) = (listen().await, Arc::new(std::sync::Mutex::new(Vec::new())));
+        let (listener, busy) = listen().await;
+        let asked = Arc::new(std::sync::Mutex::new(Vec::new()));
         let log = asked.clone();
         let answer = move || {
             let mut log = log.lock().unwrap();

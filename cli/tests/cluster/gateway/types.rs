@@ -81,7 +81,8 @@ const SHOW: Query<Account, (), Outcome> = Query::new("show");
 
 /// A hub with accounts, all of which `ann` may use.
 async fn bank() -> Shop {
-    let (node, tokens) = (Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap(), Tokens::default());
+    let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
+    let tokens = Tokens::default();
     let mut config = HubConfig::new("bank".parse().unwrap());
     config.first_start = true;
     let hub = node.hub(config).state_store(Memory::default()).durable::<Account>().start().await.unwrap();
@@ -108,7 +109,8 @@ async fn exchange(url: &str, line: &str, json: &str) -> (String, Value) {
 async fn an_error_has_its_status_only_on_a_route_that_asks_for_statuses() {
     let bank = bank().await;
     let url = serve(gateway(&bank, Exposed::public())).await;
-    let (account, overdrawn) = (json!({"cents": 5, "payer": "ann"}), json!({"Overdrawn": {"by": 4}}));
+    let account = json!({"cents": 5, "payer": "ann"});
+    let overdrawn = json!({"Overdrawn": {"by": 4}});
     for (path, cents, status, pointer, expected) in [
         ("a/call/pay?principal=eve", "5", "200", "", account.clone()),
         ("a/call/pay", "-9", "409", "/error/detail", overdrawn.clone()),
@@ -155,7 +157,8 @@ async fn a_grant_of_one_id_covers_no_longer_id_and_no_search() {
     let url = serve(gateway(&bank, Exposed::public().search(["cents"]))).await;
     let grant = Grant::new("bob").allow_id("account", "acme", Verb::ALL).allow_id_queries("account", "main", &["show"]);
     bank.tokens.insert(token("bob"), grant.allow_id_calls("account", "tips", &["pay"])).unwrap();
-    let (bob, account) = (client(&url, "bob"), |id: &str| client(&url, "bob").remote::<Account>(id));
+    let bob = client(&url, "bob");
+    let account = |id: &str| client(&url, "bob").remote::<Account>(id);
     assert_eq!(account("acme").call(PAY, &1).await, paid(1, "bob"));
     assert_eq!(account("tips").call(PAY, &1).await, paid(1, "bob"));
     assert_eq!(client(&url, "ann").remote::<Account>("main").call(PAY, &2).await, paid(2, "ann"));
@@ -191,7 +194,8 @@ async fn the_document_has_each_type_and_status_and_the_path_of_its_router() {
     let fields = Endpoint::<Account, Value, Opaque>::call("fields", |_| 1, |_| None).reply_schema();
     let fields =
         fields.field(Field::<bool>::required("flag").schema()).field(Field::<Opaque>::optional("note").schema());
-    let (bank, accounts) = (bank().await, Exposed::public().endpoint(tree.schemas()).endpoint(opaque).endpoint(fields));
+    let bank = bank().await;
+    let accounts = Exposed::public().endpoint(tree.schemas()).endpoint(opaque).endpoint(fields);
     let inner = axum::Router::new().nest("/{tenant}", gateway(&bank, accounts).router().unwrap());
     let (listener, url) = listen().await;
     tokio::spawn(axum::serve(listener, axum::Router::new().nest("/api", inner)).into_future());

@@ -35,7 +35,8 @@ fn an_operator_sees_retries_and_drops_parked_messages() {
 #[test]
 fn a_restore_brings_messages_back_and_keeps_later_ones() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, copy) = (alone(dir.path()), dir.path().join("copy.jsonl").display().to_string());
+    let node = alone(dir.path());
+    let copy = dir.path().join("copy.jsonl").display().to_string();
     let send = "INSERT INTO process_hub_send VALUES ('demo', 'unknown', 'x', NULL, '\"later\"')";
     rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap();
     fails(&node, &["import", BACKUP], 1, "NOT imported");

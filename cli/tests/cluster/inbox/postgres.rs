@@ -41,7 +41,8 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
     let mut psql = Command::new("psql");
     psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut psql = psql.spawn().unwrap();
-    let (mut input, mut output) = (psql.stdin.take().unwrap(), BufReader::new(psql.stdout.take().unwrap()).lines());
+    let mut input = psql.stdin.take().unwrap();
+    let mut output = BufReader::new(psql.stdout.take().unwrap()).lines();
     for number in 0..transactions {
         let (id, amounts, commits) = transaction(client, number);
         let [first, second] = amounts.map(|add| {
@@ -69,16 +70,19 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
 
 /// Returns the URL of the database, and the nodes.
 fn exact_under_kills(name: &str, messages: usize) -> Option<(String, Vec<Node>)> {
-    let (url, transactions) = (new_database(name)?, messages.div_ceil(2 * CLIENTS));
+    let url = new_database(name)?;
+    let transactions = messages.div_ceil(2 * CLIENTS);
     let pooled = format!("{}/{name}", std::env::var("TEST_POSTGRES_POOLER").unwrap());
-    let (mut nodes, sent) = (Vec::from(cluster_with(["n1", "n2", "n3"], &["--store", &pooled])), AtomicUsize::new(0));
+    let mut nodes = Vec::from(cluster_with(["n1", "n2", "n3"], &["--store", &pooled]));
+    let sent = AtomicUsize::new(0);
     for node in &nodes {
         until("the node serves", || when(node.get("/v1/ready/durable").0 == 200, ()));
     }
     until("the inbox exists", || when(sql(&url, "SELECT to_regclass('process_hub_inbox') IS NOT NULL") == "t", ()));
     sql(&url, WATCH);
     thread::scope(|scope| {
-        let (pooled, sent) = (pooled.as_str(), &sent);
+        let pooled = pooled.as_str();
+        let sent = &sent;
         let clients = Vec::from_iter((0..CLIENTS).map(|at| scope.spawn(move || send(pooled, at, transactions, sent))));
         for quarter in 1..4 {
             // A client ends by itself if the nodes stop taking messages.
@@ -111,7 +115,8 @@ fn exact_under_kills(name: &str, messages: usize) -> Option<(String, Vec<Node>)>
     }
     let delays =
         sql(&url, "SELECT percentile_disc('{0.5, 0.9, 0.99, 1}'::float8[]) WITHIN GROUP (ORDER BY ms) FROM delays");
-    let (all, count) = (2 * CLIENTS * transactions, committed.values().map(Vec::len).sum::<usize>());
+    let all = 2 * CLIENTS * transactions;
+    let count = committed.values().map(Vec::len).sum::<usize>();
     println!("{count} of {all} messages were committed, and each took effect once and in order");
     println!("delay in ms (median, p90, p99, longest): {delays}");
     Some((url, nodes))

@@ -110,8 +110,9 @@ fn answer(counters: &mut BTreeMap<u64, Counter>, effect: Effect) -> Option<Input
 /// Starts the embedded node g1, and waits until it is in the hub of `nodes`.
 fn join(nodes: &[&Node], labels: &[&str], weight: u32) -> Embedded {
     let mut config = NodeConfig::new("g1".parse().unwrap(), "");
-    (config.join, config.labels, config.weight) =
-        (vec![nodes[0].listen.as_str().into()], labels.iter().collect(), weight);
+    config.join = vec![nodes[0].listen.as_str().into()];
+    config.labels = labels.iter().collect();
+    config.weight = weight;
     let mut counters = BTreeMap::new();
     let g1 = Embedded::start(config, move |effect| answer(&mut counters, effect));
     let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new(hub()) };
@@ -191,7 +192,8 @@ fn labels_keep_children_off_nodes_that_lack_their_kind() {
     let n1 = Node::start("n1", &HANDOVER);
     let g1 = join(&[&n1], &["rooms"], 1);
     let spec = |kind: &str, label: &str, number: i64| {
-        let (id, args) = (format!("{kind}{number}").parse().unwrap(), encode_args(&Some(number)).unwrap());
+        let id = format!("{kind}{number}").parse().unwrap();
+        let args = encode_args(&Some(number)).unwrap();
         ChildSpec::new(id, kind.parse().unwrap(), args).requires([label])
     };
     let children = (0..8).flat_map(|number| [spec("counter", "counters", number), spec("room", "rooms", number)]);
@@ -208,7 +210,8 @@ fn labels_keep_children_off_nodes_that_lack_their_kind() {
 
 #[test]
 fn the_manual_shows_this_code_and_these_bytes() {
-    let (page, code) = (include_str!("../../../../docs/core/mixed-clusters.md"), include_str!("mod.rs"));
+    let page = include_str!("../../../../docs/core/mixed-clusters.md");
+    let code = include_str!("mod.rs");
     for block in page.split("```rust,ignore\n").skip(1).map(|rest| rest.split("```").next().unwrap()) {
         let items = block.split_once("Serialize};\n").map_or(block, |(_, after_imports)| after_imports);
         assert!(code.contains(items), "{items}");
@@ -228,7 +231,8 @@ fn the_manual_shows_this_code_and_these_bytes() {
     ] {
         let [theirs, ours] =
             forms.map(|bytes| Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).join(" "));
-        let (start, end) = (format!("| {value} | `{theirs}`"), format!("| `{ours}` |"));
+        let start = format!("| {value} | `{theirs}`");
+        let end = format!("| `{ours}` |");
         assert!(page.lines().any(|line| line.starts_with(&start) && line.ends_with(&end)), "{start} {end}");
     }
 }

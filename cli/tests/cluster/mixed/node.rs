@@ -49,10 +49,14 @@ fn drive(
     asked: &Receiver<Asked>,
     mut children: impl FnMut(Effect) -> Option<Input>,
 ) {
-    let (addr, cookie, began) = (config.advertise.clone(), Cookie::new(DEVELOPMENT_COOKIE).unwrap(), Instant::now());
+    let addr = config.advertise.clone();
+    let cookie = Cookie::new(DEVELOPMENT_COOKIE).unwrap();
+    let began = Instant::now();
     let mut node = Node::new(config, Boot(1), 1).unwrap();
     let mut links = Links::new(HandshakeConfig::new(node.member().clone(), addr, "default", &cookie).unwrap(), [1; 32]);
-    let (mut sockets, mut inputs, mut callers) = (BTreeMap::new(), VecDeque::new(), Vec::new());
+    let mut sockets = BTreeMap::new();
+    let mut inputs = VecDeque::new();
+    let mut callers = Vec::new();
     loop {
         match asked.recv_timeout(Duration::from_millis(2)) {
             Ok((request, caller)) => {
@@ -74,7 +78,8 @@ fn drive(
                 _ => links.closed(*link),
             }
         }
-        let (mut tick, mut effects) = (Some(Input::Tick), Effects::new());
+        let mut tick = Some(Input::Tick);
+        let mut effects = Effects::new();
         while let Some(input) = inputs.pop_front().or_else(|| links.next_input()).or_else(|| tick.take()) {
             node.step(now, input, &mut effects);
             for effect in effects.drain().filter_map(|effect| links.apply(now, &node, effect)) {

@@ -39,7 +39,8 @@ fn peak_mb(pid: u32) -> Option<u64> {
 
 /// Calls a tally over one connection while `work` runs, and describes the waits.
 fn latencies(node: &Node, work: impl FnOnce()) -> String {
-    let (is_done, url) = (AtomicBool::new(false), format!("{}{HUB}/durable/tally/load/call", node.admin));
+    let is_done = AtomicBool::new(false);
+    let url = format!("{}{HUB}/durable/tally/load/call", node.admin);
     let agent = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).proxy(None).build().new_agent();
     thread::scope(|scope| {
         let caller = scope.spawn(|| {
@@ -64,7 +65,8 @@ fn latencies(node: &Node, work: impl FnOnce()) -> String {
 
 /// Stores the child `seed`, whose pending alarms give its record some kilobytes. Returns the record's size.
 fn seed(store: &str) -> u64 {
-    let (node, later) = (start(store), json!({"later": {"add": 1, "after_ms": 86_400_000}}));
+    let node = start(store);
+    let later = json!({"later": {"add": 1, "after_ms": 86_400_000}});
     (0..100).for_each(|_| assert_eq!(node.post(&format!("{HUB}/durable/tally/seed/call"), &later).0, 200));
     let (_, page) = node.get(&format!("{HUB}/durable/tally?records=true&after=load"));
     page["records"][0]["record"].as_str().unwrap().len() as u64 * 3 / 4
@@ -72,10 +74,13 @@ fn seed(store: &str) -> u64 {
 
 /// `execute` runs SQL in the store, while no node runs.
 fn measure(store: &str, execute: impl Fn(&str)) {
-    let (dir, bytes, mut children) = (tempfile::tempdir().unwrap(), seed(store), 0);
+    let dir = tempfile::tempdir().unwrap();
+    let bytes = seed(store);
+    let mut children = 0;
     let megabytes: u64 = std::env::var("BACKUP_MB").map_or(5, |size| size.parse().unwrap());
     for size in [megabytes * 100_000, megabytes * 1_000_000] {
-        let (wanted, began) = (size / bytes, Instant::now());
+        let wanted = size / bytes;
+        let began = Instant::now();
         // SQLite would first copy all new rows to a temporary file if the statement read the table that it fills.
         execute(&format!(
             "CREATE TEMPORARY TABLE seed AS SELECT * FROM process_hub_children WHERE space = 'demo/tally' AND id = 'seed';
@@ -87,9 +92,12 @@ fn measure(store: &str, execute: impl Fn(&str)) {
         children = wanted;
         println!("\n{} MB in {children} children, stored in {:.1?}", size as f64 / 1e6, began.elapsed());
 
-        let (node, file, mut command_mb) = (start(store), dir.path().join("backup"), 0);
+        let node = start(store);
+        let file = dir.path().join("backup");
+        let mut command_mb = 0;
         let undisturbed = latencies(&node, || thread::sleep(UNDISTURBED));
-        let (before_mb, began) = (peak_mb(node.os_pid()).unwrap_or(0), Instant::now());
+        let before_mb = peak_mb(node.os_pid()).unwrap_or(0);
+        let began = Instant::now();
         let mut backup = program().args(["durable", "backup", "--admin", &node.admin]).arg(&file).spawn().unwrap();
         let disturbed = latencies(&node, || {
             while backup.try_wait().unwrap().is_none() {
@@ -97,7 +105,8 @@ fn measure(store: &str, execute: impl Fn(&str)) {
                 thread::sleep(Duration::from_millis(10));
             }
         });
-        let (took, node_mb) = (began.elapsed(), peak_mb(node.os_pid()).unwrap_or(0));
+        let took = began.elapsed();
+        let node_mb = peak_mb(node.os_pid()).unwrap_or(0);
         assert!(backup.wait().unwrap().success());
         assert!(fs::metadata(&file).unwrap().len() >= size);
         fs::remove_file(file).unwrap();

@@ -51,7 +51,8 @@ pub(crate) fn sees(node: &Node, names: &[&str]) {
     let mut names: Vec<String> = names.iter().map(ToString::to_string).collect();
     names.sort();
     until(&format!("{} sees {names:?}", node.name), || {
-        let (up, hub) = (with_state(node, "up"), hub_nodes(node));
+        let up = with_state(node, "up");
+        let hub = hub_nodes(node);
         when(up == names && hub == names, (up, hub))
     });
 }

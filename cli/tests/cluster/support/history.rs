@@ -57,7 +57,8 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     }
     let mut chains = Vec::new();
     for first in next.get(&0).into_iter().flatten() {
-        let (mut chain, mut at) = (vec![answered[first]], *first);
+        let mut chain = vec![answered[first]];
+        let mut at = *first;
         while let Some(after) = next.get(&at) {
             let [one] = after[..] else { return Err(format!("two instances counted on from {at}: to {after:?}")) };
             chain.push(answered[&one]);

@@ -64,7 +64,8 @@ fn agent() -> Agent {
 /// Increments the children in turn, one call per `interval`, each through the next ready node.
 fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
     let mut agents: Vec<(usize, Agent)> = targets.iter().map(|_| (0, agent())).collect();
-    let (mut took, mut due) = (Vec::new(), Instant::now());
+    let mut took = Vec::new();
+    let mut due = Instant::now();
     for turn in (number..).step_by(CALLERS) {
         due += interval;
         thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -120,11 +121,13 @@ impl Load {
         let book = Arc::new(Book { acknowledged, ..Book::default() });
         let interval = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(CALLERS as u64) / rate);
         let watchers = (0..targets.len()).map(|at| {
-            let (targets, book) = (targets.clone(), book.clone());
+            let targets = targets.clone();
+            let book = book.clone();
             thread::spawn(move || watch(&targets[at], &book))
         });
         let callers = (0..CALLERS).map(|number| {
-            let (targets, book) = (targets.clone(), book.clone());
+            let targets = targets.clone();
+            let book = book.clone();
             thread::spawn(move || add_on(number, &targets, &book, interval))
         });
         let threads = watchers.chain(callers).collect();
@@ -148,7 +151,9 @@ impl Load {
         let lasted = self.began.elapsed();
         let failed = self.book.failed.lock().unwrap();
         for (n, acknowledged) in self.book.acknowledged.iter().enumerate() {
-            let (node, id, count) = (nodes[n % nodes.len()], format!("c{n}"), acknowledged.load(SeqCst));
+            let node = nodes[n % nodes.len()];
+            let id = format!("c{n}");
+            let count = acknowledged.load(SeqCst);
             // Subtract the expected count, which also resets the counter for the next load.
             let rest = call(node, &id, &json!({"add": -count.cast_signed()}));
             assert_eq!(

@@ -117,7 +117,8 @@ impl Namespaces {
         let mut lines = format!("link set nodes up\nlink set callers up\naddr add {}/24 dev callers\n", host(1, 100));
         for (name, host) in self.names.iter().zip(&self.hosts) {
             for switch in ["nodes", "callers"] {
-                let (cable, inside) = (cable(name, switch), host.path());
+                let cable = cable(name, switch);
+                let inside = host.path();
                 lines += &format!("link add name {cable} type veth peer name {switch} netns {inside}\n");
                 lines += &format!("link set {cable} master {switch} up\n");
             }
@@ -137,7 +138,8 @@ impl Namespaces {
     /// Starts node number `at` in its namespace by calling `start`. `start` receives the node's name and its arguments:
     /// the flags for its addresses and secrets, followed by `args`.
     pub(crate) fn start_with(&mut self, at: usize, args: &[&str], start: fn(&str, &[&str]) -> Node) -> Node {
-        let (secret, admin) = (self.secret.path().to_str().unwrap(), format!("{}:7501", host(1, at)));
+        let secret = self.secret.path().to_str().unwrap();
+        let admin = format!("{}:7501", host(1, at));
         let certificate = self.certificates.make(&self.names[at]);
         let own = ["--listen", &self.addrs[at], "--tls", &certificate, "--cookie-file", secret];
         let api = ["--admin", &admin, "--admin-token-file", secret];

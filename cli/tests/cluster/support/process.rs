@@ -35,7 +35,8 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
     prepare(&mut command);
     let mut child = command.spawn().unwrap();
     let pid = Pid::from_child(&child);
-    let (stdout, stderr) = (child.stdout.take().unwrap(), child.stderr.take().unwrap());
+    let stdout = child.stdout.take().unwrap();
+    let stderr = child.stderr.take().unwrap();
     let [stdout, stderr] = [read_all(stdout), read_all(stderr)];
     let end = Instant::now() + 2 * WAIT_TIMEOUT;
     while child.try_wait().unwrap().is_none() {
@@ -181,7 +182,9 @@ impl Node {
 
     /// Like [`Node::restart`], but starts the node with `command`, as in [`Node::start_by`].
     pub(crate) fn restart_by(self, command: Command, args: &[&str]) -> Node {
-        let (name, listen, admin) = (self.name.clone(), self.listen.clone(), self.admin.clone());
+        let name = self.name.clone();
+        let listen = self.listen.clone();
+        let admin = self.admin.clone();
         self.signal(Signal::TERM);
         let (status, log) = self.ended();
         assert!(status.success(), "{log:#?}");

@@ -28,8 +28,8 @@ pub(crate) struct Process {
 impl Script {
     pub(crate) fn new(body: &str) -> Script {
         let dir = tempfile::tempdir().unwrap();
-        let (path, variable) =
-            (format!("{}/worker", dir.path().display()), format!("LOG={}/log", dir.path().display()));
+        let path = format!("{}/worker", dir.path().display());
+        let variable = format!("LOG={}/log", dir.path().display());
         fs::write(&path, format!("#!/bin/sh\n{body}\n")).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
         Script { dir, path, variable }
@@ -38,7 +38,8 @@ impl Script {
     /// Writes a node configuration file that allows the script to run as the program `worker`, with `more` appended to
     /// the TOML table `programs.worker`. Returns the file's path.
     pub(crate) fn config(&self, more: &str) -> String {
-        let (path, log) = (format!("{}.toml", self.path), self.dir.path().join("log"));
+        let path = format!("{}.toml", self.path);
+        let log = self.dir.path().join("log");
         let table = format!("[programs.worker]\ncommand = [{:?}]\nenv = {{ LOG = {log:?} }}\n{more}\n", self.path);
         fs::write(&path, format!("[hub]\nfirst_start = true\n{table}")).unwrap();
         path

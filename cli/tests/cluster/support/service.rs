@@ -108,7 +108,8 @@ async fn run(flags: &[&str]) -> u64 {
     let hub = if value("--release") == "1" { hub.child::<Counter<First>>() } else { hub.child::<Counter<Second>>() };
     hub.start().await.unwrap();
     let admin = Admin::new(node.clone());
-    let (probes, server) = (admin.probes(), admin.serve(TcpListener::bind(value("--admin")).await.unwrap()).unwrap());
+    let probes = admin.probes();
+    let server = admin.serve(TcpListener::bind(value("--admin")).await.unwrap()).unwrap();
     eprintln!("the node runs listen={} admin=http://{}", node.listens_at(), value("--admin"));
 
     terminate.recv().await;

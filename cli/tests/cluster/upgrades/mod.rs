@@ -183,7 +183,8 @@ fn changes_roll_out_and_back_under_load() {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
         nodes = nodes.map(|node| {
-            let ((command, own), usual) = (release.program(), flags(dir.path(), &node.name, &join));
+            let (command, own) = release.program();
+            let usual = flags(dir.path(), &node.name, &join);
             let all: Vec<&str> = usual.iter().map(String::as_str).chain(own.split_whitespace()).collect();
             let node = node.restart_by(command, &all);
             until(&format!("{description}: {} is ready", node.name), || {
@@ -283,7 +284,8 @@ fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
 /// appear to have no protocol version in common.
 fn far_apart(node: &Node) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (addr, target) = (listener.local_addr().unwrap().to_string(), node.listen.clone());
+    let addr = listener.local_addr().unwrap().to_string();
+    let target = node.listen.clone();
     thread::spawn(move || {
         for newer in listener.incoming().flatten() {
             let Ok(older) = TcpStream::connect(&target) else { return };

@@ -15,7 +15,8 @@ use crate::support::process::{Node, assert_prints};
 const LENGTH: Duration = Duration::from_secs(600);
 
 pub(super) fn under_a_quorum(job: &Job<'_>) {
-    let (certificates, store) = (Certificates::new(), format!("sqlite:{}", job.path("store.db")));
+    let certificates = Certificates::new();
+    let store = format!("sqlite:{}", job.path("store.db"));
     let start = |number: usize| {
         let name = format!("n{number}");
         let own = ["--tls", &certificates.make(&name), "--data-dir", &job.path(&name), "--store", &store];
@@ -43,11 +44,14 @@ fn stop(node: Node) {
 fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str)) {
     job.discover(3);
     let mut nodes = Vec::from_iter((1..=3).map(&start));
-    let (began, mut steps, mut rounds) = (Instant::now(), 0, 0);
+    let began = Instant::now();
+    let mut steps = 0;
+    let mut rounds = 0;
     let mut work = |nodes: &[Node]| {
         meet(&Vec::from_iter(nodes));
         nodes.iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
-        let (node, prefix) = (&nodes[steps % nodes.len()], format!("s{steps}-"));
+        let node = &nodes[steps % nodes.len()];
+        let prefix = format!("s{steps}-");
         start_counters(node, &prefix, 6);
         for id in (0..6).map(|n| format!("{prefix}{n}")) {
             add(node, &id, 1);

@@ -193,8 +193,8 @@ impl<const BLOCKS: bool> Durable for Hoarder<BLOCKS> {
 
 /// Provokes alerts with failing handlers. The node runs inside the test process, as it would in a user's program.
 pub(super) fn a_program_has_bugs(job: &Job<'_>) {
-    let (runtime, recorder) =
-        (tokio::runtime::Runtime::new().unwrap(), PrometheusBuilder::new().install_recorder().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let recorder = PrometheusBuilder::new().install_recorder().unwrap();
     let hub = runtime.block_on(async {
         let node = process_hub_tcp::Node::builder("n1").listen(job.listen(1)).start().await.unwrap();
         let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Buggy>();
@@ -206,7 +206,8 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
         hub
     });
     job.scrape(1);
-    let (id, reminder) = (ChildId::new("b").unwrap(), hub.durable_ref::<Buggy>("r").unwrap());
+    let id = ChildId::new("b").unwrap();
+    let reminder = hub.durable_ref::<Buggy>("r").unwrap();
     runtime.block_on(async { reminder.call(()).await }).unwrap();
     runtime.block_on(async {
         hub.durable_ref::<Hoarder<true>>("h").unwrap().call(Some(600_000)).await.unwrap();
@@ -310,7 +311,8 @@ pub(super) fn disk_and_descriptors_run_out(job: &Job<'_>) {
     fs::remove_dir(obstacle).unwrap();
     job.clears();
 
-    let (pid, usual) = (Pid::from_raw(node.os_pid().cast_signed()), getrlimit(Resource::Nofile));
+    let pid = Pid::from_raw(node.os_pid().cast_signed());
+    let usual = getrlimit(Resource::Nofile);
     let tighten = || {
         let open = fs::read_dir(format!("/proc/{}/fd", node.os_pid())).unwrap().count() as u64;
         prlimit(pid, Resource::Nofile, Rlimit { current: Some(open + 2), ..usual }).unwrap();

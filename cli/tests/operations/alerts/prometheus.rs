@@ -41,7 +41,8 @@ fn wait<T, E: Debug>(description: &str, mut look: impl FnMut() -> Result<T, E>) 
 
 impl Prometheus {
     pub(super) fn start(program: &OsStr, rules: &str, number: usize) -> Self {
-        let (dir, address) = (tempfile::tempdir().unwrap(), format!("{}:19090", own_host(number, 200)));
+        let dir = tempfile::tempdir().unwrap();
+        let address = format!("{}:19090", own_host(number, 200));
         // Prometheus expects YAML, but JSON is valid YAML, so `json!` can build the configuration.
         let config = json!({
             "global": {"scrape_interval": "10s", "evaluation_interval": "10s"},
@@ -129,7 +130,9 @@ impl Job<'_> {
     /// Starts node number `node` of a cluster of `size` nodes, with a `--join` for each of the other nodes.
     pub(super) fn node(&self, node: usize, size: usize, args: &[&str]) -> Node {
         let joins = (1..=size).filter(|other| *other != node).map(|other| format!("--join={}", self.listen(other)));
-        let (joins, listen, admin) = (Vec::from_iter(joins), self.listen(node), self.admin(node));
+        let joins = Vec::from_iter(joins);
+        let listen = self.listen(node);
+        let admin = self.admin(node);
         let own = ["--listen", &listen, "--admin", &admin].into_iter().chain(joins.iter().map(String::as_str));
         Node::start(&format!("n{node}"), &Vec::from_iter(own.chain(args.iter().copied())))
     }

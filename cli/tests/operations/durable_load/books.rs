@@ -15,14 +15,16 @@ impl Run {
     /// Follows the events of `t0` through any node, resuming after the last one whenever its stream ends. Each event
     /// must come once and in order, without a gap. `seen` is the last event's value.
     pub(super) fn follow(&self, seen: &AtomicI64, is_over: impl Fn() -> bool) {
-        let (mut last, mut count) = ("0".to_owned(), 0);
+        let mut last = "0".to_owned();
+        let mut count = 0;
         for node in (0..NAMES.len()).cycle().take_while(|_| !is_over()) {
             for (update, id) in self.updates(node, Some(&last)) {
                 // A subscription that begins before the child's first event cannot rule out a gap.
                 if count == 0 && update["gap"] == true {
                     continue;
                 }
-                (last, count) = (id.unwrap(), count + 1);
+                last = id.unwrap();
+                count += 1;
                 assert_eq!(update["number"], count, "{update}");
                 let value = update["event"]["value"].as_i64().unwrap();
                 assert!(seen.swap(value, Ordering::Relaxed) < value, "{update}");
@@ -63,7 +65,8 @@ impl Run {
         let request = config.new_agent().get(format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]));
         let response = after.iter().fold(request, |request, id| request.header("last-event-id", *id)).call();
         let lines = response.into_iter().flat_map(|it| BufReader::new(it.into_body().into_reader()).lines());
-        let (mut data, mut id) = (None, None);
+        let mut data = None;
+        let mut id = None;
         lines.map_while(Result::ok).filter_map(move |line| {
             match line.split_once(": ") {
                 Some(("data", text)) => data = Some(text.to_owned()),

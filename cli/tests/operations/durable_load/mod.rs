@@ -83,7 +83,8 @@ struct Run {
 
 impl Run {
     fn new(tallies: usize, timeout: Duration) -> Self {
-        let (admins, histories) = (RwLock::new(vec![String::new(); 3]), Mutex::new(vec![Vec::new(); tallies]));
+        let admins = RwLock::new(vec![String::new(); 3]);
+        let histories = Mutex::new(vec![Vec::new(); tallies]);
         Run {
             began: Instant::now(),
             timeout,
@@ -120,8 +121,8 @@ impl Run {
 
     fn operate(&self, random: &mut ChaCha8Rng, caller: u32, key: &str, tally: usize, add: i64) {
         let now = || i64::try_from(self.began.elapsed().as_micros()).unwrap();
-        let (call_time, (verb, message)) =
-            (now(), if add == 0 { ("query", json!({"get": null})) } else { ("call", json!({ "add": add })) });
+        let call_time = now();
+        let (verb, message) = if add == 0 { ("query", json!({"get": null})) } else { ("call", json!({ "add": add })) };
         let op = Step { add, value: self.ask(random, &format!("t{tally}/{verb}"), key, &message) };
         self.histories.lock().unwrap()[tally].push(Operation {
             client_id: Some(caller),
@@ -170,7 +171,8 @@ impl Run {
         random.set_stream(u64::from(caller) + 1);
         for number in (0_u64..).take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
             let key = format!("{caller}-{number}");
-            let (tally, add) = (random.random_range(0..TALLIES), random.random_range(1..1_000_000));
+            let tally = random.random_range(0..TALLIES);
+            let add = random.random_range(1..1_000_000);
             match random.random_range(0..10) {
                 0 => {
                     let later = json!({"later": {"add": 1, "after_ms": random.random_range(0..4_000)}});
@@ -270,9 +272,12 @@ impl Cluster<Proxies<'_>> {
 /// Whether a history is linearizable. It is checked in pieces that no operation spans, since the checker's memory grows
 /// with the square of a piece's length.
 fn is_linearizable(history: &[Operation<Tally>]) -> bool {
-    let (mut sorted, mut piece) = (history.to_vec(), Vec::<Operation<Tally>>::new());
+    let mut sorted = history.to_vec();
+    let mut piece = Vec::<Operation<Tally>>::new();
     sorted.sort_by_key(|operation| operation.call_time);
-    let (mut before, mut sum, mut last_return) = (0, 0, 0);
+    let mut before = 0;
+    let mut sum = 0;
+    let mut last_return = 0;
     let holds = |piece: &[_]| check_operations_timeout(piece, Duration::from_secs(120)) == CheckResult::Ok;
     for mut operation in sorted {
         if operation.call_time > last_return && piece.len() > 1_000 {
@@ -281,7 +286,8 @@ fn is_linearizable(history: &[Operation<Tally>]) -> bool {
             }
             before = sum;
         }
-        (sum, last_return) = (sum + operation.op.add, last_return.max(operation.return_time));
+        sum = sum + operation.op.add;
+        last_return = last_return.max(operation.return_time);
         operation.op.value -= before;
         piece.push(operation);
     }
@@ -293,7 +299,8 @@ fn is_linearizable(history: &[Operation<Tally>]) -> bool {
 /// must stay flat.
 fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) {
     let number = |name, usual: u64| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
-    let (seed, faults) = (number("DURABLE_SEED", 1), number("DURABLE_FAULTS", 5));
+    let seed = number("DURABLE_SEED", 1);
+    let faults = number("DURABLE_FAULTS", 5);
     let lasts = Duration::from_secs(60 * number("DURABLE_MINUTES", 0));
     println!("to repeat these faults: DURABLE_SEED={seed} DURABLE_FAULTS={faults}");
     let run = Run::new(TALLIES, Duration::from_millis(1_500));
@@ -307,8 +314,10 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     };
     let mut cluster = Cluster::new(proxies, &NAMES, &["--awake-children", "200"]);
     cluster.start_all(&[]);
-    let (mut random, mut round) = (ChaCha8Rng::seed_from_u64(seed), Vec::new());
-    let (seen, mut memory) = (AtomicI64::new(0), Vec::new());
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let mut round = Vec::new();
+    let seen = AtomicI64::new(0);
+    let mut memory = Vec::new();
     thread::scope(|scope| {
         let ending = Ending(&run);
         let callers: Vec<_> = (0..CALLERS).map(|caller| scope.spawn(move || ending.0.call(seed, caller))).collect();
@@ -334,7 +343,8 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
                 round.extend(crash_store.map(|_| Fault::CrashStore));
                 round.shuffle(&mut random);
             }
-            let (fault, at) = (round.pop().unwrap(), random.random_range(0..3));
+            let fault = round.pop().unwrap();
+            let at = random.random_range(0..3);
             let at = if matches!(fault, Fault::Kill) && !lasts.is_zero() { at.max(1) } else { at };
             let [pause, span] = [500..2_500, 500..5_000].map(|ms| Duration::from_millis(random.random_range(ms)));
             thread::sleep(pause);
@@ -359,7 +369,8 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     }
     let rate = run.work().0 as f64 / run.began.elapsed().as_secs_f64();
     run.check(&mut random);
-    let (node, alarms) = (&cluster.nodes[0], run.alarms.lock().unwrap());
+    let node = &cluster.nodes[0];
+    let alarms = run.alarms.lock().unwrap();
     for id in alarms.iter() {
         // Poll the child's stored record, which does not wake the child. So the alarm has to fire without help from the
         // test.

@@ -63,7 +63,8 @@ fn spilled(node: &Node) -> (usize, [u64; 3]) {
 #[ignore = "long"]
 fn the_queues_in_an_old_store_and_its_backup_spill_and_take_effect_once() {
     let dir = tempfile::tempdir().unwrap();
-    let (hold, backup) = (dir.path().join("hold"), dir.path().join("backup.jsonl").display().to_string());
+    let hold = dir.path().join("hold");
+    let backup = dir.path().join("backup.jsonl").display().to_string();
     let whole = [COUNT, 2 * COUNT, 2 * COUNT].map(u64::from);
     std::fs::write(&hold, "").unwrap();
 

@@ -11,7 +11,8 @@ impl<'a> Cluster<Proxies<'a>> {
     /// Rolls the new program out under `--max-protocol`, and then rolls the old one back. An old node that cannot read a
     /// record fails its caller. The test takes this way back from protocol 5 on.
     pub(super) fn roll_out_and_back(&mut self) {
-        let (old, new) = (self.site.programs.0[0], self.site.programs.1);
+        let old = self.site.programs.0[0];
+        let new = self.site.programs.1;
         meet(&self.all());
         let (_, members) = self.nodes[0].get("/v1/members");
         let protocol = u16::try_from(members[0]["protocol"].as_u64().unwrap()).unwrap();

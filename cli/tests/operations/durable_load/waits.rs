@@ -93,11 +93,12 @@ impl Cluster<Namespaces> {
         let get = |path: &str| self.nodes[0].get(&format!("/v1/hubs/demo/{path}")).1;
         until("the shards rest", || {
             self.await_probe("/v1/ready");
-            let (counts, registry) = (get("counts"), get("registry").to_string());
+            let counts = get("counts");
+            let registry = get("registry").to_string();
             sleep(3);
             let is_spread = counts["shards"]["running"] == 256 && NAMES.iter().all(|name| registry.contains(name));
-            let (is_failing, later) =
-                (get("steering").to_string().contains("store-failing"), get("registry").to_string());
+            let is_failing = get("steering").to_string().contains("store-failing");
+            let later = get("registry").to_string();
             when(is_spread && !is_failing && registry == later, counts)
         });
     }
@@ -111,7 +112,8 @@ impl Cluster<Namespaces> {
             let _ending = Ending(run);
             scope.spawn(move || {
                 while !run.is_over.load(Ordering::Relaxed) {
-                    let (key, tally) = (random.random::<u64>(), random.random_range(0..TALLIES));
+                    let key = random.random::<u64>();
+                    let tally = random.random_range(0..TALLIES);
                     let add = random.random_range(-500_000..1_000_000).max(0);
                     scope.spawn(move || {
                         run.operate(&mut ChaCha8Rng::seed_from_u64(key), 0, &key.to_string(), tally, add)
@@ -130,13 +132,15 @@ impl Cluster<Namespaces> {
 }
 
 fn measure(flags: &str, faults: &[&Row]) -> Option<Vec<f64>> {
-    let (url, network) = (new_database(&format!("waits_{flags}"))?, Namespaces::or_skipped(&NAMES)?);
+    let url = new_database(&format!("waits_{flags}"))?;
+    let network = Namespaces::or_skipped(&NAMES)?;
     let server = url.rsplit(['@', '/']).nth(1).unwrap();
     let store = url.replace(server, &network.expose(server.to_owned())) + "?sslmode=disable";
     let mut args = vec!["--store", &store, "--leave-delay=0"];
     args.extend(CHART.into_iter().filter(|_| flags == "chart"));
     network.callers().within(|| {
-        let (run, random) = (Run::new(TALLIES, Duration::from_secs(15)), &mut ChaCha8Rng::seed_from_u64(1));
+        let run = Run::new(TALLIES, Duration::from_secs(15));
+        let random = &mut ChaCha8Rng::seed_from_u64(1);
         let mut cluster = Cluster::new(network, &NAMES, &args);
         cluster.start_all(&[]);
         cluster.settle();

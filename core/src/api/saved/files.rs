@@ -157,7 +157,8 @@ pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[
 /// # Errors
 /// When the state cannot be encoded.
 pub fn write_state(cluster: &str, state: &SavedState) -> Result<Vec<u8>, EncodeError> {
-    let (mut bytes, mut body) = ([&STATE_MAGIC[..], &[STATE_VERSION]].concat(), Vec::new());
+    let mut bytes = [&STATE_MAGIC[..], &[STATE_VERSION]].concat();
+    let mut body = Vec::new();
     state.encode(&mut body)?;
     write_block(cluster.as_bytes(), &mut bytes)?;
     write_block(&body, &mut bytes).map(|()| bytes)

@@ -182,7 +182,8 @@ impl<T> Shortcut<T> {
         }
         let number = self.lent_numbers.start;
         let wait = if options.waits_for_room { wait_for_room(options.timeout) } else { Wait::Never };
-        let (terms, trace) = (CallTerms { form: Form::Call, wait }, wire_trace(options.trace.as_ref()));
+        let terms = CallTerms { form: Form::Call, wait };
+        let trace = wire_trace(options.trace.as_ref());
         let call =
             CallRef { number, id: to.id(), sequence: copy.sequence, terms, kind: None, trace: trace.as_ref(), payload };
         if !send(self.packet(call.into_message(self.version))) {
@@ -269,7 +270,8 @@ impl<T> Shortcut<T> {
 
     /// Fails the calls of local callers. The peer may or may not have handled them.
     pub fn abandon(&mut self) -> impl Iterator<Item = (T, Reply)> + use<T> {
-        (self.caller_history, self.delivered) = (None, BTreeSet::new());
+        self.caller_history = None;
+        self.delivered = BTreeSet::new();
         core::mem::take(&mut self.sent).into_values().map(|open| {
             let OpenCall { caller, to, .. } = *open;
             (caller, Reply::Call(Err(CallError::Gone(to.id().clone()))))

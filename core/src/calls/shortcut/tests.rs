@@ -20,16 +20,20 @@ fn child() -> ChildId {
 
 /// A shortcut with the numbers 10 to 12, whose core has seen the peer's number 5.
 fn lent_shortcut() -> (Shortcut<char>, Callers) {
-    let (peer, mut callers) = (member("n2"), Callers::default());
+    let peer = member("n2");
+    let mut callers = Callers::default();
     assert!(callers.record_if_new(&peer, 5, false));
     let mut shortcut = Shortcut::new(HubId::new("demo").unwrap(), peer.clone());
-    (shortcut.lent_numbers, shortcut.max_sent, shortcut.caller_history) = (10..13, 2, callers.continuation(&peer));
+    shortcut.lent_numbers = 10..13;
+    shortcut.max_sent = 2;
+    shortcut.caller_history = callers.continuation(&peer);
     (shortcut, callers)
 }
 
 /// The number under which the shortcut sends a call.
 fn call(shortcut: &mut Shortcut<char>, to: &Target, timeout: Duration) -> Option<u64> {
-    let (call, mut sent) = (Outgoing { to, payload: &Bytes::new(), options: &SendOptions::call(timeout) }, None);
+    let call = Outgoing { to, payload: &Bytes::new(), options: &SendOptions::call(timeout) };
+    let mut sent = None;
     let send = |Packet(message)| {
         let Message::Hub { body: HubMessage::Call { number, sequence: 7, .. }, .. } = message else { return false };
         sent = Some(number);
@@ -98,7 +102,8 @@ fn an_unhandled_call_stays_for_the_core() {
 fn the_core_continues_the_record_of_a_shortcut() {
     // The second count exceeds the numbers that a record remembers.
     for last in [20, 6_000] {
-        let ((mut shortcut, mut callers), peer) = (lent_shortcut(), member("n2"));
+        let (mut shortcut, mut callers) = lent_shortcut();
+        let peer = member("n2");
         assert!(!accepts_call(&mut shortcut, 5, true));
         for number in 6..=last {
             assert!(accepts_call(&mut shortcut, number, true) && !accepts_call(&mut shortcut, number, true));

@@ -128,7 +128,8 @@ impl Draw<'_> {
 
     /// Takes one of the effects that await an answer.
     pub(super) fn answer_act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Act {
-        let (which, how) = (self.below(host.due.len()), self.byte());
+        let which = self.below(host.due.len());
+        let how = self.byte();
         let Some(due) = host.due.remove(which) else { return Act::Nothing };
         let child = match &due {
             Due::Start(hub, at) | Due::Stop(hub, at) | Due::Give(hub, at) => host.child_of(hub, *at),
@@ -141,7 +142,8 @@ impl Draw<'_> {
 
     pub(super) fn end_act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Act {
         let reasons = [ExitReason::Normal, ExitReason::Shutdown, ExitReason::Killed, ExitReason::Error("no".into())];
-        let (which, reason) = (self.byte(), self.one(&reasons));
+        let which = self.byte();
+        let reason = self.one(&reasons);
         let Some((hub, sequence)) = host.any_running(which) else { return Act::Nothing };
         Act::End { which, reason, child: host.child_of(&hub, sequence) }
     }

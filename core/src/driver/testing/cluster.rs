@@ -65,7 +65,8 @@ impl Cluster {
     pub fn new(config: HubConfig, nodes: usize) -> Self {
         assert!((1..=NAMES.len()).contains(&nodes), "a cluster has 1 to 4 nodes, not {nodes}");
         config.check().unwrap_or_else(|error| panic!("{error}"));
-        let (config, mut network) = (HubConfig { id: hub(), first_start: true, ..config }, Network::new(0));
+        let config = HubConfig { id: hub(), first_start: true, ..config };
+        let mut network = Network::new(0);
         network.latency = 200..2_000;
         let mut cluster = Self {
             network,
@@ -116,7 +117,8 @@ impl Cluster {
         if !draw.begin_act(MAX_ACTS) {
             return false;
         }
-        let (kind, at) = (draw.below(32), draw.below(self.nodes));
+        let kind = draw.below(32);
+        let at = draw.below(self.nodes);
         let node = NAMES[at];
         match kind {
             0..11 => {
@@ -142,7 +144,8 @@ impl Cluster {
                 self.network.with(at, |seat, _| seat.is_slow = is_slow);
             }
             _ => {
-                let (nodes, forges) = (self.nodes, self.forges);
+                let nodes = self.nodes;
+                let forges = self.forges;
                 self.network.with(at, |PacedHost { host, .. }, now| {
                     host.run_to(now);
                     let act = match kind {
@@ -150,14 +153,16 @@ impl Cluster {
                         20 => Act::Ask(draw.stop_request()),
                         21..24 => Act::Ask(draw.any_other_request(host)),
                         24..27 => {
-                            let (id, to) = (draw.child(), name(draw.one(&NAMES[..nodes])));
+                            let id = draw.child();
+                            let to = name(draw.one(&NAMES[..nodes]));
                             Act::Ask(Request::Steer {
                                 hub: hub(),
                                 act: Steer::Migrate { id, to, timeout: draw.span() },
                             })
                         }
                         27 => {
-                            let (to, timeout) = (Target::Child(draw.child()), draw.span());
+                            let to = Target::Child(draw.child());
+                            let timeout = draw.span();
                             Act::Ask(Request::Call { hub: hub(), to, payload: "call".into(), timeout })
                         }
                         28 => draw.end_act(host),
@@ -187,7 +192,8 @@ impl Cluster {
 
     fn inject_fault(&mut self, draw: &mut Draw<'_>, at: usize) {
         let other = (at + 1 + draw.below(self.nodes - 1)) % self.nodes;
-        let (node, peer) = (NAMES[at], NAMES[other]);
+        let node = NAMES[at];
+        let peer = NAMES[other];
         match draw.below(6) {
             0 => {
                 self.add_to_story(draw, move || format!("The link between {node} and {peer} closes."));
@@ -226,7 +232,8 @@ impl Cluster {
         self.started_process_count += 1;
         let boot = Boot(if first_start { 1 } else { self.started_process_count });
         let mut host = Host::with_boot(node, boot, self.started_process_count);
-        (host.now, host.config) = (self.network.now, HubConfig { first_start, ..self.config.clone() });
+        host.now = self.network.now;
+        host.config = HubConfig { first_start, ..self.config.clone() };
         host.ask(Request::open_hub(host.config.clone()));
         PacedHost { host, is_slow: false }
     }
@@ -241,8 +248,10 @@ impl Cluster {
     /// Why the cluster has not formed yet.
     fn unformed_reason(&self) -> Option<String> {
         self.hosts().find_map(|host| {
-            let (node, hub) = (&host.node.member().node, host.node.hub(&hub())?);
-            let (owners, is_settled) = (hub.owning_nodes(), hub.is_settled());
+            let node = &host.node.member().node;
+            let hub = host.node.hub(&hub())?;
+            let owners = hub.owning_nodes();
+            let is_settled = hub.is_settled();
             match hub.readiness() {
                 Err(why) => Some(format!("{node}: {why}")),
                 Ok(()) => (owners.len() < self.nodes || !is_settled).then(|| format!("{node} has only {owners:?}")),

@@ -182,15 +182,18 @@ impl Shrinker<'_> {
     /// whether an edit has kept the failure.
     fn pass(&mut self, cuts_of: fn(&Failure) -> Vec<usize>, edit: Edit) -> bool {
         let mut cuts = cuts_of(&self.best);
-        let (mut size, mut has_shrunk) = (cuts.len(), false);
+        let mut size = cuts.len();
+        let mut has_shrunk = false;
         while size > 1 {
             size = size.div_ceil(2);
             let mut end = cuts.len() - 1;
             while end > 0 && self.runs < MAX_RUNS {
-                let (start, mut bytes) = (end.saturating_sub(size), self.best.bytes.clone());
+                let start = end.saturating_sub(size);
+                let mut bytes = self.best.bytes.clone();
                 edit(&mut bytes, cuts[start]..cuts[end]);
                 if bytes != self.best.bytes && self.try_candidate(bytes) {
-                    (cuts, has_shrunk) = (cuts_of(&self.best), true);
+                    cuts = cuts_of(&self.best);
+                    has_shrunk = true;
                 }
                 end = start.min(cuts.len() - 1);
             }

@@ -240,7 +240,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     /// Hands the node an input, carries out the effects, and checks the invariants.
     pub fn step(&mut self, input: impl Into<Input>) {
-        let (input, mut effects) = (input.into(), Effects::new());
+        let input = input.into();
+        let mut effects = Effects::new();
         let may_shrink = Newest::can_shrink(&input);
         self.node.step(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
@@ -359,7 +360,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             assert!(before.is_none_or(|before| before <= info.member.boot), "{} comes after {before:?}", info.member);
         }
         for hub in self.node.hubs() {
-            let ((bytes, messages), open) = (hub.waiting(), hub.open_requests());
+            let (bytes, messages) = hub.waiting();
+            let open = hub.open_requests();
             let within = bytes <= 2 * limits::WINDOW && messages <= limits::WAITING_MESSAGES;
             assert!(
                 within && open <= limits::OPEN_REQUESTS,

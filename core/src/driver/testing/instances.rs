@@ -56,9 +56,16 @@ impl Instances {
             Effect::Start { hub, spec, pid, standby, .. } => {
                 let id = spec.id.clone();
                 assert!(self.children.insert((hub.clone(), id.clone())), "a second instance of {id}, {pid} (LOCAL)");
-                let (up, ending, frozen, given) = (false, false, false, false);
-                let instance =
-                    Instance { id, pid: pid.clone(), up, ending, frozen, serves: !standby, has_received_state: given };
+                let given = false;
+                let instance = Instance {
+                    id,
+                    pid: pid.clone(),
+                    up: false,
+                    ending: false,
+                    frozen: false,
+                    serves: !standby,
+                    has_received_state: given,
+                };
                 assert!(self.all.insert((hub.clone(), pid.sequence), instance).is_none(), "{pid} was there before");
                 return Some(Due::Start(hub.clone(), pid.sequence));
             }
@@ -97,7 +104,8 @@ impl Instances {
             Effect::Alter { hub, pid, spec } => return Some(Due::Alter(hub.clone(), pid.sequence, spec.clone())),
             Effect::Serve { hub, id, sequence, .. } => {
                 let instance = self.instance(hub, id, *sequence);
-                (instance.frozen, instance.serves) = (false, true);
+                instance.frozen = false;
+                instance.serves = true;
             }
             Effect::SetRole { hub, id, sequence, .. } => drop(self.instance(hub, id, *sequence)),
             _ => {}

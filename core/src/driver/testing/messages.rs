@@ -128,11 +128,14 @@ impl Draw<'_> {
             }
             14 if self.coin() => self.mail(),
             14 => {
-                let (number, id, sequence) = (self.number(), self.child(), self.number());
+                let number = self.number();
+                let id = self.child();
+                let sequence = self.number();
                 HubMessage::Call { number, id, sequence, reply: self.coin(), payload: self.raw(4).into() }
             }
             15 if self.below(4) == 0 => {
-                let (first_boot, numbers) = (self.member().boot, self.some(Self::number));
+                let first_boot = self.member().boot;
+                let numbers = self.some(Self::number);
                 HubMessage::CallInquiry(CallInquiry { first_boot, numbers, repeat: self.coin() })
             }
             15 if self.below(3) == 0 => {
@@ -146,20 +149,26 @@ impl Draw<'_> {
                 HubMessage::CallReply { number: self.number(), reply }
             }
             16 => {
-                let (origin, view, told) = (self.member(), self.number(), self.raw(2).into());
+                let origin = self.member();
+                let view = self.number();
+                let told = self.raw(2).into();
                 HubMessage::Rumor { origin, view, told, batch: self.batch().into() }
             }
             17 => HubMessage::LeaseAsk { round: self.number(), ballot: self.number(), known: self.known() },
             18 => {
                 let standing = self.one(&[Standing::Counted, Standing::Counted, Standing::Waiting, Standing::Waited]);
-                let (round, granted, mark) = (self.number(), self.coin(), self.number());
+                let round = self.number();
+                let granted = self.coin();
+                let mark = self.number();
                 HubMessage::LeaseGrant { round, granted, mark, standing, known: self.known() }
             }
             19 => match self.below(4) {
                 0 => HubMessage::HistoryAsk { view: (self.number(), self.number()), since: self.number() },
                 1 => {
-                    let (reaches_back, is_whole) = (self.coin(), self.coin());
-                    let (started, unserved) = (self.some(Self::number), self.some(Self::number));
+                    let reaches_back = self.coin();
+                    let is_whole = self.coin();
+                    let started = self.some(Self::number);
+                    let unserved = self.some(Self::number);
                     let history = crate::protocol::WireHistory { reaches_back, is_whole, started, unserved };
                     HubMessage::History { view: (self.number(), self.number()), history }
                 }
@@ -189,7 +198,9 @@ impl Draw<'_> {
     }
 
     fn mail(&mut self) -> HubMessage {
-        let (number, id, kind) = (self.number(), self.child(), self.spec(Vec::new()).kind);
+        let number = self.number();
+        let id = self.child();
+        let kind = self.spec(Vec::new()).kind;
         match self.below(5) {
             0 => HubMessage::MailKept { id },
             1 => HubMessage::Mail { number, id, request: MailRequest::Flush },
@@ -201,7 +212,9 @@ impl Draw<'_> {
                 let waits = [Wait::Never, Wait::InBacklog, Wait::ForRoom(self.span())];
                 let terms =
                     CallTerms { form: self.one(&[Form::Call, Form::Cast, Form::PinnedCast]), wait: self.one(&waits) };
-                let (sequence, kind, payload) = (self.number(), self.coin().then_some(kind), self.raw(4).into());
+                let sequence = self.number();
+                let kind = self.coin().then_some(kind);
+                let payload = self.raw(4).into();
                 HubMessage::CallWithTerms { number, id, sequence, terms, kind, trace: None, payload }
             }
         }
@@ -214,7 +227,9 @@ impl Draw<'_> {
         };
         let step = match self.below(7) {
             0 if self.coin() => {
-                let (len, checksum, id) = (self.number(), self.number(), self.number());
+                let len = self.number();
+                let checksum = self.number();
+                let id = self.number();
                 let includes = self.some(Self::number);
                 match self.coin().then(|| [(); 3].map(|()| self.number())) {
                     Some(belongings) => HandoverStep::OfferWhole {
@@ -237,7 +252,9 @@ impl Draw<'_> {
             5 => HandoverStep::Commit,
             _ => HandoverStep::Abort,
         };
-        let (id, source, to) = (self.child(), self.number(), self.number());
+        let id = self.child();
+        let source = self.number();
+        let to = self.number();
         HubMessage::Handover { id, source, to, attempt: self.short(), step }
     }
 
@@ -368,7 +385,8 @@ impl Draw<'_> {
             9 => Some(Act::Promote),
             _ => Some(Act::Demote),
         };
-        let (view, claim) = ((self.number(), self.number()), self.coin().then_some(Stamp { sequence, state, role }));
+        let view = (self.number(), self.number());
+        let claim = self.coin().then_some(Stamp { sequence, state, role });
         WireGrant { id, dot, to: self.node(), view, number: self.number(), token, claim, act }
     }
 

@@ -184,7 +184,8 @@ impl<M: Machine> Network<M> {
 
     /// Lets time pass.
     pub fn run(&mut self, span: Duration) {
-        let (end, mut at_once) = (self.now + span, 0);
+        let end = self.now + span;
+        let mut at_once = 0;
         while let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= end) {
             let ((time, _), (at, event)) = first.remove_entry();
             at_once = if time > self.now { 0 } else { at_once + 1 };
@@ -230,7 +231,9 @@ impl<M: Machine> Network<M> {
             self.kill(at);
         }
         let site = &mut self.machine_states[at];
-        (site.power, site.process_number, site.tick) = (Power::Running, site.process_number + 1, None);
+        site.power = Power::Running;
+        site.process_number += 1;
+        site.tick = None;
         self.with(at, |old, _| *old = machine);
     }
 
@@ -281,7 +284,8 @@ impl<M: Machine> Network<M> {
 
     /// Opens a link that neither machine has dialled.
     pub fn connect(&mut self, from: usize, to: usize) {
-        let (link, later) = (self.links.len(), self.arrival_time());
+        let link = self.links.len();
+        let later = self.arrival_time();
         let end = |at: usize| End {
             at,
             member: self.machines[at].member().clone(),
@@ -291,11 +295,12 @@ impl<M: Machine> Network<M> {
         self.links.push(Link([end(from), end(to)]));
         self.machines_by_name.extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
         for (at, other, when) in [(to, from, self.now), (from, to, later)] {
-            let (member, addr) = (self.machines[other].member().clone(), self.machine_states[other].addr.clone());
+            let member = self.machines[other].member().clone();
+            let addr = self.machine_states[other].addr.clone();
             let known = self.machines[other].known_boot(&self.machines[at].member().node);
             let dialled = (at == from).then(|| addr.clone());
-            let (process, event) =
-                (self.machine_states[at].process_number, LinkEvent::Up { member, addr, dialled, known });
+            let process = self.machine_states[at].process_number;
+            let event = LinkEvent::Up { member, addr, dialled, known };
             self.push(when, at, Event::Link { process, link: Some(link), event });
         }
     }
@@ -391,14 +396,16 @@ impl<M: Machine> Network<M> {
         let Link([opener, other]) = &mut self.links[link];
         let end = if opener.at == from { other } else { opener };
         end.last_arrival_at = end.last_arrival_at.max(arrival);
-        let (arrival, at) = (end.last_arrival_at, end.at);
+        let arrival = end.last_arrival_at;
+        let at = end.at;
         self.push(arrival, at, Event::Frame { link, message });
     }
 
     fn hang_up(&mut self, at: usize, member: Member) {
         let Some(link) = self.link_to(at, &member) else { return };
         self.machine_states[at].links.remove(&self.links[link].other(at).at);
-        let (process, event) = (self.machine_states[at].process_number, LinkEvent::Down { member });
+        let process = self.machine_states[at].process_number;
+        let event = LinkEvent::Down { member };
         self.push(self.now, at, Event::Link { process, link: None, event });
         self.close(at, link);
     }
@@ -407,8 +414,8 @@ impl<M: Machine> Network<M> {
     fn close(&mut self, at: usize, link: usize) {
         let End { at: other, process, .. } = *self.links[link].other(at);
         if self.can_reach(at, other) {
-            let (event, arrival) =
-                (LinkEvent::Down { member: self.links[link].end(at).member.clone() }, self.arrival_time());
+            let event = LinkEvent::Down { member: self.links[link].end(at).member.clone() };
+            let arrival = self.arrival_time();
             self.push(arrival, other, Event::Link { process, link: Some(link), event });
         }
     }
@@ -427,7 +434,8 @@ impl<M: Machine> Network<M> {
             Some(to) => return self.connect(from, to),
         };
         let time = if reason == DialFailure::Unreachable { self.now + DIAL_TIMEOUT } else { self.arrival_time() };
-        let (process, event) = (self.machine_states[from].process_number, LinkEvent::Failed { addr, reason, node });
+        let process = self.machine_states[from].process_number;
+        let event = LinkEvent::Failed { addr, reason, node };
         self.push(time, from, Event::Link { process, link: None, event });
     }
 

@@ -56,7 +56,8 @@ impl Newest {
     /// Checks the invariant after `node` has handled an input. `may_shrink` comes from [`Newest::can_shrink`].
     pub fn look(&mut self, node: &Node, may_shrink: bool) {
         for hub in node.hubs() {
-            let (id, view) = (&hub.config().id, hub.view_hash());
+            let id = &hub.config().id;
+            let view = hub.view_hash();
             self.check_cluster_size(hub, may_shrink);
             if self.views.insert(id.clone(), view) != Some(view) {
                 self.rows.retain(|(of, _, _), _| of != id);
@@ -79,7 +80,8 @@ impl Newest {
     /// A size that fell by itself could give two sides of a partition a lease each. A rule without leases computes
     /// nothing from the size, and drops a forgotten node with any later view. A new rule begins with its own size.
     fn check_cluster_size(&mut self, hub: &Hub, may_shrink: bool) {
-        let (rule, size) = (&hub.config().partition, hub.cluster_size());
+        let rule = &hub.config().partition;
+        let size = hub.cluster_size();
         let before = self.cluster_sizes.insert(hub.config().id.clone(), (rule.clone(), size));
         if let Some((_, before)) = before.filter(|(earlier, _)| earlier == rule && hub.epoch().is_some()) {
             assert!(

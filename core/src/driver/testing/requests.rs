@@ -42,7 +42,10 @@ impl Draw<'_> {
     /// Draws any request except a start or a stop. Requests to leave are rare, because little can happen once the node
     /// has left.
     pub fn any_other_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Request {
-        let (hub, id, payload, timeout) = (hub(), self.child(), bytes::Bytes::from(self.raw(4)), self.span());
+        let hub = hub();
+        let id = self.child();
+        let payload = bytes::Bytes::from(self.raw(4));
+        let timeout = self.span();
         match self.below(12) {
             0 => Request::Call { hub, to: Target::Child(id), payload, timeout },
             1 => Request::GetOrStart { hub, spec: self.spec(Vec::new()), timeout },
@@ -51,7 +54,8 @@ impl Draw<'_> {
                 None => Request::Call { hub, to: Target::Child(id), payload, timeout },
             },
             3 if payload.len() > 1 => {
-                let (is_call, waits_for_room) = (self.coin(), self.coin());
+                let is_call = self.coin();
+                let waits_for_room = self.coin();
                 let kind = self.coin().then(|| self.spec(Vec::new()).kind);
                 let options = SendOptions { is_call, timeout, waits_for_room, kind, trace: None };
                 Request::Send { hub, to: Target::Child(id), payload, options }
@@ -79,7 +83,8 @@ impl Draw<'_> {
     }
 
     fn change(&mut self) -> Change {
-        let (node, weight) = (self.node(), self.one(&[1, 0, 2, 64, u32::MAX]));
+        let node = self.node();
+        let weight = self.one(&[1, 0, 2, 64, u32::MAX]);
         match self.below(3) {
             0 => Change::Join { node, weight, labels: self.labels().iter().cloned().collect() },
             1 => Change::Leave(node),

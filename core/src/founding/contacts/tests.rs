@@ -25,7 +25,8 @@ fn search_reason(events: &[(u64, Event)], now: u64) -> Option<SearchReason> {
     let mut members = [MemberInfo { member: peer.clone(), addr: ADDR, state: MemberState::Up }];
     let mut contacts = Contacts::new(Time::ZERO + SEARCH_PERIOD);
     for (at, event) in events {
-        let (at, member) = (Time::from_millis(*at), peer.clone());
+        let at = Time::from_millis(*at);
+        let member = peer.clone();
         let mut observe = |input: Input| contacts.observe(at, &input, || members.to_vec());
         match *event {
             Up => observe(Input::Link(LinkEvent::Up { member, addr: ADDR, dialled: None, known: None })),

@@ -59,7 +59,8 @@ impl Cluster {
 
     /// The conclusion that `n0` draws from the reports of `others`, once it has formed a view with those nodes.
     fn evidence(&self, others: &[usize], rule: QuorumRule) -> Evidence {
-        let (mut cluster, view) = (self.clone(), [&[0], others].concat());
+        let mut cluster = self.clone();
+        let view = [&[0], others].concat();
         cluster.confirm(&view);
         let members = cluster.members(&view);
         let report = |at: &usize| {
@@ -152,7 +153,8 @@ fn overflow_proves_nothing() {
 
 #[test]
 fn after_a_reset_all_former_members_must_report() {
-    let (cluster, reset) = (Cluster::new(), QuorumRule { quorum_epoch: 1, needed: 2 });
+    let cluster = Cluster::new();
+    let reset = QuorumRule { quorum_epoch: 1, needed: 2 };
     assert_eq!(cluster.evidence(&[1, 2], reset).judge(CHILD, None), Freshness::Unknown);
     assert_eq!(cluster.evidence(&[1, 2, 3, 4], reset).judge(CHILD, None), Freshness::Newest);
 }
@@ -160,7 +162,8 @@ fn after_a_reset_all_former_members_must_report() {
 #[test]
 fn committed_state_needs_its_standbys_report() {
     let mut cluster = Cluster::new();
-    let (source, standby) = (cluster.nodes[0].0.node.clone(), (member(1, 1), 5));
+    let source = cluster.nodes[0].0.node.clone();
+    let standby = (member(1, 1), 5);
     let judge =
         |cluster: &Cluster, others: &[usize]| cluster.evidence(others, QUORUM_OF_THREE).judge(CHILD, Some(&standby));
     cluster.nodes[1].1.standby_accepted(5, &source);

@@ -288,7 +288,9 @@ fn copies_stay_when_paused_or_unowned() {
         phase,
         attributes: Attributes { draining, ..Attributes::default() },
     };
-    let (ready, drains, leaves) = (seat(Phase::Ready, false), seat(Phase::Ready, true), seat(Phase::Leaving, false));
+    let ready = seat(Phase::Ready, false);
+    let drains = seat(Phase::Ready, true);
+    let leaves = seat(Phase::Leaving, false);
     // Columns: the view entry of node a (which runs the child), owners, cordoned owners, paused, expected targets.
     for (of_a, owners, cordoned, paused, expected) in [
         (&ready, "b", "", false, "b"),
@@ -301,8 +303,9 @@ fn copies_stay_when_paused_or_unowned() {
         (&ready, "", "", false, ""),
     ] {
         let members: Members = nodes.0.iter().cloned().zip([of_a, &ready, &ready].map(ViewMember::clone)).collect();
-        let (copies, owners, cordoned) =
-            (owners.len().max(1), nodes.named(owners).into(), nodes.named(cordoned).into());
+        let copies = owners.len().max(1);
+        let owners = nodes.named(owners).into();
+        let cordoned = nodes.named(cordoned).into();
         let wanted = TargetInputs { members: &members, owners, cordoned, copies, paused };
         assert_eq!(targets(&wanted, &nodes.claims("a:serves")).to_vec(), nodes.named(expected), "{wanted:?}");
         if !paused {
@@ -313,14 +316,16 @@ fn copies_stay_when_paused_or_unowned() {
 
 #[test]
 fn available_owners_outrank_draining_nodes() {
-    let (nodes, cordoned) = (Nodes::new(), NodeId::new("d").unwrap());
+    let nodes = Nodes::new();
+    let cordoned = NodeId::new("d").unwrap();
     let seat = |draining| ViewMember {
         boot: Boot(1),
         phase: Phase::Ready,
         attributes: Attributes { draining, ..Attributes::default() },
     };
     let members: Members = nodes.0.iter().cloned().zip([true, true, false].map(seat)).collect();
-    let (owners, cordoned) = ([&nodes.0[2], &cordoned][..].into(), [&cordoned][..].into());
+    let owners = [&nodes.0[2], &cordoned][..].into();
+    let cordoned = [&cordoned][..].into();
     let wanted = TargetInputs { members: &members, owners, cordoned, copies: 2, paused: true };
     assert_eq!(targets(&wanted, &nodes.claims("a:serves b:serves")).to_vec(), nodes.named("cb"));
 }

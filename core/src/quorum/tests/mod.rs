@@ -25,7 +25,8 @@ fn dynamic() -> Partition {
 /// The quorum state of a node that starts at `at`.
 fn started_at(partition: Partition, first_start: bool, at: Time) -> Quorum {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
-    (config.partition, config.first_start) = (partition, first_start);
+    config.partition = partition;
+    config.first_start = first_start;
     Quorum::new(&config, at)
 }
 
@@ -58,8 +59,8 @@ fn confirmed_quorum_starts_locked_and_restarts_waiting() {
         (Partition::Divergence, false, Standing::Counted),
     ];
     for (partition, locked, standing) in cases {
-        let (first, again) =
-            (started_at(partition.clone(), true, Time::ZERO), started_at(partition, false, Time::ZERO));
+        let first = started_at(partition.clone(), true, Time::ZERO);
+        let again = started_at(partition, false, Time::ZERO);
         assert_eq!((first.locked, first.standing), (locked, Standing::Counted));
         assert_eq!((again.locked, again.standing), (locked, standing));
     }
@@ -67,7 +68,8 @@ fn confirmed_quorum_starts_locked_and_restarts_waiting() {
 
 #[test]
 fn unconfirmed_quorum_applies_once_first_reached() {
-    let (now, mut quorum) = (Time::from_millis(1), quorum(fixed(2, false)));
+    let now = Time::from_millis(1);
+    let mut quorum = quorum(fixed(2, false));
     assert!(quorum.may_serve(now) && !quorum.is_leased());
     quorum.set_connected(1);
     assert!(quorum.may_serve(now), "it has met no peer yet");
@@ -86,7 +88,8 @@ fn unconfirmed_quorum_applies_once_first_reached() {
 #[test]
 fn serving_needs_members_lease_and_standing() {
     for partition in [fixed(2, true), largest(3, true)] {
-        let (now, mut quorum) = (Time::from_millis(1), quorum(partition));
+        let now = Time::from_millis(1);
+        let mut quorum = quorum(partition);
         quorum.set_connected(2);
         assert!(!quorum.may_serve(now) && quorum.is_leased(), "there is no lease");
         answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
@@ -138,7 +141,8 @@ fn custom_rule_decides_the_verdict() {
 
 #[test]
 fn cluster_size_covers_all_known_names() {
-    let (mut grows, mut stays) = (quorum(largest(1, true)), quorum(largest(1, false)));
+    let mut grows = quorum(largest(1, true));
+    let mut stays = quorum(largest(1, false));
     for quorum in [&mut grows, &mut stays] {
         assert_eq!(quorum.votes_needed(), Some(1));
         ["a", "b", "c", "d"].iter().for_each(|member| quorum.admit(&name(member)));
@@ -281,13 +285,15 @@ fn rounds_begin_after_joining_or_waiting() {
 
 #[test]
 fn quorum_deadline_is_the_earliest_timer() {
-    let (began, mark) = (Time::from_millis(7), Time::from_millis(5));
+    let began = Time::from_millis(7);
+    let mark = Time::from_millis(5);
     let mut quorum = started_at(fixed(2, true), false, began);
     let waits = began + quorum.lease.times().fence;
     assert_eq!(quorum.deadline(true), Some(waits), "it does not ask before it has waited");
     quorum.mark_at = Some(mark);
     assert_eq!(quorum.deadline(true), Some(mark));
-    (quorum.mark_at, quorum.standing) = (None, Standing::Counted);
+    quorum.mark_at = None;
+    quorum.standing = Standing::Counted;
     assert_eq!((quorum.deadline(true), quorum.deadline(false)), (Some(Time::ZERO), None));
     answers(&mut quorum, began, &[]);
     assert_eq!(quorum.deadline(true), Some(began + Duration::from_secs(1)));

@@ -39,9 +39,15 @@ impl Node {
     }
 
     fn with<T>(&mut self, act: impl FnOnce(&mut Quorum, &mut Step<'_>, &Topology) -> T) -> T {
-        let (me, peers, view) = (member("a"), self.peers.clone(), self.view.clone());
-        let topology =
-            Topology { me, phase: self.phase, attributes: Attributes::default(), max_protocol: PROTOCOL, peers, view };
+        let me = member("a");
+        let topology = Topology {
+            me,
+            phase: self.phase,
+            attributes: Attributes::default(),
+            max_protocol: PROTOCOL,
+            peers: self.peers.clone(),
+            view: self.view.clone(),
+        };
         act(&mut self.quorum, &mut Step::new(HubId::new("h").unwrap(), self.now, &mut self.effects), &topology)
     }
 
@@ -81,7 +87,9 @@ impl Node {
 
     fn granted_by(&mut self, voters: &[&str]) -> Option<RoundOutcome> {
         self.with(|quorum, step, topology| {
-            let (round, mark, known) = (quorum.lease.round(), topology.view.epoch(), quorum.known());
+            let round = quorum.lease.round();
+            let mark = topology.view.epoch();
+            let known = quorum.known();
             let answer = LeaseAnswer { round, granted: true, marked_epoch: mark, standing: Standing::Counted, known };
             voters.iter().for_each(|voter| assert!(quorum.record_answer(step, &member(voter), answer)));
             quorum.tally(step.now, topology)

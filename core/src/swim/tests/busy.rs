@@ -86,7 +86,8 @@ fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<Fact> {
 fn late_answers_stretch_the_timeouts() {
     for (late, factor) in [(1, 1), (119, 1), (130, 2), (250, 3)] {
         let mut detector = alone_with(2);
-        let (mut now, mut probe) = (0, None);
+        let mut now = 0;
+        let mut probe = None;
         while probe.is_none() {
             now = detector.next_timeout().unwrap().0 / 1_000;
             let facts = run_timers(&mut detector, now);

@@ -134,7 +134,8 @@ fn rejected_address_is_redialled_with_backoff() {
 fn refused_each_time(member: &Member, known: Option<Boot>) {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join.push("seed:1".into());
-    let (longest, mut dialled) = (config.membership.redial_max, 0);
+    let longest = config.membership.redial_max;
+    let mut dialled = 0;
     let mut detector = FailureDetector::new(&config, Boot(1), 1);
     let mut now = Time::ZERO;
     while now < Time::ZERO + longest * 4 {
@@ -142,7 +143,9 @@ fn refused_each_time(member: &Member, known: Option<Boot>) {
         detector.tick(now, &mut facts);
         for _ in facts.iter().filter(|fact| matches!(fact, Fact::Dial { .. })) {
             dialled += 1;
-            let (member, addr, dialled) = (member.clone(), Addr::new("seed:1"), Some(Addr::new("seed:1")));
+            let member = member.clone();
+            let addr = Addr::new("seed:1");
+            let dialled = Some(Addr::new("seed:1"));
             detector.link(now, LinkEvent::Up { member, addr, dialled, known }, &mut Vec::new());
         }
         now += Duration::from_millis(50);
@@ -284,8 +287,8 @@ fn alias_is_redialled_only_after_link_loss() {
                     detector.link(now, up, &mut facts);
                 }
                 if !by_dialling || lost {
-                    let (reason, node) = (DialFailure::Duplicate, Some(name(1)).filter(|_| !lost));
-                    detector.link(now, LinkEvent::Failed { addr, reason, node }, &mut facts);
+                    let node = Some(name(1)).filter(|_| !lost);
+                    detector.link(now, LinkEvent::Failed { addr, reason: DialFailure::Duplicate, node }, &mut facts);
                 }
             }
         }
@@ -316,7 +319,8 @@ fn forged_names_are_bounded_and_evicted() {
 #[test]
 fn full_table_admits_several_new_members() {
     let (mut detector, from) = linked();
-    let (mut facts, mut others) = (Vec::new(), Vec::new());
+    let mut facts = Vec::new();
+    let mut others = Vec::new();
     let mut receive_gossip = |detector: &mut FailureDetector, millis: u64, all: &[(String, State)]| {
         let mut bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
         bytes.extend(u16::try_from(all.len()).unwrap().to_be_bytes());
@@ -331,7 +335,8 @@ fn full_table_admits_several_new_members() {
     detector.link(Time::ZERO, LinkEvent::Down { member: early.clone() }, &mut others);
     // Fill the table with nodes that once had a link and are now down.
     for number in 0..1_100 {
-        let (now, node) = (Time::from_millis(number), format!("phantom{number}"));
+        let now = Time::from_millis(number);
+        let node = format!("phantom{number}");
         let member = Member { node: NodeId::new(&node).unwrap(), boot: Boot(1) };
         detector.link(now, up(&member), &mut others);
         detector.link(now, LinkEvent::Down { member }, &mut others);
@@ -372,7 +377,8 @@ fn cluster_survives_forged_generations() {
     ];
     for (generation, state) in believed.into_iter().chain([(u32::MAX, State::Down)]).chain(ahead) {
         let mut cluster = Cluster::formed(4, 1);
-        let (liar, victim) = (cluster.member(1), cluster.member(2));
+        let liar = cluster.member(1);
+        let victim = cluster.member(2);
         let wild = foca::Member::new(Id { generation, ..Id::new(&victim, &Addr::new("host2:7400")) }, 9, state);
         for at in [0, 3] {
             let to = Id::new(&cluster.member(at), &Addr::new("host:1"));

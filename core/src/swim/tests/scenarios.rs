@@ -185,7 +185,10 @@ fn the_only_working_relay_is_found_after_one_failure() {
         let mut cluster = Cluster::formed(7, seed);
         (2..7).for_each(|other| cluster.cut(0, other));
         cluster.run(secs(10));
-        let (now, dead_end, relay, to) = (cluster.now, cluster.member(5), cluster.member(1), cluster.member(0));
+        let now = cluster.now;
+        let dead_end = cluster.member(5);
+        let relay = cluster.member(1);
+        let to = cluster.member(0);
         cluster.machines[6].detector.relay_failed(now, &dead_end, &to);
         cluster.run_until(secs(10), "the relay", |cluster| {
             cluster.machines[6].detector.route(&to) == Route::Via(relay.clone())
@@ -199,7 +202,8 @@ fn one_way_cut_is_relayed_both_ways() {
         let mut cluster = Cluster::formed(5, seed);
         cluster.cut_one_way(1, 3);
         cluster.run(secs(5));
-        let (one, three) = (cluster.member(1), cluster.member(3));
+        let one = cluster.member(1);
+        let three = cluster.member(3);
         assert!(matches!(cluster.machines[1].detector.route(&three), Route::Via(_)));
         assert!(matches!(cluster.machines[3].detector.route(&one), Route::Via(_)));
         cluster.run(secs(60));

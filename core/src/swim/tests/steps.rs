@@ -253,8 +253,12 @@ fn reassigned_address_is_dialled_rarely() {
         detector.tick(now, &mut facts);
         for _ in facts.iter().filter(|fact| **fact == Fact::Dial { addr: addr.clone() }) {
             dials += 1;
-            let (addr, reason) = (addr.clone(), DialFailure::Duplicate);
-            detector.link(now, LinkEvent::Failed { addr, reason, node: Some(name(2)) }, &mut Vec::new());
+            let addr = addr.clone();
+            detector.link(
+                now,
+                LinkEvent::Failed { addr, reason: DialFailure::Duplicate, node: Some(name(2)) },
+                &mut Vec::new(),
+            );
         }
     }
     assert!(dials <= 12, "{dials}");
@@ -269,8 +273,12 @@ fn unreachable_host_makes_only_its_member_suspect() {
         let member = Member { node: name(node), boot: Boot(1) };
         detector.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
     }
-    let (addr, reason) = (Addr::new("host3:7400"), DialFailure::Unreachable);
-    detector.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
+    let addr = Addr::new("host3:7400");
+    detector.link(
+        Time::ZERO,
+        LinkEvent::Failed { addr, reason: DialFailure::Unreachable, node: None },
+        &mut Vec::new(),
+    );
     let states: Vec<MemberState> = detector.members().iter().map(|of| of.state).collect();
     assert_eq!(states, [MemberState::Up, MemberState::Up, MemberState::Suspect, MemberState::Up]);
 }
@@ -286,7 +294,8 @@ fn silent_link_closes_after_three_periods() {
 /// stretches the timeouts, here fourfold, so a silent link is still closed.
 #[test]
 fn silent_link_closes_despite_late_timers() {
-    let (mut detector, mut facts) = (linked_to_n002(), Vec::new());
+    let mut detector = linked_to_n002();
+    let mut facts = Vec::new();
     while !facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })) {
         let now = detector.next_timeout().unwrap() + Duration::from_millis(400);
         assert!(now < at(4 * 1_500 + 1_000), "{facts:?}");
@@ -299,14 +308,16 @@ fn boot_is_raised_above_known_incarnations() {
     let alone = || FailureDetector::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
     let above = |detector: &FailureDetector, known: u64| Some(Boot(known + 1 + detector.boot_stride));
     for (known, rises) in [(None, false), (Some(0), false), (Some(2), true), (Some(7), true)] {
-        let (mut detector, mut facts) = (alone(), Vec::new());
+        let mut detector = alone();
+        let mut facts = Vec::new();
         detector.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", known), &mut facts);
         assert_eq!(raised(&facts), known.filter(|_| rises).and_then(|known| above(&detector, known)));
         let later: Vec<Fact> = run_timers(&mut detector, 200).into_iter().map(|(_, fact)| fact).collect();
         assert_eq!(raised(&later), None, "{known:?} needs no boot check");
     }
     for (known, rises) in [(0, false), (1, true), (2, true)] {
-        let (mut detector, mut facts) = (alone(), Vec::new());
+        let mut detector = alone();
+        let mut facts = Vec::new();
         detector.on_superseded(Time::ZERO, Boot(known), &mut facts);
         assert_eq!(raised(&facts), Some(known).filter(|_| rises).and_then(|known| above(&detector, known)));
         detector.leave(Time::ZERO, &mut Vec::new());
@@ -341,7 +352,8 @@ fn unanimous_recent_refusals_declare_a_member_down() {
         gossip_from_peer(&mut detector, id("n004", 1, 0), 0, State::Alive);
         let gone = Member { node: name(4), boot: Boot(1) };
         let mut reported = |now, from: (usize, u64), member: &Member| {
-            let (mut facts, from) = (Vec::new(), Member { node: name(from.0), boot: Boot(from.1) });
+            let mut facts = Vec::new();
+            let from = Member { node: name(from.0), boot: Boot(from.1) };
             detector.on_refusal_report(at(now), &from, member, &mut facts);
             facts.contains(&Fact::MemberDown(gone.clone()))
         };
@@ -364,7 +376,8 @@ fn due(mut queue: TimerQueue<Due>) -> Vec<(Time, String)> {
 
 #[test]
 fn earliest_scheduled_dial_wins() {
-    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let mut queue = TimerQueue::new();
+    let mut dials = Dials::new(&MembershipConfig::default(), 1);
     let [often, myself, busy] = ["often", "myself", "busy"].map(Addr::new);
     for wanted in [20, 30, 10, 15] {
         dials.schedule_at(&often, at(wanted), &mut queue);
@@ -381,7 +394,8 @@ fn earliest_scheduled_dial_wins() {
 
 #[test]
 fn repeated_short_links_back_off() {
-    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let mut queue = TimerQueue::new();
+    let mut dials = Dials::new(&MembershipConfig::default(), 1);
     let addr = Addr::new("a");
     let mut again = |lifetime| {
         dials.record_link_down(&addr, Duration::from_millis(lifetime), at(0), &mut queue);
@@ -395,7 +409,8 @@ fn repeated_short_links_back_off() {
 
 #[test]
 fn dial_backoff_doubles_with_bounded_jitter() {
-    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let mut queue = TimerQueue::new();
+    let mut dials = Dials::new(&MembershipConfig::default(), 1);
     for most in [50, 100, 200, 400, 800, 1_600, 2_000, 2_000] {
         dials.record_failed_dial(&Addr::new("a"), None, at(0), &mut queue);
         let wait = queue.next_deadline().unwrap();
@@ -405,7 +420,8 @@ fn dial_backoff_doubles_with_bounded_jitter() {
 
 #[test]
 fn losing_all_links_redials_seeds_soon() {
-    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let mut queue = TimerQueue::new();
+    let mut dials = Dials::new(&MembershipConfig::default(), 1);
     let [resting, late, soon, busy, myself, other] =
         ["resting", "late", "soon", "busy", "myself", "other"].map(Addr::new);
     for seed in [&resting, &late, &soon, &busy, &myself] {
@@ -425,7 +441,8 @@ fn losing_all_links_redials_seeds_soon() {
 
 #[test]
 fn only_idle_departed_addresses_are_forgotten() {
-    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let mut queue = TimerQueue::new();
+    let mut dials = Dials::new(&MembershipConfig::default(), 1);
     let [idle, wanted, myself] = ["idle", "wanted", "myself"].map(Addr::new);
     for addr in [&idle, &wanted, &myself] {
         dials.record_failed_dial(addr, Some(Duration::from_secs(1)), at(0), &mut queue);
@@ -442,7 +459,8 @@ fn only_idle_departed_addresses_are_forgotten() {
 
 #[test]
 fn other_addresses_of_a_member_are_known() {
-    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let mut queue = TimerQueue::new();
+    let mut dials = Dials::new(&MembershipConfig::default(), 1);
     for (addr, node) in [("a", 1), ("b", 2), ("c", 1)] {
         dials.schedule_at(&Addr::new(addr), at(0), &mut queue);
         dials.record_alias(&Addr::new(addr), &name(node));
@@ -453,7 +471,8 @@ fn other_addresses_of_a_member_are_known() {
 
 #[test]
 fn codec_round_trips_and_checks_space() {
-    let (third, probe_number) = (id("third", 3, 4), 7);
+    let third = id("third", 3, 4);
+    let probe_number = 7;
     for message in [
         Message::Ping(7),
         Message::Ack(8),
@@ -488,7 +507,8 @@ fn codec_round_trips_and_checks_space() {
 /// A gossip datagram of exactly `len` bytes.
 fn datagram_of_len(len: usize) -> Vec<u8> {
     let mut bytes = datagram::encode_datagram(&id("a", 1, 0), &id("b", 2, 0), Message::Gossip, None);
-    let (body, mut count) = (bytes.len(), 0_u16);
+    let body = bytes.len();
+    let mut count = 0_u16;
     bytes.extend([0, 0]);
     while bytes.len() < len {
         // An update of this member takes 19 bytes plus its address, which has up to 256.

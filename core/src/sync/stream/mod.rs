@@ -329,7 +329,8 @@ impl Outbound {
         if self.tries > 0 || !self.awaits_ack() {
             return None;
         }
-        (self.progress_at, self.tries) = (now, 1);
+        self.progress_at = now;
+        self.tries = 1;
         self.unacked.iter().rfind(|sent| sent.is_sent).map(|sent| (sent.number, sent.batch.clone()))
     }
 

@@ -276,7 +276,8 @@ fn epoch_requests_are_rate_limited() {
 fn batches_beyond_the_buffer_are_not_new() {
     let mut inbound = Inbound { stream_epoch: Some(1), expected_number: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
-    let (kept, too_early) = (5 + MAX_BUFFERED as u64, 6 + MAX_BUFFERED as u64);
+    let kept = 5 + MAX_BUFFERED as u64;
+    let too_early = 6 + MAX_BUFFERED as u64;
     for (number, news) in [(kept, true), (too_early, false)] {
         assert_eq!(inbound.would_buffer(number), news);
         inbound.buffer(1, number, &batch);

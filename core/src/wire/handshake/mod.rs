@@ -67,7 +67,8 @@ impl HandshakeConfig {
         cluster: impl AsRef<str>,
         cookie: &Cookie,
     ) -> Result<Self, ConfigError> {
-        let (addr, cluster) = (addr.as_ref(), cluster.as_ref());
+        let addr = addr.as_ref();
+        let cluster = cluster.as_ref();
         if !(1..=128).contains(&cluster.len()) {
             return Err(ConfigError::new("cluster", cluster, "must be a name of 1 to 128 bytes"));
         }
@@ -232,7 +233,8 @@ impl Handshake {
 
     /// Sets [`HandshakeConfig::exporter`] and [`HandshakeConfig::certified`]. The first hello depends on neither.
     pub(crate) fn bind(&mut self, exporter: [u8; HASH_LEN], certified: Option<Vec<NodeId>>) {
-        (self.config.exporter, self.config.certified) = (exporter, certified);
+        self.config.exporter = exporter;
+        self.config.certified = certified;
     }
 
     /// Handles the peer's next message. `known` returns the highest boot known for a node name; it is called at most
@@ -374,7 +376,8 @@ impl Handshake {
     /// Resolves a conflict with an initiator that has held this node's name for `age` milliseconds. The older process
     /// keeps the name; on a tie, the one with the lower boot does.
     fn resolve_name_conflict(&mut self, peer: Peer, age: Boot) -> HandshakeError {
-        let (own, addr) = (self.config.member.clone(), self.config.addr.clone());
+        let own = self.config.member.clone();
+        let addr = self.config.addr.clone();
         let keeps = (self.age(), Reverse(own.boot)) > (age, Reverse(peer.member.boot));
         let (holder, addr) = if keeps { (own, addr) } else { (peer.member.clone(), peer.addr) };
         match self.name_taken(&holder, &addr) {

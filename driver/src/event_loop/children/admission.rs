@@ -18,14 +18,16 @@ impl Children {
         sender: CurrentInstance,
     ) -> Option<Result<(), CallError>> {
         let Request::Send { hub, to, payload, options } = request else { return None };
-        let (core, local) = (node.hub(hub).filter(|core| !core.is_locked())?, self.hubs.get(hub)?);
+        let core = node.hub(hub).filter(|core| !core.is_locked())?;
+        let local = self.hubs.get(hub)?;
         let sequence = core.local_instance(to.id())?;
         let instance = local.instances.get(&sequence).filter(|it| sender == CurrentInstance::of(&it.mailbox))?;
         let kind = local.hub.shared().kinds.at(instance.kind_index)?.0;
         if options.kind.as_ref().is_some_and(|expected| expected != kind) {
             return None;
         }
-        let (is_receiver, refusal) = (core.local_receiver(to) == Some(sequence), CallError::SelfCall(to.id().clone()));
+        let is_receiver = core.local_receiver(to) == Some(sequence);
+        let refusal = CallError::SelfCall(to.id().clone());
         if options.is_call {
             return is_receiver.then_some(Err(refusal));
         }

@@ -97,12 +97,14 @@ impl HubInstances {
     }
 
     fn inspect_slice(&mut self, now: Time, core: &process_hub_core::Hub) {
-        let (all, from) = (self.instances.len(), self.inspection.inspected_count);
-        let (slice, uptime) =
-            (MIN_SLICE_LEN.max(all.div_ceil(MAX_SLICES)), now.since(self.hub.shared().node.started_at));
+        let all = self.instances.len();
+        let from = self.inspection.inspected_count;
+        let slice = MIN_SLICE_LEN.max(all.div_ceil(MAX_SLICES));
+        let uptime = now.since(self.hub.shared().node.started_at);
         self.inspection.inspected_count = if from + slice < all { from + slice } else { 0 };
         let lasts = Duration::from_secs(all.div_ceil(slice) as u64) + FINDING_MARGIN;
-        let (mut kinds, mut oldest) = (BTreeSet::new(), LiteMap::new_vec());
+        let mut kinds = BTreeSet::new();
+        let mut oldest = LiteMap::new_vec();
         for (sequence, instance) in self.instances.iter().skip(from).take(slice) {
             kinds.insert(instance.kind_index);
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.
@@ -132,7 +134,8 @@ impl HubInstances {
     }
 
     fn report_unused_handover(&mut self, now: Time, lasts: Duration, kinds: BTreeSet<u32>) {
-        let (shared, mut names) = (self.hub.shared(), Vec::new());
+        let shared = self.hub.shared();
+        let mut names = Vec::new();
         for position in kinds {
             let Some((kind, _)) = shared.kinds.at(position).filter(|(_, kind)| kind.has_handover()) else { continue };
             names.push(kind.as_str());

@@ -325,7 +325,8 @@ impl Children {
     /// Lets a standby or frozen instance handle messages.
     pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
-            (instance.frozen_attempt, instance.token_counter) = (None, token.counter);
+            instance.frozen_attempt = None;
+            instance.token_counter = token.counter;
             instance.is_standby = false;
             instance.mailbox.serve(token);
         }

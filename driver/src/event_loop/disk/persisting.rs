@@ -77,7 +77,8 @@ impl Persister {
         let latest = self.unconfirmed.get_mut(&hub).filter(|latest| latest.number == number);
         if let Err(error) = result {
             if let Some(latest) = latest {
-                (latest.has_failed, latest.due_at) = (true, now + RETRY_DELAY);
+                latest.has_failed = true;
+                latest.due_at = now + RETRY_DELAY;
             }
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
                 tracing::error!(target: LOG, %hub, error = error.to_string(), times, "the hub's state is not saved; retrying");

@@ -97,8 +97,8 @@ impl Driver {
         if !kept || keep.send(true).is_err() {
             self.links.link_down(link, &member);
             if let Some(addr) = dialled {
-                let (reason, node) = (DialFailure::Duplicate, Some(member.node));
-                self.handle(now, Input::Link(LinkEvent::Failed { addr, reason, node }));
+                let node = Some(member.node);
+                self.handle(now, Input::Link(LinkEvent::Failed { addr, reason: DialFailure::Duplicate, node }));
             }
             return;
         }

@@ -35,7 +35,8 @@ impl Driver {
 
     fn hub_checkup(&self, now: Time, hub: &Hub) -> HubCheckup {
         let id = &hub.config().id;
-        let (counts, saves) = (self.journal.counts(id), self.saver.as_ref().and_then(|saver| saver.stats(id, now)));
+        let counts = self.journal.counts(id);
+        let saves = self.saver.as_ref().and_then(|saver| saver.stats(id, now));
         let (down_children, down_child) = self.journal.down_children(id);
         let mut protocols = hub.protocols();
         hub.remembered_nodes().for_each(|node| _ = protocols.entry(node.clone()).or_insert(0));

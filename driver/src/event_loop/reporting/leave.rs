@@ -121,7 +121,8 @@ impl Driver {
 
 impl EndedChildren {
     fn log(&self, hub: &HubId, is_saved: bool) {
-        let (children, lost) = (self.total, self.lost);
+        let children = self.total;
+        let lost = self.lost;
         match (lost, is_saved) {
             (0, false) => tracing::warn!(
                 target: LOG,

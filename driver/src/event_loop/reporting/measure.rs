@@ -169,7 +169,8 @@ impl Driver {
         scope.set_count_gauge("process_hub_quorum_absent_nodes", None, margin.map_or(0, |margin| margin.absent.len()));
         scope.set_count_gauge("process_hub_nodes", None, hub.view().len());
         scope.set_count_gauge("process_hub_declared_children", None, hub.registry().len());
-        let (all, starting) = (hub.local_len(), hub.starting_len());
+        let all = hub.local_len();
+        let starting = hub.starting_len();
         for (state, count) in
             [("running", all.saturating_sub(starting)), ("starting", starting), ("waiting", hub.held_len())]
         {
@@ -196,7 +197,8 @@ impl Driver {
         scope.count("process_hub_locks_total", None, counts.quorum_losses);
         scope.count("process_hub_lost_states_total", None, counts.lost_states);
         scope.count("process_hub_duplicates_total", None, counts.duplicates);
-        let (into, out) = (Some(("direction", "in")), Some(("direction", "out")));
+        let into = Some(("direction", "in"));
+        let out = Some(("direction", "out"));
         scope.count("process_hub_moves_total", into, counts.moved_in);
         scope.count("process_hub_moves_total", out, counts.moved_out);
         scope.count("process_hub_handover_bytes_total", into, counts.bytes_in);

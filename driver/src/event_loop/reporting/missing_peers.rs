@@ -41,7 +41,8 @@ impl Driver {
     pub(crate) fn check_peers(&mut self, now: Time) {
         self.missing_peers.next_check_at = now + PERIOD;
         self.missing_peers.hubs.retain(|id, _| self.node.hub(id).is_some());
-        let (me, disk) = (&self.shared.member.node, self.persister.as_ref().and_then(|persister| persister.states()));
+        let me = &self.shared.member.node;
+        let disk = self.persister.as_ref().and_then(|persister| persister.states());
         let has_lost_one =
             || self.node.members().iter().any(|it| matches!(it.state, MemberState::Suspect | MemberState::Down));
         for core in self.node.hubs() {

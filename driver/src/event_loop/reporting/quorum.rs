@@ -60,7 +60,8 @@ impl Driver {
             let troubles = monitor.hubs.entry(core.config().id.clone()).or_default();
             troubles.log_lock(now, core);
             troubles.log_leave(now, core);
-            let (id, me) = (&core.config().id, &self.node.member().node);
+            let id = &core.config().id;
+            let me = &self.node.member().node;
             let last = if core.phase() == Phase::Leaving { self.node.last_copies(id) } else { None };
             let serving = last.filter(|_| {
                 self.children.hub(id).is_some_and(|hub| hub.shared().view.copy_counts().keys().any(|it| it.node == *me))

@@ -102,7 +102,8 @@ impl Driver {
         self.settings_monitor.next_poll_at = now + POLL_PERIOD;
         let mut former = std::mem::take(&mut self.settings_monitor.waiting);
         for core in self.node.hubs() {
-            let (hub, settings) = (&core.config().id, core.settings());
+            let hub = &core.config().id;
+            let settings = core.settings();
             if let Some((fields, why)) = settings.waiting.get(&self.node.member().node).zip(settings.hindrance.as_ref())
             {
                 let mut trouble = former.remove(hub).unwrap_or_default();

@@ -55,7 +55,8 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         return Ok(());
     }
     let Packed { clock, pending, used } = codec::decode_state(&belongings.timers)?;
-    let (here, now) = (clock_id(ctx), ctx.now());
+    let here = clock_id(ctx);
+    let now = ctx.now();
     let timers = ctx.timers();
     let repeated = Vec::from_iter(timers.named_mut().pending.keys().filter(|name| used.may_contain(name)).cloned());
     for name in repeated {

@@ -75,7 +75,8 @@ impl<C: Child> Context<C> {
     /// sets the name again, that has no effect, even after the timer has fired or was cancelled. A pending timer keeps an
     /// idle child alive. A restart or a crash ends the timer.
     pub fn set_timer(&mut self, name: impl AsRef<str>, span: Duration, message: C::Message) {
-        let (name, at) = (SmolStr::new(name), self.now() + span);
+        let name = SmolStr::new(name);
+        let at = self.now() + span;
         let timers = self.timers();
         timers.narrator.note(format_args!("sets timer {name:?} for {span:?}"));
         timers.set_named(name, at, Event::Message(message), Trail::new());

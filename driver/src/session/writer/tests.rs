@@ -4,7 +4,8 @@ use super::*;
 
 #[tokio::test]
 async fn writer_resumes_inline_polls_and_contains_panics() {
-    let ((work, mut todo), (done, mut written)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let (work, mut todo) = mpsc::unbounded_channel();
+    let (done, mut written) = mpsc::unbounded_channel();
     let writer = Writer::new(Box::pin(async move {
         loop {
             let number: u8 = todo.recv().await.unwrap();

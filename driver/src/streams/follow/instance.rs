@@ -57,8 +57,16 @@ struct Source {
 
 impl Source {
     fn new(pid: Pid) -> Self {
-        let (stream_epoch, fetch_at) = (Position::start_of(&pid).epoch, Time::ZERO);
-        Self { pid, stream_epoch, fetch_at, leave_at: None, has_answered: false, is_exhausted: false, successor: None }
+        let stream_epoch = Position::start_of(&pid).epoch;
+        Self {
+            pid,
+            stream_epoch,
+            fetch_at: Time::ZERO,
+            leave_at: None,
+            has_answered: false,
+            is_exhausted: false,
+            successor: None,
+        }
     }
 }
 
@@ -90,7 +98,8 @@ impl InstanceFollower {
             source.fetch_at = now;
         }
         let since = self.absent_since.filter(|_| is_awaited == self.is_awaited).unwrap_or(now);
-        (self.absent_since, self.is_awaited) = (pid.is_none().then_some(since), is_awaited);
+        self.absent_since = pid.is_none().then_some(since);
+        self.is_awaited = is_awaited;
         if let Some(former) = std::mem::replace(&mut self.registered_pid, pid)
             && self.registered_pid.as_ref() != Some(&former)
             && self.source.as_ref().is_some_and(|source| source.pid != former)
@@ -100,7 +109,8 @@ impl InstanceFollower {
     }
 
     fn receive(&mut self, now: Time, source: &mut Source, mut batch: Batch, outputs: &mut Vec<Output>) {
-        let (epoch, position) = (source.stream_epoch, self.position());
+        let epoch = source.stream_epoch;
+        let position = self.position();
         if position.is_none_or(|position| position.epoch != epoch) {
             let number = match batch.continues {
                 Some(asked) if Some(asked) == position => asked.number,
@@ -122,7 +132,8 @@ impl InstanceFollower {
         }
         source.has_answered = true;
         if batch.is_last {
-            (source.is_exhausted, source.successor) = (true, batch.successor.take().map(|pid| *pid));
+            source.is_exhausted = true;
+            source.successor = batch.successor.take().map(|pid| *pid);
         }
         if self.cursor.as_mut().is_some_and(|(_, position)| advance(position, batch, outputs)) {
             source.fetch_at = now;
@@ -173,10 +184,13 @@ impl Follower for InstanceFollower {
         while self.may_leave(now)
             && let Some(pid) = self.next_pid().cloned()
         {
-            (self.source, self.absent_since) = (Some(Source::new(pid)), self.absent_since.and(Some(now)));
+            self.source = Some(Source::new(pid));
+            self.absent_since = self.absent_since.and(Some(now));
         }
         if self.absent_at().is_some_and(|at| at <= now) {
-            (self.source, self.skipped_pid, self.absent_since) = (None, None, None);
+            self.source = None;
+            self.skipped_pid = None;
+            self.absent_since = None;
             self.replace_cursor(now, None);
             outputs.push(Output::Gap);
         }

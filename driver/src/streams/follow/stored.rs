@@ -48,15 +48,14 @@ fn aligned(at: Time) -> Time {
 
 impl StoredFollower {
     pub(in crate::streams) fn new(topic: Topic) -> Self {
-        let (fetch_at, check_at, checked_at) = (Time::ZERO, Time::ZERO, Time::ZERO);
         Self {
             topic,
             host: None,
             position: None,
-            fetch_at,
-            check_at,
+            fetch_at: Time::ZERO,
+            check_at: Time::ZERO,
             running_check: None,
-            checked_at,
+            checked_at: Time::ZERO,
             awaited_position: None,
         }
     }
@@ -67,7 +66,8 @@ impl StoredFollower {
             // Epoch 0 means that the child had no events, so it has just published its first ones. Fetch them from the
             // start.
             Some(Position { epoch: 0, .. }) if now.since(self.checked_at) < MAX_CHECK_AGE => {
-                (self.position, self.fetch_at) = (Some(Position { number: 0, ..stored }), now);
+                self.position = Some(Position { number: 0, ..stored });
+                self.fetch_at = now;
             }
             // The subscription has just begun, or the child's record in the store was removed or replaced. Skip to the
             // stored position.
@@ -77,7 +77,9 @@ impl StoredFollower {
     }
 
     fn skip_to(&mut self, now: Time, position: Position, outputs: &mut Vec<Output>) {
-        (self.position, self.fetch_at, self.awaited_position) = (Some(position), now, None);
+        self.position = Some(position);
+        self.fetch_at = now;
+        self.awaited_position = None;
         outputs.push(Output::Gap);
     }
 }
@@ -86,7 +88,9 @@ impl Follower for StoredFollower {
     fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>) {
         match (input, &mut self.position) {
             (Input::Located(host), _) if host != self.host => {
-                (self.host, self.fetch_at, self.check_at) = (host, now, now)
+                self.host = host;
+                self.fetch_at = now;
+                self.check_at = now;
             }
             (Input::Batch(batch), Some(position)) if batch.before.epoch == position.epoch => {
                 let has_advanced = advance(position, batch, outputs);
@@ -111,7 +115,8 @@ impl Follower for StoredFollower {
             self.skip_to(now, stored, outputs);
         }
         if self.running_check.is_none() && self.check_at <= now {
-            (self.running_check, self.check_at) = (Some((now, self.position)), aligned(now + CHECK_PERIOD));
+            self.running_check = Some((now, self.position));
+            self.check_at = aligned(now + CHECK_PERIOD);
             outputs.push(Output::Check);
         }
         if self.fetch_at <= now {

@@ -57,7 +57,8 @@ impl Sender {
     /// Makes the part that the receiver waits for.
     pub(in crate::streams) fn part(&mut self, items: Vec<Bytes>, end: Option<Result<(), String>>) -> Body {
         let part = Part { number: self.next_part, items, end };
-        (self.next_part, self.is_requested) = (self.next_part + 1, false);
+        self.next_part += 1;
+        self.is_requested = false;
         Body::Part(self.unacked_part.insert(part).clone())
     }
 }
@@ -80,7 +81,8 @@ impl Receiver {
 
     /// Records that the caller has room for one more part.
     pub(in crate::streams) fn make_room(&mut self, now: Time) {
-        (self.has_room, self.pull_at) = (true, now);
+        self.has_room = true;
+        self.pull_at = now;
     }
 
     /// Handles a datagram. If it is the awaited part, returns its items; no further part is then accepted until
@@ -89,7 +91,8 @@ impl Receiver {
         self.received_at = now;
         match body {
             Body::Part(Part { number, items, end }) if number == self.next_part && self.has_room => {
-                (self.next_part, self.has_room) = (self.next_part + 1, false);
+                self.next_part += 1;
+                self.has_room = false;
                 self.end = end.map(|end| end.map_err(|text| CodecError::Encode(text).into()));
                 return Some(items);
             }

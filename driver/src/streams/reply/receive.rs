@@ -41,7 +41,8 @@ impl<T: DeserializeOwned> Streamed<T> {
     /// Begins to receive the items on this hub's node.
     pub fn open(self, hub: &Hub) -> ReplyStream<T> {
         let (sender, parts) = mpsc::channel(1);
-        let (task_hub, mut port) = (hub.clone(), Port::open(hub));
+        let task_hub = hub.clone();
+        let mut port = Port::open(hub);
         hub.runtime().spawn(Box::pin(async move {
             let end = unless(sender.closed(), pull(&task_hub, &mut port, &self.sender, &sender)).await;
             port.send(&self.sender, Body::Cancel);
@@ -57,13 +58,15 @@ impl<T: DeserializeOwned> Streamed<T> {
 /// ends.
 async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<Received>) -> Result<(), StreamError> {
     let now = || hub.runtime().now();
-    let (mut machine, mut room) = (Receiver::new(now()), None);
+    let mut machine = Receiver::new(now());
+    let mut room = None;
     loop {
         machine.tick(now()).into_iter().for_each(|pull| port.send(from, pull));
         if let Some(end) = machine.end.take() {
             return end;
         }
-        let (mut reserve, mut timer) = (pin!(parts.reserve()), hub.runtime().sleep_until(machine.deadline()));
+        let mut reserve = pin!(parts.reserve());
+        let mut timer = hub.runtime().sleep_until(machine.deadline());
         let mail = poll_fn(|cx| {
             if room.is_none()
                 && let Poll::Ready(permit) = reserve.as_mut().poll(cx)

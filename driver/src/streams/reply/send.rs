@@ -32,7 +32,8 @@ impl<C: Child> Context<C> {
     /// `items` is dropped when the caller drops its stream or becomes unreachable, and when this instance ends. A panic
     /// in `items` fails the instance.
     pub fn stream<T: Serialize + 'static>(&mut self, items: impl Stream<Item = T> + Send + 'static) -> Streamed<T> {
-        let (hub, port) = (self.hub().clone(), Port::open(self.hub()));
+        let hub = self.hub().clone();
+        let port = Port::open(self.hub());
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
         self.background.get_or_insert_default().streamed_replies += 1;
         self.spawn(SendTask { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), ctx| {
@@ -100,7 +101,8 @@ fn poll_items<S: Stream<Item: Serialize>>(
     mut stream: Pin<&mut Option<S>>,
     cx: &mut task::Context<'_>,
 ) -> Poll<WakeReason> {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     while items.len() < MAX_PART_ITEMS && bytes < MAX_PART_BYTES {
         let end = match stream.as_mut().as_pin_mut().map_or(Poll::Ready(None), |stream| stream.poll_next(cx)) {
             Poll::Pending if items.is_empty() => return Poll::Pending,

@@ -100,7 +100,9 @@ impl Held {
     }
 
     async fn digest<E: CommandError>(&self, session: &impl Session<E>, kinds: &[String]) -> Result<u64, E> {
-        let (mut pages, mut count, mut digest) = (Pages::of(kinds), session.progress("verified"), 0_u64);
+        let mut pages = Pages::of(kinds);
+        let mut count = session.progress("verified");
+        let mut digest = 0_u64;
         while let Some((_, page)) = pages.next(session.children()).await? {
             count(page.ids.len());
             self.check::<E>()?;

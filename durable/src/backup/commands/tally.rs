@@ -71,7 +71,8 @@ impl Tally {
 
     /// Counts the [answer](crate::Imported) to a batch.
     pub fn answered(&mut self, kind: &str, written: usize, kept: usize, differing: &[impl Display]) {
-        (self.written, self.kept) = (self.written + written, self.kept + kept);
+        self.written = self.written + written;
+        self.kept = self.kept + kept;
         for id in differing {
             let child = format!("{kind} `{id}`");
             if child != self.last_differing {
@@ -107,7 +108,9 @@ impl Tally {
             return Err(E::found(&format!("a node has changed {} meanwhile", self.examples.join(", ")), ""));
         }
         self.children.sort_unstable();
-        let (mut pages, mut count, mut erased) = (Pages::of(kinds), session.progress("compared"), 0);
+        let mut pages = Pages::of(kinds);
+        let mut count = session.progress("compared");
+        let mut erased = 0;
         while let Some((kind, mut page)) = pages.next(target).await? {
             count(page.ids.len());
             page.ids.retain(|id| self.children.binary_search(&self.hasher.hash_one((kind, id.as_str()))).is_err());

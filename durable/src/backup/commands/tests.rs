@@ -125,7 +125,8 @@ impl<'a> Mover<DurableError> for Bench<'a> {
     }
 
     async fn stream(&self, _: &Held, target: &&'a Ids, _: &[String], _: bool) -> Answer<(Pulled, Tally)> {
-        let (mut pulled, mut tally) = (Pulled::default(), Tally::default());
+        let mut pulled = Pulled::default();
+        let mut tally = Tally::default();
         for id in self.old.0.borrow().iter() {
             self.request(|_| target.0.borrow_mut().insert(id.clone()))?;
             pulled.add("kind", 1, &[""; 0]);
@@ -144,7 +145,8 @@ impl<'a> Mover<DurableError> for Bench<'a> {
 fn a_move_releases_only_a_whole_copy_and_reports_a_remaining_mark() {
     let mut outcomes = BTreeSet::new();
     for failing in 0.. {
-        let (old, new) = (Ids::of(&["a", "b"]), Ids::of(&["b", "leftover"]));
+        let old = Ids::of(&["a", "b"]);
+        let new = Ids::of(&["b", "leftover"]);
         let (control, is_released, halves, now) = Default::default();
         let bench = Bench { old: &old, new: &new, control, is_released, failing, halves, now };
         let moved = move_store(&bench, &bench).now_or_never().unwrap().map_err(|error| error.to_string());

@@ -140,7 +140,8 @@ impl Decade {
     fn dates(&self, day: usize, month: usize, weekday: usize) -> Dates {
         let needs_both = DAYS[day].0.starts_with('*') || WEEKDAYS[weekday].0.starts_with('*');
         let matching = Self::midnights(&self.span).enumerate().filter(|(n, _)| {
-            let (day, weekday) = (self.days[day][*n], self.weekdays[weekday][*n]);
+            let day = self.days[day][*n];
+            let weekday = self.weekdays[weekday][*n];
             self.months[month][*n] && if needs_both { day && weekday } else { day || weekday }
         });
         let text = format!("{} {} {}", DAYS[day].0, MONTHS[month].0, WEEKDAYS[weekday].0);
@@ -176,7 +177,8 @@ impl Zone<'_> {
             [] if is_fixed => {
                 let nearest =
                     |step: i64| (1_i64..).map(|n| reading + n * step).find(|it| !self.instants(*it).is_empty());
-                let (before, after) = (nearest(-60).unwrap(), nearest(60).unwrap());
+                let before = nearest(-60).unwrap();
+                let after = nearest(60).unwrap();
                 if after - before - 60 <= 3 * HOUR { self.instants(after) } else { shown }
             }
             _ => shown,
@@ -241,7 +243,8 @@ fn compare(names: &[&str], year: i16, seed: u64) {
             Zone { name, rules: rules.clone(), offsets, random: ChaCha8Rng::from_rng(&mut random), compared: 0 };
 
         // Each form of a date, through all ten years. The first expression is `* * *`.
-        let (month, weekday) = (random.random_range(0..8), random.random_range(0..8));
+        let month = random.random_range(0..8);
+        let weekday = random.random_range(0..8);
         zone.compare(&Times::once(daily), &decade.dates(0, 0, 0), decade.span.clone());
         for n in 0..8 {
             let dates = decade.dates(1 + n, 1 + (n + month) % 8, 1 + (n + weekday) % 8);
@@ -254,7 +257,8 @@ fn compare(names: &[&str], year: i16, seed: u64) {
 
         // Each form of a time, in the hours around each change of the clocks, and around one other instant.
         for moment in moments {
-            let (span, hour) = (moment - 2 * HOUR..moment + 3 * HOUR + 1, random.random_range(0..7));
+            let span = moment - 2 * HOUR..moment + 3 * HOUR + 1;
+            let hour = random.random_range(0..7);
             let dates = Dates { text: "* * *".into(), midnights: Decade::midnights(&span).collect() };
             for (n, times) in all_times.iter().enumerate() {
                 zone.compare(&times[(n + hour) % 7], &dates, span.clone());
@@ -283,7 +287,8 @@ fn each_form_matches_the_reference_in_unusual_zones() {
 
 #[test]
 fn each_form_matches_the_reference_in_some_zones() {
-    let (names, mut random) = (all_zones(), ChaCha8Rng::seed_from_u64(3));
+    let names = all_zones();
+    let mut random = ChaCha8Rng::seed_from_u64(3);
     // The database lists changes up to 2037, and has rules for later ones.
     compare(&[(); 6].map(|()| names[random.random_range(0..names.len())].as_str()), 2033, 3);
 }

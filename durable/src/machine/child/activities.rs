@@ -183,7 +183,8 @@ fn is_under_way(pending: &Pending) -> bool {
 
 impl Draft {
     fn advance_activities(&mut self, claims: &mut Claims, step: &mut Step<'_>) {
-        let (is_behind, changes) = (self.is_behind_with_results(step), self.record.changes() + 1);
+        let is_behind = self.is_behind_with_results(step);
+        let changes = self.record.changes() + 1;
         self.record.change_if(|record| claims.advance(record, is_behind, changes, step));
         let due_ms = self.record.pending.values().filter(|it| is_under_way(it)).map(Pending::due_ms).min();
         self.advanced = (self.record.changes(), due_ms.unwrap_or(u64::MAX));
@@ -194,7 +195,9 @@ impl Claims {
     /// Advances all activities, and returns whether any has changed. New attempts wait for this count of `changes`.
     fn advance(&mut self, record: &mut Record, is_behind: bool, changes: u64, step: &mut Step<'_>) -> bool {
         let wall_ms = step.now.wall_ms;
-        let (mut ready, mut running, mut has_changed) = (Vec::new(), LiteMap::new_vec(), false);
+        let mut ready = Vec::new();
+        let mut running = LiteMap::new_vec();
+        let mut has_changed = false;
         for (&request, pending) in record.pending.iter_mut().filter(|(_, pending)| is_under_way(pending)) {
             let is_due = pending.due_ms() <= wall_ms;
             // An attempt whose write has outlasted its deadline is taken back after that write.
@@ -218,14 +221,16 @@ impl Claims {
                 Some(permit) => {
                     let attempt = pending.begin_attempt(&policy, step);
                     self.written.push(Claim { request, attempt, permit, changes });
-                    (*running, has_changed) = (*running + 1, true);
+                    *running += 1;
+                    has_changed = true;
                 }
                 None => {
                     if !pending.awaits_next_host(step) {
                         pending.queue(wall_ms);
                     }
                     if let Some(at_ms) = step.last_look_ms().filter(|at_ms| *at_ms < pending.retry.at_ms) {
-                        (pending.retry.at_ms, has_changed) = (at_ms, true);
+                        pending.retry.at_ms = at_ms;
+                        has_changed = true;
                     }
                     *running = usize::MAX;
                 }
@@ -260,7 +265,8 @@ impl Pending {
             }
             // Rule 55: an attempt without a result by its deadline has failed, and may have taken effect.
             self.wait_until(self.retry.at_ms);
-            (self.perhaps, self.error) = (true, "its node has not reported a result in time".to_owned());
+            self.perhaps = true;
+            self.error = "its node has not reported a result in time".to_owned();
             self.add_notice(true, step);
         }
         // Rule 60: a cancelled activity gets no further attempt.
@@ -301,7 +307,8 @@ impl Pending {
         step.note(Note::Request(self.name.clone(), Mishap::RunnerLost, format!("its key is `{key}`")));
         self.abandoned_ms = self.retry.at_ms;
         self.wait_until(wall_ms);
-        (self.perhaps, self.error) = (true, "its node has ended or is cut off".to_owned());
+        self.perhaps = true;
+        self.error = "its node has ended or is cut off".to_owned();
         self.add_notice(true, step);
     }
 
@@ -313,7 +320,8 @@ impl Pending {
 
     fn begin_attempt(&mut self, policy: &Policy, step: &mut Step<'_>) -> AttemptId {
         let attempt = step.random() as AttemptId;
-        (self.stage, self.retry.at_ms) = (Stage::Running(attempt), step.now.wall_ms + millis(policy.timeout + GRACE));
+        self.stage = Stage::Running(attempt);
+        self.retry.at_ms = step.now.wall_ms + millis(policy.timeout + GRACE);
         self.retry.attempts += 1;
         let me = step.shared.runners.me.filter(|_| step.shared.settings.mark >= Mark::Six);
         self.runner = me.map(|id| self.runner_from(id, step));
@@ -329,7 +337,8 @@ impl Pending {
     fn queue(&mut self, wall_ms: u64) {
         if self.retry.at_ms <= wall_ms {
             let latest_ms = wall_ms.midpoint(self.until_ms).max(wall_ms + LOOK_AGAIN_MS.0).min(self.until_ms);
-            (self.stage, self.retry.at_ms) = (Stage::Queued, self.look_again_ms(wall_ms).min(latest_ms));
+            self.retry.at_ms = self.look_again_ms(wall_ms).min(latest_ms);
+            self.stage = Stage::Queued;
         }
     }
 
@@ -352,7 +361,8 @@ impl Pending {
         }
         // Rule 64: all attempts have the key that was stored with the turn.
         let key = self.key().cloned().unwrap_or_default();
-        let (activity, number) = (self.request.clone(), self.retry.attempts);
+        let activity = self.request.clone();
+        let number = self.retry.attempts;
         step.permits_mut().under_way.insert(attempt);
         step.permits_mut().spend(&mut permit);
         let launch = Launch { request, attempt, permit, activity, key, number, deadline_ms: self.retry.at_ms };

@@ -39,7 +39,8 @@ impl Draft {
 
     /// Takes the reply to a message. Returns false if the record has no room for it yet.
     pub(super) fn replied(&mut self, number: u64, reply: Bytes, step: &Step<'_>) -> bool {
-        let (fits, growth) = (self.has_room_for_result(&reply, step), Pending::growth(&reply));
+        let fits = self.has_room_for_result(&reply, step);
+        let growth = Pending::growth(&reply);
         let Some(id) = self.ask(number) else { return true };
         if fits && let Some(ask) = self.record.change().pending.get_mut(&id) {
             ask.end(Ok(reply), step.now.wall_ms);
@@ -52,7 +53,8 @@ impl Draft {
     /// Ends the ask whose message gets no further delivery. Returns false if the child awaits no reply to it.
     pub(super) fn give_ask_up(&mut self, number: u64, error: &str, perhaps: bool, step: &mut Step<'_>) -> bool {
         let Some(ask) = self.ask(number).and_then(|id| self.record.change().pending.get_mut(&id)) else { return false };
-        (ask.error, ask.perhaps) = (error.to_owned(), perhaps);
+        ask.error = error.to_owned();
+        ask.perhaps = perhaps;
         ask.end(Err(FailureKind::Failed), step.now.wall_ms);
         step.note(Note::Request(ask.name.clone(), Mishap::AskFailed, error.to_owned()));
         true

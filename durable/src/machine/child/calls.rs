@@ -64,7 +64,8 @@ impl Child {
 
     /// Answers a call whose key has an outcome.
     pub(super) fn repeat(&mut self, call: Call, outcome: Outcome, first: Option<Identity>, step: &mut Step<'_>) {
-        let (owner, caller) = (first.and_then(|it| it.1?.principal), call.origin.as_ref().and_then(|it| it.principal));
+        let owner = first.and_then(|it| it.1?.principal);
+        let caller = call.origin.as_ref().and_then(|it| it.principal);
         if owner.zip(caller).is_some_and(|(owner, caller)| owner != caller) {
             let text = "its key was used for another principal: give each principal keys of its own";
             let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: false };

@@ -30,7 +30,8 @@ impl Draft {
     /// Adds the removal of some of those rows to the write that begins: a page more than the write appends, so that a
     /// busy log cannot outgrow its trimming. Their keys are known, so this needs no read.
     pub(super) fn remove_trimmed(&mut self, step: &Step<'_>) {
-        let (index, most) = (&mut self.record.upkeep().rows, step.sizes().page + self.layers.appended());
+        let index = &mut self.record.upkeep().rows;
+        let most = step.sizes().page + self.layers.appended();
         let mut names = Vec::new();
         for (log, bounds) in &mut index.logs {
             let end = bounds.first.min(bounds.cleaned.saturating_add((most - names.len()) as u64));
@@ -52,7 +53,8 @@ impl Draft {
 
     /// Takes one step with the page that the store has returned for [`Draft::rows_to_clean`].
     pub(super) fn clean(&mut self, select: &Select, page: Page, step: &Step<'_>) {
-        let (now_ms, is_current) = (step.expiry_ms(), *select == self.rows_to_clean());
+        let now_ms = step.expiry_ms();
+        let is_current = *select == self.rows_to_clean();
         self.record.change().rows.clean_at_ms = Some(now_ms);
         if *select != Select::Expiring {
             let Page { entries, last } = page.under(select, step.sizes().page, self.layers.changes());

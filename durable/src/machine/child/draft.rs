@@ -77,7 +77,9 @@ pub(super) struct Stored {
 
 impl Stored {
     pub(super) fn of(record: &Record, version: Option<Version>, changes: u64, step: &Step<'_>) -> Self {
-        let (state, sent, backlog) = (record.state.clone(), record.outbox.next, record.backlog());
+        let state = record.state.clone();
+        let sent = record.outbox.next;
+        let backlog = record.backlog();
         Self {
             version,
             changes,
@@ -304,7 +306,8 @@ impl Draft {
     ) {
         self.complete_orders(&mut turn.orders, step);
         let bytes = |record: &Record| record.state.as_ref().map(|state| state.bytes.clone());
-        let (is_observed, is_audited) = (step.shared.config.is_observed, step.shared.config.is_audited());
+        let is_observed = step.shared.config.is_observed;
+        let is_audited = step.shared.config.is_audited();
         let observed = (is_observed || is_audited).then(|| (bytes(&self.record), turn.orders.clone()));
         self.apply_turn(turn, step);
         self.throttle(step);
@@ -333,7 +336,8 @@ impl Draft {
     }
 
     fn apply_turn(&mut self, Turn { state, orders }: Turn, step: &mut Step<'_>) {
-        let (deletes, next) = (orders.contains(&Order::Delete), self.record.outbox.next);
+        let deletes = orders.contains(&Order::Delete);
+        let next = self.record.outbox.next;
         let erases = || orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
         let ends_events = deletes && (erases() || !step.kind().keep_events.is_zero());
         let record = self.record.change();

@@ -22,7 +22,8 @@ impl Draft {
         if self.rows_to_erase(names).iter().any(|key| self.layers.get(key).is_none()) {
             return None;
         }
-        let (outbox, mut orders) = (&self.record.outbox, vec![Order::Delete]);
+        let outbox = &self.record.outbox;
+        let mut orders = vec![Order::Delete];
         if self.record.spilled.is_none() {
             orders.extend(outbox.messages.keys().chain(outbox.parked.keys()).copied().map(Order::DropMessage));
         }

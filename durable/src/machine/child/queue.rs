@@ -39,7 +39,8 @@ pub(in crate::machine) struct Call {
 
 impl Call {
     pub(in crate::machine) fn new(id: CallId, request: Request, now: Time) -> Self {
-        let (size, deadline) = (request.size(), now + Duration::from_millis(request.wait_ms.into()));
+        let size = request.size();
+        let deadline = now + Duration::from_millis(request.wait_ms.into());
         let last_deadline = deadline + Duration::from_millis(request.spare_ms.into());
         let Request { op, batch, post, is_strict, origin, principal, must_exist, .. } = request;
         let (has_queued, arrived, has_run, applied) = Default::default();
@@ -175,7 +176,8 @@ impl Child {
     }
 
     pub(super) fn too_slow(&self) -> Refusal {
-        let (calls, pace) = (self.queue.len(), self.pace);
+        let calls = self.queue.len();
+        let pace = self.pace;
         overloaded(format!("{calls} calls wait for it, and each takes {pace:.0?}: send fewer, or use more children"))
     }
 
@@ -221,7 +223,8 @@ impl Child {
     /// Refuses the calls whose deadlines have passed. If such a call has already run, its effects stay in the in-memory
     /// record.
     pub(super) fn expire_calls(&mut self, step: &mut Step<'_>) {
-        let (now, refusal) = (step.now.time, self.expiry());
+        let now = step.now.time;
+        let refusal = self.expiry();
         self.queue.retain(|call| {
             let is_alive = call.deadline > now;
             if !is_alive {

@@ -55,7 +55,8 @@ impl Child {
         let draft = self.draft.as_ref().filter(|draft| draft.record.spilled.is_some());
         let (Some(draft), Some(running)) = (draft, &mut self.running) else { return event };
         let Event::Ran(ran) = event else { return event };
-        let (mut names, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut keys = BTreeSet::new();
         let orders = if let Ran::Done { orders, .. } = &ran { &orders[..] } else { &[] };
         for order in orders {
             match order {
@@ -79,7 +80,8 @@ impl Child {
 
     /// The result that was kept back, once the child can go on with it.
     pub(super) fn release(&mut self, step: &Step<'_>) -> Option<Ran> {
-        let (running, most) = (self.running.as_ref()?, 2 * step.sizes().record);
+        let running = self.running.as_ref()?;
+        let most = 2 * step.sizes().record;
         let held = running.held.as_ref()?;
         let instead = match &self.draft {
             Some(draft) if !running.is_outdated && held.is_ready(draft) => None,
@@ -145,7 +147,8 @@ impl Child {
         if wanted.is_none() && !draft.window.is_filled {
             wanted = draft.next_items(&self.deliveries, step).or_else(|| draft.next_messages(&self.deliveries, step));
         }
-        (draft.window.is_filled, draft.window.has_read_ahead) = (wanted.is_none(), wanted.is_some());
+        draft.window.is_filled = wanted.is_none();
+        draft.window.has_read_ahead = wanted.is_some();
         wanted
     }
 
@@ -170,7 +173,8 @@ impl Child {
         if draft.window.lanes.values().any(is_stuck) {
             draft.record.touch();
         }
-        (draft.advanced.1, draft.window.is_filled) = (0, false);
+        draft.advanced.1 = 0;
+        draft.window.is_filled = false;
         self.deliveries.look_again();
         if let Err(refusal) = result {
             step.note(Note::Unreadable(refusal));
@@ -271,7 +275,9 @@ impl Draft {
     /// The read for an agenda with due items whose window is half empty. The last few alarms and requests are read
     /// before their time, so that the queues can return to the head.
     fn next_items(&self, deliveries: &Deliveries, step: &Step<'_>) -> Option<Wanted> {
-        let (spilled, sizes, wall_ms) = (self.record.spilled.as_ref()?, step.sizes(), step.now.wall_ms);
+        let spilled = self.record.spilled.as_ref()?;
+        let sizes = step.sizes();
+        let wall_ms = step.now.wall_ms;
         let has_few = spilled.alarms.saturating_add(spilled.requests) <= sizes.window as u64 / 4;
         let waits = |item: &Item| match item {
             Item::Lane(to, lane) => !deliveries.goes_to(to) && lane.retry().wait_ms(wall_ms) == 0,
@@ -309,12 +315,15 @@ impl Draft {
     }
 
     fn messages_for(&self, is_failing: bool, deliveries: &Deliveries, step: &Step<'_>) -> Option<Wanted> {
-        let (messages, sizes) = (&self.record.outbox.messages, step.sizes());
+        let messages = &self.record.outbox.messages;
+        let sizes = step.sizes();
         let is_due = |lane: &Lane| lane.is_failing == is_failing && lane.retry().wait_ms(step.now.wall_ms) == 0;
         let mut lanes: Vec<_> =
             self.window.lanes.iter().filter(|(to, it)| is_due(it) && !deliveries.goes_to(to)).collect();
         lanes.sort_by_key(|(_, lane)| lane.at_ms);
-        let (mut asks, mut empty, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut asks = Vec::new();
+        let mut empty = Vec::new();
+        let mut bytes = 0;
         for (to, lane) in lanes {
             let listed = || lane.numbers.iter().filter(|number| !self.is_gone(**number));
             let before = bytes;
@@ -341,7 +350,8 @@ impl Draft {
     fn take_named(&mut self, keys: &[Bytes], page: Page, mut held: Option<&mut Held>) -> Result<(), Refusal> {
         let mut rows = page.entries.into_iter().peekable();
         for key in keys {
-            let (stored, name) = (rows.next_if(|row| row.key == *key), key.slice(PREFIX..));
+            let stored = rows.next_if(|row| row.key == *key);
+            let name = key.slice(PREFIX..);
             // Rule 24: a write may have changed the row since the read left.
             let row = self.layers.changes().rev().find_map(|layer| layer.get(key)).cloned().unwrap_or(stored);
             if !self.knows(&name) && self.record.rows.key(&name).as_ref() == Some(key) {

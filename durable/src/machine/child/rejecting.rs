@@ -61,7 +61,8 @@ impl Draft {
         if !sent.is_rejected() {
             return;
         }
-        let (to, error) = (sent.to.clone(), sent.error.clone().unwrap_or_default());
+        let to = sent.to.clone();
+        let error = sent.error.clone().unwrap_or_default();
         let has_room = self.may_use_rows(step) || self.record.outbox.rejected_size() <= allowance(step);
         if has_room && self.record.outbox.parked_len() <= step.sizes().parked {
             return step.note(Note::Parked(to, error));

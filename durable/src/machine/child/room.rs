@@ -59,7 +59,8 @@ impl Draft {
             return Ok(());
         }
         self.check_format(turn, step).map_err(TooLarge::Record)?;
-        let (own, limit) = (self.check_turn(turn, call, step)?, claimant.limit(step));
+        let own = self.check_turn(turn, call, step)?;
+        let limit = claimant.limit(step);
         if matches!(claimant, Claimant::Outside) {
             self.check_length(turn, step).map_err(TooLarge::Record)?;
         }
@@ -170,7 +171,8 @@ impl Draft {
         let growth = Pending::growth(output);
         if self.may_spill(step) {
             // Rule 39: replies arrive even while no turn may begin, up to a record's size beyond the limit of turns.
-            let (size, sizes) = (self.unwritten.0, step.sizes());
+            let size = self.unwritten.0;
+            let sizes = step.sizes();
             return growth == 0 || size < sizes.unwritten || size + growth <= sizes.unwritten + sizes.record;
         }
         let limit = if self.has_large_result() { Claimant::Explanation.limit(step) } else { 2 * step.sizes().record };
@@ -199,7 +201,8 @@ impl Draft {
         let orders = turn.orders.iter().map(Order::size).sum::<usize>();
         let reply = call
             .map_or(0, |(key, outcome)| outcome.size() + if let CallKey::Named(name) = key { name.len() } else { 0 });
-        let (own, limit) = (state + names + orders + reply + 4 * ENTRY, step.sizes().record);
+        let own = state + names + orders + reply + 4 * ENTRY;
+        let limit = step.sizes().record;
         if own <= limit {
             return Ok(own);
         }
@@ -218,7 +221,8 @@ impl Draft {
 
     /// Names the largest part of the record, and how to make it smaller.
     fn largest_part(&self, step: &Step<'_>) -> String {
-        let (record, kind) = (&self.record, step.kind().name);
+        let record = &self.record;
+        let kind = step.kind().name;
         let fewer_keys = if step.shared.settings.has_rows {
             "upgrade or forget the nodes that do not speak protocol 5, so that keys move to rows".to_owned()
         } else {

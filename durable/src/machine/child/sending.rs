@@ -47,7 +47,8 @@ impl Child {
         if !draft.may_deliver() {
             return;
         }
-        let (mut queues, asks) = (draft.queues(&self.deliveries), draft.asks());
+        let mut queues = draft.queues(&self.deliveries);
+        let asks = draft.asks();
         for queue in &mut queues {
             queue.truncate(queue.iter().take_while(|(_, sent)| !is_over(sent)).count());
         }
@@ -114,9 +115,10 @@ impl Draft {
         let keep_ms =
             |sent: &Sent| sent.until_ms.saturating_sub(step.expiry_ms()).saturating_mul(2).max(millis(SENDER_KEPT));
         let (number, first) = queue[0];
-        let (from, may_park) =
-            (Receiver { kind: step.kind().name.into(), id: step.address.id.clone() }, self.may_extend(step));
-        let (is_ask, mut bytes) = (asks.contains(&number), first.size());
+        let from = Receiver { kind: step.kind().name.into(), id: step.address.id.clone() };
+        let may_park = self.may_extend(step);
+        let is_ask = asks.contains(&number);
+        let mut bytes = first.size();
         let mut batch = Batch {
             more: Vec::new(),
             keep_ms: keep_ms(first),
@@ -133,7 +135,8 @@ impl Draft {
                 break;
             }
             batch.more.push((number, sent.message.clone()));
-            (batch.is_ask, batch.keep_ms) = (asks.contains(&number), batch.keep_ms.max(keep_ms(sent)));
+            batch.is_ask = asks.contains(&number);
+            batch.keep_ms = batch.keep_ms.max(keep_ms(sent));
         }
         Delivery {
             to: first.to.clone(),
@@ -149,7 +152,8 @@ impl Draft {
         for (_, sent) in self.record.upkeep().outbox.messages.range_mut(from..).filter(|(_, sent)| sent.until_ms == 0) {
             let keep_keys = kind_of(&sent.to, step).map_or(Duration::ZERO, |kind| kind.keep_keys);
             let kept = if has_rows { SENDER_KEPT_IN_ROWS } else { SENDER_KEPT.max(keep_keys) };
-            (sent.since_ms, sent.until_ms) = (step.now.wall_ms, step.expiry_ms().saturating_add(millis(kept / 2)));
+            sent.since_ms = step.now.wall_ms;
+            sent.until_ms = step.expiry_ms().saturating_add(millis(kept / 2));
         }
     }
 
@@ -164,7 +168,8 @@ impl Draft {
         let has_many = !self.may_spill(step) && self.record.outbox.messages.len() > step.sizes().explained;
         reached!(Explained, if has_many);
         let is_explained = !has_many && self.has_room_for(&error, step);
-        let (wall_ms, outbox) = (step.now.wall_ms, &mut self.record.change().outbox);
+        let wall_ms = step.now.wall_ms;
+        let outbox = &mut self.record.change().outbox;
         let Some(sent) = outbox.messages.get_mut(&number) else { return };
         let age_ms = wall_ms.saturating_sub(sent.since_ms);
         let is_lasting = parking::refusal_parks(kind_of(&sent.to, step), sent.retry.attempts, age_ms);

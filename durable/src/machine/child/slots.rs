@@ -100,7 +100,8 @@ impl Deliveries {
     /// take turns, and retries come last. One slot goes to a retry, so that a busy sender still retries.
     pub(super) fn sort(&mut self, queues: &mut [Queue<'_>], step: &Step<'_>) {
         let in_slots = || self.under_way.values().filter(|flight| flight.silent_at > step.now.time);
-        let (taken, has_retry) = (in_slots().count(), in_slots().any(|flight| flight.is_retry));
+        let taken = in_slots().count();
+        let has_retry = in_slots().any(|flight| flight.is_retry);
         self.taken = taken;
         queues.sort_by_key(|queue| match is_retry(queue) {
             false => (false, u64::from(Some(&queue[0].1.to) <= self.last.as_ref())),
@@ -113,7 +114,8 @@ impl Deliveries {
 
     /// Whether the limits for silent deliveries allow one more.
     fn has_room(&self, is_retry: bool, step: &Step<'_>) -> bool {
-        let (slots, most_bytes) = (step.sizes().deliveries, RECORDS * step.sizes().record);
+        let slots = step.sizes().deliveries;
+        let most_bytes = RECORDS * step.sizes().record;
         let fits = |load: Load, parts: usize| load.count < slots * PER_SLOT / parts && load.bytes < most_bytes / parts;
         let has_memory = self.all.count < slots || !step.is_over_budget;
         has_memory && fits(self.all, 1) && (!is_retry || fits(self.retries, 2))
@@ -137,9 +139,11 @@ impl Deliveries {
         let last = delivery.batch.more.last().unwrap_or(&delivery.first).0;
         let flight = Flight { silent_at: step.now.time + SILENCE, last, bytes, is_retry: is_retry(queue) };
         for load in std::iter::once(&mut self.all).chain(flight.is_retry.then_some(&mut self.retries)) {
-            (load.count, load.bytes) = (load.count + 1, load.bytes + bytes);
+            load.count += 1;
+            load.bytes = load.bytes + bytes;
         }
-        (self.taken, self.overhead) = (self.taken + 1, self.all.count * step.sizes().delivery);
+        self.taken += 1;
+        self.overhead = self.all.count * step.sizes().delivery;
         reached!(Silent, if self.all.count > step.sizes().deliveries);
         if !flight.is_retry && (self.taken >= step.sizes().deliveries || !self.has_room(false, step)) {
             self.last = Some(delivery.to.clone());
@@ -150,9 +154,11 @@ impl Deliveries {
     pub(super) fn end(&mut self, receiver: &Receiver, step: &Step<'_>) {
         let Some(flight) = self.under_way.remove(receiver) else { return };
         for load in std::iter::once(&mut self.all).chain(flight.is_retry.then_some(&mut self.retries)) {
-            (load.count, load.bytes) = (load.count - 1, load.bytes - flight.bytes);
+            load.count -= 1;
+            load.bytes = load.bytes - flight.bytes;
         }
-        (self.taken, self.overhead) = (self.taken.saturating_sub(1), self.all.count * step.sizes().delivery);
+        self.taken = self.taken.saturating_sub(1);
+        self.overhead = self.all.count * step.sizes().delivery;
         // Looking takes a pass over the outbox, so a child with many receivers lets some receipts gather first.
         self.may_begin |= self.taken <= step.sizes().deliveries / 2;
         self.looks_at.get_or_insert(step.now.time + SILENCE);

@@ -79,7 +79,8 @@ impl Draft {
 
     /// Counts the rows that an order adds to the next write. Rule 39: a small order may change large requests.
     pub(super) fn count_rows(&mut self, order: &Order) {
-        let (pending, rewritten) = (&self.record.pending, |request: &Pending| ITEM_ROWS + request.size());
+        let pending = &self.record.pending;
+        let rewritten = |request: &Pending| ITEM_ROWS + request.size();
         match order {
             Order::Send { .. } | Order::SetAlarm { .. } | Order::Request(..) => self.unwritten.0 += ITEM_ROWS,
             Order::Cancel(key) => {
@@ -132,11 +133,13 @@ impl Draft {
 
     /// Takes the messages that are gone out of their lanes, and adds the new ones.
     fn update_lanes(&mut self, step: &mut Step<'_>) {
-        let (mut lanes, wall_ms) = (std::mem::take(&mut self.window.lanes), step.now.wall_ms);
+        let mut lanes = std::mem::take(&mut self.window.lanes);
+        let wall_ms = step.now.wall_ms;
         for lane in lanes.values_mut() {
             // A receiver that has had its turn goes behind the others.
             if lane.numbers.first().is_some_and(|first| self.is_gone(*first)) {
-                (lane.at_ms, lane.is_failing) = (wall_ms, false);
+                lane.at_ms = wall_ms;
+                lane.is_failing = false;
             }
             lane.numbers.retain(|number| !self.is_gone(*number));
         }
@@ -157,7 +160,8 @@ impl Draft {
         for lane in lanes.values_mut() {
             let first = lane.numbers.first().and_then(|first| self.record.outbox.messages.get(first));
             if let Some(failed) = first.filter(|sent| sent.retry.attempts > 0) {
-                (lane.at_ms, lane.is_failing) = (failed.retry.at_ms, true);
+                lane.at_ms = failed.retry.at_ms;
+                lane.is_failing = true;
             }
         }
         self.window.lanes = lanes;
@@ -165,7 +169,8 @@ impl Draft {
 
     /// Makes the rows of the window hold exactly these items.
     fn store_items(&mut self, items: Vec<Item>, step: &mut Step<'_>) {
-        let (mut earlier, mut bytes) = (std::mem::take(&mut self.window.rows), 0);
+        let mut earlier = std::mem::take(&mut self.window.rows);
+        let mut bytes = 0;
         for item in items {
             let name = item.name();
             let old = earlier.remove(&name).flatten();
@@ -178,7 +183,8 @@ impl Draft {
             self.replace_rows(old.as_ref(), None, step);
             self.window.rows.insert(name, None);
         }
-        (self.unwritten.0, self.window.changed_bytes) = (self.unwritten.0.max(bytes), 0);
+        self.unwritten.0 = self.unwritten.0.max(bytes);
+        self.window.changed_bytes = 0;
     }
 
     /// Returns the size of the new value.
@@ -213,19 +219,23 @@ impl Draft {
 
     /// Drops the items from memory that are beyond the window. Their rows are up to date.
     fn evict(&mut self, needed: &[Bytes], deliveries: &Deliveries, step: &Step<'_>) {
-        let (mut kept, sizes) = (BTreeSet::from_iter(needed.iter().cloned()), step.sizes());
+        let mut kept = BTreeSet::from_iter(needed.iter().cloned());
+        let sizes = step.sizes();
         let last_under_way = |item: &Item| if let Item::Lane(to, _) = item { deliveries.last_to(to) } else { None };
         for (agenda, mut items) in self.window.agendas() {
             let unread = self.record.spilled.as_ref().and_then(|spilled| spilled.agendas.get(&agenda));
             items.sort_by_cached_key(|(place, item)| (last_under_way(item).is_some(), place.clone()));
-            let (mut count, mut bytes, mut message_bytes) = (0, 0, 0);
+            let mut count = 0;
+            let mut bytes = 0;
+            let mut message_bytes = 0;
             for (place, item) in items {
                 let last = last_under_way(item);
                 if last.is_none() && agenda != Agenda::Running {
                     if count >= sizes.window || bytes >= sizes.rows || unread.is_some_and(|unread| place >= *unread) {
                         continue;
                     }
-                    (count, bytes) = (count + 1, bytes + item.size());
+                    count += 1;
+                    bytes = bytes + item.size();
                 }
                 kept.insert(place.1);
                 let Item::Lane(_, lane) = item else { continue };
@@ -262,7 +272,8 @@ impl Draft {
 
     /// When the items need the child awake: those in memory, and those in rows.
     fn queues_due_ms(&self, step: &Step<'_>) -> u64 {
-        let (Record { alarms, pending, outbox, spilled, .. }, wall_ms) = (&*self.record, step.now.wall_ms);
+        let Record { alarms, pending, outbox, spilled, .. } = &*self.record;
+        let wall_ms = step.now.wall_ms;
         // Rule 34: once the shard has ended, no delivery from here is to come.
         let wait_ms = if step.is_hosted { Schedule::resend_ms } else { Schedule::wait_ms };
         let unread = spilled.as_deref().into_iter().flat_map(|Spilled { agendas, .. }| agendas);

@@ -45,7 +45,8 @@ impl Retry {
     }
 
     pub(super) fn failed(&mut self, error: StoreError, step: &Step<'_>) {
-        (self.failure, self.repeats_at) = (Some(error), Some(step.now.time + pause(self.failures)));
+        self.failure = Some(error);
+        self.repeats_at = Some(step.now.time + pause(self.failures));
         self.failures += 1;
     }
 
@@ -89,7 +90,8 @@ impl Child {
     pub(super) fn begin_load(&mut self, reserved: usize, step: &mut Step<'_>) {
         invariant!(self.wants_room(), "a child gets room that it does not need");
         let request = Request::Read(Read { key: step.shared.config.key(step.address), known: None }, reserved);
-        (self.reserved, self.trips) = (reserved, self.trips + 1);
+        self.reserved = reserved;
+        self.trips += 1;
         let trip = self.trip.insert(Trip { request, retry: Retry::default() });
         // Two nodes that host the child at once could otherwise keep discarding each other's work.
         match self.conflicts.checked_sub(2) {
@@ -138,7 +140,8 @@ impl Child {
         match trip.retry.repeats(is_awaited, step) {
             Some(true) => trip.send(step),
             Some(false) => {
-                (self.trip, self.reserved) = (None, 0);
+                self.trip = None;
+                self.reserved = 0;
                 self.discard_draft();
                 self.wake = None;
             }
@@ -160,14 +163,16 @@ impl Child {
             // Rule 10: a failed read never gives the default state. Only `Loaded::Absent` does.
             Err(error) => return self.trip_failed(error, step),
         };
-        (self.trip, self.reserved) = (None, 0);
+        self.trip = None;
+        self.reserved = 0;
         if self.draft.as_ref().is_none_or(|draft| draft.stored.version != version) {
             self.discard_draft();
             let Some(record) = self.read_record(body, step) else { return };
             self.draft.insert(Draft::new(record, version, step)).stored.publish(Vec::new(), step);
             self.deliveries.look_again();
         }
-        (self.verified, self.has_new_due) = (self.trips, true);
+        self.verified = self.trips;
+        self.has_new_due = true;
         self.release_answers(step);
     }
 
@@ -214,20 +219,24 @@ impl Child {
             Written::Unknown(error) => self.trip_failed(error, step),
             Written::Conflict => {
                 step.note(Note::Conflict);
-                (self.trip, self.conflicts) = (None, self.conflicts + 1);
+                self.trip = None;
+                self.conflicts += 1;
                 self.discard_draft();
             }
             Written::Done => {
                 if let (Some(Trip { request: Request::Write(write), .. }), Some(draft)) =
                     (self.trip.take(), &mut self.draft)
                 {
-                    (draft.stored, draft.unwritten.1, self.conflicts) = (write.1, 0, 0);
+                    draft.stored = write.1;
+                    draft.unwritten.1 = 0;
+                    self.conflicts = 0;
                     draft.layers.end_write(step.sizes().rows);
                     // Rule 21: events go out only after their write.
                     if !write.2.is_empty() {
                         draft.stored.publish(write.2, step);
                     }
-                    (self.verified, self.has_new_due) = (self.trips, true);
+                    self.verified = self.trips;
+                    self.has_new_due = true;
                     self.release_answers(step);
                     self.deliveries.look_again();
                 }
@@ -251,7 +260,8 @@ impl Child {
         if let Some(running) = &mut self.running {
             running.is_outdated = true;
         }
-        let (waiting, queued) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.queue));
+        let waiting = std::mem::take(&mut self.waiting);
+        let queued = std::mem::take(&mut self.queue);
         for call in waiting.into_iter().map(|waiting| waiting.call).chain(queued).rev() {
             self.run_again(call);
         }
@@ -264,7 +274,8 @@ impl Child {
 /// Whether the shard has ended here, and the record has messages that are ready before it is due. Rule 34: such a record
 /// is written as due, so that the first scan of the next host resends them.
 fn delays_next_host(draft: &Draft, step: &Step<'_>) -> bool {
-    let (Record { outbox, spilled, .. }, wall_ms) = (&*draft.record, step.now.wall_ms);
+    let Record { outbox, spilled, .. } = &*draft.record;
+    let wall_ms = step.now.wall_ms;
     let is_ready = |retry: Schedule| retry.wait_ms(wall_ms) == 0;
     !step.is_hosted
         && match spilled {
@@ -292,7 +303,8 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     let spilled_head = draft.spill(needed, deliveries, step);
     draft.weigh(spilled_head.as_ref(), step);
     let record = spilled_head.as_ref().unwrap_or(&draft.record);
-    let (version, expected) = (Version(step.random().to_le_bytes()), draft.stored.version);
+    let version = Version(step.random().to_le_bytes());
+    let expected = draft.stored.version;
     // The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one row, so they are
     // written together.
     let row = match record.row(draft.may_extend(step), step.lag_ms()) {
@@ -306,7 +318,8 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     }
     let stored = Stored::of(record, row.is_some().then_some(version), draft.record.changes(), step);
     let (puts, removals) = draft.layers.begin_write(stored.version);
-    (draft.unwritten, draft.has_acknowledged) = ((0, draft.unwritten.0), false);
+    draft.unwritten = (0, draft.unwritten.0);
+    draft.has_acknowledged = false;
     // Rule 70: the index changes in the same write as the state.
     let index = Index::change(&draft.stored.index, &draft.record.index);
     let head = Write { key: step.shared.config.key(step.address), expected, version, row };

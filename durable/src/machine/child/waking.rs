@@ -116,7 +116,8 @@ impl Draft {
 
     /// The work that has been due for longest; `Some(None)` for a clean-up.
     fn first_due(&self, step: &Step<'_>) -> Option<Option<Task>> {
-        let (record, wall_ms) = (&self.record, step.now.wall_ms);
+        let record = &self.record;
+        let wall_ms = step.now.wall_ms;
         let alarms = record.alarms.iter().map(|(name, alarm)| (alarm.at_ms, Some(Task::Alarm(name.clone()))));
         let report = record.outbox.next_report(wall_ms).map(|(at_ms, number)| (at_ms, Some(Task::Report(number))));
         let clean = record.rows.clean_at_ms.map(|at_ms| (at_ms.saturating_add(step.lag_ms()), None));
@@ -186,7 +187,8 @@ impl Child {
     /// repeated if it fails, hangs or kills the node. That write also keeps a child with a stale record from firing an
     /// alarm.
     fn claim(&mut self, step: &mut Step<'_>) -> Option<Wake> {
-        let (draft, wall_ms) = (self.draft.as_mut()?, step.now.wall_ms);
+        let draft = self.draft.as_mut()?;
+        let wall_ms = step.now.wall_ms;
         draft.record.due_ms(0).into_iter().chain(draft.stored.due_ms).find(|due_ms| *due_ms <= wall_ms)?;
         draft.skip_reports();
         draft.time_asks_out(step);

@@ -5,7 +5,8 @@ use crate::requests::Rate;
 fn only_the_maintenance_of_a_backup_ends_by_itself() {
     let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
     for (reason, later) in [(Maintenance::Backup, None), (Maintenance::Restore, Some(Maintenance::Restore))] {
-        let (mut node, mut control) = (Controller::new("h", String::new()).unwrap(), Control::default());
+        let mut node = Controller::new("h", String::new()).unwrap();
+        let mut control = Control::default();
         control.begin_maintenance(1, reason);
         node.written(at(0), Version([1; 16]), control.clone());
         control.hold_maintenance(1, reason);
@@ -79,7 +80,8 @@ fn a_control_record_keeps_its_bytes() {
     let keep_keys = BTreeMap::from([("cart".to_owned(), 60_000)]);
     let control =
         Control { format: 3, clock_ms: 7, doubted_ms: 5, writer: "n1#9".to_owned(), keep_keys, ..Control::default() };
-    let (control, path) = (control.for_move(11), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin"));
+    let control = control.for_move(11);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, control.row().body).unwrap();
     }
@@ -88,8 +90,8 @@ fn a_control_record_keeps_its_bytes() {
 
 #[test]
 fn kinds_are_stored_only_from_protocol_6() {
-    let (mut control, path) =
-        (Control::default(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-kinds.bin"));
+    let mut control = Control::default();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-kinds.bin");
     for (mark, kind) in [(Mark::Rows, "early"), (Mark::Six, "cart")] {
         control.raise(mark);
         control.add_kinds(&[kind]);
@@ -119,7 +121,8 @@ fn limits_keep_their_bytes() {
 
 #[test]
 fn a_node_restores_dropped_limits_but_not_lifted_ones() {
-    let (now, mut lifted) = (Now { time: Time::ZERO, wall_ms: 0 }, limited());
+    let now = Now { time: Time::ZERO, wall_ms: 0 };
+    let mut lifted = limited();
     lifted.change_limits("pay", |it| *it = Limits::default());
     let dropped = Control { limits: Overrides::default(), ..limited() };
     for (next, is_restored) in [(dropped, true), (lifted, false)] {

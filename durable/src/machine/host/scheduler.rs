@@ -107,7 +107,8 @@ impl Scheduler {
             self.usage.change(before, after);
             self.kinds[kind].usage.change(before, after);
         });
-        (self.ticks[index], self.idle[index]) = (stripe.ticks.first(), stripe.idle.first());
+        self.ticks[index] = stripe.ticks.first();
+        self.idle[index] = stripe.idle.first();
         self.reads.append(&mut stripe.shared.reads);
         self.fetches.append(&mut stripe.shared.fetches);
         self.writes.append(&mut stripe.shared.writes);
@@ -147,7 +148,8 @@ impl Scheduler {
             self.grant_room(cx);
             self.let_sleep(0, 0, cx);
             self.scan(cx);
-            let (Self { reads, fetches, writes, .. }, effects) = (&mut *self, &mut *cx.effects);
+            let Self { reads, fetches, writes, .. } = &mut *self;
+            let effects = &mut *cx.effects;
             effects.extend(std::iter::from_fn(|| reads.next(config)).map(|(to, batch)| Effect::Load(to, batch)));
             effects.extend(std::iter::from_fn(|| fetches.next(config)).map(|(to, batch)| Effect::Fetch(to, batch)));
             effects.extend(std::iter::from_fn(|| writes.next(config)).map(|(to, batch)| Effect::Write(to, batch)));
@@ -164,7 +166,8 @@ impl Scheduler {
         let scan = |kind: &Kind| {
             kind.scanner.deadline(now).filter(|at| *at > now.time || Self::may_scan(now, kind, &host.config))
         };
-        let (scan, permit) = (self.kinds.iter().filter_map(scan).min(), lock(&host.permits).deadline());
+        let scan = self.kinds.iter().filter_map(scan).min();
+        let permit = lock(&host.permits).deadline();
         self.ticks.iter().chain(&self.idle).copied().chain([timer, scan, permit]).flatten().min()
     }
 
@@ -193,7 +196,8 @@ impl Scheduler {
         for shard in shards {
             let instances = &mut self.kinds[kind].instances[usize::from(shard)];
             *instances = if begins { *instances + 1 } else { *instances - 1 };
-            let (is_hosted, stripe) = (*instances > 0, host.config.stripe(shard));
+            let is_hosted = *instances > 0;
+            let stripe = host.config.stripe(shard);
             cx.permits().set_hosted(kind, shard, is_hosted);
             self.visit(host, stripe, |it| it.set_hosted(kind, shard, is_hosted, is_stand_in.then_some(begins)));
             if !begins {
@@ -242,7 +246,8 @@ impl Scheduler {
     }
 
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
-        let (host, now) = (cx.host, cx.now.time);
+        let host = cx.host;
+        let now = cx.now.time;
         if host.signals.tick_at() <= now {
             host.signals.plan_tick(None);
         }
@@ -255,7 +260,8 @@ impl Scheduler {
     /// Takes or refuses a call while the node is near a limit.
     pub(super) fn call(&mut self, address: &Address, id: CallId, request: Request, cx: &mut Context<'_>) {
         let host = cx.host;
-        let (config, kind) = (&host.config, self.kinds[address.kind].usage);
+        let config = &host.config;
+        let kind = self.kinds[address.kind].usage;
         let waiting = host.stripe(address.shard).child(address).map(|child| child.waiting_bytes());
         let has_share = self.usage.admits(&kind, waiting.unwrap_or(0), config);
         let may_add_sender = waiting.is_none() && request.batch.is_none() && !matches!(request.op, Op::Settle(_));
@@ -288,7 +294,8 @@ impl Scheduler {
         // These displace idle children only. Busy ones need their room to work them off.
         let notes = NOTE_BYTES * self.kinds.iter().map(|kind| kind.timers.len() + kind.backlogs.len()).sum::<usize>();
         loop {
-            let (budget, usage) = (cx.host.config.budget, self.usage);
+            let budget = cx.host.config.budget;
+            let usage = self.usage;
             let has_room = usage.awake + children <= budget.children && usage.bytes + bytes <= budget.bytes;
             let is_full = !has_room || usage.bytes + notes > budget.bytes;
             let may_sleep = |at: Time| at <= cx.now.time || is_full;
@@ -307,8 +314,8 @@ impl Scheduler {
             if !host.stripe(address.shard).child(&address).is_some_and(|child| child.wants_room()) {
                 continue;
             }
-            let (guess, may_reserve) =
-                (self.kinds[address.kind].record_guess, self.usage.reserved < sizes.loading * sizes.record);
+            let guess = self.kinds[address.kind].record_guess;
+            let may_reserve = self.usage.reserved < sizes.loading * sizes.record;
             reached!(Loading, if !may_reserve);
             let may_load = may_reserve && {
                 self.let_sleep(0, guess, cx);
@@ -393,7 +400,8 @@ impl Scheduler {
     }
 
     fn scan(&mut self, cx: &mut Context<'_>) {
-        let (now, config) = (cx.now, &cx.host.config);
+        let now = cx.now;
+        let config = &cx.host.config;
         for index in 0..self.kinds.len() {
             self.kinds[index].scanner.check_clock(now);
             let kind = &self.kinds[index];

@@ -128,7 +128,8 @@ impl Stripe {
     pub(super) fn set_hosted(&mut self, kind: usize, shard: u8, is_hosted: bool, stands_in: Option<bool>) {
         let shard = self.shard(kind, shard);
         invariant!(stands_in != Some(shard.has_stand_in), "a stand-in begins and ends in turn");
-        (shard.is_hosted, shard.has_stand_in) = (is_hosted, stands_in.unwrap_or(shard.has_stand_in));
+        shard.is_hosted = is_hosted;
+        shard.has_stand_in = stands_in.unwrap_or(shard.has_stand_in);
     }
 
     /// Wakes a child if it sleeps. A call passes its [`is_brief`](crate::wire::Request::is_brief).
@@ -147,11 +148,15 @@ impl Stripe {
     /// Passes an event to an awake child, and updates the stripe's counters and queues to match the child's new state.
     pub(super) fn pass(&mut self, address: &Address, event: Event, is_over_budget: bool, cx: &mut Context<'_>) {
         self.now = cx.now.or_later(self.now);
-        let (now, permits, first_effect) = (self.now, &cx.host.permits, cx.effects.len());
+        let now = self.now;
+        let permits = &cx.host.permits;
+        let first_effect = cx.effects.len();
         let shard = &mut self.shards[address.kind][self.shared.config.place_in_stripe(address.shard)];
-        let (is_hosted, stands_in) = (shard.is_hosted, shard.has_stand_in);
+        let is_hosted = shard.is_hosted;
+        let stands_in = shard.has_stand_in;
         let Some(child) = shard.children.get_mut(&address.id) else { return };
-        let (before, wanted_room) = (Usage::of(child), child.wants_room());
+        let before = Usage::of(child);
+        let wanted_room = child.wants_room();
         let mut step = Step {
             now,
             address,
@@ -216,7 +221,8 @@ impl Stripe {
         if !std::mem::replace(&mut self.is_marked, true) {
             signals.mark(self.index);
         }
-        let (Shared { config, reads, fetches, writes, needs_scheduler, .. }, total) = (&self.shared, &self.total);
+        let Shared { config, reads, fetches, writes, needs_scheduler, .. } = &self.shared;
+        let total = &self.total;
         if signals.is_tight.get() || total.current.has_outgrown(&total.reported, config) {
             return Urgency::Now;
         }
@@ -238,6 +244,8 @@ impl Stripe {
             let Tally { current, reported } = &mut self.kinds[kind];
             report(kind, std::mem::replace(reported, *current), *current);
         }
-        (self.total.reported, self.is_marked, self.shared.needs_scheduler) = (self.total.current, false, false);
+        self.total.reported = self.total.current;
+        self.is_marked = false;
+        self.shared.needs_scheduler = false;
     }
 }

@@ -28,7 +28,8 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn of(child: &Child) -> Self {
-        let (bytes, busy) = (child.bytes(), usize::from(!child.is_idle()));
+        let bytes = child.bytes();
+        let busy = usize::from(!child.is_idle());
         let sending = busy * usize::from(child.is_settled());
         Self {
             awake: 1,

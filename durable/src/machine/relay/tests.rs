@@ -19,9 +19,16 @@ fn relay(page: usize) -> Relay {
         handles_rejections: false,
         activities: Vec::new(),
     };
-    let (kinds, sizes) = (vec![kind("j", Some(2)), kind("k", None)], Sizes { page, ..Sizes::REAL });
-    let (budget, profile) = (Budget::default(), Profile::default());
-    Relay::new(Config { kinds, budget, profile, sizes, is_observed: false, skips_audit: false })
+    let kinds = vec![kind("j", Some(2)), kind("k", None)];
+    let sizes = Sizes { page, ..Sizes::REAL };
+    Relay::new(Config {
+        kinds,
+        budget: Budget::default(),
+        profile: Profile::default(),
+        sizes,
+        is_observed: false,
+        skips_audit: false,
+    })
 }
 
 fn first(kind: &str, id: &str, bytes: usize, retry_ms: u64) -> First {
@@ -99,7 +106,8 @@ fn an_undecodable_message_waits_as_long_as_a_message_from_a_child() {
     for (kind, attempts, minutes, parks) in
         [(0, 20, 59, false), (0, 20, 60, true), (0, 0, DAY, true), (1, 20, 14 * DAY, false), (1, 20, 15 * DAY, true)]
     {
-        let (now, message) = (Now { wall_ms: minutes * 60_000, ..NOW }, InboxMessage { attempts, ..<_>::default() });
+        let now = Now { wall_ms: minutes * 60_000, ..NOW };
+        let message = InboxMessage { attempts, ..<_>::default() };
         let change = relay(9).judge(now, kind, &[message], &fates).unwrap();
         assert!(matches!(change, InboxChange::Fail { retry_ms, .. } if retry_ms <= now.wall_ms + 300_000));
         assert_eq!(passed(&fates, &change), parks.then_some(1), "{change:?} after {minutes} minutes");

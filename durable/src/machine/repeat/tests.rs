@@ -26,7 +26,8 @@ impl Caller for Node {
 /// Repeats a request whose attempts get these refusals, and then time out. Returns the error and the time taken.
 fn fail(timeout: Duration, maintenance: Option<Maintenance>, refusals: &[(Why, bool)]) -> (DurableError, Duration) {
     let request = Request::new("child".parse().unwrap(), Op::Delete { key: CallKey::Named("key".into()) });
-    let (mut node, mut refusals) = (Node(Time::ZERO, maintenance), refusals.iter().copied());
+    let mut node = Node(Time::ZERO, maintenance);
+    let mut refusals = refusals.iter().copied();
     let mut repeat = Repeat::new(&node, 0, &request, timeout);
     let error = loop {
         let pause = match repeat.next(&node) {

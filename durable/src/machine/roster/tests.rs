@@ -8,7 +8,8 @@ fn node(name: &str) -> NodeId {
 fn view(members: &str, is_locked: bool) -> View {
     let seat = |word: &str| {
         let weight = u32::from(!word.contains(":barred"));
-        let (is_upgraded, is_failing) = (!word.contains(":old"), word.contains(":failing"));
+        let is_upgraded = !word.contains(":old");
+        let is_failing = word.contains(":failing");
         (node(&word[..1]), Seat { weight, share: 0, is_upgraded, is_failing })
     };
     View { seats: members.split(' ').map(seat).collect(), is_locked }
@@ -22,7 +23,8 @@ fn lasting_choice(roster: &mut Roster, view: &View, shard: &str, placed: &Placed
 
 #[test]
 fn a_stand_in_serves_only_while_the_host_cannot() {
-    let (on, stand_in) = (|name| Placed::On(node(name)), |name| Server::StandIn(node(name)));
+    let on = |name| Placed::On(node(name));
+    let stand_in = |name| Server::StandIn(node(name));
     for (members, is_locked, placed, expected) in [
         ("a b", false, on("a"), Server::Shard),
         ("a:old b", false, on("a"), Server::Shard),
@@ -39,7 +41,8 @@ fn a_stand_in_serves_only_while_the_host_cannot() {
         ("b:old c:barred", false, Placed::Nowhere, Server::Missing),
         ("a b", true, Placed::Undeclared, Server::Missing),
     ] {
-        let (mut roster, view) = (Roster::default(), view(members, is_locked));
+        let mut roster = Roster::default();
+        let view = view(members, is_locked);
         for shard in 0..32 {
             assert_eq!(
                 lasting_choice(&mut roster, &view, &format!("s{shard}"), &placed),
@@ -69,7 +72,9 @@ fn a_stand_in_is_the_node_on_which_the_shard_will_start() {
 
 #[test]
 fn a_move_neither_begins_nor_interrupts_a_stand_in() {
-    let (mut roster, shard, mut server) = (Roster::default(), "s".parse().unwrap(), Server::Missing);
+    let mut roster = Roster::default();
+    let shard = "s".parse().unwrap();
+    let mut server = Server::Missing;
     for (ms, members, host, stand_in, deadline) in [
         (0, "a", None, None, Some(200)),
         (199, "a", None, None, Some(200)),
@@ -80,7 +85,8 @@ fn a_move_neither_begins_nor_interrupts_a_stand_in() {
         (700, "a:failing b", None, Some("b"), None),
         (710, "a:failing b", Some("b"), None, None),
     ] {
-        let (now, placed) = (Time::from_millis(ms), host.map(node).map_or(Placed::Nowhere, Placed::On));
+        let now = Time::from_millis(ms);
+        let placed = host.map(node).map_or(Placed::Nowhere, Placed::On);
         server = roster.choose(now, &view(members, false), &shard, &placed, &server);
         assert_eq!(
             (server.node().map(NodeId::as_str), roster.deadline(now)),

@@ -28,7 +28,8 @@ pub(super) struct Offer {
 impl World {
     /// The order that starts an activity. `script` handles its result.
     pub(super) fn activity(&mut self, script: Script, wall_ms: u64) -> Order {
-        let (name, id) = (self.pick(&POLICIES).name, self.unique());
+        let name = self.pick(&POLICIES).name;
+        let id = self.unique();
         // Some activities share a key, so that one cancellation meets several.
         let key = Target::Outside(self.pick(&[0, id, id]).to_string().into());
         let until_ms = wall_ms + self.pick(&[20 * SECOND, 100 * DAY]);
@@ -38,8 +39,10 @@ impl World {
     /// The order that makes a message to this child an ask.
     pub(super) fn ask(&mut self, to: &Address, wall_ms: u64, waits_long: bool) -> Order {
         let span = if waits_long { 2 * MINUTE } else { self.pick(&[SECOND, 2 * MINUTE]) };
-        let (name, until_ms) = (self.setting.config.kinds[to.kind].name, wall_ms + span);
-        let (mut script, target) = (self.draw_script(to, 0), Target::Child(to.id.clone(), 0));
+        let name = self.setting.config.kinds[to.kind].name;
+        let until_ms = wall_ms + span;
+        let mut script = self.draw_script(to, 0);
+        let target = Target::Child(to.id.clone(), 0);
         // Replies pile up behind one whose handler fails.
         script.panics += u32::from(self.chance(30));
         Order::Request(self.unique().into(), Pending::new(name, self.message(script), target, wall_ms, until_ms).into())

@@ -42,7 +42,9 @@ impl World {
 
     /// Returns a backup and its digest.
     fn read_all(&mut self) -> (Backup, u64) {
-        let (ledger, mut parts, mut digest) = (self.ledger.clone(), BTreeMap::new(), 0_u64);
+        let ledger = self.ledger.clone();
+        let mut parts = BTreeMap::new();
+        let mut digest = 0_u64;
         for address in self.setting.children.clone() {
             digest = digest.wrapping_add(self.digest(&address).unwrap_or(0));
             parts.extend(self.snapshot(&address).map(|part| (address, part.encode())));
@@ -70,7 +72,9 @@ impl World {
     }
 
     fn terms(&self, boot: Boot) -> Terms {
-        let (now, settings, config) = (self.clock(boot), self.nodes[&boot].host.settings(), &self.setting.config);
+        let now = self.clock(boot);
+        let settings = self.nodes[&boot].host.settings();
+        let config = &self.setting.config;
         Terms {
             wall_ms: now.wall_ms,
             expiry_ms: settings.expiry_ms(now),
@@ -90,7 +94,8 @@ impl World {
     /// Imports a child, or erases the child if there is no part.
     pub(super) fn write_child(&mut self, address: &Address, part: Option<&Bytes>) {
         let boot = self.any_node().unwrap();
-        let (terms, key) = (self.terms(boot), self.setting.config.key(address));
+        let terms = self.terms(boot);
+        let key = self.setting.config.key(address);
         let present = self.store.record(&key).map_or(Present::Absent, |record| Present::Found(record.into()));
         let random = &mut || self.random.random::<u128>();
         let steps = match part {
@@ -98,7 +103,8 @@ impl World {
             None => vec![terms.erase(present, random)],
         };
         for (row, puts, index) in steps {
-            let (expected, version) = (self.store.version(&key), Version(self.random.random()));
+            let expected = self.store.version(&key);
+            let version = Version(self.random.random());
             let head = Write { key: key.clone(), expected, version, row };
             self.store.write(&RowWrite { puts, index, ..head.into() });
             self.check_index(address.kind);
@@ -109,8 +115,11 @@ impl World {
     /// Exports a child that may be at work, in tiny parts. Returns `None` if the export gives up. Otherwise the parts
     /// must hold the child as it was when their head was read.
     pub(super) fn export(&mut self, address: &Address) -> Option<()> {
-        let (boot, key) = (self.any_node()?, self.setting.config.key(address));
-        let (mut terms, mut rows, mut start) = (self.terms(boot), Vec::new(), Mark::first(self.store.version(&key)?));
+        let boot = self.any_node()?;
+        let key = self.setting.config.key(address);
+        let mut terms = self.terms(boot);
+        let mut rows = Vec::new();
+        let mut start = Mark::first(self.store.version(&key)?);
         terms.sizes.record = self.pick(&[40, 400]);
         loop {
             let (version, whole) = self.store.version(&key).zip(self.snapshot(address))?;
@@ -138,7 +147,8 @@ impl World {
     fn snapshot(&self, address: &Address) -> Option<Part> {
         let key = self.setting.config.key(address);
         let (head, version) = self.store.record(&key).zip(self.store.version(&key))?;
-        let (mut rows, mut next) = (Vec::new(), Some(Bytes::new()));
+        let mut rows = Vec::new();
+        let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let read = |select| RowRead { key: key.clone(), select, limit: usize::MAX, value_bytes: Some(usize::MAX) };
             let entries = head.rows_from(&from).into_iter().flat_map(|it| self.store.rows[&key].read(&read(it)));

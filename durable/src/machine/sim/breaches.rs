@@ -40,8 +40,12 @@ const BREACHES: &[(&str, Breach)] = &[
     }),
     ("room", |it| {
         let outbox = &it.call(vec![send("b", 0)]).store().head.outbox;
-        let (to, sender) = (outbox.messages[&0].to.clone(), outbox.sender);
-        let delivery = Delivery { to, sender, first: (0, Bytes::new()), batch: Batch::default() };
+        let delivery = Delivery {
+            to: outbox.messages[&0].to.clone(),
+            sender: outbox.sender,
+            first: (0, Bytes::new()),
+            batch: Batch::default(),
+        };
         let receipt = Receipt { applied: 0, stop: Some((Stop::Refused, "full".to_owned())), reply: None };
         (0..5).for_each(|_| it.world.ledger.receipt(&delivery, &receipt));
     }),
@@ -159,12 +163,17 @@ impl Forger {
     fn new() -> Self {
         let mut world = World::new(0, false);
         let setting = &mut world.setting;
-        (setting.config, setting.children) = (config(), vec![address("a"), address("b")]);
-        (setting.has_rows, setting.has_wrong_clocks, setting.is_held_back) = (true, false, false);
-        (setting.config.sizes.record, setting.config.sizes.queues) = (6_000, 1_000);
+        setting.config = config();
+        setting.children = vec![address("a"), address("b")];
+        setting.has_rows = true;
+        setting.has_wrong_clocks = false;
+        setting.is_held_back = false;
+        setting.config.sizes.record = 6_000;
+        setting.config.sizes.queues = 1_000;
         setting.config.kinds[0].activities = POLICIES.into();
         setting.config.is_observed = true;
-        (world.ledger, world.weather.store_latency) = (Ledger::new(setting), 2);
+        world.ledger = Ledger::new(setting);
+        world.weather.store_latency = 2;
         world.message(Script::default());
         let head = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
         Self { world, head, turns: Vec::new() }
@@ -205,7 +214,10 @@ impl Forger {
     }
 
     fn store_attempt(&mut self) -> &mut Self {
-        self.head.pending.values_mut().for_each(|it| (it.stage, it.retry.at_ms) = (Stage::Running(7), EPOCH_MS + HOUR));
+        self.head.pending.values_mut().for_each(|it| {
+            it.stage = Stage::Running(7);
+            it.retry.at_ms = EPOCH_MS + HOUR;
+        });
         self.store()
     }
 
@@ -234,7 +246,8 @@ impl Forger {
     }
 
     fn store_with(&mut self, edit: impl FnOnce(&mut RowWrite)) {
-        let (expected, version) = (self.world.store.version(&key()), Version(self.world.random.random()));
+        let expected = self.world.store.version(&key());
+        let version = Version(self.world.random.random());
         let mut write = Write { key: key(), expected, version, row: self.head.row(true, 0) }.into();
         edit(&mut write);
         self.world.ledger.writing(version, std::mem::take(&mut self.turns), true, EPOCH_MS);

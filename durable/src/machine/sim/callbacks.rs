@@ -136,7 +136,8 @@ impl World {
             }
             _ => known.clone(),
         };
-        (known.tried_at, known.panics) = (self.now, known.panics.saturating_sub(1));
+        known.tried_at = self.now;
+        known.panics = known.panics.saturating_sub(1);
         self.ledger.occupied(&address, self.now, script.takes);
 
         let log = self.ledger.data[state as usize].log.clone();
@@ -166,7 +167,8 @@ impl World {
     }
 
     fn proceed(&mut self, callback: Callback) {
-        let (boot, address) = (callback.boot, callback.address.clone());
+        let boot = callback.boot;
+        let address = callback.address.clone();
         let Some(select) = callback.reads.last().cloned() else {
             self.busy_until = self.busy_until.max(self.now + callback.script.takes);
             return self.after(callback.script.takes, move |world| {
@@ -196,7 +198,8 @@ impl World {
             let times = if script.panics > HOPELESS { 8 } else { 1 };
             return Ran::Failed("it has panicked or hung, as its script says. ".repeat(times));
         }
-        let (next, wall_ms) = (self.ledger.data.len() as Stamp, self.clock(boot).wall_ms);
+        let next = self.ledger.data.len() as Stamp;
+        let wall_ms = self.clock(boot).wall_ms;
         let mut orders = Vec::new();
         match work {
             Work::Query(_) => return Ran::Done { state: None, orders, reply: stamped(state, 0) },
@@ -231,7 +234,8 @@ impl World {
             Some(span) => Order::SetAlarm { name, at_ms: wall_ms + span },
             None => Order::CancelAlarm(name),
         }));
-        let (kind, payload) = (self.setting.config.kinds[address.kind].clone(), stamped(next, script.bytes));
+        let kind = self.setting.config.kinds[address.kind].clone();
+        let payload = stamped(next, script.bytes);
         if script.publishes {
             let kept_until_ms = wall_ms + millis(kind.keep_keys.max(kind.keep_events));
             orders.push(Order::Publish { event: self.metered(boot, &address, &payload), kept_until_ms });

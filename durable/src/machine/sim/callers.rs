@@ -57,7 +57,8 @@ impl World {
     pub(super) fn call(&mut self, to: &Address, op: impl FnOnce(CallKey) -> Op) {
         let Some(from) = self.any_node() else { return };
         let (number, key) = self.nodes.get_mut(&from).unwrap().numbers.begin(to);
-        let (op, is_strict) = (op(key), self.chance(20));
+        let op = op(key);
+        let is_strict = self.chance(20);
         let purpose = Purpose::Call(number, self.ledger.asked(self.now, to, &op));
         let is_brief = matches!(op, Op::Erase { .. });
         self.begin(from, to.clone(), Request { is_strict, is_brief, ..Request::new(to.id.clone(), op) }, purpose);
@@ -109,7 +110,9 @@ impl World {
             // The node's step may have further effects, which precede its next input.
             Next::Fail(error) => return self.after(0, |world| world.conclude(errand, Err(error))),
         };
-        let (id, kind, request) = (self.unique(), errand.to.kind, window.stamp(&errand.request));
+        let id = self.unique();
+        let kind = errand.to.kind;
+        let request = window.stamp(&errand.request);
         if let Some((holder, latency)) = self.any_holder(&errand.to).zip(self.network_latency()) {
             self.after(latency, move |world| world.input(holder, Input::Call(kind, id, request)));
         }

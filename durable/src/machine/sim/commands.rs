@@ -127,7 +127,8 @@ struct Restoring<'a, 'w>(&'a Operator<'w>, &'a Backup);
 
 impl Restorer<DurableError> for Restoring<'_, '_> {
     fn import(&self, _: &Held) -> impl Future<Output = Answer<Tally>> {
-        let (mut world, mut tally) = (self.0.world(), Tally::default());
+        let mut world = self.0.world();
+        let mut tally = Tally::default();
         for (address, part) in &self.1.parts {
             let kind = world.setting.config.kinds[address.kind].name;
             world.write_child(address, Some(part));

@@ -26,7 +26,8 @@ impl World {
     /// Fills a record with a large state, messages to several children, and large results whose handlers fail at first.
     pub(super) fn fill_record(&mut self, hot: Address) -> u64 {
         self.scatter(20, 5 * SECOND, move |world| {
-            let (record, has_requests) = (world.setting.config.sizes.record, world.setting.has_requests);
+            let record = world.setting.config.sizes.record;
+            let has_requests = world.setting.has_requests;
             // Without rows a receiver would keep a large reply in its head for a day.
             let has_rows = world.setting.has_rows && !world.setting.is_held_back;
             let reply_bytes = if has_rows { record / 5 * 4 } else { 0 };
@@ -49,7 +50,8 @@ impl World {
     /// A child asks seven others. Their large replies arrive while its writes fail, so only the first few find room.
     pub(super) fn gather_replies(&mut self) -> u64 {
         self.weather.store_latency = self.pick(&[2, 20]);
-        let (asker, reply_bytes) = (self.any_child(), self.setting.config.sizes.record / 5 * 4);
+        let asker = self.any_child();
+        let reply_bytes = self.setting.config.sizes.record / 5 * 4;
         let others: Vec<_> = self.setting.children.iter().filter(|it| **it != asker).take(7).cloned().collect();
         for to in others {
             let sends = vec![(to, Script { takes: 3 * SECOND, reply_bytes, ..Script::default() })];
@@ -64,7 +66,8 @@ impl World {
     pub(super) fn jam_outbox(&mut self, hot: Address) -> u64 {
         let bytes = self.setting.config.sizes.record / 12;
         self.scatter(24, SECOND, move |world| {
-            let (from, to) = (world.any_child(), world.any_child());
+            let from = world.any_child();
+            let to = world.any_child();
             let sends = vec![(to, Script { bytes, panics: HOPELESS + 1_000, ..Script::default() })];
             let sends = vec![(hot.clone(), Script { bytes, sends, ..Script::default() })];
             world.run_script(&from, None, Script { sends, ..Script::default() });
@@ -76,7 +79,8 @@ impl World {
     /// excuse: their work must go on, and they must answer before the fault ends.
     pub(super) fn lasting_fault(&mut self, victim: &Address) {
         self.restart(10 * SECOND);
-        let (group, is_vacant) = (victim.shard / 64, self.chance(50));
+        let group = victim.shard / 64;
+        let is_vacant = self.chance(50);
         let is_stricken = |child: &Address| child == victim || is_vacant && child.shard / 64 == group;
         let (stricken, spared): (Vec<_>, Vec<_>) = self.setting.children.iter().cloned().partition(is_stricken);
         stricken.iter().for_each(|child| self.ledger.strike(child, self.now + 15 * MINUTE));

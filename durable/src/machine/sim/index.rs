@@ -36,7 +36,8 @@ impl World {
     /// Reindexes all children while they work, as `handle::searching` does.
     pub(super) fn reindex(&mut self) {
         for address in self.setting.children.clone() {
-            let (key, kind) = (self.setting.config.key(&address), &self.setting.config.kinds[address.kind]);
+            let key = self.setting.config.key(&address);
+            let kind = &self.setting.config.kinds[address.kind];
             let is_enabled = kind.index_version > 0 && !self.setting.is_held_back;
             let is_outdated = |head: &Record| head.index.as_ref().is_none_or(|index| index.version() != LATEST);
             let Some(head) = self.store.record(&key).filter(|head| is_enabled && is_outdated(head)) else { continue };
@@ -53,7 +54,8 @@ impl World {
         if config.kinds[kind].index_version == 0 {
             return;
         }
-        let (mut scan, mut is_outdated) = (Vec::new(), false);
+        let mut scan = Vec::new();
+        let mut is_outdated = false;
         for address in self.setting.children.iter().filter(|address| address.kind == kind) {
             let Some(Record { state: Some(state), index: stored, .. }) = self.store.record(&config.key(address)) else {
                 continue;
@@ -63,7 +65,8 @@ impl World {
             scan.extend(derived.map(|index| Hit { id: address.id.clone(), values: index.values().clone() }));
         }
         scan.sort_by_key(|hit| (hit.values["n"].clone(), hit.id.clone()));
-        let (mut next, mut found) = (Some(Search::range("n", 0..).limit(scan.len() / 2 + 1).partial()), Vec::new());
+        let mut next = Some(Search::range("n", 0..).limit(scan.len() / 2 + 1).partial());
+        let mut found = Vec::new();
         while let Some(search) = next {
             let read = search.read(config.kinds[kind].space.clone(), LATEST).unwrap();
             let page = search.page(self.store.index.search(&read), config, kind).unwrap();

@@ -25,10 +25,11 @@ impl World {
     pub(super) fn leave(&mut self, boot: Boot) {
         self.nodes.entry(boot).and_modify(|node| node.is_stopping = true);
         self.show_runners(boot);
-        let (moves_after, timeout) =
-            (self.pick(&[1, 300, 2 * SECOND, 6 * SECOND, MINUTE]), self.pick(&[3 * SECOND, 10 * SECOND]));
+        let moves_after = self.pick(&[1, 300, 2 * SECOND, 6 * SECOND, MINUTE]);
+        let timeout = self.pick(&[3 * SECOND, 10 * SECOND]);
         self.scatter(4, timeout, |world| {
-            let (child, runs) = (world.any_child(), vec![Script::default(); 2]);
+            let child = world.any_child();
+            let runs = vec![Script::default(); 2];
             world.run_script(&child, None, Script { runs, ..Script::default() });
         });
         self.after(moves_after, move |world| {
@@ -44,7 +45,8 @@ impl World {
             for attempt in interrupted {
                 let unknown = Err(ActivityError::unknown(attempt));
                 world.running.entry(attempt).and_modify(|(.., offer)| {
-                    (offer.attempted.result, offer.attempted.is_interrupted) = (unknown, true);
+                    offer.attempted.result = unknown;
+                    offer.attempted.is_interrupted = true;
                 });
                 world.end_attempt(attempt);
             }

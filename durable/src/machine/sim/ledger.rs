@@ -224,7 +224,8 @@ impl Ledger {
         let child = self.child(to);
         match (asked, answer) {
             (Asked::Query(first), Ok(Answer::Done(outcome))) => {
-                let (seen, states) = (outcome.reply().as_deref().map(stamp), &child.states[*first..]);
+                let seen = outcome.reply().as_deref().map(stamp);
+                let states = &child.states[*first..];
                 check!("linear", seen.is_none_or(|it| states.contains(&it)), "{to:?} shows {seen:?}, not {states:?}");
                 child.answered_queries += 1;
             }
@@ -299,7 +300,8 @@ impl Ledger {
         }
         for turn in &self.writes[&write.head.version].0 {
             let (Cause::Call(name, _) | Cause::Send(name, _)) = &turn.cause else { continue };
-            let (key, in_head) = (rows::call_key(&call_key(name)), record.keys.find(&call_key(name)));
+            let key = rows::call_key(&call_key(name));
+            let in_head = record.keys.find(&call_key(name));
             let in_row = record.rows.key(&key).filter(|key| is_kept(key) && !write.removals.contains(key));
             check!("keys", in_head.is_none() || in_row.is_none(), "{at:?} has {name:?} in its head and in a row");
         }
@@ -319,13 +321,15 @@ impl Ledger {
             let child = self.child(address);
             child.ended_events = child.ended_events.max(record.position().number);
         }
-        let (sizes, child) = (self.config.sizes, self.child(address));
+        let sizes = self.config.sizes;
+        let child = self.child(address);
         let state = record.state.as_ref().map_or(0, |state| stamp(&state.bytes));
         check!("linear", child.states.last() == Some(&state), "{address:?} stores the state {state} out of turn");
         check!("loss", child.alarms.len() == record.alarms.len(), "{address:?} stores the alarms {:?}", record.alarms);
 
         // A head with rows keeps a few keys, the entries of the nodes, and that of the running call.
-        let (keys, most_keys) = (record.keys.len(), sizes.keys / ENTRY + child.callers.len().min(sizes.callers) + 1);
+        let keys = record.keys.len();
+        let most_keys = sizes.keys / ENTRY + child.callers.len().min(sizes.callers) + 1;
         check!("growth", !has_rows || keys <= most_keys, "{address:?} writes {keys} keys with each call");
         check!("growth", head.size() <= 2 * sizes.record, "{address:?} has a head of {} bytes", head.size());
         check!("growth", !has_rows || head.queues_size() <= sizes.queues, "{address:?} writes long queues each time");
@@ -344,7 +348,8 @@ impl Ledger {
     }
 
     fn take_effect(&mut self, now: u64, address: &Address, turn: &Applied) {
-        let (keys_last, child) = (self.keys_last[address.kind], self.children.get_mut(address).unwrap());
+        let keys_last = self.keys_last[address.kind];
+        let child = self.children.get_mut(address).unwrap();
         let [before, after] = [&turn.before, &turn.after].map(|state| state.as_deref().map_or(0, stamp));
         check!("linear", child.states.last() == Some(&before), "{address:?} runs {:?} on an old state", turn.cause);
         child.states.push(after);
@@ -357,7 +362,8 @@ impl Ledger {
                 let is_new = replies.is_empty() || is_erased;
                 check!("once", is_new || now >= *since + keys_last, "{address:?} repeats {name:?}");
                 replies.push(turn.reply.as_ref().map(|reply| if reply == "found" { 0 } else { stamp(reply) }));
-                (call.has_run, *since) = (true, call.began);
+                call.has_run = true;
+                *since = call.began;
             }
             &Cause::Send(CallName::Numbered(sender, number), ref message) if turn.reply.is_some() => {
                 let letter = &self.letters[&(sender, number)];
@@ -369,9 +375,10 @@ impl Ledger {
                 let mut earlier = self.letters.range((sender, 0)..(sender, number)).map(|(_, letter)| letter);
                 let passed = earlier.find(|it| it.to == *address && !(it.has_effect || it.is_given_up || it.is_void));
                 check!("order", passed.is_none(), "{letter:?} passes {passed:?}");
-                self.letters
-                    .entry((sender, number))
-                    .and_modify(|it| (it.has_effect, it.reply) = (true, turn.reply.clone()));
+                self.letters.entry((sender, number)).and_modify(|it| {
+                    it.has_effect = true;
+                    it.reply = turn.reply.clone();
+                });
             }
             Cause::Alarm(name) => {
                 let at = child.alarms.remove(&stamp(name.as_bytes()));
@@ -401,11 +408,20 @@ impl Ledger {
             }
             Order::Request(id, pending) => self.requested(address, *id, pending, *next),
             Order::Send { kind, id, message } => {
-                let (to, script) = (self.address_of(&Receiver { kind: kind.clone(), id: id.clone() }), stamp(message));
-                let (from, (has_effect, reply, is_given_up, has_failed, is_void, crowded_out)) =
-                    (address.clone(), <_>::default());
-                let letter =
-                    Letter { from, to, script, has_effect, reply, is_given_up, has_failed, is_void, crowded_out };
+                let to = self.address_of(&Receiver { kind: kind.clone(), id: id.clone() });
+                let script = stamp(message);
+                let (has_effect, reply, is_given_up, has_failed, is_void, crowded_out) = <_>::default();
+                let letter = Letter {
+                    from: address.clone(),
+                    to,
+                    script,
+                    has_effect,
+                    reply,
+                    is_given_up,
+                    has_failed,
+                    is_void,
+                    crowded_out,
+                };
                 self.letters.insert(*next, letter);
                 self.child(address).outbox.insert(*next);
                 next.1 += 1;
@@ -424,7 +440,8 @@ impl Ledger {
         let parked = parked(record, table);
         check!("loss", parked.len() as u64 == record.outbox.parked_len(), "{address:?} miscounts parked messages");
         self.check_bound(address, &parked, &record.outbox.parked);
-        let (shown, oldest) = (record.outbox.backlog().parked_since_ms, parked.values().map(|it| it.since_ms).min());
+        let shown = record.outbox.backlog().parked_since_ms;
+        let oldest = parked.values().map(|it| it.since_ms).min();
         let is_shown = shown.is_some() == oldest.is_some() && shown <= oldest;
         check!("loss", is_shown, "{address:?} shows parked messages since {shown:?}, not {oldest:?}");
         let firsts = record.outbox.firsts().map(|(_, sent)| (sent, false, self.address_of(&sent.to)));
@@ -439,7 +456,8 @@ impl Ledger {
         child.outbox.retain(|key| {
             let letter = self.letters.get_mut(key).unwrap();
             if let Some(sent) = parked.get(&key.1) {
-                (letter.is_given_up, letter.has_failed) = (true, sent.has_failed);
+                letter.is_given_up = true;
+                letter.has_failed = sent.has_failed;
                 check!(
                     "once",
                     letter.is_void || !(letter.has_failed && letter.has_effect),
@@ -477,13 +495,20 @@ impl Ledger {
         let Child { states, replies, outbox, alarms, waiting, pending, advanced_at, .. } =
             backup.children[address].clone();
         for id in pending.keys() {
-            self.requests.entry(*id).and_modify(|it| (it.is_denied, it.is_restored) = (false, true));
+            self.requests.entry(*id).and_modify(|it| {
+                it.is_denied = false;
+                it.is_restored = true;
+            });
         }
         let child = self.child(address);
         child.states.extend(states.last());
         child.erased.extend(backup.children[address].erased.iter().cloned());
-        (child.pending, child.advanced_at) = (pending, advanced_at);
-        (child.replies, child.outbox, child.alarms, child.waiting) = (replies, outbox, alarms, waiting);
+        child.pending = pending;
+        child.advanced_at = advanced_at;
+        child.replies = replies;
+        child.outbox = outbox;
+        child.alarms = alarms;
+        child.waiting = waiting;
         self.letters.values_mut().for_each(|it| it.is_void |= it.from == *address || it.to == *address);
         self.disturbed(now + MINUTE);
     }

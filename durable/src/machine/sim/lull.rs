@@ -26,7 +26,8 @@ impl World {
     }
 
     fn check_due_heads(&self, since: u64) {
-        let (config, children) = (&self.setting.config, &self.setting.children);
+        let config = &self.setting.config;
+        let children = &self.setting.children;
         // A pass over the due records may last two intervals. Work that has found no room among the timers, or that was
         // stored during a fault, waits for the next pass.
         let pass = 2 * millis(config.profile.scan_every);
@@ -36,8 +37,8 @@ impl World {
             let (Some(due_ms), [holder]) = (due_ms, &self.holders[usize::from(address.shard / 64)][..]) else {
                 continue;
             };
-            let (due, healed) =
-                (due_ms.saturating_sub(EPOCH_MS), self.ledger.stricken_until(address).max(self.ledger.calm_at));
+            let due = due_ms.saturating_sub(EPOCH_MS);
+            let healed = self.ledger.stricken_until(address).max(self.ledger.calm_at);
             let allowed = SHORTEST + without_timer + if stands_in(*holder) { DEFERRAL } else { 0 };
             let limit = due.max(since).max(healed + pass) + allowed;
             check!("late", self.now <= limit, "{address:?} is due since {due}, and node {holder} has nothing to do");

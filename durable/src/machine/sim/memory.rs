@@ -42,7 +42,8 @@ impl World {
     pub(super) fn metered(&mut self, boot: Boot, address: &Address, payload: &[u8]) -> Bytes {
         let Some(node) = self.nodes.get_mut(&boot) else { return Bytes::copy_from_slice(payload) };
         let meter = node.memory.payloads.entry(address.clone()).or_default();
-        let (held, Sizes { unwritten, rows, record, .. }) = (meter.load(Relaxed), self.setting.config.sizes);
+        let held = meter.load(Relaxed);
+        let Sizes { unwritten, rows, record, .. } = self.setting.config.sizes;
         // The unwritten changes, the cache with a page that is being read, and one turn beyond each.
         check!("memory", held <= unwritten + 3 * rows + record, "{address:?} holds {held} bytes of events and rows");
         meter.fetch_add(payload.len(), Relaxed);
@@ -64,7 +65,8 @@ impl Memory {
                 self.waiting_bytes -= self.unanswered.remove(id).expect("a call is answered twice");
             }
         }
-        let (Config { budget, sizes, .. }, waiting) = (config, self.waiting_bytes);
+        let Config { budget, sizes, .. } = config;
+        let waiting = self.waiting_bytes;
         check!("memory", waiting <= budget.waiting_bytes + 2 * sizes.record, "calls of {waiting} bytes wait");
         let gauges = (0..config.kinds.len()).map(|kind| host.gauges(now, kind));
         let (awake, bytes) = gauges.fold((0, 0), |(awake, bytes), it| (awake + it.awake, bytes + it.bytes));

@@ -39,7 +39,8 @@ impl World {
     /// Lets the operator act at random moments within a span.
     pub(super) fn steer_activities(&mut self, span: u64) {
         if self.setting.has_requests {
-            let (acts, changes) = (self.pick(&[0, 0, 8]), self.pick(&[0, 0, 1, 3]));
+            let acts = self.pick(&[0, 0, 8]);
+            let changes = self.pick(&[0, 0, 1, 3]);
             self.scatter(acts, span, Self::expedite);
             self.scatter(changes, span, Self::change_limits);
         }
@@ -69,7 +70,8 @@ impl World {
         let groups = self.holders.iter().filter(|holders| holders.contains(&boot)).count() as u64;
         let Some(node) = self.nodes.get_mut(&boot) else { return };
         for (name, taken, _) in node.host.permits() {
-            let (limits, pace) = (node.host.settings().overrides(name), node.paces.entry(name).or_default());
+            let limits = node.host.settings().overrides(name);
+            let pace = node.paces.entry(name).or_default();
             if (pace.limits, pace.groups) != (limits, groups) {
                 *pace = Pace { limits, groups, earlier: taken as u64, began: Vec::new() };
             }

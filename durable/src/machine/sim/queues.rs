@@ -49,7 +49,8 @@ impl World {
         self.swell(&hot, other);
         self.scatter(if self.setting.has_requests { 6 } else { 0 }, 5 * SECOND, move |world| {
             let sends = (0..3).map(|_| (world.any_child(), Script::default())).collect();
-            let (runs, cancels) = (vec![Script::default(); 2], world.chance(15));
+            let runs = vec![Script::default(); 2];
+            let cancels = world.chance(15);
             world.run_script(&hot, None, Script { sends, asks: true, runs, cancels, ..Script::default() });
         });
         10 * SECOND
@@ -68,7 +69,8 @@ pub(super) fn check_items(address: &Address, head: &Record, table: &RowTable) {
     let items: Vec<_> = table.entries().filter_map(|row| head.item_in(row)).map(Result::unwrap).collect();
     let mut counted = Record::default();
     items.iter().for_each(|item| counted.move_out(item));
-    let (real, stored) = (counted.spilled.unwrap_or_default(), head.spilled.clone().unwrap_or_default());
+    let real = counted.spilled.unwrap_or_default();
+    let stored = head.spilled.clone().unwrap_or_default();
     let is_bounded =
         real.agendas.iter().all(|(agenda, first)| stored.agendas.get(agenda).is_some_and(|it| it <= first));
     check!("spill", real.counts() == stored.counts() && is_bounded, "{address:?} stores {stored:?} for {real:?}");

@@ -119,7 +119,8 @@ impl World {
 
     /// Checks that a stored head schedules the removal of its rows in time.
     fn check_clean_up(&self, address: &Address, record: &Record) {
-        let (config, clean_at) = (&self.setting.config, record.rows.clean_at_ms);
+        let config = &self.setting.config;
+        let clean_at = record.rows.clean_at_ms;
         let interval = millis(config.kinds[address.kind].keep_keys).min(HOUR);
         for row in self.store.rows[&config.key(address)].entries() {
             let is_garbage = record.rows.key(&row.key[PREFIX..]).as_ref() != Some(&row.key);

@@ -55,7 +55,8 @@ pub(super) struct Weather {
 
 impl Setting {
     pub(super) fn draw(random: &mut ChaCha12Rng, has_indexes: bool, has_requests: bool) -> Self {
-        let (has_rows, has_wrong_clocks) = (random.random_bool(0.8), random.random_bool(0.3));
+        let has_rows = random.random_bool(0.8);
+        let has_wrong_clocks = random.random_bool(0.3);
         let is_held_back = random.random_bool(0.25);
         let mut pick = |choices: &[usize]| choices[random.random_range(..choices.len())];
         let kinds = ["a", "b", "c"].into_iter().take(pick(&[1, 2, 2, 3])).map(|name| KindConfig {
@@ -165,7 +166,8 @@ impl World {
     /// Lets some work get under way, so that what follows interrupts it.
     fn begin_work(&mut self) {
         for _ in 0..8 {
-            let (from, to) = (self.any_child(), self.any_child());
+            let from = self.any_child();
+            let to = self.any_child();
             let sends = vec![(to.clone(), self.draw_script(&to, 2))];
             self.run_script(&from, None, Script { sends, ..Script::default() });
         }
@@ -175,7 +177,8 @@ impl World {
     }
 
     fn export_at_work(&mut self) {
-        let (child, span) = (self.any_child(), 50 * self.weather.store_latency);
+        let child = self.any_child();
+        let span = 50 * self.weather.store_latency;
         let called = child.clone();
         self.ledger.disturbed(self.now + span + MINUTE);
         self.scatter(6, span, move |world| {
@@ -191,7 +194,8 @@ impl World {
 
     /// Imports an older copy of one child into the running hub. It sends and publishes before and after that.
     fn replace_sender(&mut self, backup: &Backup) {
-        let (from, to) = (self.any_child(), self.any_child());
+        let from = self.any_child();
+        let to = self.any_child();
         let script = Script { sends: vec![(to, Script::default()); 2], publishes: true, ..Script::default() };
         self.run_script(&from, None, script.clone());
         self.pass(MINUTE);
@@ -226,7 +230,8 @@ impl World {
     }
 
     fn burst(&mut self) {
-        let (hot, other) = (self.any_child(), self.any_child());
+        let hot = self.any_child();
+        let other = self.any_child();
         self.weather.store_latency = self.pick(&[2, 20, 200]);
         let may_spill = self.setting.has_rows && !self.setting.is_held_back;
         let span = match self.draw(0..=19) {
@@ -252,7 +257,8 @@ impl World {
     }
 
     fn mixed_work(&mut self, hot: Address) -> u64 {
-        let (count, span) = (self.draw(10..=40), self.pick(&[SECOND, 10 * SECOND, MINUTE]));
+        let count = self.draw(10..=40);
+        let span = self.pick(&[SECOND, 10 * SECOND, MINUTE]);
         self.scatter(count, span, move |world| {
             let to = if world.chance(50) { hot.clone() } else { world.any_child() };
             match world.draw(0..=19) {
@@ -262,7 +268,8 @@ impl World {
                     world.call(&to, |_| Op::Query { query, is_cached: false });
                 }
                 choice => {
-                    let (script, name) = (world.draw_script(&to, 2), (choice < 10).then(|| world.draw(0..=30)));
+                    let script = world.draw_script(&to, 2);
+                    let name = (choice < 10).then(|| world.draw(0..=30));
                     world.run_script(&to, name, script);
                 }
             }
@@ -272,7 +279,8 @@ impl World {
 
     /// Calls under a few names, until after these have expired.
     fn reuse_keys(&mut self, hot: Address) -> u64 {
-        let (names, span) = (self.pick(&[4, 12, 100]), self.pick(&[20 * SECOND, 3 * MINUTE]));
+        let names = self.pick(&[4, 12, 100]);
+        let span = self.pick(&[20 * SECOND, 3 * MINUTE]);
         let bytes = self.pick(&[0, self.setting.config.sizes.record / 8]);
         self.scatter(50, span, move |world| {
             let name = world.draw(0..=names);
@@ -306,7 +314,8 @@ impl World {
 
     fn fan_in(&mut self, hot: Address) -> u64 {
         self.scatter(30, 2 * SECOND, move |world| {
-            let (from, script) = (world.any_child(), world.draw_script(&hot, 0));
+            let from = world.any_child();
+            let script = world.draw_script(&hot, 0);
             world.run_script(&from, None, Script { sends: vec![(hot.clone(), script)], ..Script::default() });
         });
         10 * SECOND
@@ -330,7 +339,8 @@ impl World {
         let elsewhere = self.any_child();
         self.run_script(&from, None, Script { sends: vec![(to, first)], ..Script::default() });
         for step in 1..=90 {
-            let (from, sends) = (from.clone(), vec![(elsewhere.clone(), Script::default())]);
+            let from = from.clone();
+            let sends = vec![(elsewhere.clone(), Script::default())];
             self.after(step * 4 * SECOND, move |world| {
                 world.run_script(&from, None, Script { sends, ..Script::default() })
             });
@@ -341,7 +351,8 @@ impl World {
     /// The children of one kind have more alarms than the nodes can run, for minutes. There is no other fault.
     fn alarm_storm(&mut self, kind: usize) {
         self.restart(10 * SECOND);
-        let (takes, repeats_until) = (self.pick(&[4 * SECOND, 10 * SECOND]), self.now + 6 * MINUTE);
+        let takes = self.pick(&[4 * SECOND, 10 * SECOND]);
+        let repeats_until = self.now + 6 * MINUTE;
         for child in self.setting.children.clone() {
             let alarm = match child.kind == kind && self.chance(90) {
                 true => (0, Script { takes, repeats_until, ..Script::default() }.into()),
@@ -353,7 +364,8 @@ impl World {
     }
 
     pub(super) fn run_script(&mut self, to: &Address, name: Option<u64>, script: Script) {
-        let (message, named) = (self.message(script), name.map(|name| CallKey::Named(format!("k{name}").into())));
+        let message = self.message(script);
+        let named = name.map(|name| CallKey::Named(format!("k{name}").into()));
         self.call(to, |key| Op::Call { key: named.unwrap_or(key), message });
     }
 
@@ -377,7 +389,8 @@ impl World {
             script.alarm = Some((span, self.draw_script(child, depth - 1).into()));
         }
         if self.setting.has_requests {
-            (script.asks, script.cancels) = (self.chance(70), self.chance(10));
+            script.asks = self.chance(70);
+            script.cancels = self.chance(10);
             let runs = if depth > 0 { self.pick(&[0, 0, 1, 2]) } else { 0 };
             script.runs = (0..runs).map(|_| self.draw_script(child, depth - 1)).collect();
         }
@@ -395,8 +408,10 @@ impl World {
         self.steer_activities(span - 14 * SECOND);
         self.scatter(if self.has_erasures { 8 } else { 0 }, span - 14 * SECOND, Self::erase);
         self.pass(span);
-        (self.weather.store_faults, self.weather.network_faults) = (0, 0);
-        (self.weather.no_reads_until, self.weather.no_writes_until) = (0, 0);
+        self.weather.store_faults = 0;
+        self.weather.network_faults = 0;
+        self.weather.no_reads_until = 0;
+        self.weather.no_writes_until = 0;
         for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.set_clock(boot, 0);
         }
@@ -417,7 +432,10 @@ impl World {
             0 => self.replace(boot, skew_ms),
             1 => self.move_groups(1),
             2 | 3 => self.move_groups(2),
-            4 => (self.weather.no_reads_until, self.weather.no_writes_until) = (until, until),
+            4 => {
+                self.weather.no_reads_until = until;
+                self.weather.no_writes_until = until;
+            }
             5 => self.weather.no_writes_until = until,
             6 => self.operate(50, 20),
             7 => self.set_clock(boot, skew_ms),
@@ -459,7 +477,8 @@ impl World {
             let unsent = record.outbox.messages.into_keys().map(|number| (number, of_unsent));
             for (number, chance) in parked.chain(unsent) {
                 if self.chance(chance) {
-                    let (address, redeliver) = (address.clone(), !self.setting.is_mended && self.chance(60));
+                    let address = address.clone();
+                    let redeliver = !self.setting.is_mended && self.chance(60);
                     self.scatter(1, 2 * SECOND, move |it| {
                         it.call(&address, |key| Op::Unpark { key, number, redeliver })
                     });
@@ -487,7 +506,8 @@ impl World {
                 let longest = if self.setting.is_held_back { 10 * HOUR } else { 40 * DAY };
                 let span = self.pick(&[5 * MINUTE, 2 * HOUR, longest]);
                 self.begin_work();
-                (self.weather.no_reads_until, self.weather.no_writes_until) = (self.now + span, self.now + span);
+                self.weather.no_reads_until = self.now + span;
+                self.weather.no_writes_until = self.now + span;
                 self.ledger.disturbed(self.now + span + MINUTE);
                 self.pass(span);
             }
@@ -498,7 +518,8 @@ impl World {
     }
 
     fn wind_up(&mut self) {
-        (self.setting.is_mended, self.setting.is_held_back) = (true, false);
+        self.setting.is_mended = true;
+        self.setting.is_held_back = false;
         self.restart(6 * HOUR);
         for round in 0.. {
             self.pass(if round < 2 { 2 * HOUR } else { 12 * HOUR });

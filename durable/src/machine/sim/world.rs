@@ -141,7 +141,8 @@ impl World {
 
     /// Lets time pass. Nodes probe the store less often in a long span, which is what makes it cheap.
     pub(super) fn pass(&mut self, span: u64) {
-        let (end, step) = (self.now + span, if span <= 10 * MINUTE { 5 * SECOND } else { span / 8 });
+        let end = self.now + span;
+        let step = if span <= 10 * MINUTE { 5 * SECOND } else { span / 8 };
         while self.now < end {
             self.probe_all();
             let until = end.min(self.now + step);
@@ -178,8 +179,10 @@ impl World {
             config.kinds.iter_mut().for_each(|kind| kind.activities.truncate(1));
         }
         let (memory, running, paces, is_stopping, is_ending) = Default::default();
-        let (boot, host) = (self.unique(), Host::new(config, self.random.random()));
-        let (controller, numbers) = (Controller::new("hub", boot.to_string()).unwrap(), Numbers::new(boot.into()));
+        let boot = self.unique();
+        let host = Host::new(config, self.random.random());
+        let controller = Controller::new("hub", boot.to_string()).unwrap();
+        let numbers = Numbers::new(boot.into());
         self.nodes.insert(
             boot,
             Node {
@@ -247,14 +250,16 @@ impl World {
 
     /// Reads the control record, writes it if that is due, and obeys it, as `tasks::control` does.
     fn probe(&mut self, boot: Boot) {
-        let (now, mark) = (self.clock(boot), if self.setting.is_held_back { Mark::Plain } else { Mark::Six });
+        let now = self.clock(boot);
+        let mark = if self.setting.is_held_back { Mark::Plain } else { Mark::Six };
         let controller = &mut self.nodes.get_mut(&boot).unwrap().controller;
         controller.loaded(now, self.store.load(&controller.read()), |_| true);
         let is_due = controller.is_due(now) || controller.control().is_some_and(|control| control.mark() < mark);
         if is_due && self.now >= self.weather.no_writes_until {
             self.write_control(boot, |control| control.raise(mark));
         }
-        let (controller, config) = (&self.nodes[&boot].controller, &self.setting.config);
+        let controller = &self.nodes[&boot].controller;
+        let config = &self.setting.config;
         let must_stop = controller.maintenance(now).is_some();
         self.input(boot, Input::Settings(controller.settings(config, self.setting.has_rows).unwrap()));
         self.review_paces(boot);
@@ -275,7 +280,8 @@ impl World {
     }
 
     fn write_control(&mut self, boot: Boot, change: impl FnOnce(&mut Control)) {
-        let (now, version) = (self.clock(boot), Version(self.random.random()));
+        let now = self.clock(boot);
+        let version = Version(self.random.random());
         let controller = &mut self.nodes.get_mut(&boot).unwrap().controller;
         let (write, control) = controller.write(now, version, change).unwrap();
         if self.store.write(&write.into()) == Written::Done {
@@ -285,7 +291,8 @@ impl World {
 
     /// Passes an input to a node, unless it has crashed.
     pub(super) fn input(&mut self, boot: Boot, input: Input) {
-        let (now, mut effects) = (self.clock(boot), Vec::new());
+        let now = self.clock(boot);
+        let mut effects = Vec::new();
         self.trace(|| format!("node {boot} <- {input:?}"));
         let Some(node) = self.nodes.get_mut(&boot) else { return };
         node.memory.arrives(&input);
@@ -327,7 +334,8 @@ impl World {
             Effect::Publish(address, before, events) => self.ledger.published(&address, before, &events),
             Effect::Writing(version, turns) => {
                 let settings = self.nodes[&boot].host.settings();
-                let (has_rows, wall_ms) = (settings.has_rows && settings.may_extend(), self.clock(boot).wall_ms);
+                let has_rows = settings.has_rows && settings.may_extend();
+                let wall_ms = self.clock(boot).wall_ms;
                 self.ledger.writing(version, turns, has_rows, wall_ms);
             }
             Effect::Note(..) => {}

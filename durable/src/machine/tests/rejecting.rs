@@ -11,7 +11,10 @@ impl Bench {
 
     /// A store without rows has room for one of the two messages that `a` has sent. Both are rejected.
     fn rejected_twice(handles_rejections: bool, ask: Option<RequestId>) -> Self {
-        let mut bench = Self::new(|it| (it.sizes.record, it.kinds[0].handles_rejections) = (8_000, handles_rejections));
+        let mut bench = Self::new(|it| {
+            it.sizes.record = 8_000;
+            it.kinds[0].handles_rejections = handles_rejections;
+        });
         bench.input(Input::Settings(Settings { mark: Mark::Six, ..Settings::default() }));
         let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
         (0..2).for_each(|_| record.apply(send("b", 900), 0, || 1));

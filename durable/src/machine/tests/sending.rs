@@ -34,7 +34,10 @@ fn a_silent_delivery_frees_its_slot() {
 
 #[test]
 fn receivers_with_long_queues_take_turns_with_a_later_one() {
-    let mut bench = Bench::new(|config| (config.sizes.deliveries, config.sizes.batch) = (2, 1));
+    let mut bench = Bench::new(|config| {
+        config.sizes.deliveries = 2;
+        config.sizes.batch = 1;
+    });
     bench.wake("a");
     bench.send_to(&["b", "b", "c", "c", "d"]);
     let first = bench.deliveries().remove(0);
@@ -44,7 +47,10 @@ fn receivers_with_long_queues_take_turns_with_a_later_one() {
 
 #[test]
 fn receivers_take_turns_at_the_limit_of_silent_deliveries() {
-    let mut bench = Bench::new(|config| (config.sizes.deliveries, config.sizes.batch) = (2, 1));
+    let mut bench = Bench::new(|config| {
+        config.sizes.deliveries = 2;
+        config.sizes.batch = 1;
+    });
     bench.wake("a");
     let silent: Vec<_> = (0..64).map(|number| format!("s{number:02}")).collect();
     bench.send_to(&silent.iter().map(String::as_str).chain(["x", "x", "y"]).collect::<Vec<_>>());
@@ -75,7 +81,8 @@ fn first_attempts_come_before_all_retries_but_one() {
 fn waiting_senders_of_one_kind_leave_wake_ups_to_another() {
     let mut bench = Bench::new(|config| {
         config.kinds.push(KindConfig { name: "other", space: "h/other".into(), ..config.kinds[0].clone() });
-        (config.budget.children, config.sizes.alarms) = (4, 1);
+        config.budget.children = 4;
+        config.sizes.alarms = 1;
     });
     let mut record = Record::default();
     record.apply(send("z", 1), 0, || 1);

@@ -33,7 +33,9 @@ fn five_payments(bytes: usize) -> Vec<Order> {
 impl Desk {
     fn new(change: impl FnOnce(&mut Config)) -> Self {
         let mut bench = Bench::new(|config| {
-            (config.sizes.queues, config.sizes.window, config.sizes.batch) = (100, 1, 2);
+            config.sizes.queues = 100;
+            config.sizes.window = 1;
+            config.sizes.batch = 2;
             change(config);
         });
         bench.enable_rows();
@@ -42,7 +44,8 @@ impl Desk {
 
     /// Runs callbacks and answers requests to the store, until only other effects remain.
     fn settle(&mut self) {
-        let (mut others, store) = (Vec::new(), &mut self.store);
+        let mut others = Vec::new();
+        let store = &mut self.store;
         while !self.bench.effects.is_empty() {
             let input = match self.bench.effects.remove(0) {
                 Effect::Load(to, reads) => Input::Loaded(to, Ok(reads.iter().map(|it| store.load(it)).collect())),
@@ -103,7 +106,8 @@ fn alarms_in_rows_are_replaced_and_cancelled_by_name_and_fire_once_in_order() {
 
 #[test]
 fn messages_in_rows_keep_their_order_around_a_dropped_one() {
-    let (mut desk, mut numbers) = (Desk::new(|_| {}), Vec::new());
+    let mut desk = Desk::new(|_| {});
+    let mut numbers = Vec::new();
     desk.call(1, vec![send("b", 1); 6]);
     desk.bench.ask(2, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
     desk.settle();
@@ -160,8 +164,8 @@ fn full_queues_refuse_calls_that_add_and_only_slow_messages() {
     desk.call(3, vec![alarm("3", 200_000)]);
     assert_eq!(desk.bench.take(), ["answer 1", "refuse 2 Full false", "answer 3"]);
 
-    let (to, batch) = (Receiver { kind: "k".into(), id: address("a").id }, Batch::default());
-    let request = Delivery { to, sender: 9, first: (0, Bytes::new()), batch }.request();
+    let to = Receiver { kind: "k".into(), id: address("a").id };
+    let request = Delivery { to, sender: 9, first: (0, Bytes::new()), batch: Batch::default() }.request();
     desk.orders = vec![alarm("new", 100_000)];
     desk.bench.input(Input::Call(0, 4, Request { wait_ms: 1_000, ..request }));
     desk.settle();
@@ -211,9 +215,11 @@ fn a_simulation_finds_a_child_with_spilled_queues_equal_to_its_export() {
     use crate::record::export::{End, Mark, Part};
     let mut desk = Desk::new(|_| {});
     desk.call(1, ten_alarms());
-    let (head, (key, table)) = (desk.head(), desk.store.rows.first_key_value().unwrap());
+    let head = desk.head();
+    let (key, table) = desk.store.rows.first_key_value().unwrap();
     let rows: Vec<_> = table.entries().filter_map(|entry| head.exported(entry.clone())).collect();
-    let (end, mut exported) = (End::Head(head.into(), rows.len() as u64), Content::default());
+    let end = End::Head(head.into(), rows.len() as u64);
+    let mut exported = Content::default();
     exported.add("k", "a", &Part { start: Mark::default(), rows, end }.encode()).unwrap();
     assert_eq!(exported, Content::stored(&desk.store, key));
 }

@@ -19,7 +19,8 @@ fn ids() -> Vec<String> {
 /// Passes an input, and then the results of its effects: each child has `stored`, and each write succeeds. Returns
 /// the other effects.
 fn run_to_end(host: &Host, now: Now, input: Input, stored: &Loaded) -> Vec<Effect> {
-    let (mut effects, mut others) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut others = Vec::new();
     host.step(now, input, &mut effects, &|_| {});
     while let Some(effect) = effects.pop() {
         let input = match effect {
@@ -127,7 +128,9 @@ fn threads_leave_no_call_unanswered() {
     const CALLS: u64 = 4;
     for children in [12, 100_000] {
         let bench = striped(|config| config.budget.children = children);
-        let (host, now, start) = (&bench.host, bench.now, &Barrier::new(THREADS as usize));
+        let host = &bench.host;
+        let now = bench.now;
+        let start = &Barrier::new(THREADS as usize);
         let answers = move |call: CallId| {
             let op = Op::Call { key: CallKey::Named(call.to_string().into()), message: Bytes::new() };
             let request = Request { wait_ms: 1_000, ..Request::new(address(&format!("c{}", call % 12)).id, op) };

@@ -51,7 +51,8 @@ async fn holds(rule: &str, store: &impl StateStore, head: &Write, value: &'stati
 }
 
 async fn spaces(store: &impl StateStore) -> Checked {
-    let ((prefix, kinds), (_, [foreign])) = (hub(["a", "a-b.c_d", "a_b"]), hub(["a"]));
+    let (prefix, kinds) = hub(["a", "a-b.c_d", "a_b"]);
+    let (_, [foreign]) = hub(["a"]);
     for kind in kinds.iter().chain([&foreign]) {
         done(store, &kind.write("c", None, row("body", None))).await?;
     }
@@ -80,13 +81,15 @@ async fn snapshot(one: &impl StateStore, other: &impl StateStore) -> Checked {
 }
 
 async fn fence(one: &impl StateStore, other: &impl StateStore) -> Checked {
-    let ((_, [control, kind]), (_, [foreign])) = (hub([CONTROL.0, "kind"]), hub(["kind"]));
+    let (_, [control, kind]) = hub([CONTROL.0, "kind"]);
+    let (_, [foreign]) = hub(["kind"]);
     let first = kind.write("a", None, row("first", None));
     equal("a write succeeds", write_with_row(one, &first, "first").await, vec![Written::Done])?;
     let set = control.write(CONTROL.1, None, row("moved", Some(LATEST)));
     done(other, &set).await?;
 
-    let (update, new) = (kind.write("a", Some(&first), row("late", None)), kind.write("b", None, row("late", None)));
+    let update = kind.write("a", Some(&first), row("late", None));
+    let new = kind.write("b", None, row("late", None));
     let mut results = write_with_row(one, &update, "late").await;
     for write in [&update, &new, &kind.write("a", Some(&first), None)] {
         results.extend(one.write(from_ref(write)).await);

@@ -10,20 +10,27 @@ use crate::store::{RowWrite, StateStore, Write, Written};
 const IDS: [&str; 3] = ["B", "a'", "é"];
 
 pub(super) async fn run<S: StateStore>(store: &S) -> Checked {
-    let (rows, space) = (store.rows(), Space::new());
+    let rows = store.rows();
+    let space = Space::new();
     let Some((rows, inbox)) = rows.as_deref().and_then(|rows| Some((rows, rows.inbox()?))) else { return Ok(()) };
-    let (key, mut rng, mut model) = (space.key(IDS[0]), ChaCha8Rng::seed_from_u64(0), InboxTable::default());
-    let ((hub, kind), mut head) = (key.names(), None::<Write>);
+    let key = space.key(IDS[0]);
+    let mut rng = ChaCha8Rng::seed_from_u64(0);
+    let mut model = InboxTable::default();
+    let (hub, kind) = key.names();
+    let mut head = None::<Write>;
     inbox.change_inbox(hub, &InboxChange::Open).await?;
     for _ in 0..100 {
-        let (number, id, size) =
-            (rng.random_range(1..8_u64), IDS[rng.random_range(..IDS.len())], rng.random_range(1..6));
+        let number = rng.random_range(1..8_u64);
+        let id = IDS[rng.random_range(..IDS.len())];
+        let size = rng.random_range(1..6);
         let change = match rng.random_range(0..8) {
             0 => InboxChange::Fail { number, attempts: 1, retry_ms: 9, parked: size > 2, error: "e".to_owned() },
             1 => InboxChange::Retry(vec![number]),
             2 => InboxChange::Drop(vec![number]),
             _ => {
-                let (kind, id, message) = (kind.to_owned(), id.to_owned(), "1".repeat(size));
+                let kind = kind.to_owned();
+                let id = id.to_owned();
+                let message = "1".repeat(size);
                 InboxChange::Put(vec![InboxMessage {
                     number,
                     kind,
@@ -36,7 +43,8 @@ pub(super) async fn run<S: StateStore>(store: &S) -> Checked {
         };
         equal("a change counts its messages", inbox.change_inbox(hub, &change).await?, model.change(hub, &change))?;
 
-        let (taken, is_current) = (vec![rng.random_range(1..4), rng.random_range(4..8)], rng.random_bool(0.7));
+        let taken = vec![rng.random_range(1..4), rng.random_range(4..8)];
+        let is_current = rng.random_bool(0.7);
         let write = space.write(IDS[0], head.as_ref().filter(|_| is_current), row("", None));
         let wins = (is_current || head.is_none()) && model.take(hub, &taken);
         let writes = [RowWrite { taken, ..write.clone().into() }];
@@ -44,7 +52,8 @@ pub(super) async fn run<S: StateStore>(store: &S) -> Checked {
         equal("a write takes all of its messages, or loses", rows.write(&writes).await, expected)?;
         head = if wins { Some(write) } else { head };
 
-        let (after, children) = ([(kind.to_owned(), String::new())], vec![(kind.to_owned(), id.to_owned())]);
+        let after = [(kind.to_owned(), String::new())];
+        let children = vec![(kind.to_owned(), id.to_owned())];
         equal("each child has a first", inbox.firsts(hub, &after, 2).await?, model.firsts(hub, &after, 2))?;
         let prefix = ["", "", "a", "é", "_"][size - 1].to_owned();
         let list = InboxRead::List { after: 1, kind: None, prefix, only_parked: size == 1, limit: 4, bytes: 9 };

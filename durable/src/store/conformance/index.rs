@@ -34,7 +34,8 @@ fn draw_index(rng: &mut ChaCha8Rng) -> Index {
 }
 
 fn draw_search(rng: &mut ChaCha8Rng) -> Search {
-    let (name, is_text) = (pick(rng, &NAMES), rng.random());
+    let name = pick(rng, &NAMES);
+    let is_text = rng.random();
     let [low, high]: [IndexValue; 2] =
         [(); 2].map(|()| if is_text { pick(rng, &TEXTS).into() } else { pick(rng, &INTEGERS).into() });
     let search = match rng.random_range(0..6) {
@@ -51,7 +52,8 @@ fn draw_search(rng: &mut ChaCha8Rng) -> Search {
 
 /// One of the writes that a hub makes. Without `may_index` it is one of a release without an index.
 fn draw_write(rng: &mut ChaCha8Rng, space: &Space, id: &str, on: Option<&Write>, may_index: bool) -> RowWrite {
-    let (is_deleted, stays) = (rng.random_ratio(1, 5), on.is_none() || rng.random());
+    let is_deleted = rng.random_ratio(1, 5);
+    let stays = on.is_none() || rng.random();
     let row = (stays || !is_deleted).then(|| Row { body: "x".into(), due_ms: None, is_deleted });
     let index = match is_deleted {
         true => Some(Index::default()),
@@ -63,7 +65,8 @@ fn draw_write(rng: &mut ChaCha8Rng, space: &Space, id: &str, on: Option<&Write>,
 pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
     let Some(rows) = stores.iter().map(StateStore::rows).collect::<Option<Vec<_>>>() else { return Ok(()) };
     let Some(clients) = rows.iter().map(|rows| rows.index()).collect::<Option<Vec<_>>>() else { return Ok(()) };
-    let (rng, mut model) = (&mut ChaCha8Rng::seed_from_u64(0), IndexTable::default());
+    let rng = &mut ChaCha8Rng::seed_from_u64(0);
+    let mut model = IndexTable::default();
     for space in [Space::new(), Space(format!("it's \\ {}", Space::new().0).into())] {
         let mut children: [(Option<Write>, Vec<RowWrite>); 5] = Default::default();
         for round in -3..40 {
@@ -71,7 +74,8 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
             if round == 0 {
                 try_join_all(clients.iter().map(|client| client.prepare(&space.0))).await?;
             }
-            let (mut writes, mut expected) = (Vec::new(), Vec::new());
+            let mut writes = Vec::new();
+            let mut expected = Vec::new();
             for (id, (head, sent)) in IDS.into_iter().zip(&mut children).skip(rng.random_range(..IDS.len())) {
                 let late = sent.get(rng.random_range(..=4 * sent.len())).cloned();
                 let write = late.unwrap_or_else(|| draw_write(rng, &space, id, head.as_ref(), round > 0));

@@ -136,8 +136,8 @@ impl Space {
         let tombstone = |at, row| Row { is_deleted: is_deleted(at), ..row };
         let write =
             |(at, id): (usize, &String)| self.write(id, None, row(id.clone(), None).map(|row| tombstone(at, row)));
-        let (writes, gone): (Vec<_>, _) =
-            (ids.iter().enumerate().rev().map(write).collect(), self.write("gone", None, row("", None)));
+        let writes: Vec<_> = ids.iter().enumerate().rev().map(write).collect();
+        let gone = self.write("gone", None, row("", None));
         Self::fill(store, &[&writes[..], std::slice::from_ref(&gone)].concat()).await?;
         Self::fill(store, &[self.write("gone", Some(&gone), None)]).await?;
         let reads: Vec<_> = writes.iter().map(|write| Read { key: write.key.clone(), known: None }).collect();
@@ -154,8 +154,8 @@ impl Space {
             let wanted = ids.iter().enumerate().filter(|(at, _)| with_deleted || !is_deleted(*at));
             let wanted: Vec<_> = wanted.map(|(_, id)| self.key(id).id).collect();
             equal("pages list each id once, in order", &listed, &wanted)?;
-            let (mut listing, mut listed) =
-                (Listing { space: self.0.clone(), after: None, limit: 5, with_deleted }, Vec::new());
+            let mut listing = Listing { space: self.0.clone(), after: None, limit: 5, with_deleted };
+            let mut listed = Vec::new();
             for _ in 0..=writes.len() + 1 {
                 let page = store.list_page(&listing).await?;
                 listed.extend(page.ids);
@@ -189,7 +189,8 @@ impl Space {
             *write = self.write(write.key.id.as_str(), Some(write), row);
         }
         Self::fill(other, &writes[..6]).await?;
-        let (all, even): (Vec<u8>, _) = ((0..=u8::MAX).collect(), (0..=u8::MAX).step_by(2).collect());
+        let all: Vec<u8> = (0..=u8::MAX).collect();
+        let even = (0..=u8::MAX).step_by(2).collect();
         for (shards, until_ms) in [(all.clone(), 1 << 41), (all, 9), (even, 1 << 41)] {
             let selected = writes.iter().filter(|write| shards.contains(&write.key.shard()));
             let due = selected.filter_map(|write| Some(Due(write.row.as_ref()?.due_ms?, write.key.id.clone())));

@@ -108,7 +108,8 @@ impl Model {
     }
 
     fn check(&self, read: &RowRead, page: RowPage) -> Checked {
-        let (rule, select) = ("a page matches the model", format!("{:?}", read.select));
+        let rule = "a page matches the model";
+        let select = format!("{:?}", read.select);
         let rule = format!("{rule} ({select:.99}, {} rows, {:?} bytes)", read.limit, read.value_bytes);
         equal("a page has its head's version", page.version, self.head.as_ref().map(|head| head.version))?;
         if read.select != Select::Expiring {
@@ -125,7 +126,9 @@ impl Model {
 /// Sends the same random batches to the store and to the model.
 async fn compare(seed: u64, writer: &dyn RowStore, reader: &dyn RowStore) -> Checked {
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-    let (keys, one, other) = (awkward_keys(rng), Space::new(), Space::new());
+    let keys = awkward_keys(rng);
+    let one = Space::new();
+    let other = Space::new();
     let mut children = [(&one, "c"), (&one, "c "), (&one, "B"), (&other, "c")].map(|(space, id)| Model {
         space: Space(space.0.clone()),
         id,
@@ -193,10 +196,12 @@ impl Space {
         let value = |at| vec![at as u8; if at == 700 { 256 << 10 } else { 10 }];
         let puts: Vec<_> = (0..1_000_u16).map(|at| entry(at.to_be_bytes().to_vec(), value(at))).collect();
         let keys = Select::Keys(puts.iter().rev().map(|put| put.key.clone()).collect());
-        let (write, mut model) = (RowWrite { puts, ..self.put(None, "", &[]) }, RowTable::default());
+        let write = RowWrite { puts, ..self.put(None, "", &[]) };
+        let mut model = RowTable::default();
         equal("a write of many rows succeeds", rows.write(from_ref(&write)).await, vec![Written::Done])?;
         model.write(&write);
-        let (from, to) = (Bytes::new(), Bytes::from_static(b"z"));
+        let from = Bytes::new();
+        let to = Bytes::from_static(b"z");
         for select in [keys, Select::Ascending(from.clone(), to.clone()), Select::Descending(from, to)] {
             let sizes = [(64, None), (129, None), (999, Some(640)), (999, Some(641)), (2_000, Some(9_000))];
             for (limit, value_bytes) in sizes.into_iter().chain([(usize::MAX, Some(usize::MAX))]) {
@@ -210,7 +215,8 @@ impl Space {
 
     /// Each racer replaces the last winner's row with a row of its own. Every fifth round removes the head.
     async fn row_races(&self, clients: &[Arc<dyn RowStore>]) -> Checked {
-        let (mut head, mut removals) = (None, Vec::new());
+        let mut head = None;
+        let mut removals = Vec::new();
         for round in 0..30 {
             let write = |racer| RowWrite {
                 index: None,
@@ -238,7 +244,8 @@ impl Space {
         let keys: Vec<_> = (0..100).map(|at| Bytes::from(vec![at])).collect();
         let has_ended = AtomicBool::new(false);
         let write = async {
-            let (mut last, mut checked) = (None, Ok(()));
+            let mut last = None;
+            let mut checked = Ok(());
             for _ in 0..40 {
                 let head = self.write("c", last.as_ref(), row("", None));
                 let put = |key: &Bytes| Entry::new(key.clone(), head.version.0.to_vec().into(), Some(1));

@@ -34,7 +34,9 @@ const MEASURE: &str = "
 impl Postgres {
     pub(super) async fn measure(&self) -> Result<Option<StoreError>, StoreError> {
         let row = self.query_one(MEASURE).await?;
-        let (dead, wasted, size): (i64, i64, i64) = (self.get(&row, 0)?, self.get(&row, 1)?, self.get(&row, 2)?);
+        let dead: i64 = self.get(&row, 0)?;
+        let wasted: i64 = self.get(&row, 1)?;
+        let size: i64 = self.get(&row, 2)?;
         let holder = self.get::<Option<&str>>(&row, 3)?.zip(self.get::<Option<&str>>(&row, 4)?);
         let is_held = dead >= DEAD && self.get::<bool>(&row, 5)?;
         let is_large = wasted >= WASTED && wasted > size / 2;
@@ -49,7 +51,9 @@ impl Postgres {
             None => "run `VACUUM`, and check that autovacuum is on and keeps up",
         };
         let cause = holder.map(|(sort, name)| format!(", and the oldest snapshot belongs to {sort} {name}"));
-        let (name, megabytes, cause) = (self.0.pool.name(), wasted / 1_000_000, cause.unwrap_or_default());
+        let name = self.0.pool.name();
+        let megabytes = wasted / 1_000_000;
+        let cause = cause.unwrap_or_default();
         let detail = format!("{name}: {dead} dead row versions take about {megabytes} MB{cause}");
         let mut error = StoreError::new(StoreTrouble::Bloated, detail);
         error.words.1 = remedy;

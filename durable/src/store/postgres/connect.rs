@@ -67,9 +67,12 @@ impl Connector {
 
     pub(super) async fn connect(&self) -> Result<Connection, StoreError> {
         self.reread().await;
-        let (settings, first, mut errors) = (self.settings(), self.first.load(Ordering::Relaxed), Vec::new());
+        let settings = self.settings();
+        let first = self.first.load(Ordering::Relaxed);
+        let mut errors = Vec::new();
         for at in (first..).take(settings.hosts.len()).map(|at| at % settings.hosts.len()) {
-            let (host, mut attempt) = (&settings.hosts[at], Attempt { first: &self.first, next: at + 1 });
+            let host = &settings.hosts[at];
+            let mut attempt = Attempt { first: &self.first, next: at + 1 };
             for address in addresses(&settings, host).await.map_err(|error| errors.push(error)).unwrap_or_default() {
                 match timeout(settings.timeout, connect_to(&settings, host, address, self.hints.clone())).await {
                     Ok(Ok(connection)) => {

@@ -141,7 +141,8 @@ impl Connection {
                 }
             }
         });
-        let (client, error) = (ClientWrapper::new(client, task), |error| Failure::of(&name, &error));
+        let client = ClientWrapper::new(client, task);
+        let error = |error| Failure::of(&name, &error);
         let row = client.query_typed_one(GREETING, &[]).await.map_err(error)?;
         if row.try_get(1).map_err(error)? {
             return Err(replica(&name));
@@ -149,7 +150,8 @@ impl Connection {
         if options.needs_writes && row.try_get(2).map_err(error)? {
             return Err(Failure::new(StoreTrouble::ReadOnly, &name, "its transactions are read-only"));
         }
-        let (cancellation, pid) = (Cancellation::of(&client, endpoint).await, row.try_get(0).map_err(error)?);
+        let cancellation = Cancellation::of(&client, endpoint).await;
+        let pid = row.try_get(0).map_err(error)?;
         // A pooler must invent the process id that it sends at login, since its clients share processes.
         let is_direct = cancellation.as_ref().is_some_and(|cancellation| cancellation.names(pid));
         if is_direct {
@@ -241,7 +243,9 @@ impl Connection {
         let found = messages.iter().find_map(|message| {
             let SimpleQueryMessage::Row(row) = message else { return None };
             let get = |column| row.try_get(column).ok().flatten().map(str::to_owned);
-            let (format, identity, cluster) = (get("format")?.parse().ok()?, get("identity")?, get("cluster")?);
+            let format = get("format")?.parse().ok()?;
+            let identity = get("identity")?;
+            let cluster = get("cluster")?;
             Some((get("replica")?, Description { format, identity, cluster }))
         });
         match found.unzip() {

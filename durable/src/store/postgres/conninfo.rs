@@ -26,7 +26,8 @@ fn url(text: &str) -> Result<Options, StoreError> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (hosts, database) = place.split_once('/').unwrap_or((place, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(host_and_port).collect::<Result<_, _>>()?;
-    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     let parts = [("user", user), ("password", password), ("host", &hosts), ("port", &ports), ("dbname", database)];
     let given = parts.into_iter().filter(|(_, value)| !value.is_empty());
     let mut options: Options = given.map(|(name, value)| (name.to_owned(), decoded(value))).collect();
@@ -67,7 +68,8 @@ fn pairs(mut text: &str) -> Result<Options, StoreError> {
 
 /// Reads up to the first character that `is_end` and follows no backslash. Also returns the text after that character.
 fn field(text: &str, is_end: impl Fn(char) -> bool) -> (String, Option<&str>) {
-    let (mut value, mut chars) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut chars = text.chars();
     while let Some(char) = chars.next() {
         match char {
             '\\' => value.extend(chars.next()),

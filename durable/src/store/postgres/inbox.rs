@@ -156,11 +156,14 @@ fn all_signed(numbers: &[u64]) -> Vec<i64> {
 impl InboxStore for Postgres {
     fn firsts<'a>(&'a self, hub: &'a str, after: &'a [(String, String)], limit: usize) -> Answer<'a, Vec<First>> {
         Box::pin(async move {
-            let ((kinds, ids), mut firsts) = (columns(after), Vec::new());
+            let (kinds, ids) = columns(after);
+            let mut firsts = Vec::new();
             let rows = self.query("", (FIRSTS, &[&hub, &kinds, &ids, &signed(limit)])).await?;
             for row in &rows {
-                let (number, bytes) = (self.unsigned(row, 2)?, self.unsigned(row, 3)? as usize);
-                let (kind, id) = (self.get(row, 0)?, self.get(row, 1)?);
+                let number = self.unsigned(row, 2)?;
+                let bytes = self.unsigned(row, 3)? as usize;
+                let kind = self.get(row, 0)?;
+                let id = self.get(row, 1)?;
                 firsts.push(First { kind, id, number, bytes, retry_ms: self.unsigned(row, 4)? });
             }
             Ok(firsts)
@@ -178,8 +181,10 @@ impl InboxStore for Postgres {
                     self.query("", (NEXT, &[&hub, &kinds, &ids, &signed(*limit), &signed(*bytes)])).await?
                 }
                 InboxRead::List { after, kind, prefix, only_parked, limit, bytes } => {
-                    let (after, kind) = (signed(*after), kind.as_deref().unwrap_or_default());
-                    let (limit, bytes) = (signed(*limit), signed(*bytes));
+                    let after = signed(*after);
+                    let kind = kind.as_deref().unwrap_or_default();
+                    let limit = signed(*limit);
+                    let bytes = signed(*bytes);
                     self.query("", (LIST, &[&hub, &after, &kind, only_parked, &limit, &bytes, prefix])).await?
                 }
             };
@@ -195,7 +200,8 @@ impl InboxStore for Postgres {
             if self.has_inbox(hub).await? {
                 let rows = self.query("", (BACKLOG, &[&hub])).await?;
                 for row in &rows {
-                    let (waiting, parked) = (self.unsigned(row, 1)?, self.unsigned(row, 2)?);
+                    let waiting = self.unsigned(row, 1)?;
+                    let parked = self.unsigned(row, 2)?;
                     let oldest_ms = self.get::<Option<i64>>(row, 3)?.map(i64::unsigned_abs);
                     kinds.push(InboxBacklog { kind: self.get(row, 0)?, waiting, parked, oldest_ms });
                 }
@@ -214,7 +220,9 @@ impl InboxStore for Postgres {
                 InboxChange::Open => self.open_inbox(hub).await?,
                 InboxChange::Put(messages) => self.put_messages(hub, messages).await?,
                 InboxChange::Fail { number, attempts, retry_ms, parked, error } => {
-                    let (number, attempts, retry_ms) = (signed(*number), signed(*attempts), signed(*retry_ms));
+                    let number = signed(*number);
+                    let attempts = signed(*attempts);
+                    let retry_ms = signed(*retry_ms);
                     self.query("", (FAIL, &[&hub, &number, &attempts, &retry_ms, parked, error])).await?
                 }
                 InboxChange::Retry(numbers) => self.query("", (RETRY, &[&hub, &all_signed(numbers)])).await?,

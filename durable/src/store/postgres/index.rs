@@ -78,7 +78,8 @@ impl Postgres {
         let name = tracker(space);
         let state = self.query("", (STATE, &[&name.as_str(), &space])).await?.pop();
         let state = state.ok_or_else(|| self.damaged("it has not answered a query"))?;
-        let (user, space): (&str, &str) = (self.get(&state, 3)?, self.get(&state, 4)?);
+        let user: &str = self.get(&state, 3)?;
+        let space: &str = self.get(&state, 4)?;
         let schemas: &str = self.get(&state, 5)?;
         let heads =
             format!("IF NOT EXISTS {name} ON process_hub_children (indexed) WHERE space = {space} AND NOT deleted;");
@@ -142,13 +143,16 @@ impl Postgres {
             (IndexValue::Integer(_), false) => search!("integer_value", " ASC"),
             (IndexValue::Integer(_), true) => search!("integer_value", " DESC"),
         };
-        let (space, ids) = (read.space.as_str(), read.ids.clone().unwrap_or_default());
-        let (limit, oldest, newest) =
-            (signed(read.limit), signed(*read.versions.start()), signed(*read.versions.end()));
+        let space = read.space.as_str();
+        let ids = read.ids.clone().unwrap_or_default();
+        let limit = signed(read.limit);
+        let oldest = signed(*read.versions.start());
+        let newest = signed(*read.versions.end());
         let parameters: [&dyn Parameter; 11] =
             [&space, &read.name, &from.0, &from.1, &below.0, &below.1, &ids.start, &ids.end, &limit, &oldest, &newest];
         let answers = self.read_confirmed(PLAN, &[(sql, &parameters)], &[], true).await?;
-        let (mut page, mut rows) = (IndexPage::default(), column(answers.into_iter().flatten()));
+        let mut page = IndexPage::default();
+        let mut rows = column(answers.into_iter().flatten());
         rows.sort_by_cached_key(|row| row.try_get::<_, String>(3).ok());
         for row in &rows {
             page.is_partial = self.get(row, 0)?;

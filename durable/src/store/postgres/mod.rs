@@ -163,14 +163,16 @@ impl StateStore for Postgres {
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
         let (at_ms, id) = scan.after.as_ref().map_or((-1, ""), |Due(at_ms, id)| (signed(*at_ms), id.as_str()));
-        let (space, shards) = (scan.space.as_str(), column(scan.shards.iter().copied().map(i16::from)));
+        let space = scan.space.as_str();
+        let shards = column(scan.shards.iter().copied().map(i16::from));
         let rows =
             self.query("", (DUE, &[&space, &at_ms, &id, &signed(scan.until_ms), &shards, &signed(scan.limit)])).await?;
         rows.iter().map(|row| Ok(Due(self.get::<i64>(row, 0)?.unsigned_abs(), self.child_id(row, 1)?))).collect()
     }
 
     async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
-        let (space, after) = (listing.space.as_str(), listing.after.as_ref().map_or("", ChildId::as_str));
+        let space = listing.space.as_str();
+        let after = listing.after.as_ref().map_or("", ChildId::as_str);
         let prelude = if self.0.has_standbys.load(Ordering::Relaxed) { reads::CONFIRM } else { "" };
         let rows =
             self.query(prelude, (LIST, &[&space, &after, &listing.with_deleted, &signed(listing.limit)])).await?;

@@ -41,7 +41,8 @@ impl Postgres {
         if !pool.known.is_opened() {
             self.check_server(found.is_none()).await?;
             if found.is_none() {
-                let (prelude, identity) = (format!("{ONE_AT_A_TIME} {TABLES}"), fresh.to_string());
+                let prelude = format!("{ONE_AT_A_TIME} {TABLES}");
+                let identity = fresh.to_string();
                 pool.run(&prelude, &[(IDENTIFY, &[&FORMAT, &identity.as_str(), &cluster])]).await?;
                 found = pool.description(pool.run("", &[DESCRIBE]).await)?;
             }
@@ -57,7 +58,8 @@ impl Postgres {
     }
 
     async fn check_server(&self, is_new: bool) -> Result<(), StoreError> {
-        let (row, store) = (self.query_one(SERVER).await?, self.0.pool.name());
+        let row = self.query_one(SERVER).await?;
+        let store = self.0.pool.name();
         match self.get(&row, 0)? {
             "UTF8" | "SQL_ASCII" => {}
             encoding if is_new => {
@@ -93,7 +95,8 @@ impl Postgres {
         if counted == Some(writes) {
             return Ok(());
         }
-        let (value, version) = (found.value.saturating_add(1), random_version());
+        let value = found.value.saturating_add(1);
+        let version = random_version();
         let row = Some(Row { body: value.to_be_bytes().to_vec().into(), due_ms: None, is_deleted: false });
         match self.send("", &[(&Write { key, expected: found.version, version, row }, None)]).await {
             Ok(won) => {

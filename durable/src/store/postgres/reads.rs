@@ -85,13 +85,15 @@ impl Postgres {
             ];
             self.read_confirmed("", &[(LOAD, &parameters)], &known, expects_news).await?
         };
-        let (mut loaded, places) = (vec![Loaded::Absent; reads.len()], column(0..reads.len()));
+        let mut loaded = vec![Loaded::Absent; reads.len()];
+        let places = column(0..reads.len());
         for row in answers.iter().flatten() {
             let (at, Some(version)) = (*self.asked(row, &places)?, self.version(row)?) else { continue };
             let body = self.get::<Option<Vec<u8>>>(row, 3)?;
             loaded[at] = body.map_or(Loaded::Unchanged, |body| Loaded::Found(version, body.into()));
             if self.history().was_replaced(version, writes) {
-                let (name, key) = (self.0.pool.name(), &reads[at].key);
+                let name = self.0.pool.name();
+                let key = &reads[at].key;
                 let detail =
                     format!("{name}: {:?} of {} has a version that was overwritten", key.id.as_str(), key.space);
                 self.history().report_loss(detail);

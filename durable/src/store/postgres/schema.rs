@@ -58,7 +58,9 @@ impl Postgres {
     async fn repairs(&self) -> Result<(Vec<Repair>, String), StoreError> {
         let rows = self.query("", (INSPECT, &[])).await?;
         let first = rows.first().ok_or_else(|| self.damaged("it has not answered a query"))?;
-        let (schema, user, owner): (&str, &str, &str) = (self.get(first, 0)?, self.get(first, 1)?, self.get(first, 2)?);
+        let schema: &str = self.get(first, 0)?;
+        let user: &str = self.get(first, 1)?;
+        let owner: &str = self.get(first, 2)?;
         let mut names = rows.iter().map(|row| self.get(row, 3)).collect::<Result<Vec<Option<&str>>, _>>()?;
         let is_hidden = names.contains(&Some("user")) || names.contains(&Some("counter"));
         if is_hidden || !self.query("", (IS_BEHIND, &[])).await?.is_empty() {
@@ -79,7 +81,8 @@ impl Postgres {
 
     /// Fails only if this node cannot take messages afterwards. [`Postgres::inspection`] reports the other flaws.
     pub(super) async fn mend_inbox(&self) -> Result<(), StoreError> {
-        let (mut before, mut obstacle) = (self.repairs().await?.0, None);
+        let mut before = self.repairs().await?.0;
+        let mut obstacle = None;
         // An administrator chooses when to index a table that has rows, since that blocks its writes.
         let lacks_tables = needs(&before, "tables");
         before.retain(|repair| repair.name != "due" && (repair.name != "waiting" || lacks_tables));
@@ -94,7 +97,8 @@ impl Postgres {
                 let _ = self.apply(&repair.sql).await;
             }
         }
-        let (left, is_new) = (self.repairs().await?.0, lacks_tables && needs(&before, "send"));
+        let left = self.repairs().await?.0;
+        let is_new = lacks_tables && needs(&before, "send");
         for Repair { name, flaw, .. } in before.iter().filter(|it| !is_new && !needs(&left, it.name)) {
             match *name {
                 "tables" | "public" => tracing::warn!(flaw, "this node has mended the store's schema"),

@@ -173,11 +173,13 @@ impl Settings {
         let mut hosts = hosts(&mut options)?;
         let user = config.get_user().map(str::to_owned).or_else(|| env::var("USER").ok()).unwrap_or_default();
         let database = config.get_dbname().unwrap_or(&user);
-        let (password, file) = (options.text("password"), options.text("passfile"));
+        let password = options.text("password");
+        let file = options.text("passfile");
         let file = file.map(PathBuf::from).or_else(|| at_home(".pgpass")).filter(|_| password.is_none());
         let passwords = file.as_deref().map(passwords).unwrap_or_default();
         for host in &mut hosts {
-            let (name, port) = (if host.is_socket() { "localhost" } else { &host.name }, host.port.to_string());
+            let name = if host.is_socket() { "localhost" } else { &host.name };
+            let port = host.port.to_string();
             let filed = |name| conninfo::password(&passwords, [name, &port, database, &user]);
             host.password = password.clone().or_else(|| filed(&host.name)).or_else(|| filed(name));
             host.title = format!("PostgreSQL at {}, database {database}", host.place());
@@ -210,7 +212,9 @@ impl Settings {
 }
 
 fn hosts(options: &mut Unused) -> Result<Vec<Host>, StoreError> {
-    let (names, addresses, ports) = (options.list("host"), options.list("hostaddr"), options.list("port"));
+    let names = options.list("host");
+    let addresses = options.list("hostaddr");
+    let ports = options.list("port");
     let len = names.len().max(addresses.len()).max(1);
     if [names.len(), addresses.len()].iter().any(|given| ![0, len].contains(given))
         || ![0, 1, len].contains(&ports.len())
@@ -265,8 +269,9 @@ fn encryption(
     is_local: bool,
 ) -> Result<((SslMode, Option<SslMode>), Tls), StoreError> {
     let modes = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full", "no-verify"];
-    let (mode, roots, certificate) =
-        (options.choice("sslmode", &modes)?, options.text("sslrootcert"), options.text("sslcert"));
+    let mode = options.choice("sslmode", &modes)?;
+    let roots = options.text("sslrootcert");
+    let certificate = options.text("sslcert");
     let is_direct = config.get_ssl_negotiation() == SslNegotiation::Direct;
     let wants_tls = roots.is_some()
         || certificate.is_some()

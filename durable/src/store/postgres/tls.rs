@@ -57,7 +57,8 @@ impl Tls {
             (Check::Nothing, _) => (Arc::new(RootCertStore::empty()), Vec::new()),
             (_, None) => (SYSTEM_ROOTS.clone(), Vec::new()),
             (_, Some(path)) => {
-                let (mut roots, listed) = (RootCertStore::empty(), certificates("sslrootcert", path)?);
+                let mut roots = RootCertStore::empty();
+                let listed = certificates("sslrootcert", path)?;
                 roots.add_parsable_certificates(listed.iter().cloned());
                 (Arc::new(roots), listed)
             }
@@ -85,7 +86,8 @@ impl Tls {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
         };
-        (config.enable_sni, config.alpn_protocols) = (self.sends_name, vec![b"postgresql".to_vec()]);
+        config.enable_sni = self.sends_name;
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(MakeRustlsConnect::new(config))
     }
 }
@@ -127,7 +129,8 @@ fn check_name(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result
         return verify_server_name(&ParsedCertificate::try_from(certificate)?, host);
     }
     let common = decoded.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == COMMON_NAME);
-    let (common, text) = (common.map_or(&[][..], |part| part.value.value()), host.to_str());
+    let common = common.map_or(&[][..], |part| part.value.value());
+    let text = host.to_str();
     let wildcard = text.split_once('.').filter(|_| matches!(host, ServerName::DnsName(_)));
     let mut names = wildcard.map(|(_, domain)| format!("*.{domain}")).into_iter().chain([text.to_string()]);
     match names.any(|name| name.as_bytes().eq_ignore_ascii_case(common)) {

@@ -105,7 +105,8 @@ impl Postgres {
 mod tests {
     #[test]
     fn only_the_number_in_the_setting_is_synchronous() {
-        let (warning, note) = (Some("store_unsafe"), Some("standby_asynchronous"));
+        let warning = Some("store_unsafe");
+        let note = Some("standby_asynchronous");
         for (setting, expected) in [("", warning), ("*", note), ("a", note), ("ANY 1 (a, b)", note), ("2 (*)", None)] {
             let check = super::standby_risk(setting, &["a", "b"], 3).map(|risk| risk.check);
             assert_eq!(check.as_deref(), expected, "{setting}");

@@ -61,7 +61,8 @@ impl Postgres {
             };
             match won {
                 Ok(won) => {
-                    let (mut history, mut locked) = (self.history(), self.locked());
+                    let mut history = self.history();
+                    let mut locked = self.locked();
                     for (at, write) in group.into_iter().map(|at| (at, batch[at].0)) {
                         if won.contains(bytes(&write.version)) {
                             history.wrote(write.expected, write.version);
@@ -122,8 +123,10 @@ impl Postgres {
             [(Write { key, expected: Some(expected), version, row: Some(row) }, rows)]
                 if rows.is_none_or(RowWrite::is_plain) =>
             {
-                let (space, id, due, fences) =
-                    (key.space.as_str(), key.id.as_str(), row.due_ms.map(signed), fences.to_vec());
+                let space = key.space.as_str();
+                let id = key.id.as_str();
+                let due = row.due_ms.map(signed);
+                let fences = fences.to_vec();
                 let parameters: [&dyn Parameter; 8] =
                     [&space, &id, &bytes(expected), &bytes(version), &due, &row.is_deleted, &&row.body[..], &fences];
                 self.query(prelude, (UPDATE_ONE, &parameters)).await
@@ -161,7 +164,8 @@ impl Postgres {
     /// Rule 82: waits for the writes that may have missed a fence which is now committed. A statement locks its table
     /// before it takes its snapshot, so each of those writes holds that lock. Waiting takes no lock, and delays no write.
     async fn await_writers(&self) -> Result<(), Failure> {
-        let (began, mut earlier) = (Instant::now(), None::<BTreeSet<String>>);
+        let began = Instant::now();
+        let mut earlier = None::<BTreeSet<String>>;
         while began.elapsed() < DRAIN {
             let rows = self.query("", (WRITERS, &[])).await?;
             let writers = rows.iter().map(|row| self.get(row, 0)).collect::<Result<BTreeSet<String>, _>>()?;

@@ -70,7 +70,9 @@ impl Header {
             *[Standing::Live, Standing::Deleted, Standing::Removed].get(usize::from(bytes.try_get_u8().ok()?))?;
         let due_ms = bytes.try_get_u64().ok()?;
         let mut next = || bytes.try_get_u128().ok().map(|number| Version(number.to_be_bytes()));
-        let (version, expected, marked) = (next()?, next()?, next()?);
+        let version = next()?;
+        let expected = next()?;
+        let marked = next()?;
         let marker = (due_ms != u64::MAX).then_some(Marker {
             due_ms,
             expected: Some(expected).filter(|it| *it != NONE),
@@ -96,7 +98,8 @@ pub(super) fn records(space: &str) -> String {
 /// kind, and its hash shows which it was. A name that was cut, or has over eight of those, stays unknown.
 pub(super) fn space_of(name: &str, prefix: &str) -> Option<String> {
     let kind = name.rsplit_once('-')?.0.get(prefix.chars().count()..)?;
-    let (mut words, wanted) = (kind.split('-'), format!("{RECORDS}/{name}"));
+    let mut words = kind.split('-');
+    let wanted = format!("{RECORDS}/{name}");
     let mut spaces = vec![format!("{prefix}{}", words.next()?)];
     for word in words.take(8) {
         spaces = spaces.iter().flat_map(|begun| ['-', '_', '.'].map(|sign| format!("{begun}{sign}{word}"))).collect();
@@ -128,7 +131,8 @@ pub(super) fn parse_record(name: &str) -> Option<ChildId> {
 }
 
 pub(super) fn marker(key: &Key, marker: &Marker) -> String {
-    let (expected, version) = (HEXLOWER.encode(&marker.expected.unwrap_or(NONE).0), HEXLOWER.encode(&marker.version.0));
+    let expected = HEXLOWER.encode(&marker.expected.unwrap_or(NONE).0);
+    let version = HEXLOWER.encode(&marker.version.0);
     format!("{}/{:020}/{}.{expected}.{version}", markers(&key.space), marker.due_ms, hex(&key.id))
 }
 
@@ -143,7 +147,8 @@ pub(super) fn parse_marker(name: &str) -> Option<(ChildId, Marker)> {
     let mut parts = rest.split('.');
     let id = child_id(parts.next()?)?;
     let mut next = || Some(Version(HEXLOWER.decode(parts.next()?.as_bytes()).ok()?.try_into().ok()?));
-    let (expected, version) = (Some(next()?).filter(|expected| *expected != NONE), next()?);
+    let expected = Some(next()?).filter(|expected| *expected != NONE);
+    let version = next()?;
     Some((id, Marker { due_ms: due_ms.parse().ok()?, expected, version }))
 }
 

@@ -82,7 +82,8 @@ impl S3 {
         let put = |expected, text: &'static str| self.bucket.put_if(&name, expected, text.into());
         let first = put(None, "first").await?;
         let again = put(None, "again").await?;
-        let (second, stale) = (put(first.clone(), "second").await?, put(first, "stale").await?);
+        let second = put(first.clone(), "second").await?;
+        let stale = put(first, "stale").await?;
         self.bucket.delete(&name).await?;
         match (again, second, stale) {
             (None, Some(_), None) => Ok(()),
@@ -239,7 +240,8 @@ impl StateStore for S3 {
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
         let after = scan.after.as_ref().map(|after| layout::after_markers(&scan.space, after));
         let mut names = pin!(self.bucket.list(&layout::markers(&scan.space), after)?);
-        let (mut page, mut has_ended) = (Vec::new(), false);
+        let mut page = Vec::new();
+        let mut has_ended = false;
         while !has_ended && page.len() < scan.limit {
             let mut markers = Vec::new();
             while !has_ended && markers.len() < AT_ONCE {
@@ -266,10 +268,12 @@ impl StateStore for S3 {
     }
 
     async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
-        let (mut rest, mut ids) = (listing.clone(), Vec::new());
+        let mut rest = listing.clone();
+        let mut ids = Vec::new();
         loop {
             let page = self.list_page(&rest).await?;
-            (rest.after, rest.limit) = (page.next, rest.limit - page.ids.len());
+            rest.after = page.next;
+            rest.limit = rest.limit - page.ids.len();
             ids.extend(page.ids);
             if rest.after.is_none() || rest.limit == 0 {
                 return Ok(ids);
@@ -290,11 +294,13 @@ impl StateStore for S3 {
             Ok::<_, StoreError>((id, matches))
         };
         let mut examined = records.take(NAMES).map(examine).buffered(AT_ONCE).boxed();
-        let (mut page, mut count) = (ListPage::default(), 0);
+        let mut page = ListPage::default();
+        let mut count = 0;
         while page.ids.len() < listing.limit && count < NAMES {
             let Some((id, matches)) = examined.try_next().await? else { return Ok(ListPage { next: None, ..page }) };
             page.ids.extend(matches.then(|| id.clone()));
-            (page.next, count) = (Some(id), count + 1);
+            page.next = Some(id);
+            count += 1;
         }
         Ok(page)
     }

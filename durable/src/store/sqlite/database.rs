@@ -58,7 +58,8 @@ struct Worker {
 }
 
 fn serve(queue: &mpsc::Receiver<Job>, checkpoints: bool) {
-    let (mut connection, mut has_log) = (None, false);
+    let mut connection = None;
+    let mut has_log = false;
     loop {
         match if has_log { queue.recv_timeout(IDLE) } else { queue.recv().map_err(Into::into) } {
             Ok(job) => {
@@ -208,7 +209,9 @@ impl Database {
         head: fn(&W) -> &Write,
         write_one: fn(&Connection, &W) -> rusqlite::Result<Written>,
     ) -> Vec<Written> {
-        let (batch, fences, file) = (writes.to_vec(), fence::spaces(writes.iter().map(head)), self.file.clone());
+        let batch = writes.to_vec();
+        let fences = fence::spaces(writes.iter().map(head));
+        let file = self.file.clone();
         let written = self.change(move |connection| {
             for space in &fences {
                 if connection.prepare_cached(FENCE)?.exists([space.as_str()])? {
@@ -225,7 +228,9 @@ impl Database {
         worker: &Worker,
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let ((answer, result), file, is_writer) = (oneshot::channel(), self.file.clone(), worker.checkpoints);
+        let (answer, result) = oneshot::channel();
+        let file = self.file.clone();
+        let is_writer = worker.checkpoints;
         let job: Job = Box::new(move |slot| {
             if answer.is_closed() {
                 return;

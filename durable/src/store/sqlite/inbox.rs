@@ -84,7 +84,8 @@ fn page(
     values: impl Params,
     (limit, bytes): (usize, usize),
 ) -> rusqlite::Result<Vec<InboxMessage>> {
-    let (mut select, mut failure) = (connection.prepare_cached(sql)?, None);
+    let mut select = connection.prepare_cached(sql)?;
+    let mut failure = None;
     let rows = select.query_map(values, message)?;
     let page = fill(rows.map_while(|row| row.map_err(|error| failure = Some(error)).ok()), limit, bytes);
     failure.map_or(Ok(page), Err)
@@ -118,7 +119,9 @@ fn apply(connection: &Connection, hub: &str, change: &InboxChange) -> rusqlite::
         _ if !has_inbox(connection, hub)? => Ok(0),
         InboxChange::Put(messages) => {
             for it in messages {
-                let (number, sent_ms, retry_ms) = (signed(it.number), signed(it.sent_ms), signed(it.retry_ms));
+                let number = signed(it.number);
+                let sent_ms = signed(it.sent_ms);
+                let retry_ms = signed(it.retry_ms);
                 let InboxMessage { kind, id, key, attempts, parked, error, message, .. } = it;
                 let values = params![hub, number, kind, id, key, sent_ms, attempts, retry_ms, parked, error, message];
                 connection.prepare_cached(PUT)?.execute(values)?;
@@ -136,14 +139,20 @@ fn apply(connection: &Connection, hub: &str, change: &InboxChange) -> rusqlite::
 
 impl InboxStore for Database {
     fn firsts<'a>(&'a self, hub: &'a str, after: &'a [(String, String)], limit: usize) -> Answer<'a, Vec<First>> {
-        let (name, hub, after) = (hub, hub.to_owned(), after.to_vec());
+        let name = hub;
+        let hub = hub.to_owned();
+        let after = after.to_vec();
         let read = self.read(move |connection| {
             let _transaction = begin_reads(connection)?;
-            let (mut select, mut firsts, mut binary) = (connection.prepare_cached(FIRST)?, Vec::new(), Vec::new());
+            let mut select = connection.prepare_cached(FIRST)?;
+            let mut firsts = Vec::new();
+            let mut binary = Vec::new();
             for (kind, after) in after {
                 let first = |row: &Row<'_>| -> rusqlite::Result<(Vec<u8>, First)> {
-                    let (id, number) = (text(row, 0)?.unwrap_or_default(), unsigned(row, 1)?);
-                    let (bytes, retry_ms) = (unsigned(row, 2)? as usize, unsigned(row, 3)?);
+                    let id = text(row, 0)?.unwrap_or_default();
+                    let number = unsigned(row, 1)?;
+                    let bytes = unsigned(row, 2)? as usize;
+                    let retry_ms = unsigned(row, 3)?;
                     Ok((
                         row.get_ref(0)?.as_bytes()?.to_vec(),
                         First { kind: kind.clone(), id, number, bytes, retry_ms },
@@ -174,7 +183,8 @@ impl InboxStore for Database {
     }
 
     fn messages<'a>(&'a self, hub: &'a str, read: &'a InboxRead) -> Answer<'a, Vec<InboxMessage>> {
-        let (hub, read) = (hub.to_owned(), read.clone());
+        let hub = hub.to_owned();
+        let read = read.clone();
         Box::pin(self.read(move |connection| {
             let _transaction = begin_reads(connection)?;
             match read {
@@ -200,7 +210,8 @@ impl InboxStore for Database {
                 return Ok(Vec::new());
             }
             let sum = |row: &Row<'_>| -> rusqlite::Result<InboxBacklog> {
-                let (waiting, parked) = (unsigned(row, 1)?, unsigned(row, 2)?);
+                let waiting = unsigned(row, 1)?;
+                let parked = unsigned(row, 2)?;
                 let oldest_ms = row.get::<_, Option<i64>>(3)?.map(i64::unsigned_abs);
                 Ok(InboxBacklog { kind: text(row, 0)?.unwrap_or_default(), waiting, parked, oldest_ms })
             };
@@ -221,7 +232,9 @@ impl InboxStore for Database {
 
     fn change_inbox<'a>(&'a self, hub: &'a str, change: &'a InboxChange) -> Answer<'a, usize> {
         Box::pin(async move {
-            let (name, hub, change) = (hub.to_owned(), hub.to_owned(), change.clone());
+            let name = hub.to_owned();
+            let hub = hub.to_owned();
+            let change = change.clone();
             // Look first, so that a start does not wait for another process's write lock.
             let is_open = move |it: &mut Connection| Ok(is_sound(it, &name)? && has_inbox(it, &name)?);
             if matches!(change, InboxChange::Open) && self.read(is_open).await? {

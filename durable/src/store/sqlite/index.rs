@@ -37,7 +37,8 @@ fn exists(connection: &Connection, name: &str) -> rusqlite::Result<bool> {
 
 /// Begins to track the heads of a space.
 fn track(connection: &Connection, space: &str) -> rusqlite::Result<()> {
-    let (name, space) = (tracker(space), format!("'{}'", space.replace('\'', "''")));
+    let name = tracker(space);
+    let space = format!("'{}'", space.replace('\'', "''"));
     if exists(connection, &name)? {
         return Ok(());
     }
@@ -56,7 +57,8 @@ fn track(connection: &Connection, space: &str) -> rusqlite::Result<()> {
 
 impl IndexStore for Database {
     fn prepare<'a>(&'a self, space: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
-        let (name, space) = (tracker(space), space.to_owned());
+        let name = tracker(space);
+        let space = space.to_owned();
         Box::pin(async move {
             // Look first, so that a start does not wait for another process's write lock.
             match self.read(move |connection| exists(connection, &name)).await? {
@@ -82,7 +84,8 @@ fn sql(value: &IndexValue) -> &dyn ToSql {
 fn search(snapshot: &Connection, read: &IndexRead) -> rusqlite::Result<IndexPage> {
     let IndexRead { name, from, below, ids, .. } = read;
     let value = if from.0.as_text().is_some() { "text_value" } else { "integer_value" };
-    let (space, order) = (read.space.as_str(), if read.is_descending { "DESC" } else { "ASC" });
+    let space = read.space.as_str();
+    let order = if read.is_descending { "DESC" } else { "ASC" };
     let source = match ids {
         Some(_) => "sqlite_autoindex_process_hub_index_1 WHERE id >= ?7 AND id < ?8".to_owned(),
         None => format!("process_hub_by_{value} WHERE {value} IS NOT NULL"),
@@ -91,7 +94,8 @@ fn search(snapshot: &Connection, read: &IndexRead) -> rusqlite::Result<IndexPage
         "SELECT id FROM process_hub_index INDEXED BY {source} AND space = ?1 AND name = ?2
         AND ({value}, id) >= (?3, ?4) AND ({value}, id) < (?5, ?6) ORDER BY {value} {order}, id {order} LIMIT ?9"
     ))?;
-    let ((first, end), limit) = (ids.as_ref().map(|ids| (&ids.start, &ids.end)).unzip(), signed(read.limit));
+    let (first, end) = ids.as_ref().map(|ids| (&ids.start, &ids.end)).unzip();
+    let limit = signed(read.limit);
     let is_partial =
         snapshot.prepare_cached(IS_PARTIAL)?.exists(params![space, read.versions.start(), read.versions.end()])?;
     let mut page = IndexPage { hits: Vec::new(), is_partial };
@@ -117,7 +121,8 @@ pub(super) fn write(connection: &Connection, key: &Key, index: &Index) -> rusqli
     if index.version() == 0 && !exists(connection, "process_hub_index")? {
         return Ok(());
     }
-    let (space, id) = (key.space.as_str(), key.id.as_str());
+    let space = key.space.as_str();
+    let id = key.id.as_str();
     let stored = values(connection, space, id)?;
     for (name, _) in stored.iter().filter(|(name, _)| !index.values().contains_key(name)) {
         let remove = "DELETE FROM process_hub_index WHERE space = ? AND id = ? AND name = ?";

@@ -82,7 +82,8 @@ fn signed(number: impl TryInto<i64>) -> i64 {
 
 impl StateStore for Sqlite {
     async fn open(&self, cluster: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
-        let (may_create, owner) = (!self.database.file.known.is_opened(), cluster.to_owned());
+        let may_create = !self.database.file.known.is_opened();
+        let owner = cluster.to_owned();
         let found = self.database.read(move |connection| {
             if may_create && !has_tables(connection)? {
                 let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
@@ -119,7 +120,8 @@ impl StateStore for Sqlite {
                 "SELECT version, iif(version IS ?3, NULL, body) FROM process_hub_children WHERE space = ?1 AND id = ?2",
             )?;
                 let found = |row: &rusqlite::Row<'_>| {
-                    let (version, body) = (Version(row.get(0)?), row.get::<_, Option<Vec<u8>>>(1)?);
+                    let version = Version(row.get(0)?);
+                    let body = row.get::<_, Option<Vec<u8>>>(1)?;
                     Ok(body.map_or(Loaded::Unchanged, |body| Loaded::Found(version, body.into())))
                 };
                 let load = |Read { key, known }: &Read| {
@@ -193,13 +195,16 @@ impl StateStore for Sqlite {
 }
 
 fn write_one(connection: &Connection, Write { key, expected, version, row }: &Write) -> rusqlite::Result<Written> {
-    let (space, id, expected) = (key.space.as_str(), key.id.as_str(), expected.map(|expected| expected.0));
+    let space = key.space.as_str();
+    let id = key.id.as_str();
+    let expected = expected.map(|expected| expected.0);
     let changed = match row {
         None => connection
             .prepare_cached("DELETE FROM process_hub_children WHERE space = ?1 AND id = ?2 AND version = ?3")?
             .execute(params![space, id, expected])?,
         Some(row) => {
-            let (due, body) = (row.due_ms.map(signed), row.body.as_ref());
+            let due = row.due_ms.map(signed);
+            let body = row.body.as_ref();
             if expected.is_some() {
                 let values = params![space, id, expected, version.0, due, row.is_deleted, body];
                 match connection.prepare_cached(UPDATE_BODY)?.execute(values)? {

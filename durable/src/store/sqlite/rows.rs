@@ -80,7 +80,9 @@ impl RowStore for Database {
 }
 
 fn page(connection: &Connection, read: &RowRead) -> rusqlite::Result<RowPage> {
-    let (space, id, with_values) = (read.key.space.as_str(), read.key.id.as_str(), read.value_bytes.is_some());
+    let space = read.key.space.as_str();
+    let id = read.key.id.as_str();
+    let with_values = read.value_bytes.is_some();
     let version = connection
         .prepare_cached("SELECT version FROM process_hub_children WHERE space = ? AND id = ?")?
         .query_row([space, id], |row| row.get(0).map(Version))
@@ -123,8 +125,10 @@ fn write_with_rows(connection: &Connection, write: &RowWrite) -> rusqlite::Resul
     let written = write_one(connection, &write.head)?;
     if written == Written::Done && !write.is_plain() {
         inbox::take(connection, write)?;
-        let (space, id) = (write.head.key.space.as_str(), write.head.key.id.as_str());
-        let (mut remove, mut put) = (connection.prepare_cached(REMOVE)?, connection.prepare_cached(PUT)?);
+        let space = write.head.key.space.as_str();
+        let id = write.head.key.id.as_str();
+        let mut remove = connection.prepare_cached(REMOVE)?;
+        let mut put = connection.prepare_cached(PUT)?;
         for key in &write.removals {
             remove.execute(params![space, id, &key[..]])?;
         }

@@ -116,10 +116,13 @@ impl Leaves {
         has_taker: impl Fn(usize) -> bool,
         input: impl FnOnce(Input),
     ) {
-        let (hub, mut state) = (layer.hub(), lock(&self.state));
-        let (members, is_leaving) = (layer.node().members(), state.leaves > 0);
+        let hub = layer.hub();
+        let mut state = lock(&self.state);
+        let members = layer.node().members();
+        let is_leaving = state.leaves > 0;
         let is_draining = hub.operator().steering().nodes.get(&hub.member().node).is_some_and(|it| it.draining);
-        let (now, before) = (layer.now(), std::mem::take(&mut state.movable));
+        let now = layer.now();
+        let before = std::mem::take(&mut state.movable);
         for kind in config.kinds_with_activities().filter(|kind| (is_leaving || is_draining) && has_taker(*kind)) {
             let shards = host.hosted_shards(kind);
             state.movable.insert(kind, Vacating::after(before.get(&kind).copied(), now, shards));

@@ -66,7 +66,8 @@ impl State {
             is_observed: setup.observer.is_some(),
             skips_audit: setup.skips_audit,
         };
-        let (mut seed, mut caller) = ([0; 32], [0; 16]);
+        let mut seed = [0; 32];
+        let mut caller = [0; 16];
         layer.fill(&mut seed);
         layer.fill(&mut caller);
         let names: Arc<[_]> = setup.kinds.iter().map(|kind| kind.name()).collect();

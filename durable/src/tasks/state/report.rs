@@ -112,8 +112,10 @@ impl Reporter {
     }
 
     pub(crate) fn note(&self, now: Time, address: &Address, note: &Note) {
-        let (hub, kind, id, meters) =
-            (&self.hub, self.names[address.kind], address.id.as_str(), &self.meters[address.kind]);
+        let hub = &self.hub;
+        let kind = self.names[address.kind];
+        let id = address.id.as_str();
+        let meters = &self.meters[address.kind];
         let report = |check, lasts, problem: &str, remedy| {
             self.vitals.report(now, lasts, Symptom::new(check, kind, &format!("{kind} `{id}` {problem}"), remedy));
         };
@@ -181,14 +183,16 @@ impl Reporter {
             Note::Undelivered(to, error) => {
                 meters.count(Count::DeliveryFailures);
                 if let Some(times) = self.times(Problem::Send, now) {
-                    let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
+                    let to_kind = to.kind.as_str();
+                    let to_id = to.id.as_str();
                     tracing::warn!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
                 }
             }
             Note::Parked(to, error) => {
                 meters.count(Count::DeliveryFailures);
                 if let Some(times) = self.times(Problem::Parked, now) {
-                    let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
+                    let to_kind = to.kind.as_str();
+                    let to_id = to.id.as_str();
                     tracing::error!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
                 }
             }
@@ -275,7 +279,9 @@ impl Reporter {
         let MessageBacklog { oldest_unsent, parked, oldest_parked } = MessageBacklog::new(gauges.backlog, wall_ms);
         let [overdue, oldest_unsent, oldest_parked] =
             [gauges.overdue, oldest_unsent, oldest_parked].map(|span| span.as_secs_f64());
-        let (awake, bytes, is_store_up) = (gauges.awake as f64, gauges.bytes as f64, u8::from(is_store_up).into());
+        let awake = gauges.awake as f64;
+        let bytes = gauges.bytes as f64;
+        let is_store_up = u8::from(is_store_up).into();
         self.meters[kind].gauges([awake, bytes, overdue, oldest_unsent, parked as f64, oldest_parked, is_store_up]);
     }
 }
@@ -301,7 +307,9 @@ impl Reporter {
     /// Logs that this node and a child's node have different types for a payload, and returns the caller's error.
     pub(crate) fn other_release(&self, now: Time, address: &Address, payload: Payload, problem: &str) -> DurableError {
         if let Some(times) = self.times(Problem::OtherRelease, now) {
-            let (hub, kind, id) = (&self.hub, self.names[address.kind], address.id.as_str());
+            let hub = &self.hub;
+            let kind = self.names[address.kind];
+            let id = address.id.as_str();
             let cause = misfit_cause(problem);
             tracing::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
         }
@@ -312,7 +320,8 @@ impl Reporter {
     /// Reports a turn that drops a stored field or variant. A refusal would stop a release that has removed it on purpose.
     pub(crate) fn erased(&self, now: Time, address: &Address, part: &str) {
         let Self { hub, names, meters, vitals, erased, .. } = self;
-        let (kind, id) = (names[address.kind], address.id.as_str());
+        let kind = names[address.kind];
+        let id = address.id.as_str();
         let problem = format!("{kind} `{id}` has lost {part}, which this release does not know");
         let remedy = "unless this release has removed that part on purpose, upgrade or stop the node; raise `VERSION` \
                       in a release that uses a new field";
@@ -356,7 +365,8 @@ impl Drop for Metered<'_> {
 impl Metered<'_> {
     pub(crate) fn end(&mut self, error: Option<&DurableError>) {
         let (address, Some(began)) = (self.address, self.began.take()) else { return };
-        let (now, Reporter { calls, vitals, names, .. }) = (self.layer.now(), self.reporter);
+        let now = self.layer.now();
+        let Reporter { calls, vitals, names, .. } = self.reporter;
         // These are the caller's mistakes.
         let error =
             error.filter(|it| !matches!(it.kind(), ErrorKind::Invalid | ErrorKind::KeyReused | ErrorKind::NotFound));

@@ -58,7 +58,8 @@ impl Routes {
     pub(crate) fn to<'a>(&'a self, layer: &'a Layer, config: &Config, kind: usize, id: &ChildId) -> Route<'a> {
         let number = shard_of(id);
         let shard = (kind, Range::around(number, config.sizes.shards_together));
-        let (shard_id, changes) = (&self.ids[kind][usize::from(number)], &self.changes[config.stripe(number)].0);
+        let shard_id = &self.ids[kind][usize::from(number)];
+        let changes = &self.changes[config.stripe(number)].0;
         Route { layer, routes: self, shard, shard_id, changes, detour: self.detour(shard) }
     }
 

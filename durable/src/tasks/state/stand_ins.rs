@@ -66,15 +66,18 @@ impl StandIns {
     pub(crate) fn review(&self, around: Surroundings<'_>, routes: &Routes, input: impl Fn(Input)) -> Option<Time> {
         let Surroundings { layer, config, host, condition, leaves } = around;
         let Table { rosters, posts } = &mut *lock(&self.0);
-        let (hub, now) = (layer.hub(), layer.now());
+        let hub = layer.hub();
+        let now = layer.now();
         let (identity, is_fit) = {
             let health = condition.health();
             (health.identity()?, health.offers(now) && health.has_lease(now))
         };
         let me = (is_fit && hub.is_alive()).then(|| Server::StandIn(hub.member().node.clone()));
         for (kind, name) in config.kinds.iter().map(|kind| kind.name).enumerate() {
-            let (roster, label) = (rosters.entry(kind).or_insert_with(|| Roster::new(name)), label(identity, name));
-            let (view, has_ceded) = (view(layer, host.settings().mark, &label), leaves.has_ceded(kind));
+            let roster = rosters.entry(kind).or_insert_with(|| Roster::new(name));
+            let label = label(identity, name);
+            let view = view(layer, host.settings().mark, &label);
+            let has_ceded = leaves.has_ceded(kind);
             for range in Range::all(config.sizes.shards_together) {
                 let Ok(shard) = range.id(name) else { continue };
                 let new = Post { shard, server: Server::Missing, is_mine: false, is_failing: false };
@@ -88,7 +91,9 @@ impl StandIns {
                 if server != post.server {
                     layer.redirect_subscriptions(&post.shard, server.node().cloned());
                 }
-                (post.is_failing, post.server, post.is_mine) = (view.fails(&server, &placed), server, is_mine);
+                post.is_failing = view.fails(&server, &placed);
+                post.server = server;
+                post.is_mine = is_mine;
             }
         }
         routes.set(posts.iter().filter_map(|(at, post)| Some((*at, post.server.node()?.clone()))).collect());
@@ -112,8 +117,11 @@ impl StandIns {
 
 /// The hub, for the shards that require `label`.
 pub(crate) fn view(layer: &Layer, mark: Mark, label: &str) -> View {
-    let (hub, owning, needed) = (layer.hub(), layer.owning_nodes(), mark.protocol());
-    let (steering, protocols) = (hub.operator().steering(), hub.operator().protocols());
+    let hub = layer.hub();
+    let owning = layer.owning_nodes();
+    let needed = mark.protocol();
+    let steering = hub.operator().steering();
+    let protocols = hub.operator().protocols();
     let speaks = |node: &NodeId, version| protocols.get(node).copied().unwrap_or(0) >= version;
     let is_spread = steering.nodes.keys().all(|node| speaks(node, Spread::SINCE));
     let seat = |(node, NodeSteering { weight, labels, cordoned, .. }): (&NodeId, &NodeSteering)| {

@@ -54,7 +54,8 @@ fn age(now: Now, since_ms: Option<u64>) -> Duration {
 
 impl WorkMeters {
     pub(crate) fn new(layer: &Layer, config: &Config) -> Self {
-        let (vitals, mut meters) = (Vitals::default(), LiteMap::new_vec());
+        let vitals = Vitals::default();
+        let mut meters = LiteMap::new_vec();
         vitals.start_meters();
         for (index, kind) in config.kinds.iter().enumerate() {
             let attempts = kind.activities.iter().map(|policy| Sort::Attempts(policy.name));
@@ -90,7 +91,8 @@ impl WorkMeters {
 
     pub(crate) fn workloads(&self, now: Now, host: &Host, names: &[&str]) -> Vec<Workload> {
         let gauges = Vec::from_iter((0..names.len()).map(|kind| host.gauges(now, kind)));
-        let (mut recent, mut workloads) = (self.vitals.traffic(now.time), Vec::new());
+        let mut recent = self.vitals.traffic(now.time);
+        let mut workloads = Vec::new();
         for (&(kind, sort), (name, _)) in &self.meters {
             let (sort, activity, waiting) = match sort {
                 Sort::Turns => ("turns", None, age(now, gauges[kind].backlog.unsent_since_ms)),
@@ -99,12 +101,14 @@ impl WorkMeters {
                     ("attempts", Some(activity), age(now, host.queued_since_ms(kind, activity)))
                 }
             };
-            let (mut traffic, is_paused) =
-                (recent.remove(name), activity.is_some_and(|it| host.settings().overrides(it).is_paused));
+            let mut traffic = recent.remove(name);
+            let is_paused = activity.is_some_and(|it| host.settings().overrides(it).is_paused);
             traffic.iter_mut().for_each(|traffic| traffic.busiest.clear());
             if traffic.is_some() || waiting >= NOTABLE || is_paused {
-                let (kind, activity) = (names[kind].to_owned(), activity.map(str::to_owned));
-                let (sort, waiting_ms) = (sort.to_owned(), millis(waiting));
+                let kind = names[kind].to_owned();
+                let activity = activity.map(str::to_owned);
+                let sort = sort.to_owned();
+                let waiting_ms = millis(waiting);
                 workloads.push(Workload { kind, sort, activity, traffic, waiting_ms, is_paused });
             }
         }

@@ -43,7 +43,8 @@ impl<S: Sockets> Tls<S> {
         let identity = Identity { cluster: setup.cluster.as_str().into(), node: setup.node.name.clone() };
         let path = files.certificate.clone();
         let credentials = Arc::new(Credentials::new(files, identity)?);
-        let (watched, (check_files, checks)) = (credentials.clone(), mpsc::sync_channel(1));
+        let watched = credentials.clone();
+        let (check_files, checks) = mpsc::sync_channel(1);
         let watcher = thread::Builder::new().name("certificates".into()).spawn(move || {
             while checks.recv_timeout(CHECK_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
                 watched.reload_if_changed();

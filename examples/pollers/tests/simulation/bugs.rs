@@ -31,7 +31,9 @@ struct Leaky {
 #[process_hub::child(kind = "poller", handover(only(totals)))]
 impl Leaky {
     fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
-        let (device, clock, poller) = (ctx.id().clone(), ctx.clock(), ctx.self_sender());
+        let device = ctx.id().clone();
+        let clock = ctx.clock();
+        let poller = ctx.self_sender();
         let read = async move {
             loop {
                 let mut readings = Feed::at(SITE).readings(&device, clock.clone());
@@ -74,7 +76,8 @@ impl Deaf {
 fn careless_feed(timeout: Duration) -> Feed {
     Feed::new(move |device, clock| {
         stream::try_unfold(None, move |socket: Option<TcpStream>| {
-            let (device, clock) = (device.clone(), clock.clone());
+            let device = device.clone();
+            let clock = clock.clone();
             async move {
                 let (mut socket, request) = match socket {
                     Some(socket) => (socket, "ok\n".to_owned()),
@@ -185,7 +188,8 @@ fn a_reader_without_a_timeout_is_found() {
     let reads_again = async |cluster: Arc<Cluster>| {
         cluster.quiet().await;
         let read = || cluster.shared::<Site>().stats().acknowledged.get("dev0").copied();
-        let (before, deadline) = (read(), cluster.wall_clock() + 3 * TIMEOUT);
+        let before = read();
+        let deadline = cluster.wall_clock() + 3 * TIMEOUT;
         cluster.until("dev0 is read or overdue", || read() > before || cluster.wall_clock() > deadline).await;
         assert!(read() > before, "dev0 is no longer read");
     };

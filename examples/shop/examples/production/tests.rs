@@ -76,7 +76,8 @@ fn write_files(dir: &Path) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     for node in ["n1", "n2"] {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         let name = Ia5String::try_from(format!("processhub://{CLUSTER}/{node}")).unwrap();
         params.subject_alt_names = vec![SanType::URI(name)];
         let dir = dir.join(node);
@@ -119,7 +120,8 @@ impl<'a> Service<'a> {
         let mut service = Self { dir, process, output, admin: String::new(), gateway: String::new() };
         let line = service.output.by_ref().map(Result::unwrap).find(|line| line.contains("admin=")).unwrap();
         let (admin, gateway) = line.split_once("admin=").unwrap().1.split_once(" gateway=").unwrap();
-        (service.admin, service.gateway) = (admin.to_owned(), gateway.to_owned());
+        service.admin = admin.to_owned();
+        service.gateway = gateway.to_owned();
         service
     }
 
@@ -127,7 +129,8 @@ impl<'a> Service<'a> {
     async fn add(&self, key: &str) -> u64 {
         let client = Client::new([format!("https://{}", self.gateway)], GATEWAY_TOKEN).unwrap();
         let client = client.with_authorities(&fs::read(self.dir.join("gateway.pem")).unwrap()).unwrap();
-        let (tea, more) = (client.child("item", "tea"), Item { stock: 3, cents: 250 });
+        let tea = client.child("item", "tea");
+        let more = Item { stock: 3, cents: 250 };
         // On a starved machine, the service may need longer than the client's timeout.
         for _ in 0..4 {
             match tea.call_once::<Result<Item, String>>(key, "add", &more).await {
@@ -139,7 +142,8 @@ impl<'a> Service<'a> {
     }
 
     fn metrics(&self, token: &str) -> String {
-        let (mut stream, mut answer) = (TcpStream::connect(&self.admin).unwrap(), String::new());
+        let mut stream = TcpStream::connect(&self.admin).unwrap();
+        let mut answer = String::new();
         let head = format!("host: localhost\r\nauthorization: Bearer {token}\r\nconnection: close\r\n");
         stream.write_all(format!("GET /metrics HTTP/1.1\r\n{head}\r\n").as_bytes()).unwrap();
         stream.read_to_string(&mut answer).unwrap();

@@ -67,7 +67,9 @@ impl Deploy {
     /// Restarts the first three nodes in rounds, and then adds the fourth and drains the first. Ten minutes have five
     /// rounds: today's release, the next one twice, and today's twice. Returns when the backup began.
     async fn operate(&self, nodes: &mut [Process], seconds: u32) -> SystemTime {
-        let (journal, rounds, mut backup_began) = (&self.journal, (seconds / 120).clamp(2, 5), None);
+        let journal = &self.journal;
+        let rounds = (seconds / 120).clamp(2, 5);
+        let mut backup_began = None;
         let upgraded = rounds / 4..rounds.div_ceil(2);
         let slot = Duration::from_secs(seconds.into()) / (3 * rounds + 2);
         let mut slots = interval_at(Instant::now() + slot, slot);
@@ -102,7 +104,8 @@ impl Deploy {
 
     /// Succeeds once the nodes have reindexed all orders.
     async fn search_by_new_name(&self) -> Outcome {
-        let (search, deadline) = (Search::equal("item", "tea").limit(1), Instant::now() + LIMIT);
+        let search = Search::equal("item", "tea").limit(1);
+        let deadline = Instant::now() + LIMIT;
         loop {
             match self.shop.client.search("order", &search).await {
                 Ok(page) if !page.hits.is_empty() => return Ok(format!("{:?}", page.hits[0])),
@@ -115,7 +118,8 @@ impl Deploy {
 
     /// Places orders at a steady rate, and returns their number.
     async fn load(&self, is_over: &Cell<bool>) -> usize {
-        let (began, wall_clock) = (Instant::now(), SystemTime::now());
+        let began = Instant::now();
+        let wall_clock = SystemTime::now();
         let pace = |number: u32| async move {
             let offset = Duration::from_secs(number.into()) / ORDERS_PER_SECOND;
             sleep_until(began + offset).await;
@@ -172,11 +176,14 @@ impl Deploy {
 
     /// Fails each order that was not paid by one attempt, and prints the histories of those and of the slowest.
     async fn report(&self, ids: &[String]) {
-        let (shop, journal, mut slowest) = (&self.shop, &self.journal, (Duration::ZERO, &ids[0]));
+        let shop = &self.shop;
+        let journal = &self.journal;
+        let mut slowest = (Duration::ZERO, &ids[0]);
         let _ = timeout(LIMIT, until("all orders end", async || shop.search("open").await.is_empty())).await;
         let paid = shop.search("paid").await;
         for id in ids {
-            let (placed, charges) = (journal.times(id, PLACED)[0], journal.times(id, CHARGED));
+            let placed = journal.times(id, PLACED)[0];
+            let charges = journal.times(id, CHARGED);
             if let Some(&charged) = charges.first() {
                 journal.waited("a charge to begin", placed, charged);
                 slowest = slowest.max((charged.duration_since(placed).unwrap_or_default(), id));
@@ -206,7 +213,8 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
     log(nodes[0].operate(&["durable", "restore", backup]).await.unwrap());
     // The orders that were open in the backup are paid now, or expire.
     until("the restored orders end", async || shop.search("open").await.is_empty()).await;
-    let (paid, released) = (shop.search("paid").await, shop.search("released").await);
+    let paid = shop.search("paid").await;
+    let released = shop.search("released").await;
     let lost: Vec<_> = earlier.iter().copied().filter(|id| !paid.contains(*id) && !released.contains(*id)).collect();
     assert!(!earlier.is_empty() && lost.is_empty(), "the backup lacks {lost:?} of {} orders", earlier.len());
     released.iter().for_each(|id| assert_eq!(shop.bank.taken(id), 0, "{id} is released, and not refunded"));
@@ -222,7 +230,8 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
 #[ignore = "long"]
 async fn every_order_is_paid_by_one_attempt_during_a_deploy() {
     let seconds: u32 = std::env::var("SHOP_SECONDS").map_or(60, |text| text.parse().unwrap());
-    let (journal, store) = (Arc::<Journal>::default(), new_database("deployed").await);
+    let journal = Arc::<Journal>::default();
+    let store = new_database("deployed").await;
     let store_name = if store.is_some() { "PostgreSQL behind PgBouncer" } else { "SQLite" };
     let (mut shop, mut nodes) = Shop::prepare(4, store, |bank| provider(bank, journal.clone())).await;
     shop.dir.disable_cleanup(true);

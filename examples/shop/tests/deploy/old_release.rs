@@ -124,7 +124,9 @@ async fn todays_shop_finishes_the_orders_in_an_old_store() {
 #[tokio::test]
 #[ignore = "long"]
 async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
-    let (provider, old, is_over) = (Arc::<Provider>::default(), old_shop(), Cell::new(false));
+    let provider = Arc::<Provider>::default();
+    let old = old_shop();
+    let is_over = Cell::new(false);
     let (shop, mut nodes) = open(2, &provider).await;
     let stage = async || {
         let wanted = provider.charges.load(Ordering::Relaxed) + ORDERS;

@@ -42,7 +42,8 @@ pub(super) fn process_hub() -> PathBuf {
 
 /// The URL of a new database behind PgBouncer. `None` outside `.ci/servers`.
 pub(super) async fn new_database(name: &str) -> Option<String> {
-    let (server, pooler) = (std::env::var("TEST_POSTGRES").ok()?, std::env::var("TEST_POSTGRES_POOLER").ok()?);
+    let server = std::env::var("TEST_POSTGRES").ok()?;
+    let pooler = std::env::var("TEST_POSTGRES_POOLER").ok()?;
     let mut psql = Command::new("psql");
     psql.arg(format!("{server}/postgres")).arg("-qXc").arg(format!("CREATE DATABASE {name}"));
     run(psql).await.unwrap();
@@ -52,7 +53,8 @@ pub(super) async fn new_database(name: &str) -> Option<String> {
 impl Process {
     /// Runs a command of `process-hub` against this node.
     pub(super) async fn operate(&self, args: &[&str]) -> Outcome {
-        let (token, mut command) = (NamedTempFile::new().unwrap(), Command::new(process_hub()));
+        let token = NamedTempFile::new().unwrap();
+        let mut command = Command::new(process_hub());
         std::fs::write(token.path(), TOKEN).unwrap();
         command.args(args).arg("--admin").arg(&self.admin).env("PROCESS_HUB_TOKEN_FILE", token.path());
         run(command).await
@@ -60,7 +62,9 @@ impl Process {
 
     /// Waits until a probe, such as `ready`, succeeds.
     pub(super) async fn passes(&mut self, probe: &str) {
-        let (name, admin, child) = (&self.name, &self.admin, self.child.as_mut().unwrap());
+        let name = &self.name;
+        let admin = &self.admin;
+        let child = self.child.as_mut().unwrap();
         let passes = async || {
             assert_eq!(child.try_wait().unwrap(), None, "{name} has exited");
             get(admin, probe).await.is_ok()

@@ -35,7 +35,8 @@ fn messages_have_the_same_bytes() {
     has_types::<Order, kinds::Step>();
     has_types::<Item, kinds::Stock>();
     has_types::<Ledger, i64>();
-    let (item, basket) = (Item { stock: 3, cents: 250 }, Basket { item: "tea".into(), count: 2, card: "good".into() });
+    let basket = Basket { item: "tea".into(), count: 2, card: "good".into() };
+    let item = Item { stock: 3, cents: 250 };
     assert_eq!(bytes(kinds::Stock::Add(item)), bytes(Stock::Add(item)));
     assert_eq!(bytes(kinds::Stock::Reserve(2)), bytes(Stock::Reserve(2)));
     assert_eq!(bytes(kinds::Stock::Release), bytes(Stock::Release));

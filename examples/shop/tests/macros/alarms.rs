@@ -41,7 +41,8 @@ fn release<D: Durable>() -> Release {
 
 #[tokio::test]
 async fn a_renamed_alarm_fails_both_checks_unless_it_keeps_its_name() {
-    let (store, last) = (Memory::default(), release::<Deployed>().describe().unwrap());
+    let store = Memory::default();
+    let last = release::<Deployed>().describe().unwrap();
     let (_node, hub) = start_on(store.clone(), |hub| hub.durable::<Deployed>()).await;
     hub.durable_ref::<Deployed>("a").unwrap().with_timeout(TIMEOUT).lend().await.unwrap();
     for (this, place) in [(release::<Renamed>(), Some("loan/alarm/remind")), (release::<Aliased>(), None)] {

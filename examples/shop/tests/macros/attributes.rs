@@ -89,7 +89,8 @@ fn a_deprecated_method_warns_its_callers() {
 
 #[tokio::test]
 async fn a_route_runs_its_own_method_on_the_body_that_the_document_describes() {
-    let ((_node, hub), tokens) = (start(|hub| hub.durable::<Till>()).await, Tokens::default());
+    let (_node, hub) = start(|hub| hub.durable::<Till>()).await;
+    let tokens = Tokens::default();
     tokens.insert(TOKEN, Grant::new("ann").allow("till", "", Verb::ALL)).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -46,7 +46,8 @@ pub(super) async fn document(url: &str) -> Value {
 
 #[tokio::test]
 async fn the_gateway_and_its_client_have_the_public_methods_and_no_others() {
-    let ((_node, hub), tokens) = (start(|hub| hub.durable::<Room>()).await, Tokens::default());
+    let (_node, hub) = start(|hub| hub.durable::<Room>()).await;
+    let tokens = Tokens::default();
     tokens.insert(TOKEN, Grant::new("ann").allow("room", "", Verb::ALL)).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -155,13 +155,18 @@ impl Shop {
         server: impl FnOnce(Arc<Bank>) -> Router,
     ) -> (Self, Vec<Process>) {
         let dir = TempDir::with_prefix_in("shop-", env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let (bank, store) = (Arc::<Bank>::default(), store.unwrap_or("sqlite:shop.db".into()));
+        let bank = Arc::<Bank>::default();
+        let store = store.unwrap_or("sqlite:shop.db".into());
         let (listener, provider) = listen().await;
         tokio::spawn(axum::serve(listener, server(bank.clone())).into_future());
-        let (mut gateways, mut processes) = (Vec::new(), Vec::new());
+        let mut gateways = Vec::new();
+        let mut processes = Vec::new();
         for number in 0..nodes {
-            let (name, port, admin_port) = (format!("n{number}"), free_port(), free_port());
-            let (listen, admin) = (format!("127.0.0.1:{}", free_port()), format!("127.0.0.1:{admin_port}"));
+            let name = format!("n{number}");
+            let port = free_port();
+            let admin_port = free_port();
+            let listen = format!("127.0.0.1:{}", free_port());
+            let admin = format!("127.0.0.1:{admin_port}");
             let flags = vec![
                 format!("--name={name}"),
                 format!("--listen={listen}"),
@@ -173,7 +178,8 @@ impl Shop {
             gateways.push(format!("http://127.0.0.1:{port}"));
             processes.push(Process { name, listen, admin, flags, dir: dir.path().to_owned(), child: None });
         }
-        let (client, is_cut) = (Client::new(&gateways, TOKEN).unwrap(), watch::Sender::new(false));
+        let client = Client::new(&gateways, TOKEN).unwrap();
+        let is_cut = watch::Sender::new(false);
         (Self { client, gateways, bank, is_cut, dir }, processes)
     }
 
@@ -192,7 +198,8 @@ impl Shop {
     }
 
     pub(crate) async fn search(&self, status: &str) -> BTreeSet<String> {
-        let (mut ids, mut next) = (BTreeSet::new(), None);
+        let mut ids = BTreeSet::new();
+        let mut next = None;
         loop {
             let search = Search::equal("status", status).limit(100).after(next);
             let page = self.client.search("order", &search).await.unwrap();
@@ -208,7 +215,8 @@ impl Shop {
     pub(crate) async fn audit(&self, orders: u64, stock: u64) {
         until("all orders end", async || self.search("open").await.is_empty()).await;
         let show = async |number| (format!("o{number}"), self.show::<Order>("order", &format!("o{number}")).await);
-        let (mut paid, mut released) = (BTreeSet::new(), BTreeSet::new());
+        let mut paid = BTreeSet::new();
+        let mut released = BTreeSet::new();
         for (id, order) in stream::iter(0..orders).map(show).buffered(CALLERS).collect::<Vec<_>>().await {
             let is_paid = order.status == Status::Paid;
             assert_eq!(self.bank.taken(&order.basket.card), if is_paid { PRICE.into() } else { 0 }, "{id}: {order:?}");
@@ -222,10 +230,11 @@ impl Shop {
     /// Waits for the last messages of the orders, and checks that the stock and the ledger agree with the paid ones.
     pub(crate) async fn check_books(&self, paid: u64, stock: u64) {
         assert!(paid > 0);
-        let (wanted, began) = ((stock - paid, paid as i64 * i64::from(PRICE)), Instant::now());
+        let wanted = (stock - paid, paid as i64 * i64::from(PRICE));
+        let began = Instant::now();
         loop {
-            let (item, ledger) =
-                (self.show::<Item>("item", "tea").await, self.show::<Ledger>("ledger", Ledger::ID).await);
+            let item = self.show::<Item>("item", "tea").await;
+            let ledger = self.show::<Ledger>("ledger", Ledger::ID).await;
             if (item.stock, ledger.cents) == wanted {
                 return;
             }

@@ -27,13 +27,18 @@ impl Cluster {
     /// # Panics
     /// When the id is invalid, or the message has no JSON form.
     pub async fn send_durable<D: Durable>(&self, id: &str, key: Option<&str>, message: D::Message) {
-        let (world, hub, text) = (&*self.world, self.hub(0).id().to_string(), text_of(&message));
+        let world = &*self.world;
+        let hub = self.hub(0).id().to_string();
+        let text = text_of(&message);
         let sendable = ChildId::new(id).ok().zip(Outgoing::new::<D>(&hub, id, &message).ok());
         let Some(((child, outgoing), bytes)) = sendable.zip(layer::encode(&message, usize::MAX).ok()) else {
             panic!("cannot send {text} to \"{id}\": give a valid id, and a message with a JSON form");
         };
-        let (to, mut row) = (simulation::key(&hub, D::KIND, child), InboxMessage::default());
-        (row.kind, row.id, row.key) = (D::KIND.to_owned(), id.to_owned(), key.map(str::to_owned));
+        let to = simulation::key(&hub, D::KIND, child);
+        let mut row = InboxMessage::default();
+        row.kind = D::KIND.to_owned();
+        row.id = id.to_owned();
+        row.key = key.map(str::to_owned);
         row.message = outgoing.parameters()[4].unwrap_or_default().to_owned();
         let mut rng = rng_stream(world.seed, &format!("send {id} {text}"));
         loop {

@@ -39,7 +39,8 @@ fn owners_undeclared_child_has_custom_owner() {
 #[test]
 fn owners_a_node_runs_too_many_shards() {
     for (shards, fires) in [(160, false), (161, true)] {
-        let (mut bench, mut census) = (Bench::settled(2), census(&[], 0, &[]));
+        let mut bench = Bench::settled(2);
+        let mut census = census(&[], 0, &[]);
         for host in 0..2 {
             let node = NodeSteering { weight: 1, labels: Labels::new(), cordoned: false, draining: false };
             census.steering.nodes.insert(name(host), node);

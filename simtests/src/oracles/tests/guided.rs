@@ -33,7 +33,8 @@ fn guided_a_child_runs_off_its_nodes() {
 fn guided_a_copy_is_missing_at_rest() {
     for (away, spared, fires) in [(false, false, true), (true, false, false), (false, true, false)] {
         let mut bench = Bench::settled(2);
-        (bench.watch.truth.bounds.guided, bench.watch.truth.bounds.copies) = (true, 2);
+        bench.watch.truth.bounds.guided = true;
+        bench.watch.truth.bounds.copies = 2;
         let mapping: ChildMapping = BTreeMap::from([(child(), vec![member(0).node, member(1).node])]);
         let options = StartOptions { child_mapping: Some(mapping), ..StartOptions::default() };
         let request = Request::Start { hub: hub_id(), children: vec![spec(10)], options };
@@ -42,8 +43,8 @@ fn guided_a_copy_is_missing_at_rest() {
         let mut held = census(&[(10, pid(0, 1))], 0, &[1]);
         held.wanted_copies = 2;
         for host in (0..2).filter(|host| *host == 0 || !away) {
-            let (labels, cordoned) = (Labels::default(), spared && host == 1);
-            let node_steering = NodeSteering { weight: 1, labels, cordoned, draining: false };
+            let node_steering =
+                NodeSteering { weight: 1, labels: Labels::default(), cordoned: spared && host == 1, draining: false };
             held.steering.nodes.insert(name(host), node_steering);
         }
         bench.converged(&[held.clone(), Census { local_instances: Vec::new(), ..held }]);

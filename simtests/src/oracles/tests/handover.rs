@@ -22,17 +22,21 @@ pub(super) fn ended_with_snapshot() -> Bench {
 }
 
 fn hot(bounds: &mut Bounds) {
-    (bounds.cold, bounds.hot, bounds.hands_over) = (false, true, true);
+    bounds.cold = false;
+    bounds.hot = true;
+    bounds.hands_over = true;
 }
 
 fn cold(bounds: &mut Bounds) {
-    (bounds.hands_over, bounds.all_hand_over) = (true, true);
+    bounds.hands_over = true;
+    bounds.all_hand_over = true;
 }
 
 impl Bench {
     fn start_standby(&mut self, host: HostId, sequence: u64, version: u64) {
         self.announce(host);
-        let (pid, spec) = (pid(host, sequence), Arc::new(spec(version)));
+        let pid = pid(host, sequence);
+        let spec = Arc::new(spec(version));
         let token = Token { counter: 100 + sequence, ..token(&pid) };
         self.effect(host, &Effect::Start { hub: hub_id(), spec, pid, token, role: Role::Active, standby: true });
     }

@@ -74,7 +74,9 @@ fn hookorder_a_start_that_ended_before_it_began() {
 
 fn redistribution(stages: &[usize]) -> Bench {
     let mut bench = Bench::settled(2);
-    let (node, event, nodes) = (member_with_boot(1, 2), TopologyChange::NodeUp, vec![name(1)]);
+    let node = member_with_boot(1, 2);
+    let event = TopologyChange::NodeUp;
+    let nodes = vec![name(1)];
     let all = [
         HookEvent::PreNodeJoin { node: node.clone() },
         HookEvent::PreRedistribution { event, nodes: nodes.clone() },

@@ -176,7 +176,8 @@ impl Bench {
     }
 
     fn emit_start(&mut self, host: HostId, sequence: u64, version: u64, restart: Restart) {
-        let (pid, spec) = (pid(host, sequence), Arc::new(spec(version).restart(restart)));
+        let pid = pid(host, sequence);
+        let spec = Arc::new(spec(version).restart(restart));
         let token = token(&pid);
         self.effect(host, &Effect::Start { hub: hub_id(), spec, pid, token, role: Role::Active, standby: false });
     }
@@ -191,8 +192,16 @@ impl Bench {
     }
 
     fn stop(&mut self, host: HostId, sequence: u64) {
-        let (why, deadline) = (StopReason::Stopped, Duration::from_secs(1));
-        self.effect(host, &Effect::Stop { hub: hub_id(), id: child(), sequence, why, deadline });
+        self.effect(
+            host,
+            &Effect::Stop {
+                hub: hub_id(),
+                id: child(),
+                sequence,
+                why: StopReason::Stopped,
+                deadline: Duration::from_secs(1),
+            },
+        );
     }
 
     fn exit(&mut self, host: HostId, sequence: u64, reason: ExitReason) {

@@ -14,7 +14,9 @@ impl Bench {
     fn healthy(hosts: usize) -> Self {
         let mut bench = Self::settled(hosts);
         let truth = &mut bench.watch.truth;
-        (truth.bounds.quorum, truth.bounds.majority, truth.bounds.rides_out) = (2, true, 2 * SECOND);
+        truth.bounds.quorum = 2;
+        truth.bounds.majority = true;
+        truth.bounds.rides_out = 2 * SECOND;
         truth.at_rest = true;
         bench.run(0, 1, 10);
         bench.input(0, &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::Started });
@@ -30,8 +32,16 @@ impl Bench {
     }
 
     fn end_by_lock(&mut self) {
-        let (why, deadline) = (StopReason::Locked, Duration::from_secs(1));
-        self.effect(0, &Effect::Stop { hub: hub_id(), id: child(), sequence: 1, why, deadline });
+        self.effect(
+            0,
+            &Effect::Stop {
+                hub: hub_id(),
+                id: child(),
+                sequence: 1,
+                why: StopReason::Locked,
+                deadline: Duration::from_secs(1),
+            },
+        );
         self.exit(0, 1, ExitReason::Shutdown);
     }
 
@@ -150,7 +160,8 @@ fn ready_a_node_begins_before_its_look_up() {
 #[test]
 fn ready_a_node_begins_after_it_has_lost_a_member() {
     for (end, fires) in [(Seen::Cut { from: 0, to: 1, on: true }, true), (Seen::Died { host: 0 }, false)] {
-        let (mut bench, phase) = (Bench::settled(2), process_hub_core::Phase::Joining);
+        let mut bench = Bench::settled(2);
+        let phase = process_hub_core::Phase::Joining;
         bench.see(&Seen::Died { host: 1 });
         bench.see(&Seen::Booted { host: 1, member: &member(1) });
         bench.see(&Seen::View { host: 1, member: &member(1), view: &[member(0)], hash: 1, phase });

@@ -7,12 +7,15 @@ impl Bench {
     pub(super) fn quorate() -> Self {
         let mut bench = Self::settled(3);
         let bounds = &mut bench.watch.truth.bounds;
-        (bounds.quorum, bounds.tokens, bounds.mutex) = (2, true, true);
+        bounds.quorum = 2;
+        bounds.tokens = true;
+        bounds.mutex = true;
         bench
     }
 
     fn run_with(&mut self, host: HostId, sequence: u64, lineage: u32, counter: u64) {
-        let (pid, spec) = (pid(host, sequence), Arc::new(spec(10)));
+        let pid = pid(host, sequence);
+        let spec = Arc::new(spec(10));
         let token = Token { lineage, counter, node: pid.node.clone(), boot: pid.boot };
         self.announce(host);
         self.effect(host, &Effect::Start { hub: hub_id(), spec, pid, token, role: Role::Active, standby: false });
@@ -62,7 +65,8 @@ fn outrank_promotion_below_known_token() {
         bench.run(0, 1, 10);
         bench.show(0, Some(&row(10, &[pid(0, 1), pid(1, 7)])), 1);
         let token = Token { counter, ..token(&pid(0, 1)) };
-        let (hub, id) = (hub_id(), child());
+        let hub = hub_id();
+        let id = child();
         bench.effect(0, &Effect::SetRole { hub, id, sequence: 1, role: Role::Active, token });
         assert_eq!(bench.fired().contains(&"OUTRANK"), counter == 7);
     }
@@ -81,7 +85,8 @@ fn outrank_start_below_known_token() {
             bench.effect(0, &Effect::Alter { hub: hub_id(), spec, pid: pid.clone() });
         }
         let token = Token { counter, ..token(&pid) };
-        let (hub, spec) = (hub_id(), Arc::new(spec(10)));
+        let hub = hub_id();
+        let spec = Arc::new(spec(10));
         bench.announce(0);
         bench.effect(0, &Effect::Start { hub, spec, pid, token, role: Role::Active, standby: false });
         assert_eq!(bench.fired().contains(&"OUTRANK"), counter < 8 && !altered, "{counter}");

@@ -34,8 +34,9 @@ fn ownrows_node_reports_nonexistent_instance() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
     let report = |sequence| {
-        let (dot, role) = (WireDot { origin: 0, counter: 1 }, Role::Active);
-        let row = WireRow { id: child(), dot, sequence, lineage: 0, token: 1, role, state: RowState::Running };
+        let dot = WireDot { origin: 0, counter: 1 };
+        let row =
+            WireRow { id: child(), dot, sequence, lineage: 0, token: 1, role: Role::Active, state: RowState::Running };
         let batch = Arc::new(Batch { rows: vec![row], snapshot: Snapshot::Part, ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: 0, batch };
         let message = Message::Hub { hub: hub_id(), body };
@@ -85,7 +86,9 @@ fn mir_registry_changes_without_effect() {
 fn a_member_with_other_settings() {
     let mut bench = Bench::settled(2);
     let hosts = &mut bench.watch.truth.hosts;
-    (hosts[0].settings_digests, hosts[0].is_settled, hosts[1].settings_digests) = (vec![1], true, vec![1, 2]);
+    hosts[0].settings_digests = vec![1];
+    hosts[0].is_settled = true;
+    hosts[1].settings_digests = vec![1, 2];
     bench.see(&Seen::Probe);
     bench.assert_quiet();
     bench.watch.truth.hosts[1].settings_digests = vec![2];

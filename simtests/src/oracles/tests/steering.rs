@@ -8,7 +8,8 @@ use super::*;
 /// Builds the operators' settings from one keyword per node: "cordoned", "draining" or "weighs nothing".
 fn steering_from(nodes: &[&str]) -> Steering {
     let node = |(host, keyword): (HostId, &&str)| {
-        let (cordoned, draining) = (*keyword == "cordoned", *keyword == "draining");
+        let cordoned = *keyword == "cordoned";
+        let draining = *keyword == "draining";
         let weight = u32::from(*keyword != "weighs nothing");
         (name(host), NodeSteering { weight, labels: Labels::default(), cordoned, draining })
     };

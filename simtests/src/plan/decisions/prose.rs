@@ -102,7 +102,9 @@ impl Operation {
 
 impl fmt::Display for Quirk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (of, at, time) = (&self.of, Node(self.host), self.nth + 1);
+        let of = &self.of;
+        let at = Node(self.host);
+        let time = self.nth + 1;
         match self.what {
             QuirkKind::StartFails => write!(f, "start {time} of {of} fails at {at}"),
             QuirkKind::StartHangs => write!(f, "start {time} of {of} hangs at {at}"),

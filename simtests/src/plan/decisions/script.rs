@@ -199,7 +199,9 @@ impl Script {
 
     /// Like [`Script::heal`], but also crashes the nodes in `crashed` and switches off those in `silenced`.
     pub fn heal_without(&mut self, survivors: &[&str], crashed: &[&str], silenced: &[&str]) -> &mut Self {
-        let (survivors, crashed, silenced) = (hosts(survivors), hosts(crashed), hosts(silenced));
+        let survivors = hosts(survivors);
+        let crashed = hosts(crashed);
+        let silenced = hosts(silenced);
         self.act(Act::Heal { core: survivors, crashed, silenced })
     }
 
@@ -211,8 +213,16 @@ impl Script {
             Declared { child, version: self.last_number, restart: Restarts::Permanent, tagged: false }
         };
         let children = children(names).into_iter().map(declared).collect();
-        let (host, wait, timeout, check_existing, rollback, mapped) = (host(node), true, TIMEOUT, false, false, 0);
-        self.act(Act::Start { host, children, wait, timeout, check_existing, rollback, mapped })
+        let host = host(node);
+        self.act(Act::Start {
+            host,
+            children,
+            wait: true,
+            timeout: TIMEOUT,
+            check_existing: false,
+            rollback: false,
+            mapped: 0,
+        })
     }
 
     /// A caller stops children and waits.

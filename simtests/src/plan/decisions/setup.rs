@@ -138,15 +138,25 @@ fn yes() -> bool {
 impl Setup {
     /// Nodes with default settings on a fast network.
     pub(crate) fn plain(seed: u64, nodes: usize) -> Self {
-        let (clocks, dial_timeout) = (vec![ClockSetup { offset: 1, ppm: 0 }; nodes], 1_000_000);
-        Self { seed, nodes, clocks, delay: 500, dial_timeout, prompt: true, long_quiet: true, ..Self::default() }
+        let clocks = vec![ClockSetup { offset: 1, ppm: 0 }; nodes];
+        Self {
+            seed,
+            nodes,
+            clocks,
+            delay: 500,
+            dial_timeout: 1_000_000,
+            prompt: true,
+            long_quiet: true,
+            ..Self::default()
+        }
     }
 
     /// # Errors
     /// If the setup cannot be simulated. The error gives the reason.
     pub(crate) fn check(&self) -> Result<(), String> {
         if !(1..=host_name::MAX_HOSTS).contains(&self.nodes) || self.clocks.len() != self.nodes {
-            let (nodes, clocks) = (self.nodes, self.clocks.len());
+            let nodes = self.nodes;
+            let clocks = self.clocks.len();
             return Err(format!(
                 "{nodes} nodes with {clocks} clocks: there must be 1 to {} of each",
                 host_name::MAX_HOSTS
@@ -176,7 +186,9 @@ impl Setup {
                 hub.set(field, value).map_err(|error| error.to_string())?;
             }
         }
-        (hub.window, hub.slice, hub.part) = (self.window, self.slice, self.part);
+        hub.window = self.window;
+        hub.slice = self.slice;
+        hub.part = self.part;
         sabotage(&mut hub, self.sabotage.as_deref())?;
         hub.check().map_err(|error| error.to_string())?;
         let longest = self.delay + self.delay.saturating_mul(self.jitter) / 1_000_000;
@@ -226,8 +238,16 @@ impl Setup {
             }
         }
         let clocks = self.clocks.iter().map(|clock| Clock { offset: clock.offset, ppm: clock.ppm }).collect();
-        let (seed, delay, dial_timeout) = (self.seed, self.delay, self.dial_timeout);
-        Ok(WorldConfig { seed, nodes, clocks, hub, delay, dial_timeout, bounds, reconfigured: later })
+        Ok(WorldConfig {
+            seed: self.seed,
+            nodes,
+            clocks,
+            hub,
+            delay: self.delay,
+            dial_timeout: self.dial_timeout,
+            bounds,
+            reconfigured: later,
+        })
     }
 
     /// Applies the options that are not part of [`WorldConfig`] to a new world.
@@ -241,16 +261,22 @@ impl Setup {
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
         world.has_alter_handlers = self.altering;
         world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
-        (world.has_disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
+        world.has_disks = self.disks;
+        world.disks_lag = self.disks_lag;
+        world.clocks_jump = self.clocks_jump;
         world.slow_disks = self.part.is_some();
-        (world.two_releases, world.observer.truth.older_release) = (self.two_releases, self.two_releases);
+        world.two_releases = self.two_releases;
+        world.observer.truth.older_release = self.two_releases;
         world.has_second_hub = self.neighbour;
-        (world.frame_gap, world.has_lasting_steering) = (self.apart, self.steered);
+        world.frame_gap = self.apart;
+        world.has_lasting_steering = self.steered;
         world.mailbox_capacity = self.mailbox.unwrap_or(usize::MAX);
         world.mail.setup = self.mail;
         world.set_contract(self.contract);
-        (world.insider, world.observer.truth.insider) = (self.insider, self.insider);
-        (world.observer.truth.is_fault_free, world.observer.truth.has_timely_relays) = (self.calm, self.relays);
+        world.insider = self.insider;
+        world.observer.truth.insider = self.insider;
+        world.observer.truth.is_fault_free = self.calm;
+        world.observer.truth.has_timely_relays = self.relays;
         world.observer.truth.send_window = self.window;
         world.observer.truth.insider_impersonates = self.seed.is_multiple_of(2);
         world.observer.truth.has_disks = self.disks && !self.disks_lag && !self.disks_fail;

@@ -50,8 +50,10 @@ impl Generator {
     }
 
     pub(super) fn plan_chain(&mut self) {
-        let (nodes, children) = (self.plan.setup.nodes, self.plan.children.min(6));
-        let (mut now, mut before) = (BOOTED_AT + 3 * SECOND / 2, Phase { sides: vec![0; nodes], act: None });
+        let nodes = self.plan.setup.nodes;
+        let children = self.plan.children.min(6);
+        let mut now = BOOTED_AT + 3 * SECOND / 2;
+        let mut before = Phase { sides: vec![0; nodes], act: None };
         for phase in self.draw_phases() {
             self.begin_fault(Feature::Chain);
             for (from, to) in links(nodes) {
@@ -90,7 +92,8 @@ impl Generator {
             }
             let ends = settled + 3 * SECOND / 2;
             (0..nodes * children).for_each(|call| self.request(ends, Feature::Call, call % nodes, call / nodes));
-            (now, before) = (ends + SECOND / 5, phase);
+            now = ends + SECOND / 5;
+            before = phase;
             self.plan.setup.faults_until = now;
         }
     }

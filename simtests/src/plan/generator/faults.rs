@@ -23,13 +23,15 @@ impl Generator {
         let acts = self.queue.iter().filter(|(_, (origin, _))| *origin == self.origin);
         let times: Vec<u64> = acts.map(|((at, _), _)| *at).collect();
         if let Some(at) = self.random.pick(&times).filter(|_| self.occurs(Feature::Company)) {
-            let (lead, child) = (self.random.log_between(10, 20_000), self.random.below(self.plan.children));
+            let lead = self.random.log_between(10, 20_000);
+            let child = self.random.below(self.plan.children);
             self.flurry(at.saturating_sub(lead).max(now), host, child);
         }
     }
 
     fn plan_fault(&mut self, world: &mut World, now: u64, family: Feature, host: HostId, until: u64) {
-        let (nodes, span) = (self.plan.setup.nodes, until - now);
+        let nodes = self.plan.setup.nodes;
+        let span = until - now;
         let peer = (host + 1 + self.random.below(nodes - 1)) % nodes;
         match family {
             Feature::Reconfigure | Feature::Blackout => {
@@ -37,8 +39,8 @@ impl Generator {
                     self.at(now, Act::Reconfigure);
                 }
                 for host in self.hosts() {
-                    let (down, back) =
-                        (self.random.log_between(1, 100_000), self.random.log_between(150_000, 4 * SECOND));
+                    let down = self.random.log_between(1, 100_000);
+                    let back = self.random.log_between(150_000, 4 * SECOND);
                     self.crash(now + down, host, false, now + back);
                 }
             }
@@ -168,7 +170,8 @@ impl Generator {
         }
         if self.has(Feature::Settings) && self.random.coin() {
             // The others shorten the lease while the host still holds its long one.
-            let (lease, soon) = (micros(world.config.hub.lease), now + self.random.log_between(1_000, SECOND));
+            let lease = micros(world.config.hub.lease);
+            let soon = now + self.random.log_between(1_000, SECOND);
             for (at, lease) in [(soon, (lease / 3).max(SECOND / 3)), (until + SECOND, lease)] {
                 self.at(at, Act::Set { host: peer, field: "lease".to_owned(), value: format!("{lease}us") });
             }

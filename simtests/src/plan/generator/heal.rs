@@ -40,7 +40,8 @@ impl Generator {
             survivors = vec![if Some(one) == world.insider { (one + 1) % hosts } else { one }];
         }
         self.keep_seed_nodes(world, &mut survivors, needs_all || loses_none, &mut random);
-        let (mut crashed, mut silenced) = (Vec::new(), Vec::new());
+        let mut crashed = Vec::new();
+        let mut silenced = Vec::new();
         for host in (0..hosts).filter(|host| !survivors.contains(host)) {
             if random.coin() {
                 if random.coin() { silenced.push(host) } else { crashed.push(host) }

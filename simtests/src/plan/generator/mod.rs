@@ -70,7 +70,8 @@ pub(crate) struct Generator {
 impl Generator {
     /// Plans the boots, the chain, and the first request and fault. A chain decides how long the faults last.
     pub(crate) fn new(plan: Plan) -> Self {
-        let (point, nodes) = (plan.point.clone(), plan.setup.nodes);
+        let point = plan.point.clone();
+        let nodes = plan.setup.nodes;
         let mut this = Self {
             random: Random::new(plan.setup.seed, Stream::Acts),
             plan,
@@ -190,7 +191,8 @@ impl Generator {
     pub(crate) fn take_moments(&mut self, world: &mut World) {
         for (host, moment) in world.moments.drain(..) {
             let Some(at) = self.armed.iter().position(|(_, awaited)| *awaited == moment) else { continue };
-            let ((feature, _), after) = (self.armed.swap_remove(at), self.random.log_between(1, moment.fault_window()));
+            let (feature, _) = self.armed.swap_remove(at);
+            let after = self.random.log_between(1, moment.fault_window());
             self.occurred.insert(ROWS[Feature::Aim as usize].name);
             self.schedule(world.now + after, Task::Fire(feature, host));
         }
@@ -223,8 +225,8 @@ impl Generator {
             Task::Fire(kind, host) if ROWS[kind as usize].group == Group::Request => self.requests(now, kind, host),
             Task::Fire(family, host) => self.fault(world, now, family, host),
             Task::Save if self.has(Feature::Disks) => {
-                let (host, wait) =
-                    (self.any_host(), self.random.draw_wait(self.plan.point.get(Feature::Disks) * 1_000));
+                let host = self.any_host();
+                let wait = self.random.draw_wait(self.plan.point.get(Feature::Disks) * 1_000);
                 self.at(now, Act::Save { host });
                 self.schedule(now + wait, Task::Save);
             }

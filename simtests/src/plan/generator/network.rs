@@ -36,7 +36,8 @@ impl Generator {
 
     /// Cuts one direction of a link or both, once or several times.
     pub(super) fn cut_link(&mut self, now: u64, link: [HostId; 2], until: u64) {
-        let (both, span) = (self.random.coin(), until - now);
+        let both = self.random.coin();
+        let span = until - now;
         for nth in 0..self.random.log_between(1, 7) {
             let at = now + 2 * nth * span;
             self.cut(at, at + span, |from, to| [from, to] == link || both && [to, from] == link);
@@ -45,14 +46,16 @@ impl Generator {
 
     /// Leaves a bridge, a ring or a star, so that nodes must relay. Or cuts half of all directions, each at its own time.
     pub(super) fn cut_to_mesh(&mut self, now: u64, until: u64) {
-        let (place, hosts) = (self.shuffled_hosts(), self.plan.setup.nodes);
+        let place = self.shuffled_hosts();
+        let hosts = self.plan.setup.nodes;
         let avoids_centre = |from: HostId, to: HostId| place[from] != 0 && place[to] != 0;
         match self.random.below(4) {
             0 => self.cut(now, until, |from, to| avoids_centre(from, to) && place[from] % 2 != place[to] % 2),
             1 => self.cut(now, until, |from, to| ![1, hosts - 1].contains(&place[from].abs_diff(place[to]))),
             2 => self.cut(now, until, avoids_centre),
             _ => links(hosts).for_each(|link| {
-                let (at, back) = (self.random.between(now, until), until + self.random.between(0, 3 * SECOND));
+                let at = self.random.between(now, until);
+                let back = until + self.random.between(0, 3 * SECOND);
                 let is_cut = self.random.coin();
                 self.cut(at, back, |from, to| is_cut && (from, to) == link);
             }),
@@ -77,7 +80,8 @@ impl Generator {
         let step = longest.min(self.random.between(SECOND / 10, SECOND));
         let steps = longest.div_ceil(step);
         let cut = now + longest + self.random.between(0, 2 * longest);
-        let (all, ways) = (self.random.chance(700_000), self.random.below(3));
+        let all = self.random.chance(700_000);
+        let ways = self.random.below(3);
         let back = cut + span;
         for other in (0..world.hosts.len()).filter(|other| *other != host && (all || *other == peer)) {
             for (from, to) in [(other, host), (host, other)].into_iter().skip(ways / 2).take(1 + ways % 2) {

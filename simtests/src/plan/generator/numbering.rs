@@ -72,7 +72,8 @@ pub(super) fn sample(number: u64) -> Vec<Phase> {
 fn chain(mut number: u64) -> Vec<Phase> {
     let mut falls_in = |count: u64| number.checked_sub(count).map(|rest| number = rest).is_none();
     let len = (1..).zip(CHAINS_BY_LENGTH.iter()).find(|(_, count)| falls_in(**count)).map_or(0, |(len, _)| len);
-    let (mut renamings, mut chain) = (ALL.to_vec(), Vec::new());
+    let mut renamings = ALL.to_vec();
+    let mut chain = Vec::new();
     for rest in (0..len).rev() {
         let Some((phase, left)) = next(&renamings).find(|(_, left)| falls_in(count(rest, left))) else { break };
         chain.push(PHASES[phase].clone());

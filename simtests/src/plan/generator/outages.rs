@@ -75,7 +75,8 @@ impl Outage {
 
 /// Draws a duration close to one of the timeouts in effect, in microseconds.
 pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
-    let (hub, membership) = (world.hub_in_effect(), &world.hosts[0].config.membership);
+    let hub = world.hub_in_effect();
+    let membership = &world.hosts[0].config.membership;
     let silence = 3 * membership.keepalive;
     let mut timeouts = vec![silence, membership.suspicion, silence + membership.suspicion, hub.barrier_timeout];
     if hub.partition.is_leased() {

@@ -50,7 +50,9 @@ impl Generator {
 
     pub(super) fn request(&mut self, mut at: u64, kind: Feature, host: HostId, nth: usize) {
         self.origin = (0, kind);
-        let (child, timeout, other) = (self.plan.first_child + nth, self.timeout(), self.any_host());
+        let child = self.plan.first_child + nth;
+        let timeout = self.timeout();
+        let other = self.any_host();
         let batch = nth..self.plan.children.min(nth + self.random.log_between(1, self.plan.children as u64) as usize);
         let mut operate = |what, undo| Act::Operate { host, what: if self.random.coin() { what } else { undo } };
         let act = match kind {
@@ -119,14 +121,18 @@ impl Generator {
     pub(super) fn start(&mut self, at: u64, host: HostId, children: Range<usize>, must_stay: bool) {
         let mut children: Vec<_> = children.map(|nth| self.declared(nth)).collect();
         self.random.shuffle(&mut children);
-        let (wait, timeout, mapped) = (self.random.chance(800_000), self.timeout(), self.plan.mapped);
-        let (check_existing, rollback) = (!must_stay && self.random.coin(), !must_stay && self.random.chance(300_000));
+        let wait = self.random.chance(800_000);
+        let timeout = self.timeout();
+        let mapped = self.plan.mapped;
+        let check_existing = !must_stay && self.random.coin();
+        let rollback = !must_stay && self.random.chance(300_000);
         self.at(at, Act::Start { host, children, wait, timeout, check_existing, rollback, mapped });
     }
 
     pub(super) fn stop(&mut self, at: u64, host: HostId, children: Range<usize>) {
         let children = children.map(|nth| self.plan.first_child + nth).collect();
-        let (wait, timeout) = (self.random.chance(800_000), self.timeout());
+        let wait = self.random.chance(800_000);
+        let timeout = self.timeout();
         self.at(at, Act::Stop { host, children, wait, timeout });
     }
 
@@ -138,7 +144,9 @@ impl Generator {
             at += self.random.log_between(1, 300_000);
         }
         for _ in 0..self.random.between(2, 6) {
-            let (declared, other_kind, timeout) = (self.declared(nth), self.random.chance(100_000), self.timeout());
+            let declared = self.declared(nth);
+            let other_kind = self.random.chance(100_000);
+            let timeout = self.timeout();
             self.at(at, Act::GetOrStart { host, declared, other_kind, timeout });
             at += self.random.log_between(1, 20_000);
             if self.random.chance(100_000) {

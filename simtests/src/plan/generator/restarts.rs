@@ -51,7 +51,8 @@ impl Generator {
     /// Changes the encoding of one host for a while, or rolls a new encoding out host by host. A rollout that does not
     /// reach all hosts is rolled back.
     pub(super) fn upgrade(&mut self, now: u64, host: HostId, until: u64) {
-        let (former, next) = (self.encoding, self.encoding.wrapping_add(if self.random.coin() { 1 } else { -1 }));
+        let former = self.encoding;
+        let next = self.encoding.wrapping_add(if self.random.coin() { 1 } else { -1 });
         if now < self.busy_until || self.random.coin() {
             self.at(now, Act::Upgrade { host, encoding: next });
             return self.at(until, Act::Upgrade { host, encoding: former });

@@ -13,7 +13,9 @@ fn call(number: u64) -> HubMessage {
 
 /// The call has reached its instance under number 1.
 fn delivered() -> Trace {
-    let (mut trace, to, payload) = (Trace::new(), Target::Child(child_id(1)), Bytes::new());
+    let mut trace = Trace::new();
+    let to = Target::Child(child_id(1));
+    let payload = Bytes::new();
     trace.request(0, Request::Call { hub: hub_id(), to, payload: payload.clone(), timeout: Duration::ZERO });
     trace.send(0, 1, call(1));
     let call = Some(CallKey { caller: member(0), number: 1 });
@@ -45,7 +47,8 @@ fn delivered_call_is_neither_missed_nor_unknown() {
 #[test]
 fn calls_of_an_ended_instance_are_answered() {
     for (number, fires) in [(1, false), (2, true)] {
-        let (mut trace, event) = (delivered(), ChildEvent::Exited { reason: ExitReason::Killed });
+        let mut trace = delivered();
+        let event = ChildEvent::Exited { reason: ExitReason::Killed };
         trace.see(&Seen::Input { host: 1, input: &Input::Child { hub: hub_id(), sequence: 1, event } });
         trace.send(1, 0, HubMessage::CallReply { number, reply: Err(CallError::Gone(child_id(1))) });
         trace.end_step(1);

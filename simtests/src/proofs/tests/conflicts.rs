@@ -8,8 +8,17 @@ use super::*;
 use crate::oracles::ledger::args_with_version;
 
 fn listing(entries: Vec<WireEntry>, pins: Vec<WireAssign>) -> HubMessage {
-    let (context, origins, dots) = (WireContext::default(), vec![member(0)], Vec::new());
-    HubMessage::Listing { round: 1, from: 0, to: 0, context, origins, dots, entries, assigns: pins.into() }
+    let origins = vec![member(0)];
+    HubMessage::Listing {
+        round: 1,
+        from: 0,
+        to: 0,
+        context: WireContext::default(),
+        origins,
+        dots: Vec::new(),
+        entries,
+        assigns: pins.into(),
+    }
 }
 
 /// Lets a host start the child under this counter, and returns the spec.
@@ -58,9 +67,18 @@ fn pins_and_generations_never_fall() {
         trace.send(0, 1, listing(Vec::new(), vec![pin]));
         let (config, position, sender_position, answer, attributes, memory, known) = Default::default();
         let terms = WireTerms { generation: Some(version), ..WireTerms::default() };
-        let (phase, minted) = (Phase::Ready, Boot(1));
-        let hello =
-            Hello { config, terms, phase, minted, position, told: sender_position, answer, attributes, memory, known };
+        let hello = Hello {
+            config,
+            terms,
+            phase: Phase::Ready,
+            minted: Boot(1),
+            position,
+            told: sender_position,
+            answer,
+            attributes,
+            memory,
+            known,
+        };
         trace.send(0, 1, HubMessage::Hello(Box::new(hello)));
         assert_eq!([trace.has_fired("PIN"), trace.has_fired("GENERATION")], [fires; 2]);
     }

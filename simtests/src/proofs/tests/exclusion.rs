@@ -68,14 +68,15 @@ fn shrinking_keeps_the_members_and_the_configured_size() {
 
 #[test]
 fn order_outlasts_a_restart() {
-    let (configured, mut ordered) = (HubConfig::new(hub_id()), HubConfig::new(hub_id()));
+    let configured = HubConfig::new(hub_id());
+    let mut ordered = HubConfig::new(hub_id());
     ordered.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
     let open = || Request::OpenHub(configured.clone().into(), Default::default());
     let steer = |act| Request::Steer { hub: hub_id(), act };
 
     // Only a real node can write a state.
-    let (mut node, mut effects) =
-        (Node::new(NodeConfig::new(node_name(0), "n1:1"), Boot(1), 1).unwrap(), Effects::new());
+    let mut node = Node::new(NodeConfig::new(node_name(0), "n1:1"), Boot(1), 1).unwrap();
+    let mut effects = Effects::new();
     let requests = [open(), steer(Steer::Cordon)].map(|request| Input::Request { id: RequestId(1), request });
     for input in [Input::Disk { hub: hub_id(), last: None }].into_iter().chain(requests) {
         node.step(process_hub_core::Time(1), input, &mut effects);
@@ -85,7 +86,8 @@ fn order_outlasts_a_restart() {
 
     for (config, withdraws, fires) in [(&configured, false, true), (&ordered, false, false), (&configured, true, false)]
     {
-        let (mut trace, shared) = (Trace::new(), ordered.shared_fields());
+        let mut trace = Trace::new();
+        let shared = ordered.shared_fields();
         trace.request(0, open());
         let overridden = configured.shared_fields().into_iter().filter(|it| it.0 == "partition").collect();
         trace.send(0, 1, hello(WireTerms { generation: Some(1), shared, overridden, ..WireTerms::default() }));
@@ -105,7 +107,8 @@ fn order_outlasts_a_restart() {
 #[test]
 fn leaver_asks_for_no_lease_after_its_release() {
     for (phase, fires) in [(Phase::Leaving, true), (Phase::Ready, false)] {
-        let (mut trace, view) = (Trace::new(), [0, 1, 2].map(member));
+        let mut trace = Trace::new();
+        let view = [0, 1, 2].map(member);
         trace.see(&Seen::View { host: 0, member: &member(0), view: &view, hash: 7, phase });
         trace.end_step(0);
         trace.send(0, 1, HubMessage::LeaseRelease { round: 1 });
@@ -127,7 +130,8 @@ fn rounds_do_not_loop() {
 #[test]
 fn dropped_name_returns_only_after_an_answer() {
     for is_answered in [false, true] {
-        let (mut trace, next) = (Trace::new(), Known { epoch: 1, ..KNOWN });
+        let mut trace = Trace::new();
+        let next = Known { epoch: 1, ..KNOWN };
         trace.send(2, 0, names(KNOWN, 3));
         trace.receive(2, 0, names(next, 2));
         trace.end_step(2);

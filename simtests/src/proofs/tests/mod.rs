@@ -99,8 +99,9 @@ impl Trace {
 
     /// Lets a host begin an instance of child 1.
     fn start(&mut self, host: HostId) {
-        let (pid, role) = (Pid { node: node_name(host), boot: Boot(1), sequence: 1 }, Role::Active);
-        let effect = &Effect::Start { hub: hub_id(), spec: spec(1), pid, token: token(1), role, standby: false };
+        let pid = Pid { node: node_name(host), boot: Boot(1), sequence: 1 };
+        let effect =
+            &Effect::Start { hub: hub_id(), spec: spec(1), pid, token: token(1), role: Role::Active, standby: false };
         self.see(&Seen::Effect { host, effect });
     }
 
@@ -152,8 +153,12 @@ fn vote_must_be_on_the_disk() {
         trace.truth.saves_states = true;
         let saved = Known { ballot: 1, ..Known::default() };
         trace.see(&Seen::StatePersisted { host: 0, promises: Some((saved, &[member(1)])) });
-        let (standing, known) = (Standing::Counted, Known { epoch, ballot, ..saved });
-        trace.send(0, to, HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing, known });
+        let known = Known { epoch, ballot, ..saved };
+        trace.send(
+            0,
+            to,
+            HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing: Standing::Counted, known },
+        );
         assert_eq!(trace.has_fired("VOTE"), fires);
     }
 }
@@ -169,7 +174,8 @@ fn token(counter: u64) -> Token {
 #[test]
 fn newcomer_votes_only_once_a_quorum_knows_it() {
     for granted in [false, true] {
-        let (mut trace, known) = (Trace::new(), Known { size: 3, ..Known::default() });
+        let mut trace = Trace::new();
+        let known = Known { size: 3, ..Known::default() };
         trace.see(&Seen::Booted { host: 0, member: &member(0) });
         trace.configure(0, true);
         trace.see(&Seen::Size { host: 0, size: 3 });
@@ -229,11 +235,18 @@ fn dot_names_one_child() {
 #[test]
 fn copy_resumes_only_with_a_new_token_after_its_standby_has_ended() {
     for (has_ended, counter, fires) in [(false, 2, true), (true, 1, true), (true, 2, false)] {
-        let (mut trace, id) = (Trace::new(), child_id(1));
+        let mut trace = Trace::new();
+        let id = child_id(1);
         for host in [0, 1] {
-            let (pid, role) = (Pid { node: node_name(host), boot: Boot(1), sequence: 1 }, Role::Active);
-            let effect =
-                &Effect::Start { hub: hub_id(), spec: spec(1), pid, token: token(1), role, standby: host == 1 };
+            let pid = Pid { node: node_name(host), boot: Boot(1), sequence: 1 };
+            let effect = &Effect::Start {
+                hub: hub_id(),
+                spec: spec(1),
+                pid,
+                token: token(1),
+                role: Role::Active,
+                standby: host == 1,
+            };
             trace.see(&Seen::Effect { host, effect });
         }
         trace.send(
@@ -255,8 +268,9 @@ fn state_is_given_once() {
     for why in [StateUse::Handover, StateUse::Merge { token: token(1) }] {
         let mut trace = Trace::new();
         trace.see(&Seen::Configured { host: 0, config: &HubConfig::new(hub_id()), protocol: 5, ppm: 0 });
-        let (id, state, deadline) = (child_id(1), Bytes::new(), Duration::ZERO);
-        let effect = &Effect::GiveState { hub: hub_id(), id, sequence: 1, state, why, deadline };
+        let id = child_id(1);
+        let effect =
+            &Effect::GiveState { hub: hub_id(), id, sequence: 1, state: Bytes::new(), why, deadline: Duration::ZERO };
         let input = &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::StateTaken { result: Ok(()) } };
         for fires in [false, true] {
             trace.see(&Seen::Effect { host: 0, effect });
@@ -321,10 +335,15 @@ fn restarted_node_asks_first_in_a_confirming_round() {
 #[test]
 fn voter_adopts_a_larger_size_of_its_epoch() {
     for (epoch, size, fires) in [(0, 3, true), (0, 5, false), (1, 3, false)] {
-        let (mut trace, theirs) = (Trace::new(), Known { size: 5, ..Known::default() });
+        let mut trace = Trace::new();
+        let theirs = Known { size: 5, ..Known::default() };
         trace.receive(0, 1, HubMessage::LeaseAsk { round: 1, ballot: 0, known: theirs });
-        let (standing, known) = (Standing::Counted, Known { epoch, size, ..theirs });
-        trace.send(0, 1, HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing, known });
+        let known = Known { epoch, size, ..theirs };
+        trace.send(
+            0,
+            1,
+            HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing: Standing::Counted, known },
+        );
         assert_eq!(trace.has_fired("GRANT"), fires);
     }
 }

@@ -21,7 +21,9 @@ fn mark(number: u64) -> Batch {
 }
 
 fn grant(number: u64, to: HostId, act: Option<Act>) -> HubMessage {
-    let (id, dot, to) = (child_id(1), WireDot { origin: 0, counter: 1 }, node_name(to));
+    let id = child_id(1);
+    let dot = WireDot { origin: 0, counter: 1 };
+    let to = node_name(to);
     let grants = vec![WireGrant { id, dot, to, view: (VIEW, 1), number, token: 0, claim: None, act }];
     numbered(number, Batch { grants, ..Batch::default() })
 }

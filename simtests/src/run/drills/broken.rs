@@ -42,7 +42,8 @@ impl Run {
     /// The child must leave the first host, for a reason that all nodes can give, and stay away when that host
     /// restarts.
     fn break_in_place(&mut self, id: &ChildId, hosts: &[HostId], random: &mut Random) -> Option<()> {
-        let (host, copies) = (hosts[0], self.serving(id).len());
+        let host = hosts[0];
+        let copies = self.serving(id).len();
         self.world.break_child(host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
         self.await_serving(id, hosts, "a child that fails on one host", |on| {
             on.len() == copies && !on.contains(&host)

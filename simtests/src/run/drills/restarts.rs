@@ -57,7 +57,8 @@ impl Run {
     /// Restarts the first node with a different cookie (the cluster's secret). The node must not become ready, so the
     /// rolling restart stops there, and the operator restores the old cookie.
     pub(super) fn roll_with_other_cookie(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
-        let (host, before) = (hosts[0], self.world.hosts[hosts[0]].encoding);
+        let host = hosts[0];
+        let before = self.world.hosts[hosts[0]].encoding;
         self.leave(host, TRIAL_TIMEOUT)?;
         // Simulate the wrong cookie by giving the node an incompatible encoding: the handshake rejects both in the same
         // way.

@@ -230,7 +230,8 @@ impl Cluster {
 
     /// Cuts the link from one node to another in that direction only. Its frames are held back, not dropped.
     pub fn cut_one_way(&mut self, from: &str, to: &str) {
-        let (from, to) = (self.host(from), self.host(to));
+        let from = self.host(from);
+        let to = self.host(to);
         self.world.cut(from, to);
     }
 
@@ -335,8 +336,10 @@ impl Cluster {
     fn describe_unsettled(&self) -> String {
         let hubs = self.world.running_hosts().into_iter().filter_map(|host| Some((host, self.world.hub(host)?)));
         let lines = hubs.map(|(host, hub)| {
-            let (view, digest) = (hub.view(), hub.registry().declared_digest());
-            let (settled, open) = (hub.is_settled(), hub.open_requests());
+            let view = hub.view();
+            let digest = hub.registry().declared_digest();
+            let settled = hub.is_settled();
+            let open = hub.open_requests();
             format!("n{}: view {view:?}, digest {digest:x}, settled {settled}, open {open}", host + 1)
         });
         lines.collect::<Vec<_>>().join("; ")
@@ -468,8 +471,8 @@ impl Cluster {
     pub fn call(&mut self, node: &str, child: &str) -> Result<u64, CallError> {
         self.version += 1;
         let payload = Bytes::copy_from_slice(&self.version.to_le_bytes());
-        let (to, timeout) = (Target::Child(id(child)), Duration::from_secs(5));
-        let request = self.ask(node, Request::Call { hub: hub_id(), to, payload, timeout });
+        let to = Target::Child(id(child));
+        let request = self.ask(node, Request::Call { hub: hub_id(), to, payload, timeout: Duration::from_secs(5) });
         match self.answer(node, request) {
             Reply::Call(reply) => reply.map(|bytes| bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))),
             other => panic!("{other:?}"),

@@ -13,7 +13,8 @@ impl Cluster {
     #[must_use]
     pub fn with_disks(nodes: usize, disks: bool, settings: impl FnOnce(&mut HubConfig)) -> Self {
         let mut cluster = Self::unbooted(nodes, settings);
-        (cluster.world.has_disks, cluster.world.disks_lag) = (disks, false);
+        cluster.world.has_disks = disks;
+        cluster.world.disks_lag = false;
         (0..nodes).for_each(|host| cluster.world.boot(host, false));
         cluster.settle();
         cluster
@@ -28,7 +29,8 @@ impl Cluster {
     /// The most time that any child has spent without a serving instance since its first one came up.
     #[must_use]
     pub fn downtime(&self) -> Duration {
-        let (mut uptimes, now) = (BTreeMap::<_, Vec<_>>::new(), self.world.now);
+        let mut uptimes = BTreeMap::<_, Vec<_>>::new();
+        let now = self.world.now;
         for instance in self.world.observer.truth.instances.values() {
             uptimes
                 .entry(&instance.id)

@@ -78,7 +78,8 @@ impl Cluster {
 
     /// The cost of all that happens during `event`, with the dials that are under way at its beginning.
     pub(super) fn count(&mut self, event: impl FnOnce(&mut Self)) -> Cost {
-        let (began, dialled) = (self.now(), self.world.net.dials().len());
+        let began = self.now();
+        let dialled = self.world.net.dials().len();
         let pending = self.world.net.pending_dials();
         self.world.traffic = Some(Traffic::new());
         event(self);

@@ -9,7 +9,8 @@ use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind
 impl Children {
     pub(crate) fn request_snapshot(&mut self, cx: &mut Context<'_>, sequence: u64, attempt: u32) {
         let Some(it) = self.instances.get_mut(&sequence) else { return };
-        let (mut roll, faults) = (it.roll(cx, Occasion::Freeze), cx.child_faults);
+        let mut roll = it.roll(cx, Occasion::Freeze);
+        let faults = cx.child_faults;
         let hangs = cx.dice.occurs(&roll, QuirkKind::StateHangs, faults.state_hangs);
         let slow = cx.dice.occurs(&roll, QuirkKind::StateSlow, it.rate(cx, faults.slow_states, faults.state_slow));
         let takes = if slow { roll.span(30_000, 3_000_000) } else { roll.span(20, 3_000) };
@@ -26,14 +27,17 @@ impl Children {
     /// Lets a standby or frozen instance serve. Returns whether that is a change.
     pub(crate) fn serve(&mut self, sequence: u64) -> bool {
         let Some(it) = self.up(sequence).filter(|it| !it.serves()) else { return false };
-        (it.standby, it.frozen, it.snapshot_attempt) = (false, false, None);
+        it.standby = false;
+        it.frozen = false;
+        it.snapshot_attempt = None;
         true
     }
 
     /// Hands another instance's state to this instance.
     pub(crate) fn offer_state(&mut self, cx: &mut Context<'_>, sequence: u64, state: Bytes, why: &StateUse) {
         let Some(it) = self.instances.get_mut(&sequence) else { return };
-        let (mut roll, faults) = (it.roll(cx, Occasion::Give), cx.child_faults);
+        let mut roll = it.roll(cx, Occasion::Give);
+        let faults = cx.child_faults;
         let hangs = cx.dice.occurs(&roll, QuirkKind::TakeHangs, faults.adopt_hangs);
         let slow = cx.dice.occurs(&roll, QuirkKind::TakeSlow, it.rate(cx, faults.slow_states, faults.adopt_slow));
         let takes = if slow { roll.span(30_000, 5_000_000) } else { roll.span(20, 5_000) };
@@ -70,7 +74,8 @@ impl Instance {
             self.schedule(cx, 100, ChildStep::SnapshotReady { attempt });
             return None;
         }
-        (self.snapshot_attempt, self.frozen) = (None, true);
+        self.snapshot_attempt = None;
+        self.frozen = true;
         cx.count_if(!self.mailbox.is_empty(), "state_with_queue");
         cx.count(if refuses { "state_refused" } else { "state_taken" });
         cx.count_if(big, "state_big");

@@ -235,7 +235,8 @@ impl Children {
         let Some(it) = self.instances.get_mut(&sequence) else { return };
         let mut roll = it.roll(cx, Occasion::Stop);
         let hangs = cx.dice.occurs(&roll, QuirkKind::HangsOnStop, cx.child_faults.hangs_on_stop);
-        let (gives_up, takes) = (roll.coin(), roll.span(20, 5_000).min(deadline));
+        let gives_up = roll.coin();
+        let takes = roll.span(20, 5_000).min(deadline);
         match it.stage {
             Stage::Stopping => return,
             Stage::Starting if gives_up => it.schedule(cx, takes, ChildStep::GiveUp),
@@ -355,11 +356,13 @@ impl Instance {
     }
 
     fn come_up(&mut self, cx: &mut Context<'_>, broken: &Breakages) -> Outcome {
-        let (mut roll, faults) = (self.roll(cx, Occasion::Up), cx.child_faults);
+        let mut roll = self.roll(cx, Occasion::Up);
+        let faults = cx.child_faults;
         let rate = self.rate(cx, faults.crash_looping, faults.ends_in_error);
         let error = cx.dice.occurs(&roll, QuirkKind::EndsInError, rate);
         let content = cx.dice.occurs(&roll, QuirkKind::EndsContent, faults.ends_normally);
-        let (after, takes) = (roll.span(1_000, 20_000_000), roll.span(20, 5_000));
+        let after = roll.span(1_000, 20_000_000);
+        let takes = roll.span(20, 5_000);
         self.stage = if self.is_stop_requested { Stage::Stopping } else { Stage::Up };
         if self.is_stop_requested {
             self.schedule(cx, takes, ChildStep::Stopped);

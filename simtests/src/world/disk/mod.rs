@@ -58,7 +58,8 @@ impl Disk {
     /// Passes the disk to the host's next incarnation, and erases the disk if it has failed. The shipped reader must
     /// then reject the damaged file.
     pub(super) fn mount(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
-        (self.incarnation, self.last_save) = (self.incarnation + 1, None);
+        self.incarnation += 1;
+        self.last_save = None;
         if cx.healed || self.files.parts.is_empty() {
             return Ok(());
         }
@@ -68,7 +69,8 @@ impl Disk {
         let mut file = files::begin_children("cluster").unwrap_or_default();
         self.files.parts.iter().for_each(|part| files::write_block(part, &mut file).unwrap_or_default());
         self.wipe();
-        let (at, was_intact) = (roll.below(file.len()), files::read_children(&file).is_ok());
+        let at = roll.below(file.len());
+        let was_intact = files::read_children(&file).is_ok();
         file[at] ^= 1 << roll.below(8);
         file.truncate(if roll.below(4) == 0 { at } else { file.len() });
         let is_noticed = was_intact && files::read_children(&file).is_err();
@@ -76,7 +78,8 @@ impl Disk {
     }
 
     pub(super) fn wipe(&mut self) {
-        (self.files, self.last_save) = (Files::default(), None);
+        self.files = Files::default();
+        self.last_save = None;
     }
 
     /// Abandons the work of a process that ends.
@@ -135,7 +138,8 @@ impl Disk {
                 return Ok(false);
             }
         }
-        (self.files.parts, self.last_save) = (vec![Vec::new(); save.parts.len()], Some(save.fingerprint));
+        self.files.parts = vec![Vec::new(); save.parts.len()];
+        self.last_save = Some(save.fingerprint);
         for (part, bytes) in save.parts.iter().zip(&mut self.files.parts) {
             part.encode(bytes).unwrap_or_else(|error| unreachable!("a declared child has an encoding: {error}"));
         }

@@ -79,7 +79,8 @@ impl Disk {
             return None;
         }
         let (number, bytes) = self.writes.current.take()?;
-        (self.files.state, self.writes.written_in) = (Some(bytes), self.incarnation);
+        self.files.state = Some(bytes);
+        self.writes.written_in = self.incarnation;
         cx.count("state_written");
         self.begin_write(cx, 0);
         Some((number, self.read_state()?))

@@ -46,7 +46,8 @@ impl Detours {
         if cx.healed || !acknowledges(body) {
             return false;
         }
-        let (rate, (from, (to, _))) = (cx.net_faults.acknowledged_late, route);
+        let rate = cx.net_faults.acknowledged_late;
+        let (from, (to, _)) = route;
         let roll =
             cx.dice.roll_for(QuirkKind::AcknowledgedLate, rate, Occasion::Acknowledge, from, node_name(to).as_str());
         let Some(mut roll) = roll else { return false };

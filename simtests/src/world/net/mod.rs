@@ -119,7 +119,8 @@ impl Net {
 
     /// Draws the latency of a frame that is sent now, including jitter.
     fn draw_latency(&mut self, cx: &Context<'_>, from: HostId, to: HostId) -> u64 {
-        let (delay, draws) = (self.delay(from, to), &mut self.direction(from, to).draws);
+        let delay = self.delay(from, to);
+        let draws = &mut self.direction(from, to).draws;
         let jitter = delay.saturating_mul(cx.net_faults.jitter) / 1_000_000;
         let key = [from as u64, to as u64, std::mem::replace(draws, *draws + 1)];
         delay + Random::keyed(cx.config.seed, Purpose::Network, key).between(0, jitter)

@@ -161,7 +161,8 @@ impl Net {
         // The gap between frames postpones none beyond the network delay that the checks assume.
         let latest = cx.now + cx.config.bounds.delay / 2;
         let Some(socket) = self.sockets.get_mut(&id) else { return };
-        let (len, last) = (frame.as_ref().map_or(0, Vec::len) as u64, socket.last_arrival);
+        let len = frame.as_ref().map_or(0, Vec::len) as u64;
+        let last = socket.last_arrival;
         socket.last_departure = socket.last_departure.max(cx.now * 1_000) + len * NANOS_PER_BYTE;
         let at = (socket.last_departure / 1_000 + latency).max(last).max((last + cx.frame_gap).min(latest));
         socket.last_arrival = at;
@@ -285,7 +286,8 @@ impl Net {
 
     /// The hosts at this end and the other, if their encodings differ.
     pub(crate) fn incompatible_ends(&self, id: SocketId) -> Option<(HostId, HostId)> {
-        let (own, other) = (self.sockets.get(&id)?, self.sockets.get(&id.peer())?);
+        let own = self.sockets.get(&id)?;
+        let other = self.sockets.get(&id.peer())?;
         (own.dialect.encoding != other.dialect.encoding).then_some((own.host, other.host))
     }
 

@@ -153,7 +153,8 @@ impl DataDir {
         let states = States::start(dir.clone(), cluster.to_owned(), states, lock.clone()).map_err(at(&dir))?;
         let progress = Progress::default();
         let (to_writer, parts) = sync_channel(MAX_QUEUED_PARTS);
-        let (cluster, writer_progress) = (cluster.to_owned(), progress.clone());
+        let cluster = cluster.to_owned();
+        let writer_progress = progress.clone();
         let writer = Writer {
             dir: dir.clone(),
             cluster,
@@ -228,10 +229,12 @@ struct DirContents {
 /// Reads all saved files in `dir`, then deletes the leftovers of unfinished saves.
 fn read(dir: &Path, cluster: &str) -> Result<DirContents, DataDirError> {
     let io = |path: &Path, source| DataDirError::Io { path: path.to_owned(), source };
-    let (mut found, mut unfinished) = (DirContents::default(), Vec::new());
+    let mut found = DirContents::default();
+    let mut unfinished = Vec::new();
     for entry in fs::read_dir(dir).map_err(|source| io(dir, source))? {
         let entry = entry.map_err(|source| io(dir, source))?;
-        let (path, file_name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let file_name = entry.file_name();
         let Some(file_name) = file_name.to_str() else { continue };
         if [EXTENSION, states::EXTENSION].iter().any(|it| file_name.ends_with(&format!(".{it}.{TEMP_SUFFIX}"))) {
             unfinished.push(path);
@@ -260,7 +263,8 @@ fn check_file_identity(
     hub: &HubId,
     extension: &str,
 ) -> Result<(), DataDirError> {
-    let (path, name) = (path.to_owned(), file_name(hub, extension));
+    let path = path.to_owned();
+    let name = file_name(hub, extension);
     if of != cluster {
         return Err(DataDirError::OtherCluster { path, of: of.to_owned(), cluster: cluster.to_owned() });
     }
@@ -407,7 +411,8 @@ mod tests {
     /// Saves `hub` and waits for the outcome, since `drop` gives up on a slow disk.
     fn save(data: &DataDir, hub: &str) -> Outcome {
         data.save(part(hub)).unwrap();
-        let (hub, began) = (HubId::new(hub).unwrap(), Instant::now());
+        let hub = HubId::new(hub).unwrap();
+        let began = Instant::now();
         while data.outcome(&hub) == Outcome::Pending {
             assert!(began.elapsed() < Duration::from_secs(120), "the save does not end");
             thread::sleep(Duration::from_millis(1));
@@ -463,7 +468,8 @@ mod tests {
     fn copies_are_rejected_and_foreign_files_kept() {
         let dir = tempfile::tempdir().unwrap();
         save(&DataDir::open(dir.path(), "c").unwrap(), "h");
-        let (own, copy) = (name(&HubId::new("h").unwrap()), dir.path().join("backup.phsaved"));
+        let own = name(&HubId::new("h").unwrap());
+        let copy = dir.path().join("backup.phsaved");
         fs::write(dir.path().join("config.yaml.new"), "not ours").unwrap();
         fs::write(dir.path().join("x.phsaved.new"), "half").unwrap();
         fs::copy(dir.path().join(&own), &copy).unwrap();
@@ -489,7 +495,8 @@ mod tests {
         fs::remove_file(dir.path().join(name(&hub))).unwrap();
         let refusal = |cluster| DataDir::open(dir.path(), cluster).unwrap_err().to_string();
         assert!(refusal("other").contains(".phstate belongs to cluster `c`"));
-        let (path, copy) = (dir.path().join(file_name(&hub, states::EXTENSION)), dir.path().join("copy.phstate"));
+        let path = dir.path().join(file_name(&hub, states::EXTENSION));
+        let copy = dir.path().join("copy.phstate");
         fs::rename(&path, &copy).unwrap();
         assert!(refusal("c").contains("copy.phstate holds the data of hub `h`"));
         let bytes = fs::read(&copy).unwrap();

@@ -47,7 +47,8 @@ impl States {
         found: LiteMap<HubId, SavedState>,
         lock: Arc<File>,
     ) -> io::Result<Self> {
-        let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
+        let queue = Queue::default();
+        let (wake, woken) = sync_channel(1);
         let names = fs::read_dir(&dir)?.flatten().map(|entry| entry.file_name());
         let mut found_last = LiteMap::new_vec();
         for name in names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST_NODE_EXTENSION)) {
@@ -56,7 +57,8 @@ impl States {
             }
         }
         let last = Arc::<Mutex<LiteMap<HubId, Option<String>>>>::default();
-        let (writes, marks) = (queue.clone(), last.clone());
+        let writes = queue.clone();
+        let marks = last.clone();
         let writer = thread::Builder::new().name("state".to_owned()).spawn(move || {
             let _lock = lock;
             for () in woken {

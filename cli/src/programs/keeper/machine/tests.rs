@@ -131,8 +131,14 @@ fn inputs() -> impl Strategy<Value = Vec<(u64, Input)>> {
 /// Calls `step` only for the generated inputs and at the timeouts that the machine requests. After the last input, a
 /// minute passes without a renewal of the lease.
 fn check(inputs: Vec<(u64, Input)>) -> TestCaseResult {
-    let (mut machine, mut now, mut covered, mut spawns, mut runs) = (Machine::default(), ms(0), ms(0), 0, false);
-    let (mut has_lock, mut is_stopped, mut has_finished) = (false, false, false);
+    let mut machine = Machine::default();
+    let mut now = ms(0);
+    let mut covered = ms(0);
+    let mut spawns = 0;
+    let mut runs = false;
+    let mut has_lock = false;
+    let mut is_stopped = false;
+    let mut has_finished = false;
     for (wait, input) in inputs.into_iter().chain([(60_000, lease(0))]) {
         let next = now + ms(wait);
         loop {

@@ -67,13 +67,15 @@ impl Durable for Account {
     }
 
     async fn query_rows(self, question: Question, rows: &Rows) -> Value {
-        let (mut sum, mut next) = (0, 0);
+        let mut sum = 0;
+        let mut next = 0;
         match question {
             Question::Get => sum = self.value,
             Question::Credits(from) => sum = rows.map(CREDITS).get(&from).await.unwrap_or(0),
             Question::Added => {
                 while let page @ [.., (last, _)] = &rows.log(ADDED).range(next.., 1_000).await[..] {
-                    (sum, next) = (sum + page.iter().map(|(_, amount)| amount).sum::<i64>(), last + 1);
+                    sum = sum + page.iter().map(|(_, amount)| amount).sum::<i64>();
+                    next = last + 1;
                 }
             }
         }

@@ -41,8 +41,10 @@ impl DownScan {
             *self = Self::default();
             return;
         }
-        (self.next_step_at, self.step) = (now + STEP_PERIOD, (self.step + 1) % STEPS);
-        let (before, mut part) = (&self.parts[self.step].down_hashes, ScanPart::default());
+        self.next_step_at = now + STEP_PERIOD;
+        self.step = (self.step + 1) % STEPS;
+        let before = &self.parts[self.step].down_hashes;
+        let mut part = ScanPart::default();
         view.for_each_down((self.step..SHARDS).step_by(STEPS), |id, hash| {
             part.down_hashes.push(hash);
             if before.binary_search(&hash).is_ok() {

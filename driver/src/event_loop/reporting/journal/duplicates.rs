@@ -35,7 +35,8 @@ pub(super) fn other_host(hub: &Hub, child: &ChildId, why: StopReason, counter: u
 
 impl Duplicates {
     pub(super) fn record_end(&mut self, child: &ChildId, other: NodeId) {
-        (self.count, self.last) = (self.count + 1, Some((child.clone(), other)));
+        self.count += 1;
+        self.last = Some((child.clone(), other));
     }
 
     pub(super) fn log(&mut self, hub: &HubId) {

@@ -64,7 +64,8 @@ impl FailingChildren {
             return;
         }
         let failure = self.children.entry(child.clone()).or_default();
-        (failure.running_since, failure.had_started) = (None, had_started);
+        failure.running_since = None;
+        failure.had_started = had_started;
         let Some(times) = failure.log_backoff.happened(now) else { return };
         let kind = spec.map_or("", |spec| spec.kind.as_str());
         if had_started {

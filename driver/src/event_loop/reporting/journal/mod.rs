@@ -113,7 +113,8 @@ impl Journal {
     /// Logs and counts a hook event.
     pub(crate) fn record_hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
         let id = &hub.config().id;
-        let (me, stall) = (self.me.clone(), self.stalls.recent(now));
+        let me = self.me.clone();
+        let stall = self.stalls.recent(now);
         let hub_log = self.hub_log(id);
         match event {
             HookEvent::ChildStartFailed { id: child, reason } => {
@@ -425,8 +426,10 @@ impl HubLog {
 
 /// Logs that a member no longer owns children: it is no longer in the hub, or is moving its children to other nodes.
 fn log_departure(hub: &Hub, node: &Member) {
-    let (id, view) = (&hub.config().id, hub.view());
-    let (name, nodes) = (&node.node, view.len());
+    let id = &hub.config().id;
+    let view = hub.view();
+    let name = &node.node;
+    let nodes = view.len();
     if view.contains(node) {
         tracing::info!(target: LOG, hub = %id, node = %name, nodes, "a node gives its children of the hub to others");
     } else {

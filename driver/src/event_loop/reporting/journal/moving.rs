@@ -62,13 +62,16 @@ impl MoveBatch {
         if self.moved_in.is_empty() && self.moved_out.is_empty() {
             return None;
         }
-        let (from, to) = (format_counts(&self.moved_in), format_counts(&self.moved_out));
-        let (came, went): (usize, usize) = (self.moved_in.values().sum(), self.moved_out.values().sum());
+        let from = format_counts(&self.moved_in);
+        let to = format_counts(&self.moved_out);
+        let came: usize = self.moved_in.values().sum();
+        let went: usize = self.moved_out.values().sum();
         // A node that has just joined does not know where some of its new children ran before, so they are missing from
         // `came`. Count them as `others`.
         let others = self.started.saturating_sub(came);
         let took = self.last_move_at.since(self.started_at);
-        let (with_state, seconds) = (self.with_state, seconds(took));
+        let with_state = self.with_state;
+        let seconds = seconds(took);
         tracing::info!(target: LOG, %hub, came, from, went, to, others, with_state, seconds, "children have moved");
         Some(took)
     }

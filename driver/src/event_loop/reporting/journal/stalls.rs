@@ -37,7 +37,9 @@ impl Stalls {
             return false;
         }
         self.last = Some((now, late));
-        (self.count, self.total, self.longest) = (self.count + 1, self.total + late, self.longest.max(late));
+        self.count += 1;
+        self.total = self.total + late;
+        self.longest = self.longest.max(late);
         if let Some(times) = self.log_backoff.happened(now) {
             tracing::warn!(
                 target: LOG,
@@ -62,7 +64,8 @@ mod tests {
 
     #[test]
     fn only_unplanned_delays_are_stalls() {
-        let (mut stalls, at) = (Stalls::default(), Time::from_millis);
+        let mut stalls = Stalls::default();
+        let at = Time::from_millis;
         stalls.record_wake(at(5_000), at(0));
         stalls.record_wake(at(15_900), at(15_000));
         stalls.record_wake(at(16_000), at(30_000));

@@ -93,7 +93,8 @@ pub(super) struct Begun {
 
 impl Audit {
     pub(super) fn begin(&mut self, event: &Event, child: &Child, step: &Step<'_>) -> Begun {
-        let (shared, mut begun) = (&step.shared, Begun::default());
+        let shared = &step.shared;
+        let mut begun = Begun::default();
         begun.lengths = [step.effects.len(), shared.reads.len(), shared.fetches.len(), shared.writes.len()];
         match event {
             Event::Call(call) => self.arrived(call),
@@ -121,7 +122,10 @@ impl Audit {
                 self.stored = self.writing.take().map(|(head, record, _)| (head.row.map(|_| head.version), record));
                 self.confirmed = self.sent;
             }
-            Event::Written(Written::Conflict) => (self.stored, self.writing) = (None, None),
+            Event::Written(Written::Conflict) => {
+                self.stored = None;
+                self.writing = None;
+            }
             Event::Delivered(delivery, receipt) => self.delivered(delivery, receipt),
             _ => {}
         }
@@ -147,7 +151,8 @@ impl Audit {
                 Effect::Deliver(_, delivery) => self.delivers(delivery, step),
                 Effect::Attempt(_, launch) => self.attempts(launch, step),
                 Effect::Publish(_, before, events) => {
-                    let (last, stored) = (before.number.saturating_add(events.len() as u64), self.head().position());
+                    let last = before.number.saturating_add(events.len() as u64);
+                    let stored = self.head().position();
                     rule!(
                         21,
                         (before.epoch, last) == (stored.epoch, stored.number),
@@ -196,7 +201,8 @@ impl Audit {
         let attempt =
             if let Op::Settle(it) = &call.op { Some(((it.request, it.attempt), writes::Ending::of(it))) } else { None };
         let is_cached = matches!(call.op, Op::Query { is_cached: true, .. });
-        let (deadline, keep_ms) = (call.deadline, call.batch.as_ref().map_or(0, |batch| batch.keep_ms));
+        let deadline = call.deadline;
+        let keep_ms = call.batch.as_ref().map_or(0, |batch| batch.keep_ms);
         let absence = call.must_exist.then_some(self.sent + 1);
         let open = OpenCall { name, deadline, is_cached, keep_ms, attempt, needs, absence, has_turn: false };
         self.calls.insert(call.id, open);
@@ -216,8 +222,12 @@ impl Audit {
         }
         // A deletion replaces a damaged or half-imported record as if that were empty.
         let record = Record::decode(body).ok().filter(|record| !record.is_importing).unwrap_or_default();
-        (self.next, self.items) = (Changes::after(&record), BTreeMap::new());
-        (self.stored, self.versions, self.is_stale, self.is_outdated) = (Some((version, record)), None, false, true);
+        self.next = Changes::after(&record);
+        self.items = BTreeMap::new();
+        self.stored = Some((version, record));
+        self.versions = None;
+        self.is_stale = false;
+        self.is_outdated = true;
         self.calls.values_mut().filter(|call| call.name.is_some()).for_each(|call| call.needs = (0, 0));
     }
 
@@ -289,7 +299,8 @@ impl Audit {
         rule!(10, self.stored.is_some(), "a callback runs although no load has succeeded");
         rule!(25, !self.is_stale, "a callback begins after another node's write");
         self.is_outdated = false;
-        let (state, head) = (job.state.as_ref().map(|state| &state.bytes), self.head());
+        let state = job.state.as_ref().map(|state| &state.bytes);
+        let head = self.head();
         let is_cached = job.call.and_then(|id| self.calls.get(&id)).is_some_and(|call| call.is_cached);
         let is_current = match is_cached && !step.kind().uses_rows {
             true => job.state == head.state,
@@ -328,10 +339,13 @@ impl Audit {
     fn delivers(&mut self, delivery: &Delivery, step: &Step<'_>) {
         let Delivery { to, sender, first, batch } = delivery;
         invariant!(self.delivering.insert(to.clone(), step.now.time).is_none(), "two deliveries go to {to:?}");
-        let (all, slots) = (self.delivering.values(), step.sizes().deliveries);
+        let all = self.delivering.values();
+        let slots = step.sizes().deliveries;
         let recent = all.clone().filter(|began| millis(step.now.time.since(**began)) < 100).count();
         rule!(94, recent <= slots && all.len() <= 32 * slots, "one delivery too many goes to {to:?}");
-        let (head, last, expiry_ms) = (self.head(), batch.more.last().unwrap_or(first).0, writes::expiry_ms(step));
+        let head = self.head();
+        let last = batch.more.last().unwrap_or(first).0;
+        let expiry_ms = writes::expiry_ms(step);
         let asks: BTreeSet<_> = head.pending.values().filter_map(Pending::awaited_message).collect();
         let fate = |number| self.unconfirmed().filter_map(|changes| changes.receipts.get(&number).copied()).max();
         let mut carried = std::iter::once(first).chain(&batch.more).peekable();

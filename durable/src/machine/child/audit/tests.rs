@@ -88,7 +88,13 @@ const BREACHES: &[(u8, Breach)] = &[
         it.activity(|it| it.retry.at_ms += 1).write();
     }),
     (77, |it| it.fail(ActivityError::unavailable("")).activity(|it| it.wait_until(LATER)).write()),
-    (78, |it| it.activity(|it| (it.stage, it.abandoned_ms) = (Stage::Waiting, LATER)).write()),
+    (78, |it| {
+        it.activity(|it| {
+            it.stage = Stage::Waiting;
+            it.abandoned_ms = LATER;
+        })
+        .write()
+    }),
     (79, |it| it.activity(|it| it.abandoned_ms = LATER).load().activity(|it| it.abandoned_ms = 0).write()),
     (85, |it| it.call(1).refuse(Why::KeyReused)),
     (89, |it| it.turn(Cause::Report(0), vec![Order::Dismiss { request: 1, fails: true }]).write()),
@@ -191,7 +197,14 @@ fn forge(history: Breach) {
         turns: Vec::new(),
     };
     let mut forger = Forger { audit: Audit::default(), step, head };
-    history(forger.activity(|it| (it.stage, it.retry.at_ms) = (Stage::Running(7), LATER)).load());
+    history(
+        forger
+            .activity(|it| {
+                it.stage = Stage::Running(7);
+                it.retry.at_ms = LATER;
+            })
+            .load(),
+    );
 }
 
 impl Forger<'_> {
@@ -249,8 +262,14 @@ impl Forger<'_> {
     }
 
     fn turn(&mut self, cause: Cause, orders: Vec<Order>) -> &mut Self {
-        let (before, after) = (Some("state".into()), Some("state".into()));
-        let turn = Applied { cause, before, after, orders, reply: None, kept_until_ms: LATER };
+        let turn = Applied {
+            cause,
+            before: Some("state".into()),
+            after: Some("state".into()),
+            orders,
+            reply: None,
+            kept_until_ms: LATER,
+        };
         self.audit.applied(&turn, None, &self.step);
         self
     }
@@ -294,7 +313,8 @@ impl Forger<'_> {
     fn deliver(&mut self, number: u64, edit: fn(&mut Batch)) {
         let mut batch = Batch { keep_ms: u64::MAX, may_park: true, ..Batch::default() };
         edit(&mut batch);
-        let (to, sender) = (self.head.outbox.messages[&number].to.clone(), self.head.outbox.sender);
+        let to = self.head.outbox.messages[&number].to.clone();
+        let sender = self.head.outbox.sender;
         self.audit.delivers(&Delivery { to, sender, first: (number, Bytes::new()), batch }, &self.step);
     }
 
@@ -313,7 +333,8 @@ impl Forger<'_> {
     }
 
     fn write_with(&mut self, edit: impl FnOnce(&mut RowWrite)) {
-        let (key, row) = (self.step.shared.config.key(self.step.address), self.head.row(true, 0));
+        let key = self.step.shared.config.key(self.step.address);
+        let row = self.head.row(true, 0);
         let mut write = Write { key, expected: Some(STORED), version: Version([2; 16]), row }.into();
         edit(&mut write);
         self.audit.writes(&write, &self.step);

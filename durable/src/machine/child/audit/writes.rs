@@ -136,10 +136,12 @@ impl Changes {
     }
 
     pub(super) fn see_clocks(&mut self, step: &Step<'_>) {
-        let (wall_ms, expired_ms) = (step.now.wall_ms, expiry_ms(step).saturating_add(step.keys_early_ms()));
+        let wall_ms = step.now.wall_ms;
+        let expired_ms = expiry_ms(step).saturating_add(step.keys_early_ms());
         let first = Clocks { earliest_ms: wall_ms, latest_ms: wall_ms, expired_ms, shortened_ms: u64::MAX };
         let clocks = self.clocks.get_or_insert(first);
-        (clocks.earliest_ms, clocks.latest_ms) = (clocks.earliest_ms.min(wall_ms), clocks.latest_ms.max(wall_ms));
+        clocks.earliest_ms = clocks.earliest_ms.min(wall_ms);
+        clocks.latest_ms = clocks.latest_ms.max(wall_ms);
         clocks.expired_ms = clocks.expired_ms.max(expired_ms);
         clocks.shortened_ms = clocks.shortened_ms.min(step.key_expiry_ms());
         self.lacks_mark |= step.shared.settings.mark < Mark::Six;
@@ -149,7 +151,8 @@ impl Changes {
 
     pub(super) fn add(&mut self, turn: &Applied, kept_until_ms: u64) {
         rule!(5, turn.before == self.state, "{:?} does not build on the last turn", turn.cause);
-        (self.state, self.has_turns) = (turn.after.clone(), true);
+        self.state = turn.after.clone();
+        self.has_turns = true;
         self.index.take_if(|_| turn.before != turn.after);
         self.erases = turn.orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
         match &turn.cause {
@@ -175,11 +178,17 @@ impl Changes {
                 Order::Request(id, pending) => drop(self.requests.insert(*id, (pending.key().cloned(), false))),
                 Order::Cancel(key) => self.requests.values_mut().for_each(|it| it.1 |= it.0.as_ref() == Some(key)),
                 Order::Delete => {
-                    (self.deletes, self.index, self.alarms, self.requests) = (true, None, [].into(), [].into())
+                    self.deletes = true;
+                    self.index = None;
+                    self.alarms = [].into();
+                    self.requests = [].into();
                 }
                 Order::Index(index) => self.index = Some(index.clone()),
                 Order::Send { .. } => self.sends += 1,
-                Order::Publish { event, .. } => (self.events, self.bytes) = (self.events + 1, self.bytes + event.len()),
+                Order::Publish { event, .. } => {
+                    self.events += 1;
+                    self.bytes = self.bytes + event.len();
+                }
                 Order::Row { value, .. } => self.bytes += value.as_ref().map_or(0, Bytes::len),
                 Order::DropMessage(number) => drop(self.dropped.insert(*number)),
                 Order::Dismiss { request, fails: true } => drop(self.failed.insert(*request)),
@@ -232,7 +241,8 @@ impl Comparison<'_> {
             after.state.as_ref().map(|it| &it.bytes) == changes.state.as_ref(),
             "no turn has left the written state"
         );
-        let (old, new) = (before.position(), after.position());
+        let old = before.position();
+        let new = after.position();
         let is_counted = old.epoch != new.epoch || new.number == old.number.saturating_add(changes.events);
         rule!(21, is_counted, "{} events lead from {old:?} to {new:?}", changes.events);
         let generation = |head: &Record| head.rows.key_in(Area::Data, b"");
@@ -273,7 +283,8 @@ impl Comparison<'_> {
 
     /// Returns the alarms that the write postpones.
     fn check_alarms(&self) -> Vec<SmolStr> {
-        let (set, written) = (&self.changes.alarms, &self.after.alarms);
+        let set = &self.changes.alarms;
+        let written = &self.after.alarms;
         rule!(17, set.keys().eq(written.keys()), "the turns have left the alarms {set:?}, not {written:?}");
         let postponed =
             set.iter().zip(written.values()).filter(|((_, old), new)| old != new).map(|((name, old), new)| {
@@ -291,7 +302,8 @@ impl Comparison<'_> {
 
     fn check_messages(&self) {
         let Self { changes, clocks, .. } = self;
-        let (old, new) = (&self.before.outbox, &self.after.outbox);
+        let old = &self.before.outbox;
+        let new = &self.after.outbox;
         let has_new_numbers = old.sender != new.sender || new.next >= old.next.saturating_add(changes.sends);
         rule!(41, has_new_numbers || self.write.head.row.is_none(), "a message's number is used again");
         let sent = new.next.saturating_sub(changes.sends)..new.next;
@@ -341,7 +353,8 @@ impl Comparison<'_> {
 
     /// Returns the running attempts that the child has yet to start.
     fn check_requests(&self, unstarted: &BTreeSet<AttemptId>) -> BTreeSet<AttemptId> {
-        let (made, written) = (&self.changes.requests, requests(self.after));
+        let made = &self.changes.requests;
+        let written = requests(self.after);
         rule!(56, *made == written, "the turns have left the requests {made:?}, not {written:?}");
         let mut attempts = BTreeSet::new();
         for (id, new) in &self.after.pending {
@@ -389,7 +402,8 @@ impl Comparison<'_> {
     }
 
     fn check_request(&self, id: RequestId, old: &Pending, new: &Pending, unstarted: &BTreeSet<AttemptId>) {
-        let (Clocks { earliest_ms, latest_ms, .. }, policy) = (self.clocks, self.step.policy(&new.name));
+        let Clocks { earliest_ms, latest_ms, .. } = self.clocks;
+        let policy = self.step.policy(&new.name);
         rule!(59, new.perhaps || !old.perhaps, "{old:?} becomes certain");
         if self.changes.failed.contains(&id) {
             return rule!(89, new.has_ended() && new.perhaps, "an operator has failed {old:?}, which becomes {new:?}");
@@ -401,7 +415,8 @@ impl Comparison<'_> {
             let keeps_deadline = !matches!(new.stage, Stage::Running(_)) || new.retry.at_ms >= old.retry.at_ms;
             return rule!(101, !is_retried || keeps_deadline, "an operator has shortened the attempt {old:?}");
         }
-        let (has_succeeded, was_due) = (matches!(new.stage, Stage::Ended(Ok(_))), old.retry.at_ms <= latest_ms);
+        let has_succeeded = matches!(new.stage, Stage::Ended(Ok(_)));
+        let was_due = old.retry.at_ms <= latest_ms;
         let has_result = self.changes.reported.range((id, 0)..=(id, AttemptId::MAX)).next().is_some();
         let may_change = !old.has_ended() || has_succeeded && !matches!(old.stage, Stage::Ended(Ok(_)));
         rule!(58, may_change, "the result of {old:?} becomes {:?}", new.stage);
@@ -422,8 +437,8 @@ impl Comparison<'_> {
         }
         let Stage::Running(attempt) = old.stage else { return };
         let ending = self.changes.reported.get(&(id, attempt));
-        let (skips_pause, is_interrupted) =
-            (ending.map(|it| it.skips_pause), ending.is_some_and(|it| it.is_interrupted));
+        let skips_pause = ending.map(|it| it.skips_pause);
+        let is_interrupted = ending.is_some_and(|it| it.is_interrupted);
         // The deadline may have come before the result. The activity then waits only for its notice.
         let is_overdue = policy.has_notices && was_due && new.retry.at_ms <= latest_ms;
         let waits = new.stage == Stage::Waiting && new.retry.attempts == old.retry.attempts;
@@ -446,7 +461,8 @@ impl Comparison<'_> {
         } else if skips_pause == Some(true) {
             rule!(77, !backs_off || new.retry.at_ms <= latest_ms, "{new:?} backs off after its node has stopped");
         } else if backs_off {
-            let (first_ms, doublings) = (millis(policy.backoff), new.retry.attempts.saturating_sub(1).min(20));
+            let first_ms = millis(policy.backoff);
+            let doublings = new.retry.attempts.saturating_sub(1).min(20);
             let pause = policy.backoff.saturating_mul(1 << doublings);
             let pause_ms = millis(pause).min(LONGEST_BACKOFF.max(first_ms));
             let after = |from_ms: u64| from_ms.saturating_add(pause_ms).min(new.until_ms);

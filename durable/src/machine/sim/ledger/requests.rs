@@ -95,7 +95,8 @@ impl Ledger {
 
     pub(super) fn result_handled(&mut self, now: u64, address: &Address, id: RequestId, handled: &Pending) {
         check!("result", self.child(address).pending.remove(&id).is_some(), "{address:?} did not await {handled:?}");
-        let (request, result) = (self.requests.get_mut(&id).unwrap(), handled.result().unwrap());
+        let request = self.requests.get_mut(&id).unwrap();
+        let result = handled.result().unwrap();
         let is_true = match (request.letter.and_then(|key| self.letters.get_mut(&key)), &result) {
             (Some(letter), _) if letter.is_void => true,
             (Some(letter), Ok(reply)) => letter.reply.as_ref() == Some(reply),
@@ -137,7 +138,8 @@ impl Ledger {
             let had_succeeded = matches!(before.stage, Stage::Ended(Ok(_)));
             check!("result", !had_succeeded || before.stage == after.stage, "{before:?} becomes {after:?}");
             if let Some((number, key)) = after.awaited_message().zip(request.letter) {
-                let (letter, is_unsent) = (&self.letters[&key], record.outbox.messages.contains_key(&number));
+                let letter = &self.letters[&key];
+                let is_unsent = record.outbox.messages.contains_key(&number);
                 let is_erased = letter.has_effect && !self.children[&letter.to].erased.is_empty();
                 check!("result", is_unsent || letter.is_void || is_erased, "the reply to {letter:?} is lost");
             }

@@ -53,7 +53,8 @@ fn release() -> Release {
 async fn main() -> Result<()> {
     let log = std::env::var("RUST_LOG").unwrap_or("warn".into());
     tracing_subscriber::fmt().with_env_filter(log).with_writer(std::io::stderr).init();
-    let (options, token) = (Options::parse(), std::env::var("SHOP_TOKEN")?);
+    let options = Options::parse();
+    let token = std::env::var("SHOP_TOKEN")?;
     let store = AnyStore::from_url(&options.store)?;
     if options.check_store {
         let checked = release().check_store(&store, "shop").await?;
@@ -66,7 +67,8 @@ async fn main() -> Result<()> {
     let hub = node.hub(HubConfig::new("shop".parse()?)).durable::<Order>().durable::<Item>().durable::<Ledger>();
     let hub = hub.state_store(store).resource(payments).start().await?;
 
-    let (tokens, mut limits) = (Tokens::default(), Limits::default());
+    let tokens = Tokens::default();
+    let mut limits = Limits::default();
     tokens.insert(&token, Grant::new("clerk").allow(Order::KIND, "", Verb::ALL))?;
     limits.per_principal = limits.streams;
     let orders = Exposed::<Order>::public().search(["status", "cents", "item"]);

@@ -50,7 +50,8 @@ impl Order {
         }
         ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
         ctx.set_alarm("deadline", DEADLINE);
-        (self.status, self.basket) = (Status::Reserving, basket);
+        self.status = Status::Reserving;
+        self.basket = basket;
         self.publish(ctx)
     }
 
@@ -71,7 +72,8 @@ impl Order {
     #[result(ask = Item)]
     fn reserved(&mut self, _: Stock, item: Result<Result<Item, ChildError>, Failure>, ctx: &mut Turn<Self>) -> Reply {
         if let (Status::Reserving, Ok(Ok(item))) = (self.status, item) {
-            (self.status, self.cents) = (Status::Paying, i64::from(item.cents) * i64::from(self.basket.count));
+            self.status = Status::Paying;
+            self.cents = i64::from(item.cents) * i64::from(self.basket.count);
             self.payment = Some(ctx.run(Charge { card: self.basket.card.clone(), cents: self.cents })?);
         } else {
             self.release(Reason::SoldOut, ctx)?;
