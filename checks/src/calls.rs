@@ -66,9 +66,9 @@ impl Calls {
 
     /// A node lists or runs this start. The messages to any other start may be lost with that start.
     pub(crate) fn saw_start(&mut self, start: u64) {
-        self.messages
-            .values_mut()
-            .for_each(|message| message.target_start = message.target_start.filter(|to| *to == start));
+        for message in self.messages.values_mut() {
+            message.target_start = message.target_start.filter(|to| *to == start);
+        }
     }
 
     pub(crate) fn check_at_rest(&self, starts: &Starts, verdict: &mut Verdict) {

@@ -72,7 +72,9 @@ impl Child {
                 self.changes.listed(node, start);
                 starts.listed(node, start, verdict);
                 monitors.listed(node, start);
-                start.into_iter().for_each(|start| self.saw_start(start));
+                for start in start {
+                    self.saw_start(start);
+                }
             }
             Event::Began { instance, start } => {
                 starts.began(instance, start, verdict);
@@ -169,7 +171,9 @@ impl Checker {
     /// A link between two nodes has broken. From now on, [`Check::Counted`] judges only casts that reach a mailbox.
     pub fn link_broke(&mut self) {
         self.may_lose_frames = true;
-        self.children.values_mut().for_each(|child| child.mail.link_broke());
+        for child in self.children.values_mut() {
+            child.mail.link_broke();
+        }
     }
 
     /// Judges a part of the cluster that should be at rest. This adds nothing to the history, so a test can repeat the
@@ -200,7 +204,9 @@ impl Checker {
     /// The part is at rest and has no request left. Until [`Checker::wake`], no instance may begin or end there.
     pub fn rest(&mut self, part: &Part) {
         for node in &part.nodes {
-            self.children.values_mut().for_each(|child| child.starts.requests_ended(node));
+            for child in self.children.values_mut() {
+                child.starts.requests_ended(node);
+            }
             self.nodes_at_rest.insert(node.clone());
         }
     }

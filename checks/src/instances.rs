@@ -89,7 +89,9 @@ impl Instances {
     }
 
     pub(crate) fn frozen(&mut self, instance: &Pid) {
-        self.running.get_mut(instance).into_iter().for_each(|instance| instance.serving_as = None);
+        for instance in self.running.get_mut(instance) {
+            instance.serving_as = None;
+        }
     }
 
     /// A stop of this start has succeeded.

@@ -99,13 +99,17 @@ impl Mail {
 
     /// A history does not show which node keeps a message, so a crash can have taken any.
     pub(crate) fn node_crashed(&mut self) {
-        self.messages.values_mut().for_each(|message| message.is_at_risk = true);
+        for message in self.messages.values_mut() {
+            message.is_at_risk = true;
+        }
         self.dropped = 0;
     }
 
     /// From its first mailbox on, a cast travels only with confirmation.
     pub(crate) fn link_broke(&mut self) {
-        self.messages.values_mut().for_each(|message| message.is_at_risk |= !message.is_delivered);
+        for message in self.messages.values_mut() {
+            message.is_at_risk |= !message.is_delivered;
+        }
     }
 
     pub(crate) fn check_at_rest(&self, calls: &Calls, starts: &Starts, verdict: &mut Verdict) {

@@ -90,7 +90,9 @@ impl Starts {
     }
 
     pub(crate) fn stop_requested(&mut self, node: &NodeId, request: Option<u64>) {
-        self.starts.values_mut().for_each(|start| start.stops += 1);
+        for start in self.starts.values_mut() {
+            start.stops += 1;
+        }
         let node = self.nodes.entry(node.clone()).or_default();
         let covers = Vec::from_iter(self.starts.keys().copied());
         let stop = Stop {
@@ -123,11 +125,15 @@ impl Starts {
         if before == start {
             return;
         }
-        start.into_iter().for_each(|start| self.requested(start));
+        for start in start {
+            self.requested(start);
+        }
         let node = self.nodes.entry(name.clone()).or_default();
         node.listed = start;
         let Some(start) = start else { return node.removed.extend(before) };
-        node.stops.values_mut().for_each(|stop| stop.target = stop.target.filter(|target| *target == start));
+        for stop in node.stops.values_mut() {
+            stop.target = stop.target.filter(|target| *target == start);
+        }
         if !node.removed.is_empty() {
             let is_new = !node.removed.contains(&start);
             verdict.check(Check::Undone, is_new, || format!("{name} has removed start {start}, and lists it again"));
@@ -157,7 +163,9 @@ impl Starts {
 
     /// The node has no request left.
     pub(crate) fn requests_ended(&mut self, node: &NodeId) {
-        self.nodes.get_mut(node).into_iter().for_each(|node| node.stops.clear());
+        for node in self.nodes.get_mut(node) {
+            node.stops.clear();
+        }
     }
 
     pub(crate) fn process_ended(&mut self, node: &NodeId) {

@@ -85,7 +85,9 @@ impl States {
 
     /// A node lists or runs this start. Another start loses its state to it, even if that start returns later.
     pub(crate) fn saw_start(&mut self, start: u64) {
-        self.last_serving.iter_mut().filter(|last| last.start != start).for_each(|last| last.is_lost = true);
+        for last in self.last_serving.iter_mut().filter(|last| last.start != start) {
+            last.is_lost = true;
+        }
     }
 
     pub(crate) fn ended(&mut self, instance: &Pid, by_itself: bool) {
@@ -101,6 +103,8 @@ impl States {
     pub(crate) fn process_ended(&mut self, node: &NodeId, has_crashed: bool) {
         let mut there: Vec<Pid> = self.by_instance.keys().cloned().collect();
         there.extend(self.last_serving.as_ref().map(|last| last.instance.clone()));
-        there.iter().filter(|instance| instance.node == *node).for_each(|instance| self.ended(instance, has_crashed));
+        for instance in there.iter().filter(|instance| instance.node == *node) {
+            self.ended(instance, has_crashed);
+        }
     }
 }

@@ -149,7 +149,9 @@ fn reload_on_change(file: Option<WatchedFile>, reload: impl Fn() -> Outcome + Se
 fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
     let paths = [certificate, key].map(|path| file.parent().unwrap_or(file).join(path));
     let watched = paths.each_ref().map(|path| WatchedFile::new(path));
-    secret::exposed(&paths[1]).into_iter().for_each(|exposed| tracing::warn!("{exposed}"));
+    for exposed in secret::exposed(&paths[1]) {
+        tracing::warn!("{exposed}");
+    }
     let [chain, key] = read_chain_and_key(&paths)?;
     let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))?;
     for file in watched {

@@ -60,7 +60,9 @@ impl Guard {
     #[inline]
     fn add_to_fingerprint(&self, request: &str, names: &[&str]) {
         if let Some(hash) = &self.fingerprint {
-            [request].iter().chain(names).for_each(|word| hash.set(xxh3_64_with_seed(word.as_bytes(), hash.get())));
+            for word in [request].iter().chain(names) {
+                hash.set(xxh3_64_with_seed(word.as_bytes(), hash.get()));
+            }
         }
     }
 

@@ -171,7 +171,9 @@ impl Node {
                     && !self.own_boots.contains(&boot)
                 {
                     self.earlier_boot = self.earlier_boot.max(Some(boot));
-                    self.hubs.values_mut().for_each(|hub| hub.membership_mut().note_own_past_boot(boot));
+                    for hub in self.hubs.values_mut() {
+                        hub.membership_mut().note_own_past_boot(boot);
+                    }
                 }
                 self.with_detector(effects, |detector, now, facts| detector.link(now, event, facts))
             }
@@ -283,7 +285,9 @@ impl Node {
             Message::Relayed { .. } => {}
             Message::RelayFailed { to } => {
                 self.detector.relay_failed(self.now, &from, &to);
-                self.hubs.values_mut().for_each(|hub| hub.membership_mut().relay_failed(self.now, &to));
+                for hub in self.hubs.values_mut() {
+                    hub.membership_mut().relay_failed(self.now, &to);
+                }
             }
         }
     }
@@ -374,7 +378,9 @@ impl Node {
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.set_options(options);
-        self.earlier_boot.into_iter().for_each(|boot| hub.membership_mut().note_own_past_boot(boot));
+        for boot in self.earlier_boot {
+            hub.membership_mut().note_own_past_boot(boot);
+        }
         hub.step(self.now, HubInput::Tick, effects);
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);

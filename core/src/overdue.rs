@@ -223,7 +223,9 @@ impl EffectTracker {
     pub(crate) fn step(&mut self, now: Time, effects: &[Effect], hubs: &mut Hubs) {
         // Check first: the step in which a snapshot times out also cancels that snapshot.
         self.check(now, CHECKS_PER_STEP + effects.len(), hubs);
-        effects.iter().for_each(|effect| self.record(now, effect));
+        for effect in effects.iter() {
+            self.record(now, effect);
+        }
         self.check_stops(now, CHECKS_PER_STEP + effects.len(), hubs);
         if self.next_sample_at <= now {
             self.next_sample_at = now + SAMPLE_PERIOD;
@@ -240,10 +242,9 @@ impl EffectTracker {
             }
             Effect::Serve { hub, sequence, .. } => {
                 let key = (Awaited::TakeState, of(hub, *sequence));
-                self.late
-                    .get_mut(&key)
-                    .into_iter()
-                    .for_each(|(sign, _)| *sign = PendingEvidence::Cancelled(now + LONG_TIMEOUT));
+                for (sign, _) in self.late.get_mut(&key) {
+                    *sign = PendingEvidence::Cancelled(now + LONG_TIMEOUT);
+                }
                 return self.cancel(&key);
             }
             Effect::HubClosed { hub } => {

@@ -91,7 +91,9 @@ impl StateTrials {
 
     /// Adds the verdict on the states to the node's `readiness` in all other respects.
     pub(crate) fn review(&mut self, now: Time, site: &Site, readiness: Result<(), NotReady>) -> Result<(), NotReady> {
-        self.kinds.values_mut().for_each(|trials| trials.forget_past_refusals(site));
+        for trials in self.kinds.values_mut() {
+            trials.forget_past_refusals(site);
+        }
         readiness?;
         if !self.was_ready {
             self.update_awaited(now, site);

@@ -44,7 +44,9 @@ fn check_frozen_form(packet: &Packet) {
 
 #[test]
 fn frozen_messages_have_the_same_bytes() {
-    one_of_each().into_iter().for_each(|(_, message)| check_frozen_form(&Packet(message)));
+    for (_, message) in one_of_each() {
+        check_frozen_form(&Packet(message));
+    }
 }
 
 proptest! {

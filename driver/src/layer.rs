@@ -288,7 +288,9 @@ impl Layer {
 
     /// Lets no leave wait for the work of the hub's extensions any longer. Call this only to force a leave.
     pub fn hurry_leave(&self) {
-        self.0.shared().extensions.iter().for_each(|extension| extension.clone().hurry(self.clone()));
+        for extension in self.0.shared().extensions.iter() {
+            extension.clone().hurry(self.clone());
+        }
     }
 
     /// When this node's lease (its right to run children) expires unless a quorum renews it, by the clock of

@@ -94,7 +94,9 @@ impl State {
     }
 
     pub(crate) fn note_decoding<T>(&self, result: Result<T, ChildError>) -> Result<T, ChildError> {
-        self.is_undecodable.iter().for_each(|flag| flag.store(result.is_err(), Ordering::Relaxed));
+        for flag in self.is_undecodable.iter() {
+            flag.store(result.is_err(), Ordering::Relaxed);
+        }
         result
     }
 

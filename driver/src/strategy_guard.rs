@@ -73,7 +73,9 @@ impl<S: ?Sized> Guarded<S> {
         let answer = catch_unwind(AssertUnwindSafe(|| ask(&self.strategy))).ok();
         if answer.is_none() {
             tracing::error!(strategy = self.name, what = question.method, "a strategy panicked: its fallback is used");
-            self.witness.iter().for_each(|witness| witness.strategy_panicked(question));
+            for witness in self.witness.iter() {
+                witness.strategy_panicked(question);
+            }
         }
         answer
     }

@@ -240,7 +240,9 @@ mod alone {
     #[should_panic(expected = "the mailbox is full")]
     fn a_cast_to_a_full_mailbox_fails_the_test() {
         let mut child = idle();
-        (0..4).for_each(|_| child.cast(()));
+        for _ in 0..4 {
+            child.cast(());
+        }
     }
 
     #[test]
@@ -271,7 +273,9 @@ mod alone {
         let key = child.with(|_, ctx| ctx.spawn_cancellable(hung, Idle::push));
         child.with(move |_, ctx| {
             let new = ctx.attach_task(ready(Some(1)), Idle::push);
-            [key, key, new].into_iter().for_each(|key| ctx.cancel_task(key));
+            for key in [key, key, new] {
+                ctx.cancel_task(key);
+            }
             ctx.spawn_cancellable(ready(Some(2)), Idle::push);
         });
         child.call(());

@@ -152,7 +152,9 @@ async fn pairs_that_have_formed_apart_merge() {
     }
     sleep(Duration::from_secs(60)).await;
     assert!(nodes.iter().all(|((_, hub), _)| hub.members().len() == 2));
-    nodes.iter().for_each(|(_, side)| side.balance(&["c", "a", "d", "b"]));
+    for (_, side) in nodes.iter() {
+        side.balance(&["c", "a", "d", "b"]);
+    }
     sleep(Duration::from_secs(90)).await;
     until("there is one cluster", || nodes.iter().all(|((_, hub), _)| hub.members().len() == 4)).await;
 }

@@ -374,7 +374,9 @@ async fn unfinished_restores_overwrite_nothing() {
         restoring(&disk).await.0.shutdown().await;
         assert!(saved() == before, "the node ended in the middle");
 
-        disk.0.lock().unwrap().whole.values_mut().for_each(|parts| parts.truncate(3));
+        for parts in disk.0.lock().unwrap().whole.values_mut() {
+            parts.truncate(3);
+        }
         let (node, hub, _) = restoring(&disk).await;
         hub.ready().await.unwrap();
         node.shutdown().await;

@@ -118,7 +118,9 @@ async fn shutdown_waits_for_the_write_of_a_closed_hub() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!ending.is_finished());
     let held = disk.0.lock().unwrap().held.take().unwrap();
-    held.into_iter().for_each(|write| disk.save_state(write));
+    for write in held {
+        disk.save_state(write);
+    }
     tokio::time::timeout(Duration::from_secs(1), ending).await.unwrap().unwrap();
 }
 

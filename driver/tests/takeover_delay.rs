@@ -32,7 +32,9 @@ impl Cluster {
     async fn new(settings: &[(&str, &str)]) -> Self {
         let network = Network::slow(Duration::from_millis(2));
         let mut config = config();
-        settings.iter().for_each(|(option, value)| config.set(option, value).unwrap());
+        for (option, value) in settings.iter() {
+            config.set(option, value).unwrap();
+        }
         let mut nodes = Vec::new();
         for name in ["n1", "n2", "n3"] {
             nodes.push(member(&network, name, &config).await);

@@ -28,7 +28,9 @@ impl Child for Tally {
     }
 
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) {
-        (0..10).for_each(|_| ctx.spawn(async {}, |tally, (), _| tally.0 += 1));
+        for _ in 0..10 {
+            ctx.spawn(async {}, |tally, (), _| tally.0 += 1);
+        }
         ctx.sleep(Duration::from_secs(1)).await;
     }
 

@@ -35,7 +35,11 @@ impl Durable for Book {
 
     async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> String {
         match change {
-            Change::Write(lines, bytes) => (0..lines).for_each(|_| _ = ctx.log(LINES).append(&"x".repeat(bytes))),
+            Change::Write(lines, bytes) => {
+                for _ in 0..lines {
+                    _ = ctx.log(LINES).append(&"x".repeat(bytes));
+                }
+            }
             Change::Mark(mark) => ctx.map(MARKS).put(&mark, &()).unwrap(),
             Change::Trim(first) => ctx.log(LINES).trim(first),
         }

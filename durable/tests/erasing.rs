@@ -53,7 +53,9 @@ impl Durable for Diary {
         ctx.log(LINES).append(&text).unwrap();
         ctx.publish(&text).unwrap();
         ctx.set_alarm(&text, Duration::from_secs(3_600));
-        (0..messages).for_each(|_| ctx.send::<Wall>("w", text.repeat(200)).unwrap());
+        for _ in 0..messages {
+            ctx.send::<Wall>("w", text.repeat(200)).unwrap();
+        }
         std::mem::replace(&mut self.0, text)
     }
 

@@ -38,7 +38,9 @@ impl Durable for Account {
     async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> Option<Self> {
         match change {
             Change::Pay(amounts) => {
-                amounts.into_iter().for_each(|it| ctx.send::<Self>("bank", Change::Book(it)).unwrap())
+                for it in amounts {
+                    ctx.send::<Self>("bank", Change::Book(it)).unwrap();
+                }
             }
             Change::Book(amount) => {
                 assert!(

@@ -60,15 +60,29 @@ impl Durable for Worker {
                 self.0 += 1;
             }
             Task::Hang => std::future::pending().await,
-            Task::Send(to, numbers, task) => numbers.for_each(|_| ctx.send::<Self>(&to, (*task).clone()).unwrap()),
-            Task::Ask(to, numbers, task) => numbers.for_each(|_| ctx.ask::<Self>(&to, (*task).clone()).unwrap()),
-            Task::FanOut(start, numbers, task) => {
-                numbers.for_each(|number| ctx.send::<Self>(format!("{start}{number}"), (*task).clone()).unwrap());
+            Task::Send(to, numbers, task) => {
+                for _ in numbers {
+                    ctx.send::<Self>(&to, (*task).clone()).unwrap();
+                }
             }
-            Task::Alarms(numbers, seconds) => numbers.for_each(|number| match seconds {
-                Some(seconds) => ctx.set_alarm(format!("alarm-{number}"), Duration::from_secs(seconds)),
-                None => ctx.cancel_alarm(format!("alarm-{number}")),
-            }),
+            Task::Ask(to, numbers, task) => {
+                for _ in numbers {
+                    ctx.ask::<Self>(&to, (*task).clone()).unwrap();
+                }
+            }
+            Task::FanOut(start, numbers, task) => {
+                for number in numbers {
+                    ctx.send::<Self>(format!("{start}{number}"), (*task).clone()).unwrap();
+                }
+            }
+            Task::Alarms(numbers, seconds) => {
+                for number in numbers {
+                    match seconds {
+                        Some(seconds) => ctx.set_alarm(format!("alarm-{number}"), Duration::from_secs(seconds)),
+                        None => ctx.cancel_alarm(format!("alarm-{number}")),
+                    }
+                }
+            }
         }
         self.0
     }

@@ -105,7 +105,11 @@ impl Durable for Clerk {
                 self.results.push(ctx.run(Errand("fine".into()))?);
                 return Err(ChildError::new("changed my mind"));
             }
-            Step::Cancel => self.keys.iter().for_each(|key| ctx.cancel(key)),
+            Step::Cancel => {
+                for key in self.keys.iter() {
+                    ctx.cancel(key);
+                }
+            }
             Step::Ask(id, step) => ctx.ask::<Self>(id, *step)?,
             Step::AskCart => {
                 ctx.ask::<crate::support::Cart>("c", crate::support::Change::Add(crate::support::add("x")))?

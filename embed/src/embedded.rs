@@ -158,7 +158,9 @@ impl<C> Embedded<C> {
     }
 
     fn poll_disk(&mut self, now: Time) {
-        self.disk.iter_mut().for_each(|(disk, files)| disk.poll(now, &self.node, files));
+        for (disk, files) in self.disk.iter_mut() {
+            disk.poll(now, &self.node, files);
+        }
     }
 
     /// Passes all waiting inputs to the node, and then the ticks that are due.

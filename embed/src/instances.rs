@@ -238,7 +238,9 @@ impl<C> Instances<C> {
 
     /// Lets the serving instances handle at most `most` messages in all. They take turns, one message each.
     pub fn run(&mut self, children: &mut impl Children<Child = C>, most: usize) {
-        core::mem::take(&mut self.refused_watchers).iter().for_each(|key| self.report_watches(children, key));
+        for key in core::mem::take(&mut self.refused_watchers).iter() {
+            self.report_watches(children, key);
+        }
         self.ready.extend(self.busy.drain(..));
         let mut handled = 0;
         while handled < most

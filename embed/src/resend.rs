@@ -55,7 +55,11 @@ impl Resends {
     /// The node is about to take this input. A cancelled call starts no further child, and makes one last attempt.
     pub(crate) fn note(&mut self, now: Time, input: &mut Input) {
         match input {
-            Input::Cancel { id, .. } => self.open.get_mut(id).into_iter().for_each(|call| call.is_cancelled = true),
+            Input::Cancel { id, .. } => {
+                for call in self.open.get_mut(id) {
+                    call.is_cancelled = true;
+                }
+            }
             Input::Request { id, request } => {
                 let (&Request::GetOrStart { timeout, .. }, Some(call)) = (&*request, self.open.get_mut(id)) else {
                     return;

@@ -100,7 +100,9 @@ impl Watches {
     }
 
     pub(crate) fn unpack(&mut self, key: &Key, bytes: &[u8]) -> Result<(), &'static str> {
-        WatchList::<()>::unpack(bytes)?.into_iter().for_each(|(name, from)| self.replace(key, name, from));
+        for (name, from) in WatchList::<()>::unpack(bytes)? {
+            self.replace(key, name, from);
+        }
         Ok(())
     }
 

@@ -89,7 +89,9 @@ impl Sockets for Wire {
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
         let Some(link) = self.link else { return };
-        self.arrived.drain(..).for_each(|bytes| report(SocketEvent::Received(link, &bytes)));
+        for bytes in self.arrived.drain(..) {
+            report(SocketEvent::Received(link, &bytes));
+        }
     }
 
     fn connect(&mut self, link: LinkId, _: &str) {

@@ -8,7 +8,9 @@ use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Peer, Step};
 /// Runs one fuzz input. Every three bytes are one action of the adversary.
 pub fn run(script: &[u8]) {
     let sides = play(script);
-    sides.iter().filter(|side| side.peer.is_some()).for_each(|side| check(side, &sides));
+    for side in sides.iter().filter(|side| side.peer.is_some()) {
+        check(side, &sides);
+    }
 }
 
 /// The number of sides that accept under `script`. Tests use it to show that the check is not vacuous.

@@ -143,14 +143,18 @@ impl Cluster {
             let mut node = NodeConfig::new(name(me), *me);
             node.join = honest.iter().filter(|other| *other != me).map(|other| (*other).into()).collect();
             let mut host = Host::new(node, seed);
-            HONEST.iter().for_each(|node| host.newest.trust(&name(node)));
+            for node in HONEST.iter() {
+                host.newest.trust(&name(node));
+            }
             host.ask(Request::open_hub(HubConfig { first_start: true, ..config.clone() }));
             network.add((*me).into(), Party::Honest(host));
         }
         let member = Member { node: name("n4"), boot: Boot(1) };
         let liar = Liar { member, known: None, received: Vec::new(), traffic: Vec::new() };
         let hostile = network.add("n4".into(), Party::Hostile(liar));
-        (0..hostile).for_each(|at| network.refuse(at, hostile));
+        for at in 0..hostile {
+            network.refuse(at, hostile);
+        }
         network.run(Duration::from_secs(5));
         Self { network, config, hostile }
     }
@@ -233,7 +237,9 @@ impl Cluster {
     }
 
     fn doubt(&mut self, message: &Packet) {
-        (0..self.hostile).for_each(|at| self.host(at, |host| host.newest.distrust(message)));
+        for at in 0..self.hostile {
+            self.host(at, |host| host.newest.distrust(message));
+        }
     }
 
     /// Connects the liar to node `to`, unless they are linked already. In the handshake the liar claims arbitrary boots

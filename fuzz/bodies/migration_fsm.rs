@@ -216,7 +216,9 @@ impl Pair {
             }
         }
         let states = self.hosts.iter().flat_map(|host| &host.states);
-        states.for_each(|state| assert_eq!(state, "state", "the state equals the snapshot (HANDOVER)"));
+        for state in states {
+            assert_eq!(state, "state", "the state equals the snapshot (HANDOVER)");
+        }
         if self.whole {
             let copies = self.hosts.iter().map(|host| host.copies(&self.child));
             let (serving, frozen) = copies.fold((0, 0), |all, here| (all.0 + here.0, all.1 + here.1));
@@ -235,7 +237,9 @@ impl Pair {
             }
             let next = self.hosts.iter().filter_map(|host| host.node.next_timeout()).min().unwrap_or(end);
             let latest = self.hosts[0].now.max(self.hosts[1].now);
-            (0..2).for_each(|at| self.time(at, next.max(latest).min(end)));
+            for at in 0..2 {
+                self.time(at, next.max(latest).min(end));
+            }
             self.collect();
             if !self.linked {
                 self.next(Next::Link);

@@ -43,7 +43,9 @@ pub fn run(bytes: &[u8]) {
     let history = History::draw(&mut draw);
     // `plain` applies the changes in order. `mixed` applies them shuffled, some of them twice.
     let mut plain = Replica::new("r1");
-    history.changes.iter().for_each(|change| plain.apply(0, std::slice::from_ref(change)));
+    for change in history.changes.iter() {
+        plain.apply(0, std::slice::from_ref(change));
+    }
     history.check(&plain);
     let mut mixed = Replica::new("r2");
     let again: Vec<Change> = draw.some(|draw| history.any(draw)).into_iter().flatten().collect();
@@ -184,7 +186,9 @@ impl Replica {
         let now = Time::from_millis(1);
         let hub = Hub::new(config, me.clone(), true, now).expect("in bounds");
         let mut replica = Self { me, hub, now, next_batch: [0; PEERS.len() + 1], sent: Vec::new() };
-        (0..PEERS.len()).for_each(|at| replica.welcome(at));
+        for at in 0..PEERS.len() {
+            replica.welcome(at);
+        }
         replica
     }
 
@@ -267,7 +271,9 @@ fn meet(replicas: &mut [&mut Replica]) {
     let members: Vec<Member> = replicas.iter().map(|replica| replica.me.clone()).collect();
     for replica in &mut *replicas {
         let others: Vec<Member> = members.iter().filter(|member| **member != replica.me).cloned().collect();
-        others.into_iter().for_each(|other| replica.input(HubInput::MemberUp(other)));
+        for other in others {
+            replica.input(HubInput::MemberUp(other));
+        }
     }
     talk(replicas, &mut |_| {});
 }
@@ -276,7 +282,9 @@ fn meet(replicas: &mut [&mut Replica]) {
 /// compacted: for each of these, the replicas now record only that all of its starts were seen (`upto == u64::MAX`).
 fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
     for at in 0..PEERS.len() {
-        replicas.iter_mut().for_each(|replica| replica.input(HubInput::MemberDown(peer(at))));
+        for replica in replicas.iter_mut() {
+            replica.input(HubInput::MemberDown(peer(at)));
+        }
         let request = Request::Steer { hub: hub(), act: Steer::Forget { node: peer(at).node } };
         replicas[0].input(HubInput::Request { id: RequestId(1), request });
     }

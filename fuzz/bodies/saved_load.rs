@@ -35,7 +35,9 @@ pub fn run(bytes: &[u8]) {
         return;
     }
     let mut writer = SavedWriter::begin(Vec::new(), "c").expect("room in memory");
-    parts.iter().for_each(|part| writer.part(part).expect("a parsed part can be written"));
+    for part in parts.iter() {
+        writer.part(part).expect("a parsed part can be written");
+    }
     if let Ok(file) = SavedFile::read(&writer.into_inner()) {
         assert_eq!(file.parts, parts);
     }

@@ -59,7 +59,9 @@ pub fn run(bytes: &[u8]) {
     spliced.extend(second.get(spliced.len()..).unwrap_or_default());
     for change in changes.chunks_exact(2) {
         let place = usize::from(change[0]) % spliced.len().max(1);
-        spliced.get_mut(place).into_iter().for_each(|byte| *byte = change[1]);
+        for byte in spliced.get_mut(place) {
+            *byte = change[1];
+        }
     }
     let Ok(message) = decode(&spliced) else { return };
     let mut again = Vec::new();

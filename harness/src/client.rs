@@ -205,7 +205,9 @@ impl Cluster {
         applied: impl IntoIterator<Item = T>,
     ) {
         let mut counts: BTreeMap<T, u64> = acknowledged.into_iter().map(|id| (id, 0)).collect();
-        applied.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
+        for id in applied {
+            *counts.entry(id).or_default() += 1;
+        }
         let (promise, text) = match counts.iter().find(|(_, count)| **count != 1) {
             Some((id, 0)) => (Promise::NoCallLost, format!("call {id:?} was acknowledged, but its effect is lost")),
             Some((id, count)) => (Promise::AppliedOnce, format!("call {id:?} took effect {count} times")),

@@ -180,12 +180,16 @@ impl Cluster {
 
     /// Cuts every link between the machines named and all others, in both directions.
     pub fn isolate(&self, machines: &[usize]) {
-        self.links_around(machines).into_iter().for_each(|(from, to)| self.cut(from, to));
+        for (from, to) in self.links_around(machines) {
+            self.cut(from, to);
+        }
     }
 
     /// Heals every link between the machines named and all others.
     pub fn rejoin(&self, machines: &[usize]) {
-        self.links_around(machines).into_iter().for_each(|(from, to)| self.heal(from, to));
+        for (from, to) in self.links_around(machines) {
+            self.heal(from, to);
+        }
     }
 
     /// How often children and hook handlers have panicked so far, in all incarnations.

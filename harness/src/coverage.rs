@@ -65,7 +65,9 @@ impl Coverage {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        other.0.into_iter().for_each(|(reached, count)| self.add(reached, count));
+        for (reached, count) in other.0 {
+            self.add(reached, count);
+        }
     }
 
     pub(crate) fn count(&self, reached: Reached) -> u64 {

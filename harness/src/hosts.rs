@@ -187,7 +187,9 @@ impl HostMachine {
     }
 
     fn hold_all_links(&self, cause: Cause, is_held: bool) {
-        (0..self.world.cluster_size).for_each(|node| self.hold_link(cause, node, is_held));
+        for node in 0..self.world.cluster_size {
+            self.hold_link(cause, node, is_held);
+        }
     }
 
     fn name(&self) -> String {

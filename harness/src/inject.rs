@@ -115,7 +115,9 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
     let obstacle = loop {
         match node.try_leave(remaining()).await {
             Err(LeaveError::LastCopies(last)) if remaining() > reserve => {
-                last.iter().filter(|_| is_first).for_each(|last| log_fault(&format!("waits to leave: {last}")));
+                for last in last.iter().filter(|_| is_first) {
+                    log_fault(&format!("waits to leave: {last}"));
+                }
                 is_first = false;
                 cluster.sleep(remaining().saturating_sub(reserve).min(TARGET_POLL_INTERVAL)).await;
             }
@@ -163,7 +165,9 @@ impl Injection<'_> {
                 let links: Vec<_> =
                     cluster.links_around(&[index]).iter().map(|(from, to)| cluster.world.link(*from, *to)).collect();
                 cluster.world.record_fault(ClusterFault::Disturbance);
-                links.iter().for_each(|link| link.reset());
+                for link in links.iter() {
+                    link.reset();
+                }
                 let lossy = |on| links.iter().for_each(|link| _ = link.lossy.set(cause, on));
                 self.hold_for_duration(
                     format!("The connections of {node} break, and its new ones lose packets"),
@@ -260,7 +264,9 @@ impl Injection<'_> {
 
     async fn cut(&self, text: String, links: &[(usize, usize)]) {
         self.hold_for_duration(text, |on| {
-            links.iter().for_each(|(from, to)| self.cluster.set_cut(self.cause, *from, *to, on))
+            for (from, to) in links.iter() {
+                self.cluster.set_cut(self.cause, *from, *to, on);
+            }
         })
         .await;
     }

@@ -16,7 +16,9 @@ impl PathCoverage {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        other.0.into_iter().for_each(|(path, has_run)| self.add(path, has_run));
+        for (path, has_run) in other.0 {
+            self.add(path, has_run);
+        }
     }
 
     /// A list of the paths that no run has taken, if there are any.

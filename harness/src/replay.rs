@@ -130,7 +130,11 @@ impl Replay<'_> {
                     );
                 }
             }
-            Event::FlightRecord(piece) => decode_steps(piece).for_each(|entry| self.replay_step(entry)),
+            Event::FlightRecord(piece) => {
+                for entry in decode_steps(piece) {
+                    self.replay_step(entry);
+                }
+            }
             Event::Process(kind, text) => self.recorder.happens(self.t, self.lane, *kind, text, None),
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
             Event::Fault(text) => self.add_story_line(text, LineKind::Fault),
@@ -174,7 +178,9 @@ impl Replay<'_> {
         if let Some(node) = self.nodes.get_mut(&self.lane) {
             node.step(now, input, &mut effects);
         }
-        effects.into_iter().for_each(|effect| self.describe_effect(effect));
+        for effect in effects {
+            self.describe_effect(effect);
+        }
         self.recorder.end(self.nodes.get(&self.lane));
     }
 
@@ -184,8 +190,12 @@ impl Replay<'_> {
         for queue in [Lane::Probe, Lane::Bulk] {
             let queue = self.in_flight.entry((from, self.lane, queue)).or_default();
             if let Some(at) = queue.iter().position(|(_, sent)| sent == message) {
-                queue.drain(..at).for_each(|(number, _)| self.recorder.lost(self.t, number, "its connection broke"));
-                queue.pop_front().into_iter().for_each(|(number, _)| self.recorder.arriving(number));
+                for (number, _) in queue.drain(..at) {
+                    self.recorder.lost(self.t, number, "its connection broke");
+                }
+                for (number, _) in queue.pop_front() {
+                    self.recorder.arriving(number);
+                }
                 return;
             }
         }

@@ -158,7 +158,9 @@ impl Runner {
 
     async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Fingerprint, Payload> {
         if !world.platform.lose_packets(self.packet_loss_rate) {
-            world.links().iter().for_each(|link| *lock(&link.base_loss_rate) = self.packet_loss_rate);
+            for link in world.links().iter() {
+                *lock(&link.base_loss_rate) = self.packet_loss_rate;
+            }
         }
         *lock(&world.max_durable_wait) =
             plan.max_durable_wait.filter(|_| !self.may_panic && self.packet_loss_rate == 0.0);
@@ -189,8 +191,12 @@ impl Runner {
         lock(&world.log).exercised_checks = judges;
         *lock(&world.pending_faults) = Default::default();
         // Kill all machines, or their tasks would leak memory.
-        cluster.machines.iter().for_each(|machine| _ = machine.kill());
-        cluster.hosts.iter().for_each(|host| host.kill());
+        for machine in cluster.machines.iter() {
+            _ = machine.kill();
+        }
+        for host in cluster.hosts.iter() {
+            host.kill();
+        }
         world.sleep(Duration::from_millis(2)).await;
         ended.map(|()| fingerprint)
     }

@@ -317,7 +317,9 @@ mod tests {
                 is_waiting,
             }];
             let mut oracle = Oracle { subscribers, ..Oracle::default() };
-            (0..2).for_each(|_| oracle.record_stored_event(Duration::ZERO, "kind", &id, 1, &event));
+            for _ in 0..2 {
+                oracle.record_stored_event(Duration::ZERO, "kind", &id, 1, &event);
+            }
             let verdict = numbers
                 .iter()
                 .try_for_each(|&number| oracle.record_poll(0, Seen::Event(Position { epoch: 1, number }, &event)));

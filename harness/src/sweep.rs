@@ -90,7 +90,9 @@ impl Summary {
         self.path_coverage.merge(log.path_coverage);
         self.unreached_marks.retain(|mark| !log.reached_marks.contains(mark));
         self.coverage.merge(log.coverage);
-        log.reached_marks.iter().for_each(|mark| self.coverage.add(Reached::Mark(mark), 1));
+        for mark in log.reached_marks.iter() {
+            self.coverage.add(Reached::Mark(mark), 1);
+        }
         self.has_tested_children |= log.has_tested_children;
         self.exercised_checks.extend(log.exercised_checks);
         if self.printed_at.elapsed() >= 2 * PRINT_INTERVAL {

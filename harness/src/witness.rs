@@ -62,12 +62,16 @@ impl Watcher {
 
 impl Witness for Watcher {
     fn configure(&self, config: &mut HubConfig) {
-        self.in_set_up().iter().for_each(|machine| machine.configure_hub(config, self.release));
+        for machine in self.in_set_up().iter() {
+            machine.configure_hub(config, self.release);
+        }
     }
 
     fn equip(&self, id: &HubId, mut hub: HubBuilder) -> HubBuilder {
         if let Some(machine) = self.in_set_up() {
-            lock(&self.opened_hubs).iter_mut().for_each(|opened| opened.push(id.clone()));
+            for opened in lock(&self.opened_hubs).iter_mut() {
+                opened.push(id.clone());
+            }
             lock(&self.world.history).watch_hub(id);
             hub =
                 machine.software.resources.iter().fold(hub.resource(machine.database()), |hub, add| add(hub, &machine));

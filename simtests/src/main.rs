@@ -302,7 +302,9 @@ fn main() -> ExitCode {
             let load =
                 Load::measure(usize::from(*nodes), usize::from(*children), partition, Duration::from_micros(*micros));
             println!("{}", load.table());
-            load.violations().iter().for_each(|violation| println!("VIOLATION {violation}"));
+            for violation in load.violations().iter() {
+                println!("VIOLATION {violation}");
+            }
             return print_verdict(load.violations().len() as u64, false);
         }
         Command::Golden { check } => {
@@ -487,7 +489,9 @@ fn run_seed(
     }
     if let Some(violation) = report.violations.first().filter(|_| !json) {
         println!("what led to it:");
-        story(options, violation).iter().for_each(|line| println!("  {line}"));
+        for line in story(options, violation).iter() {
+            println!("  {line}");
+        }
         println!("repeat: {}", repeat(options));
     }
     Ok(report.violations.len() as u64)
@@ -522,7 +526,9 @@ fn print_report(report: &Report) {
     }
     println!("checked: {}", pairs(&report.checked));
     println!("happened: {}", pairs(&report.faults));
-    report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
+    for violation in report.violations.iter() {
+        println!("VIOLATION {violation}");
+    }
 }
 
 /// The git commit to print in reports, since the same seed gives a different run when the code changes. If the build

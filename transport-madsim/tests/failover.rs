@@ -75,7 +75,9 @@ type Trace = std::sync::Arc<std::sync::Mutex<Vec<String>>>;
 async fn story() -> Vec<String> {
     let trace = Trace::default();
     let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
-    (0..3).for_each(|index| listen(&cluster, index, &trace));
+    for index in 0..3 {
+        listen(&cluster, index, &trace);
+    }
     let started = cluster.hub(0).start_children(specs()).await.unwrap();
     assert_eq!(started.errors(), []);
     until("all registries agree", || running(&cluster, &[0, 1, 2]) == CHILDREN && agree(&cluster, &[0, 1, 2])).await;

@@ -83,9 +83,13 @@ fn half_of_the_nodes_return_from_a_total_crash() {
     behind_proxies().disks(true).run(|cluster| async move {
         start(&cluster).await;
         cluster.sleep(Duration::from_secs(3)).await;
-        (0..4).for_each(|index| cluster.kill(index));
+        for index in 0..4 {
+            cluster.kill(index);
+        }
         cluster.sleep(Duration::from_secs(1)).await;
-        (0..2).for_each(|index| cluster.restart(index));
+        for index in 0..2 {
+            cluster.restart(index);
+        }
         cluster.quiet().await;
         assert_eq!(cluster.hub(0).children().running().len(), NAMES.len());
     });

@@ -31,7 +31,9 @@ fn under_quorum(simulation: Simulation) -> Simulation {
 /// Lets the shards start, and then cuts nodes off until they have stopped theirs.
 async fn lock_out(cluster: &Cluster, nodes: &[usize]) {
     cluster.sleep(5 * SECOND).await;
-    nodes.iter().for_each(|node| cluster.isolate(&[*node]));
+    for node in nodes.iter() {
+        cluster.isolate(&[*node]);
+    }
     cluster.sleep(12 * SECOND).await;
     assert!(
         nodes
@@ -78,7 +80,9 @@ fn a_locked_hub_serves_calls_messages_and_alarms() {
         ask(&cluster, 1, "a", Ask::Transfer(1, "b".to_owned())).await.unwrap();
         cluster.sleep(SECOND).await;
         assert_eq!(sleepy.query(()).await.unwrap().0, [1_001, 2_001]);
-        (0..3).for_each(|node| cluster.rejoin(&[node]));
+        for node in 0..3 {
+            cluster.rejoin(&[node]);
+        }
     });
 }
 
@@ -106,7 +110,9 @@ fn a_maintenance_waits_for_stand_ins_and_forbids_them() {
         assert_eq!(cluster.hub(2).durables().readiness().unwrap_err().kind(), ErrorKind::Maintenance);
         durables.end_maintenance(Some(pause.token)).await.unwrap();
         call_all(&cluster, 2).await;
-        (0..3).for_each(|node| cluster.rejoin(&[node]));
+        for node in 0..3 {
+            cluster.rejoin(&[node]);
+        }
     });
 }
 
@@ -166,7 +172,9 @@ fn a_stand_in_lets_the_alarm_of_another_node_finish() {
             cluster.sleep(40 * SECOND).await;
             assert_eq!(BAKINGS.get(), bakings);
         }
-        (0..3).for_each(|node| cluster.rejoin(&[node]));
+        for node in 0..3 {
+            cluster.rejoin(&[node]);
+        }
     });
 }
 

@@ -36,7 +36,9 @@ impl Child for Room {
     }
 
     async fn handle(&mut self, burst: usize, ctx: &mut Context<Self>) {
-        (0..burst).for_each(|_| _ = ctx.publish(&line()).unwrap());
+        for _ in 0..burst {
+            _ = ctx.publish(&line()).unwrap();
+        }
     }
 }
 

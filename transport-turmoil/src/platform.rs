@@ -61,7 +61,9 @@ impl Simulator for Turmoil {
         });
         while !sim.step().unwrap_or_else(|error| panic!("the simulation cannot continue: {error}")) {
             let restarts: Vec<_> = hosts.restarts().keys().copied().collect();
-            restarts.into_iter().for_each(|machine| sim.bounce(hosts.ips[machine]));
+            for machine in restarts {
+                sim.bounce(hosts.ips[machine]);
+            }
         }
     }
 }

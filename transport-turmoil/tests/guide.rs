@@ -55,5 +55,7 @@ fn guide_snippets_match_this_file() {
     let blocks: Vec<_> = page.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert_eq!(blocks.len(), 3);
     assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());
-    blocks[1..].iter().for_each(|block| assert!(code.contains(&bare(block)), "{block}"));
+    for block in blocks[1..].iter() {
+        assert!(code.contains(&bare(block)), "{block}");
+    }
 }

@@ -301,7 +301,9 @@ impl Recorder {
         if sent || step.what != What::Tick || !step.acts.is_empty() || !step.state.is_empty() {
             self.push(step);
         }
-        after.into_iter().for_each(|step| self.push(step));
+        for step in after {
+            self.push(step);
+        }
     }
 
     /// Records an invariant violation in the latest step.
@@ -337,7 +339,9 @@ impl Recorder {
             return;
         }
         let steps: Vec<Step> = self.history.steps.drain(..count).collect();
-        steps.into_iter().for_each(|step| self.fold_into_initial_state(step));
+        for step in steps {
+            self.fold_into_initial_state(step);
+        }
         let first = self.history.first_step + count as u64;
         self.history.first_step = first;
         // Find the first message that is still in flight, or that a remaining step sent or handled. Keep it and all
@@ -377,7 +381,9 @@ impl Recorder {
             (What::Resume, _) => lane.paused = false,
             (What::Up | What::Started, Some(seq)) => {
                 let its = |it: &&mut Instance| it.seq == seq && it.hub == step.hub;
-                lane.instances.iter_mut().filter(its).for_each(|it| it.up = true);
+                for it in lane.instances.iter_mut().filter(its) {
+                    it.up = true;
+                }
             }
             (What::Down | What::Ended, Some(seq)) => {
                 lane.instances.retain(|it| it.seq != seq || it.hub != step.hub);

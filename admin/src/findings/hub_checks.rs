@@ -49,14 +49,18 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         // Finding `no_handover` (note): if ordinary children without replicas can move, and lose their state in a move
         about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");
     }
-    settings.iter().for_each(|settings| shared_settings(settings, about));
+    for settings in settings.iter() {
+        shared_settings(settings, about);
+    }
     // Nodes announce a failing store with a label, even if they give no report.
     for (name, other) in steering.iter().flat_map(|steering| &steering.nodes) {
         if other.labels.iter().any(|label| label == "store-failing") && all.iter().all(|it| it.health.node != *name) {
             about.add(Error, "store_failing", format!("{name} cannot use its store"), "its log has the error");
         }
     }
-    steering.iter().for_each(|steering| check_steering(steering, about));
+    for steering in steering.iter() {
+        check_steering(steering, about);
+    }
     let Some((checkup, own)) = own else { return };
     if own.first_start && row.nodes.len() > 1 {
         // Finding `first_start` (warning): if a node has `first_start`, and the hub has several nodes

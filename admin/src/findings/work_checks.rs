@@ -22,8 +22,12 @@ const MIN_CALLS_PER_FAILURE: u64 = 10;
 pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     symptoms(all, own, about);
     calls(own, about);
-    own.work.iter().for_each(|work| failing_work(own, work, about));
-    own.work.iter().for_each(|work| waiting_activities(work, about));
+    for work in own.work.iter() {
+        failing_work(own, work, about);
+    }
+    for work in own.work.iter() {
+        waiting_activities(work, about);
+    }
     durable_children(all, own, about);
 }
 

@@ -235,7 +235,9 @@ impl Tokens {
         }
         let mut table = self.table();
         table.retain(|hash, _| wanted.contains_key(hash));
-        wanted.into_iter().for_each(|(hash, grant)| put(&mut table, hash, grant));
+        for (hash, grant) in wanted {
+            put(&mut table, hash, grant);
+        }
         Ok(())
     }
 

@@ -91,7 +91,9 @@ fn flatten(schema: &Value, unvisited: &mut Components, body: &mut Value) -> Valu
     }
     for keyword in ["allOf", "anyOf", "oneOf"] {
         let choices = schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten();
-        choices.for_each(|choice| *choice = flatten(choice, unvisited, body));
+        for choice in choices {
+            *choice = flatten(choice, unvisited, body);
+        }
     }
     schema.into()
 }
@@ -112,7 +114,9 @@ fn responses(success: Value, signature: Option<&Signature>, components: &mut Com
         let description =
             "The child's own error, with the code `rejected` and a `detail`. Other codes have no `detail`.";
         let rejected = content(description, &error_response(Some(signature.error.add_to(components))));
-        statuses.iter().for_each(|status| responses[status.to_string()] = rejected.clone());
+        for status in statuses.iter() {
+            responses[status.to_string()] = rejected.clone();
+        }
     }
     responses
 }

@@ -29,13 +29,19 @@ fn is_allowed(character: char) -> bool {
 fn rename_references(value: &mut Value, old: &str, new: &str) {
     let decoded = |name: &str| percent_decode_str(name).decode_utf8_lossy().replace("~1", "/").replace("~0", "~");
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| rename_references(item, old, new)),
+        Value::Array(items) => {
+            for item in items.iter_mut() {
+                rename_references(item, old, new);
+            }
+        }
         Value::Object(members) => {
             let target = members.get("$ref").and_then(Value::as_str).and_then(|it| it.strip_prefix(COMPONENTS));
             if target.is_some_and(|name| decoded(name) == old) {
                 members.insert("$ref".to_owned(), format!("{COMPONENTS}{new}").into());
             }
-            members.values_mut().for_each(|member| rename_references(member, old, new));
+            for member in members.values_mut() {
+                rename_references(member, old, new);
+            }
         }
         _ => {}
     }
@@ -101,7 +107,9 @@ impl Schema {
         while let Some((old, new)) = next_renaming(&definitions, components) {
             let schema = definitions.remove(&old).unwrap_or_default();
             definitions.insert(new.clone(), schema);
-            definitions.values_mut().chain([&mut root]).for_each(|value| rename_references(value, &old, &new));
+            for value in definitions.values_mut().chain([&mut root]) {
+                rename_references(value, &old, &new);
+            }
         }
         components.extend(definitions);
         root

@@ -148,7 +148,9 @@ impl Service {
         let granted = self.access.grant(token.or(in_url)).await;
         let visitor = parts.extensions.get::<Arc<OpenConnection>>();
         // A revoked token must not keep connections open. One request may lack a token, as a preflight does.
-        visitor.into_iter().for_each(|visitor| visitor.set_responses_left(if granted.is_ok() { 2 } else { 0 }));
+        for visitor in visitor {
+            visitor.set_responses_left(if granted.is_ok() { 2 } else { 0 });
+        }
         let (grant, source) = granted?;
         if let Some(visitor) = visitor.filter(|visitor| !visitor.has_slot()) {
             self.connections.admit(visitor, &grant.principal)?;
@@ -228,7 +230,9 @@ impl Service {
             ErrorKind::Invalid => crate::durable::search::refused(error),
             _ => failed(error),
         })?;
-        page.hits.iter_mut().for_each(|hit| hit.values.retain(|name, _| names.contains(name)));
+        for hit in page.hits.iter_mut() {
+            hit.values.retain(|name, _| names.contains(name));
+        }
         Ok(Json(page).into_response())
     }
 

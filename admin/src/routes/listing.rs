@@ -135,7 +135,9 @@ pub(crate) async fn counts(
             count.total += 1;
             count.running += usize::from(row.nodes().next().is_some());
             let nodes = count.nodes.get_or_insert_default();
-            row.nodes().for_each(|node| *nodes.entry(node.clone()).or_default() += 1);
+            for node in row.nodes() {
+                *nodes.entry(node.clone()).or_default() += 1;
+            }
             false
         });
         counts.children.nodes.take_if(|_| counts.shards.total == 0);

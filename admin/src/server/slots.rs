@@ -117,7 +117,9 @@ impl Lobby {
         let strangers =
             Vec::from_iter(self.unauthenticated.iter().filter_map(Weak::upgrade).filter(|it| it.is_unauthenticated()));
         let mut crowds = HashMap::<_, usize>::new();
-        strangers.iter().for_each(|connection| *crowds.entry(Peer::network(connection.from.ip())).or_default() += 1);
+        for connection in strangers.iter() {
+            *crowds.entry(Peer::network(connection.from.ip())).or_default() += 1;
+        }
         let crowd =
             |connection: &OpenConnection| crowds.get(&Peer::network(connection.from.ip())).copied().unwrap_or(0);
         let is_due = |it: &&Arc<OpenConnection>| {

@@ -62,7 +62,9 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
 /// Logs the warnings about the file, and about its flags that can have no effect. Those are no errors, since several
 /// nodes may share one file.
 pub(crate) fn log_warnings(args: &NodeArgs) {
-    args.file.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in args.file.warnings.iter() {
+        tracing::warn!("{warning}");
+    }
     let has_store =
         args.store.is_some() || args.store_file.is_some() || std::env::var_os(store::URL_VARIABLE).is_some();
     for (flags, is_used, lack) in [

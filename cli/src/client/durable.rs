@@ -162,7 +162,9 @@ fn show(child: &DurableId) -> Outcome {
         let attempts = if alarm.attempts > 0 { format!(", after {} attempts", alarm.attempts) } else { String::new() };
         line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
     }
-    row.unlisted_alarms.iter().for_each(|count| line(format_args!("alarm     and {count} later ones")));
+    for count in row.unlisted_alarms.iter() {
+        line(format_args!("alarm     and {count} later ones"));
+    }
     for PendingRow { id, name, key, asked, stage, attempts, since_ms, error, cancelled } in &row.pending {
         let request = match asked {
             Some(id) => format!("ask       {name} {id}"),
@@ -171,18 +173,25 @@ fn show(child: &DurableId) -> Outcome {
         let age = now.saturating_sub(Duration::from_millis(*since_ms)).as_secs();
         let cancelled = if *cancelled { ", cancelled" } else { "" };
         line(format_args!("{request}: {stage}{cancelled}; requested {age} s ago; attempts: {attempts}"));
-        error.iter().for_each(|error| line(format_args!("  error: {error}")));
-        id.iter().for_each(|id| line(format_args!("  id: {id}")));
+        for error in error.iter() {
+            line(format_args!("  error: {error}"));
+        }
+        for id in id.iter() {
+            line(format_args!("  id: {id}"));
+        }
     }
-    row.unlisted_pending.iter().for_each(|count| line(format_args!("request   and {count} more")));
+    for count in row.unlisted_pending.iter() {
+        line(format_args!("request   and {count} more"));
+    }
     if row.unsent > 0 || row.parked > 0 {
         let page = none_if_unknown_route::<MessagesRow>(hub.get(&format!("{}/messages", path(child))))?;
-        page.iter()
-            .flat_map(|page| &page.messages)
-            .take(SHOWN)
-            .for_each(|row| durable_messages::print("message   ", row));
+        for row in page.iter().flat_map(|page| &page.messages).take(SHOWN) {
+            durable_messages::print("message   ", row);
+        }
     }
-    row.events.iter().for_each(|it| line(format_args!("event     {} {}", it.number, it.event)));
+    for it in row.events.iter() {
+        line(format_args!("event     {} {}", it.number, it.event));
+    }
     let StoredRow { bytes, keys, unsent, parked, .. } = row;
     line(format_args!("record    {bytes} bytes; keys: {keys}; unsent messages: {unsent}; parked: {parked}"));
     outcome

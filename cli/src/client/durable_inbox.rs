@@ -62,7 +62,9 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
 fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     // An older node lacks this route.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
-    flaw.iter().for_each(|flaw| warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy")));
+    for flaw in flaw.iter() {
+        warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy"));
+    }
     let all = hub.get::<InboxRow>("/inbox")?;
     let mut rows = table::borderless(["KIND", "WAITING", "OLDEST", "PARKED"]);
     if is_json {
@@ -88,6 +90,8 @@ fn print(row: &InboxMessage, is_json: bool) -> Outcome {
     let fate = if row.parked { "parked" } else { "waiting" };
     let message = message.replace(['\n', '\r'], " ");
     line(format_args!("{number} to {id} ({fate}, sent {} ago): {message}", age(row.sent_ms)));
-    row.error.iter().for_each(|error| line(format_args!("  attempt {attempts} has failed: {error}")));
+    for error in row.error.iter() {
+        line(format_args!("  attempt {attempts} has failed: {error}"));
+    }
     Ok(())
 }

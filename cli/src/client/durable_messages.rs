@@ -61,7 +61,9 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
     let age = row.sent_ms.map(|ms| format!(", sent {} s ago", now.saturating_sub(Duration::from_millis(ms)).as_secs()));
     let sort = if row.ask { "an ask, " } else { "" };
     line(format_args!("{prefix}{number} to {kind} {id} ({sort}{fate}{}): {message}", age.unwrap_or_default()));
-    row.error.iter().for_each(|error| line(format_args!("  error: {error}")));
+    for error in row.error.iter() {
+        line(format_args!("  error: {error}"));
+    }
 }
 
 /// Redelivers or drops messages. It changes nothing if one of them needs `--force`.

@@ -57,7 +57,9 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     } else {
         table::print(&rows);
     }
-    why.instances.iter().for_each(|(node, it)| line(format_args!("on {node}, {}", describe_instance(it))));
+    for (node, it) in why.instances.iter() {
+        line(format_args!("on {node}, {}", describe_instance(it)));
+    }
     for node in &why.unchecked {
         line(format_args!("{node} has not reported on the child's callback and mailbox"));
     }

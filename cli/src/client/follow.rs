@@ -158,7 +158,9 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
                 }
             }
         }
-        shown.keys().filter(|id| !rows.contains_key(*id)).for_each(|id| show(args, id, "stopped", &[]));
+        for id in shown.keys().filter(|id| !rows.contains_key(*id)) {
+            show(args, id, "stopped", &[]);
+        }
         shown = rows;
     }
     Ok(())

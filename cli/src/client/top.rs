@@ -32,7 +32,9 @@ pub(crate) fn top(args: &TopArgs) -> Outcome {
         if args.kind.is_some() {
             details(kind);
         }
-        kind.last_error.iter().for_each(|error| line(format_args!("a recent error of {}: {error}", kind.kind)));
+        for error in kind.last_error.iter() {
+            line(format_args!("a recent error of {}: {error}", kind.kind));
+        }
         for (work, error) in kind.work.iter().filter_map(|work| Some((work, work.last_error.as_ref()?))) {
             line(format_args!("a recent failure in the {} of {}: {error}", name(work), kind.kind));
         }

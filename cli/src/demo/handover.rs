@@ -122,7 +122,9 @@ fn move_under_load(
         acknowledged += tally.acknowledged;
         longest = longest.max(tally.longest_call);
     }
-    wrong.iter().for_each(|line| story.print(line));
+    for line in wrong.iter() {
+        story.print(line);
+    }
     let text = format!(
         "of {attempted} raises meanwhile {acknowledged} were acknowledged, each counted once: no value was lost; the longest took {}",
         format_duration(longest)

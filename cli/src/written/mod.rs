@@ -110,7 +110,9 @@ impl ValueResolver {
 
     /// Writes the warnings to a node's log.
     pub(crate) fn log(&self, name: impl Display) {
-        self.warnings(name).iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in self.warnings(name).iter() {
+            tracing::warn!("{warning}");
+        }
     }
 }
 

@@ -54,7 +54,9 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
     assert_prints(&node, &["durable", "backup", &file], "2 children are in");
     let follower = Follower::start(&node, &["durable", "subscribe", "tally", "s"]);
     follower.prints("gap");
-    (0..5).for_each(|_| pay("z", 1));
+    for _ in 0..5 {
+        pay("z", 1);
+    }
     pay("later", 9);
     reaches(&node, "later", 9);
     follower.prints(r#"7 {"value":-15}"#);
@@ -74,7 +76,9 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
     std::fs::write(&file, String::from_iter(text.split_inclusive('\n').filter(|line| !line.contains(r#""z""#))))
         .unwrap();
     assert_prints(&node, &["durable", "import", &file, "--replace"], "1 imported");
-    (0..7).for_each(|_| pay("z", 100));
+    for _ in 0..7 {
+        pay("z", 100);
+    }
     reaches(&node, "z", 711);
 }
 
@@ -85,7 +89,9 @@ fn a_move_loses_nothing_while_alarms_pay() {
     let new = url(dir.path(), "new.db");
     let [n1, n2] = cluster_with(["n1", "n2"], &["--store", &old]);
     call(&n1, "z", &json!({"add": 1_000}));
-    (0..8).for_each(|nth| call(&n1, "c", &json!({"pay": {"to": "z", "amount": 1, "after_ms": nth * 1_500}})));
+    for nth in 0..8 {
+        call(&n1, "c", &json!({"pay": {"to": "z", "amount": 1, "after_ms": nth * 1_500}}));
+    }
     fails(&n1, &["move", "--store", &old], 1, "uses that store");
     assert_prints(&n1, &["durable", "move", "--store", &new], "2 children have moved");
     refused(&n2.post(&format!("{HUB}/durable/tally/z/call?timeout_ms=300"), &json!({"add": 1})), 503, "maintenance");
@@ -121,7 +127,9 @@ fn children_move_to_postgres_are_restored_there_and_move_back() {
         }
     };
     let pay = |node: &Node| {
-        (0..5).for_each(|nth| call(node, "c", &json!({"pay": {"to": "d", "amount": 1, "after_ms": nth * 2_000}})));
+        for nth in 0..5 {
+            call(node, "c", &json!({"pay": {"to": "d", "amount": 1, "after_ms": nth * 2_000}}));
+        }
     };
     let nodes = cluster_with(["n1", "n2"], &["--store", &sqlite]);
     assert_prints(&nodes[0], &["durable", "import", FIXTURE], "3 imported");
@@ -144,7 +152,9 @@ fn children_move_to_postgres_are_restored_there_and_move_back() {
     assert_prints(&nodes[1], &["durable", "move", "--store", &sqlite], "6 children have moved");
     let [n1, n2] = restart(nodes, &sqlite);
     count_to(&n1, 33);
-    [("a", 3), ("c", -15), ("d", 15), ("k", 33)].into_iter().for_each(|(id, value)| reaches(&n2, id, value));
+    for (id, value) in [("a", 3), ("c", -15), ("d", 15), ("k", 33)] {
+        reaches(&n2, id, value);
+    }
     assert_prints(&n1, &["durable", "messages", "tally"], "s: 0 unsent, 2 parked");
 }
 

@@ -46,7 +46,9 @@ impl Cluster {
     }
 
     fn run_all(&mut self, name: &'static str, commands: &[&str]) {
-        commands.iter().for_each(|command| self.run(name, command));
+        for command in commands.iter() {
+            self.run(name, command);
+        }
     }
 
     fn named(&self, name: &str) -> Option<&Node> {

@@ -35,7 +35,9 @@ fn a_job_skips_strangers_and_repeats_no_effect() {
     let list = dir.path().join("ids");
     await_protocol_6(&node);
     let odd = "t:\"%/\u{202e}é";
-    ["t:a", "t:b", odd].into_iter().for_each(|id| call(&node, id, &json!({"add": 1})));
+    for id in ["t:a", "t:b", odd] {
+        call(&node, id, &json!({"add": 1}));
+    }
     let list = list.to_str().unwrap();
     let each = |text: &[u8], status: i32, words: &str| {
         fs::write(list, text).unwrap();
@@ -66,7 +68,9 @@ fn a_closed_pipe_ends_a_listing_quietly_and_lets_a_job_finish() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
     let list = dir.path().join("ids");
-    ["a", "b"].into_iter().for_each(|id| call(&node, id, &json!({"add": 1})));
+    for id in ["a", "b"] {
+        call(&node, id, &json!({"add": 1}));
+    }
     fs::write(&list, "a\nb\n").unwrap();
     let job = ["call-each", "tally", ADD, "--key", "k", "--at-once", "1", "--ids-from", list.to_str().unwrap()];
     for args in [&["list", "tally", "--state"][..], &job[..]] {

@@ -66,11 +66,15 @@ fn a_key_with_escapes_is_found_after_the_upgrade_to_protocol_6() {
     let old = Node::start("n1", &["--store", &store, "--set", "first_start=true", "--max-protocol", "5"]);
     // The first keys move to rows.
     let keys: Vec<_> = (1..=30).map(|number| format!(r#""a\\{number}""#)).collect();
-    keys.iter().zip(1..).for_each(|(key, value)| assert_eq!(add(&old, key), value));
+    for (key, value) in keys.iter().zip(1..) {
+        assert_eq!(add(&old, key), value);
+    }
     old.kill();
     let node = on(dir.path());
     assert_eq!(add(&node, "first"), 31);
-    keys.iter().zip(1..).for_each(|(key, value)| assert_eq!(add(&node, key), value, "{key}"));
+    for (key, value) in keys.iter().zip(1..) {
+        assert_eq!(add(&node, key), value, "{key}");
+    }
     // The older name of the second key is today's name of the first.
     assert_eq!([r"b\\c", r#""b\\c""#, r"b\c"].map(|key| add(&node, key)), [32, 33, 33]);
 }

@@ -104,8 +104,12 @@ fn records_that_come_late_are_found() {
         });
         assert_eq!(with_state(node, "up"), [node.name.as_str()]);
     };
-    nodes.iter().for_each(|(_, node)| alone(node));
-    nodes.iter().for_each(|(hosts, _)| hosts.name(&[1, 2, 3]));
+    for (_, node) in nodes.iter() {
+        alone(node);
+    }
+    for (hosts, _) in nodes.iter() {
+        hosts.name(&[1, 2, 3]);
+    }
     meet(&nodes.iter().map(|(_, node)| node).collect::<Vec<_>>());
 }
 

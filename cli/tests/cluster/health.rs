@@ -114,7 +114,9 @@ fn a_roll_a_cold_start_and_a_scale_down_raise_no_false_alarm() {
     nodes.drain(..).for_each(Node::kill);
     nodes = start_all();
     is_healthy("after a cold start", &nodes);
-    nodes.drain(1..).for_each(|node| has_no_alarm(stop(node)));
+    for node in nodes.drain(1..) {
+        has_no_alarm(stop(node));
+    }
     is_healthy("after a scale-down", &nodes);
     stop(nodes.remove(0));
     nodes.push(start("n1", &unused));

@@ -21,7 +21,9 @@ fn duplicate_node_name_exits_with_error() {
     meet(&[&n1, &first]);
     start_counters(&n1, "c", 20);
     let places = agreed(&[&n1, &first], 20);
-    places.keys().for_each(|id| assert_eq!(add(&n1, id, 1), 1));
+    for id in places.keys() {
+        assert_eq!(add(&n1, id, 1), 1);
+    }
     let mut manifest = NamedTempFile::new().unwrap();
     manifest.write_all(b"[[child]]\nid = \"more\"\nkind = \"counter\"\n").unwrap();
     let before = [&n1, &first].map(links);

@@ -177,7 +177,9 @@ fn data_files_match_the_newest_fixture() {
         } else {
             let saved = SavedFile::read(&bytes).unwrap();
             let mut writer = SavedWriter::begin(&mut written, &saved.cluster).unwrap();
-            saved.parts.iter().for_each(|part| writer.part(part).unwrap());
+            for part in saved.parts.iter() {
+                writer.part(part).unwrap();
+            }
         }
         assert_eq!(written, bytes, "{}", file.display());
     }

@@ -64,7 +64,9 @@ fn assert_locked(node: &Node, count: usize) {
 
 /// Asserts that `nodes` serve all `count` children and mark no response as stale.
 fn serves_all(nodes: &[&Node], count: usize) {
-    nodes.iter().for_each(|node| serves(node));
+    for node in nodes.iter() {
+        serves(node);
+    }
     let places = agreed(nodes, count);
     for (id, node) in places.keys().zip(nodes.iter().cycle()) {
         let answer = until(&format!("{id} answers {}", node.name), || {

@@ -113,7 +113,9 @@ fn a_cluster_that_was_switched_off_comes_back() {
     // A child started just before the shutdown must be saved too.
     start_counters(&nodes[1], "late", 1);
     agreed(&nodes.each_ref(), 31);
-    nodes.iter().for_each(|node| node.signal(Signal::TERM));
+    for node in nodes.iter() {
+        node.signal(Signal::TERM);
+    }
     for node in nodes {
         let (status, log) = node.ended();
         assert!(status.success(), "{log:#?}");
@@ -155,7 +157,9 @@ fn unusable_data_directory_is_rejected() {
         let output = run(&[&node, args].concat());
         let printed = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{printed}");
-        words.iter().for_each(|word| assert!(printed.contains(word), "{word:?} is not in {printed}"));
+        for word in words.iter() {
+            assert!(printed.contains(word), "{word:?} is not in {printed}");
+        }
     };
     let n1 = disks.start("n1", &[]);
     start_counters(&n1, "c", 3);

@@ -37,12 +37,16 @@ fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
     let nodes = cluster_with(names, &HANDOVER);
     start_counters(&nodes[0], "c", 50);
     let ids = |n: usize| format!("c{n}");
-    (0..50).for_each(|n| assert_eq!(add(&nodes[0], &ids(n), 5), 5));
+    for n in 0..50 {
+        assert_eq!(add(&nodes[0], &ids(n), 5), 5);
+    }
     let mut nodes = nodes;
     for round in 1..=2 {
         nodes = roll(nodes, first, &HANDOVER);
         agreed(&nodes.each_ref(), 50);
-        (0..50).for_each(|n| assert_eq!(add(&nodes[n % N], &ids(n), 1), 5 + round, "{}", ids(n)));
+        for n in 0..50 {
+            assert_eq!(add(&nodes[n % N], &ids(n), 1), 5 + round, "{}", ids(n));
+        }
     }
 }
 
@@ -101,14 +105,18 @@ fn shared_manifest_restarts_no_running_child() {
     let [n1, n2] = cluster_with(["n1", "n2"], &flags);
     agreed(&[&n1, &n2], 40);
     let ids: Vec<String> = (1..=40).map(|n| format!("m{n}")).collect();
-    ids.iter().for_each(|id| assert_eq!(add(&n1, id, 7), 7));
+    for id in ids.iter() {
+        assert_eq!(add(&n1, id, 7), 7);
+    }
     let n1 = n1.restart(&flags);
     until("n1 has dealt with its manifest", || {
         let log = n1.log();
         when(log.iter().any(|line| line.contains("manifest's children were started")), log)
     });
     agreed(&[&n1, &n2], 40);
-    ids.iter().for_each(|id| assert_eq!(add(&n2, id, 1), 8, "{id} was restarted"));
+    for id in ids.iter() {
+        assert_eq!(add(&n2, id, 1), 8, "{id} was restarted");
+    }
 }
 
 /// A node that cannot adopt the hub's settings never reports ready. That halts a rollout that would otherwise lose all

@@ -115,7 +115,9 @@ fn expect(node: &Node, commands: &[(&str, i32, &str)]) {
 fn a_selector_that_matches_nothing_or_too_much_is_named() {
     let (node, _dir) = start(None);
     for id in ["acme:1", "42", "a*b"] {
-        ["user", "order"].into_iter().for_each(|kind| write(&node, kind, id, "tea"));
+        for kind in ["user", "order"] {
+            write(&node, kind, id, "tea");
+        }
     }
     let commands = [
         ("erase --prefix acme:* --yes", 1, "is no pattern"),

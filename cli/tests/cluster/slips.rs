@@ -13,7 +13,9 @@ fn fails(node: &Node, args: &[&str], words: &str) {
 }
 
 fn all_count_to(node: &Node, value: i64) {
-    (0..COUNT).for_each(|at| assert_eq!(add(node, &format!("c{at}"), 1), value, "c{at}"));
+    for at in 0..COUNT {
+        assert_eq!(add(node, &format!("c{at}"), 1), value, "c{at}");
+    }
 }
 
 #[test]

@@ -20,8 +20,12 @@ fn within(dir: &Path, command: &mut Command) {
 
 fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    ["home", "etc/beside"].iter().for_each(|inner| fs::create_dir_all(dir.path().join(inner)).unwrap());
-    files.iter().for_each(|(name, text)| fs::write(dir.path().join(name), text).unwrap());
+    for inner in ["home", "etc/beside"].iter() {
+        fs::create_dir_all(dir.path().join(inner)).unwrap();
+    }
+    for (name, text) in files.iter() {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
     dir
 }
 
@@ -148,7 +152,9 @@ fn an_unknown_level_or_kind_does_not_stop_a_node() {
 #[test]
 fn data_under_an_unexpanded_path_stays_in_use() {
     let dir = directory(&[("config", "data_dir = '~/data'\nstore = 'sqlite:${STAGE}.db'"), ("${STAGE}.db", "")]);
-    ["~/data", "~/record"].iter().for_each(|inner| fs::create_dir_all(dir.path().join(inner)).unwrap());
+    for inner in ["~/data", "~/record"].iter() {
+        fs::create_dir_all(dir.path().join(inner)).unwrap();
+    }
     let (status, log) = briefly(dir.path(), "--config config --record=~/record");
     assert!(status == 0 && log.matches("exists exactly as written").count() == 2, "{log}");
     assert!(["home/data", "home/record", "test.db"].iter().all(|name| !dir.path().join(name).exists()));

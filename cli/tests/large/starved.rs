@@ -114,7 +114,9 @@ fn starved_survivors_keep_their_states() {
     let spread = running(&[&n1, &n2, &n3], |running| on(running, &["n1", "n2", "n3"]) == count);
     let survives = |id: &String| n1.get(&format!("/v1/hubs/demo/children/{id}")).1["placements"][0]["node"] != "n3";
     let sample: Vec<String> = (0..count.min(60)).map(|number| format!("c0-{number}")).filter(survives).collect();
-    sample.iter().for_each(|id| assert_eq!(add(&n1, id, 1), 1));
+    for id in sample.iter() {
+        assert_eq!(add(&n1, id, 1), 1);
+    }
     let losses =
         || [&n1, &n2].map(|it| ["locks", "lost_states"].map(|of| metric(it, &format!("process_hub_{of}_total"))));
     let before = losses();
@@ -132,6 +134,8 @@ fn starved_survivors_keep_their_states() {
         running(&[&n1, &n2, &n3], |running| *running == spread);
         println!("kill {kill}: taken over after {takeover:.1?}, moved back after {:.1?}", returned.elapsed());
         assert_eq!(losses(), before, "locks and lost states of the survivors, after return {kill}");
-        sample.iter().for_each(|id| assert_eq!(add(&n1, id, 1), kill + 1, "{id}"));
+        for id in sample.iter() {
+            assert_eq!(add(&n1, id, 1), kill + 1, "{id}");
+        }
     }
 }

@@ -75,7 +75,9 @@ fn half_closed_clients_get_late_answers_and_events() {
     let node = Node::start("n1", &[]);
     let mut call = send(&node.admin, &waiting_call(&node, 3_500));
     let events = send(&node.admin, "GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n");
-    [&call, &events].iter().for_each(|client| client.shutdown(Shutdown::Write).unwrap());
+    for client in [&call, &events].iter() {
+        client.shutdown(Shutdown::Write).unwrap();
+    }
     let mut answer = String::new();
     call.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 504 "), "{answer}");

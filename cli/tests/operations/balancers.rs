@@ -107,7 +107,9 @@ impl Site {
     fn cluster(&self, count: usize) -> Vec<Node> {
         let nodes = Vec::from_iter((0..count).map(|at| self.start(at)));
         meet(&Vec::from_iter(&nodes));
-        nodes.iter().for_each(|node| drop(node.ready()));
+        for node in nodes.iter() {
+            drop(node.ready());
+        }
         nodes
     }
 
@@ -150,7 +152,9 @@ fn survives_a_roll_and_a_total_crash(role: Role) {
     let ids = Vec::from_iter((0..COUNT).map(|number| format!("counter-{number}")));
     start_counters(&nodes[0], "counter-", COUNT);
     agreed(&Vec::from_iter(&nodes), COUNT);
-    ids.iter().for_each(|id| assert_eq!(add(&nodes[0], id, 100), 100));
+    for id in ids.iter() {
+        assert_eq!(add(&nodes[0], id, 100), 100);
+    }
 
     // The roll goes on as soon as a node is ready, so a node that is ready alone would lose the counts.
     for at in 0..NODES {
@@ -165,7 +169,9 @@ fn survives_a_roll_and_a_total_crash(role: Role) {
         meet(&Vec::from_iter(&nodes));
     }
     agreed(&Vec::from_iter(&nodes), COUNT);
-    ids.iter().for_each(|id| assert_eq!(add(&nodes[0], id, 0), 100, "{id}"));
+    for id in ids.iter() {
+        assert_eq!(add(&nodes[0], id, 0), 100, "{id}");
+    }
 
     until("the children are saved", || when((0..NODES).all(|at| site.has_saved(at)), ()));
     nodes.into_iter().for_each(Node::kill);

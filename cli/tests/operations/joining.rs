@@ -54,12 +54,16 @@ impl Files {
 /// Starts counters through `node`, and sets each to 100.
 fn populate(node: &Node) {
     start_counters(node, "c", COUNT);
-    (0..COUNT).for_each(|at| assert_eq!(add(node, &format!("c{at}"), 100), 100));
+    for at in 0..COUNT {
+        assert_eq!(add(node, &format!("c{at}"), 100), 100);
+    }
 }
 
 fn assert_counts_kept(nodes: &[&Node]) {
     agreed(nodes, COUNT);
-    (0..COUNT).for_each(|at| assert_eq!(add(nodes[0], &format!("c{at}"), 0), 100, "c{at}"));
+    for at in 0..COUNT {
+        assert_eq!(add(nodes[0], &format!("c{at}"), 0), 100, "c{at}");
+    }
 }
 
 /// Asserts that a rolling restart stops at `node`: it is still not ready after its search for peers, reports `reason`,

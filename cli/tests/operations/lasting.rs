@@ -25,7 +25,9 @@ impl Cluster {
     }
 
     fn await_ready(&self) {
-        self.nodes.iter().for_each(|node| drop(node.ready()));
+        for node in self.nodes.iter() {
+            drop(node.ready());
+        }
         meet(&self.all());
     }
 
@@ -70,7 +72,9 @@ fn a_set_migration_survives_a_roll_without_disks() {
     let (status, printed) = client(&cluster.nodes[0], &["settings", "--set", "migration=hot:handover"]);
     assert_eq!(status, 0, "{printed}");
     cluster.counts(COUNT, 0);
-    (0..NAMES.len()).for_each(|at| cluster.restart(at));
+    for at in 0..NAMES.len() {
+        cluster.restart(at);
+    }
     cluster.has_setting("migration", "hot:handover");
     cluster.counts(COUNT, 1);
     assert!(printed.contains("lost when all nodes are down at once"), "{printed}");
@@ -95,7 +99,9 @@ fn a_drain_a_cordon_and_a_pause_survive_restarts() {
     cluster.nodes[2].logs(&["WARN", "still drained"]);
 
     for (commands, holds) in [(["pause", "cordon", "cordon"], true), (["resume", "uncordon", "undrain"], false)] {
-        cluster.nodes.iter().zip(commands).for_each(|(node, command)| assert_prints(node, &[command], ""));
+        for (node, command) in cluster.nodes.iter().zip(commands) {
+            assert_prints(node, &[command], "");
+        }
         cluster.kill_and_start_all();
         until("the steering is restored", || when(steering(&cluster) == [holds; 3], steering(&cluster)));
     }
@@ -226,7 +232,9 @@ fn the_documented_change_of_authority_keeps_all_children() {
     let steps: Vec<&str> = page.split("```").nth(1).unwrap().lines().skip(1).collect();
     assert_eq!(steps.len(), 3);
     let dir = tempfile::tempdir().unwrap();
-    NAMES.into_iter().for_each(|name| drop(certificate(dir.path(), name, &["--new-authority"])));
+    for name in NAMES {
+        drop(certificate(dir.path(), name, &["--new-authority"]));
+    }
     let mut cluster = Cluster::new(Loopback, &NAMES, &["--tls=tls/{name}", "--handover", "--leave-delay=0"]);
     cluster.dir = dir;
     cluster.start_all(&[]);
@@ -260,5 +268,7 @@ fn two_clusters_on_one_store_warn_of_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let nodes = [(); 2].map(|()| Node::start("n1", &["--store", &store]));
-    nodes.iter().for_each(|node| _ = node.logs(&["WARN", "a node outside this hub uses its store"]));
+    for node in nodes.iter() {
+        _ = node.logs(&["WARN", "a node outside this hub uses its store"]);
+    }
 }

@@ -43,14 +43,18 @@ fn states_outlast_an_outage_but_not_a_takeover() {
     until("all serve", || when(!all.into_iter().any(is_locked), ()));
     start_counters(n1, "c", COUNT);
     let places = agreed(&all, COUNT);
-    places.keys().for_each(|id| assert_eq!(add(n1, id, 7), 7));
+    for id in places.keys() {
+        assert_eq!(add(n1, id, 7), 7);
+    }
 
     let random = &mut ChaCha8Rng::seed_from_u64(1);
     doors.cut(&NAMES[..1], &NAMES[1..], random);
     doors.cut(&NAMES[1..2], &NAMES[2..], random);
     until("all are locked", || when(all.into_iter().all(is_locked), ()));
     doors.heal();
-    places.keys().for_each(|id| assert_eq!(value(n1, id), 7, "{id}"));
+    for id in places.keys() {
+        assert_eq!(value(n1, id), 7, "{id}");
+    }
     for node in all {
         assert!(metric(node, "process_hub_locks_total") > 0 && metric(node, "process_hub_lost_states_total") == 0);
     }
@@ -68,6 +72,8 @@ fn states_outlast_an_outage_but_not_a_takeover() {
         when(log.iter().any(|line| line.contains("children have lost their states")), log)
     });
     agreed(&all, COUNT);
-    places.keys().for_each(|id| assert_eq!(value(n3, id), if taken.contains(&id) { 1 } else { 7 }, "{id}"));
+    for id in places.keys() {
+        assert_eq!(value(n3, id), if taken.contains(&id) { 1 } else { 7 }, "{id}");
+    }
     assert_eq!(metric(n3, "process_hub_lost_states_total"), taken.len());
 }

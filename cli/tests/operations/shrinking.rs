@@ -32,7 +32,9 @@ const CHILDREN: usize = 12;
 /// Starts three nodes with a majority quorum, and counters that each hold 7.
 fn majority(args: &[&str]) -> [Node; 3] {
     let nodes = cluster_with(["n1", "n2", "n3"], &[&MAJORITY[..], &["--set", "first_start=true"], args].concat());
-    nodes.iter().for_each(|node| drop(until("it is ready", || when(node.get("/v1/ready").0 == 200, hub(node)))));
+    for node in nodes.iter() {
+        drop(until("it is ready", || when(node.get("/v1/ready").0 == 200, hub(node))));
+    }
     start_counters(&nodes[2], "c", CHILDREN);
     for id in agreed(&nodes.each_ref(), CHILDREN).keys() {
         add(&nodes[2], id, 7);
@@ -202,7 +204,9 @@ fn deadline_forces_a_leave_that_ends_the_quorum() {
 #[test]
 fn all_nodes_stop_together() {
     let nodes = majority(&["--leave-timeout", "600"]);
-    nodes.iter().for_each(|node| node.signal(Signal::TERM));
+    for node in nodes.iter() {
+        node.signal(Signal::TERM);
+    }
     for node in nodes {
         let (status, log) = node.ended();
         assert!(status.success(), "{status}: {log:#?}");

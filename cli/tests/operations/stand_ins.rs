@@ -27,7 +27,9 @@ fn a_locked_node_serves_durable_children_and_loses_no_state() {
             assert_eq!(nodes[at].post(&path, &json!({"add": 1})), (200, json!({"value": sum})));
         }
     };
-    (0..3).for_each(|at| drop(shows(at, "/v1/ready", 200)));
+    for at in 0..3 {
+        drop(shows(at, "/v1/ready", 200));
+    }
     (0..3).for_each(&mut add_through);
 
     doors.cut(&["n1", "n2"], &["n3"], &mut rand::SeedableRng::seed_from_u64(0));

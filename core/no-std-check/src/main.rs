@@ -123,7 +123,9 @@ impl Cluster {
             };
             let mut effects = Effects::new();
             self.nodes[at].step(self.now, input, &mut effects);
-            effects.into_iter().for_each(|effect| self.carry_out(at, effect));
+            for effect in effects {
+                self.carry_out(at, effect);
+            }
         }
         done(self)
     }

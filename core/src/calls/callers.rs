@@ -255,7 +255,9 @@ mod tests {
     fn a_slow_call_outlasts_many_later_ones() {
         let mut callers = Callers::default();
         assert!(callers.record_if_new(&caller(5), 1, true));
-        (3..10_000).for_each(|number| drop(answer(&mut callers, number, 0)));
+        for number in 3..10_000 {
+            drop(answer(&mut callers, number, 0));
+        }
         callers.caller_down(NOW, &caller(5));
         assert_eq!([1, 2].map(|number| outcome(&mut callers, 5, 5, number)), [None, Some(CallOutcome::Unknown)]);
     }

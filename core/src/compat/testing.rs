@@ -135,7 +135,9 @@ impl Draw<'_> {
 impl Newest {
     #[deprecated(note = "use `Newest::distrust`")]
     pub fn doubt(&mut self, message: &Message) {
-        Packet::try_from(message).iter().for_each(|packet| self.distrust(packet));
+        for packet in Packet::try_from(message).iter() {
+            self.distrust(packet);
+        }
     }
 
     #[deprecated(note = "use `Newest::can_shrink`")]

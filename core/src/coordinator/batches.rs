@@ -180,7 +180,9 @@ impl Hub {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let older = peer.channel.end_listing(batch);
         let member = peer.member.clone();
-        older.into_iter().for_each(|replaced| self.hide_host_rows(replaced, &member));
+        for replaced in older {
+            self.hide_host_rows(replaced, &member);
+        }
         let has_advanced =
             self.update_membership(step, |membership, update| membership.apply_peer_state(update, from, batch));
         // A joiner needs a comparison with a ready peer, and an earlier comparison does not count as one.

@@ -207,8 +207,8 @@ impl Hub {
     }
 
     fn stop_unneeded(&mut self, step: &mut Step<'_>, instances: Vec<u64>) {
-        instances
-            .into_iter()
-            .for_each(|at| self.apply_handover_step(step, at, Some(HandoverAction::Stop(StopReason::NotNeeded))));
+        for at in instances {
+            self.apply_handover_step(step, at, Some(HandoverAction::Stop(StopReason::NotNeeded)));
+        }
     }
 }

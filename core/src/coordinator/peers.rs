@@ -147,12 +147,9 @@ impl Hub {
             StreamState::Intact => return,
             StreamState::Resumable => {
                 self.propagate_acks(to);
-                self.site
-                    .membership
-                    .peers_mut()
-                    .channel_mut(to)
-                    .into_iter()
-                    .for_each(|channel| channel.resend_all_unacked(step));
+                for channel in self.site.membership.peers_mut().channel_mut(to) {
+                    channel.resend_all_unacked(step);
+                }
             }
             StreamState::Broken => {
                 self.begin_stream(step, to, hello.position.map_or(0, |(epoch, _)| epoch));

@@ -108,7 +108,9 @@ impl Hub {
         self.flush_streams(step);
         // Even a locked node may have been granted a lease, for which the members would otherwise wait.
         self.release_lease_if(step, |hub| hub.site.supervisor.runs_none());
-        self.site.peers.values().for_each(|peer| step.send(&peer.member, HubMessage::Bye));
+        for peer in self.site.peers.values() {
+            step.send(&peer.member, HubMessage::Bye);
+        }
     }
 
     /// Releases the lease of a leaving node, once `has_ended` shows that it runs nothing and will start nothing.

@@ -242,7 +242,9 @@ impl Hub {
         if let Some(last) = last.filter(|_| looked == most) {
             self.work.requeue_pass(pass, last.clone());
         }
-        awaited.iter().for_each(|key| self.recheck_start(step, key));
+        for key in awaited.iter() {
+            self.recheck_start(step, key);
+        }
         looked
     }
 
@@ -257,7 +259,9 @@ impl Hub {
         if let Some(key) = resume {
             self.work.requeue_pass(pass, key);
         }
-        rows.iter().for_each(|(key, row)| self.row_swept(step, key, row));
+        for (key, row) in rows.iter() {
+            self.row_swept(step, key, row);
+        }
         looked
     }
 }

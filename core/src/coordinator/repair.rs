@@ -142,7 +142,9 @@ impl Hub {
         let before = lacking(self);
         let (removed, to) =
             self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.config().children_per_slice());
-        removed.iter().for_each(|(key, dot)| self.warn_if_closed_unseen(&theirs, key, *dot));
+        for (key, dot) in removed.iter() {
+            self.warn_if_closed_unseen(&theirs, key, *dot);
+        }
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);

@@ -56,7 +56,9 @@ impl Hub {
         self.deprioritize_lone_starts(step.now, origin);
         let specs = self.requests.take_specs(number, most, self.site.config().send_window());
         let count = specs.len();
-        specs.into_iter().for_each(|spec| self.issue_start(step, number, origin, spec));
+        for spec in specs {
+            self.issue_start(step, number, origin, spec);
+        }
         self.requests.finish_start_slice(step, number);
         count
     }

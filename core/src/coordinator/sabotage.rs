@@ -39,15 +39,21 @@ impl Hub {
     pub(super) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
         if sabotaged!(self, Chatter) {
             let memory = HubMessage::Memory(self.site.quorum().wire_memory(step.now));
-            (0..32).for_each(|_| self.site.send_to_all(step, &memory));
+            for _ in 0..32 {
+                self.site.send_to_all(step, &memory);
+            }
         }
         if sabotaged!(self, LookAround) {
-            self.site.peers.keys().for_each(|_| self.site.registry.iter().for_each(drop));
+            for _ in self.site.peers.keys() {
+                self.site.registry.iter().for_each(drop);
+            }
         }
         if sabotaged!(self, Shout)
             && let Some(id) = self.local().next().map(|(id, _)| id.clone())
         {
-            (0..64 * limits::SLICE).for_each(|_| self.emit_registry_changed(step, &id));
+            for _ in 0..64 * limits::SLICE {
+                self.emit_registry_changed(step, &id);
+            }
         }
     }
 

@@ -94,7 +94,9 @@ impl Contacts {
 
     /// Forgets the registries of the hubs that search no more. A member of such a hub must not hold up the other hubs.
     pub(crate) fn keep_hubs(&mut self, searches: impl Fn(&HubId) -> bool) {
-        self.contacts.values_mut().for_each(|contact| contact.hubs_with_registry.retain(&searches));
+        for contact in self.contacts.values_mut() {
+            contact.hubs_with_registry.retain(&searches);
+        }
     }
 
     /// Applies an input that the node is about to get.

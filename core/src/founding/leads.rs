@@ -56,7 +56,9 @@ impl Leads {
         match event {
             LinkEvent::Up { addr, dialled, .. } => {
                 self.clear_address(addr);
-                dialled.iter().for_each(|at| self.end_silence(at));
+                for at in dialled.iter() {
+                    self.end_silence(at);
+                }
             }
             LinkEvent::Failed { addr, reason: DialFailure::Refused, .. } => self.clear_address(addr),
             LinkEvent::Failed { addr, reason, .. } if *reason != DialFailure::Unreachable => self.end_silence(addr),

@@ -245,7 +245,9 @@ impl Ring {
         let mut points = Vec::with_capacity(STRATA * self.points_per_stratum);
         for stratum in 0..STRATA as u64 {
             let start = points.len();
-            makers.iter().for_each(|maker| points.extend(maker.points(stratum)));
+            for maker in makers.iter() {
+                points.extend(maker.points(stratum));
+            }
             points[start..].sort_unstable();
         }
         Cow::Owned(points)
@@ -351,12 +353,16 @@ fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
                 others.partition_point(|other| raised(*other) < *point)
             };
             let (first, rest) = place.split_at_mut(before);
-            first.iter_mut().zip(others).for_each(|(place, other)| *place = raised(*other));
+            for (place, other) in first.iter_mut().zip(others) {
+                *place = raised(*other);
+            }
             rest[0] = *point;
             place = &mut rest[1..];
             others = &others[before..];
         }
-        place.iter_mut().zip(others).for_each(|(place, other)| *place = raised(*other));
+        for (place, other) in place.iter_mut().zip(others) {
+            *place = raised(*other);
+        }
     }
     points
 }

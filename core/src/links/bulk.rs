@@ -182,7 +182,9 @@ mod tests {
         let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
         bulk.take(ROOM, Some(version), &mut messages);
-        ["large", "a"].iter().for_each(|child| call(&mut bulk, child, 64));
+        for child in ["large", "a"].iter() {
+            call(&mut bulk, child, 64);
+        }
         // Once a message is split, the rest of it is also sent as parts, even without a version.
         while bulk.bytes() > 0 {
             bulk.take(ROOM, None, &mut messages);
@@ -222,7 +224,9 @@ mod tests {
     #[test]
     fn a_goodbye_stays_behind_all_small_calls() {
         let mut bulk = BulkQueue::default();
-        (0..100).for_each(|_| call(&mut bulk, "a", MAX_EXPRESS_BYTES));
+        for _ in 0..100 {
+            call(&mut bulk, "a", MAX_EXPRESS_BYTES);
+        }
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye }), 64);
         assert!(written(&mut bulk).is_sorted());
     }
@@ -230,8 +234,12 @@ mod tests {
     #[test]
     fn overtaken_calls_stay_within_duplicate_window() {
         let mut bulk = BulkQueue::default();
-        (0..16).for_each(|_| call(&mut bulk, "large", LARGE));
-        (0..20_000).for_each(|_| call(&mut bulk, "small", 64));
+        for _ in 0..16 {
+            call(&mut bulk, "large", LARGE);
+        }
+        for _ in 0..20_000 {
+            call(&mut bulk, "small", 64);
+        }
         let late = (0..).zip(written(&mut bulk)).map(|(at, number): (u64, _)| at.saturating_sub(number)).max();
         assert!(late.is_some_and(|late| (1_000..4_096).contains(&late)), "{late:?}");
     }

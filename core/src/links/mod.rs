@@ -281,7 +281,9 @@ impl Links {
                 ended.push(*link);
             }
         }
-        ended.into_iter().for_each(|link| self.closed(link));
+        for link in ended {
+            self.closed(link);
+        }
     }
 
     /// The next job on the sockets.
@@ -363,7 +365,9 @@ impl Links {
                 node: Some(member.node),
             });
         };
-        replaced.into_iter().for_each(|old| self.close_when_written(old.id));
+        for old in replaced {
+            self.close_when_written(old.id);
+        }
         // The first frame confirms to the peer that this node kept the link.
         self.send(member.clone(), Lane::Probe, Packet::KEEPALIVE);
         Some(LinkEvent::Up { member, addr, dialled, known })

@@ -72,7 +72,9 @@ impl Membership {
 
     /// Records which peers have an open link. A hub that never learns this repeats its messages as if through relays.
     pub(crate) fn note_links(&mut self, has_link: impl Fn(&Member) -> bool) {
-        self.topology.peers.values_mut().for_each(|peer| peer.channel.set_linked(has_link(&peer.member)));
+        for peer in self.topology.peers.values_mut() {
+            peer.channel.set_linked(has_link(&peer.member));
+        }
     }
 
     /// Handles the report that a relay could not forward a message to `to`. The message may have been a hello, so the

@@ -90,7 +90,9 @@ impl Membership {
         theirs: Option<&WireMemory>,
     ) -> Option<HubConfig> {
         let scope = self.settings.switch(switch.agreed, &switch.config)?;
-        self.topology.peers.values_mut().for_each(|peer| self.settings.update_peer_behind(peer));
+        for peer in self.topology.peers.values_mut() {
+            self.settings.update_peer_behind(peer);
+        }
         self.topology.peers.schedule_hellos(step.now);
         if scope == SwitchScope::HelloOnly {
             self.save_settings(step);

@@ -45,7 +45,9 @@ impl Membership {
             !members.contains_key(*node) && self.topology.peers.get(*node).is_some_and(Peer::takes_part)
         };
         let displaced: Vec<NodeId> = self.topology.view.members().keys().filter(is_displaced).cloned().collect();
-        displaced.iter().for_each(|node| self.report_end_of_acks(update, node));
+        for node in displaced.iter() {
+            self.report_end_of_acks(update, node);
+        }
         let previous_ring = self.topology.view.ring().clone();
         self.topology.view.note_protocols(self.topology.max_protocol, &self.topology.peers);
         let span = (update.step.now, update.step.now + self.barrier_timeout());
@@ -55,7 +57,9 @@ impl Membership {
         self.note_members(update, &lost);
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
         // their rows would stay in the registry for ever.
-        displaced.iter().for_each(|node| self.reset_peer(update, node));
+        for node in displaced.iter() {
+            self.reset_peer(update, node);
+        }
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.begin_to_mark(update);
         self.greet_admitted(update);
@@ -82,7 +86,9 @@ impl Membership {
         let admitted = |peer: &Peer| {
             peer.channel.has_dropped_batches() && self.quorum.has_room_for(&self.topology, &peer.member.node, 0)
         };
-        self.topology.peers.names(admitted).iter().for_each(|node| self.send_hello(update, node, false));
+        for node in self.topology.peers.names(admitted).iter() {
+            self.send_hello(update, node, false);
+        }
     }
 
     /// Locks the hub if it may no longer serve, or unlocks it if it may serve again. Returns whether it did either.

@@ -91,9 +91,9 @@ impl Migrations {
     pub(crate) fn expire_slots(&mut self, now: Time) {
         self.leave_slots.retain(|_, until| *until > now);
         self.start_slots.retain(|_, until| *until > now);
-        self.takers
-            .values_mut()
-            .for_each(|taker| taker.holds_slot_until = taker.holds_slot_until.filter(|until| *until > now));
+        for taker in self.takers.values_mut() {
+            taker.holds_slot_until = taker.holds_slot_until.filter(|until| *until > now);
+        }
     }
 
     /// Updates the usual snapshot size with a new sample.

@@ -71,7 +71,9 @@ impl History {
 
     /// Records that the last view is complete on this node: all members have acknowledged it.
     pub(super) fn complete_last_view(&mut self) {
-        self.views.back_mut().into_iter().for_each(|last| last.completed = true);
+        for last in self.views.back_mut() {
+            last.completed = true;
+        }
     }
 
     /// Records that an instance may serve. The start is recorded under the view that authorized it: the last one that

@@ -33,7 +33,9 @@ impl Migrations {
         }
         let inheriting = self.takers.iter().filter(|(_, taker)| taker.inherited_state.is_some());
         let states: Vec<u64> = self.sources.sequences().chain(inheriting.map(|(at, _)| *at)).collect();
-        states.into_iter().for_each(|sequence| self.proof.add_unproven(sequence, None));
+        for sequence in states {
+            self.proof.add_unproven(sequence, None);
+        }
         for sequence in self.sources.sending() {
             let Some(sending) = self.source_mut(sequence).and_then(|source| source.sending.take()) else {
                 continue;

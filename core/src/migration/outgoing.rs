@@ -383,7 +383,9 @@ impl Migrations {
     /// state shows whether that instance ever served.
     pub(crate) fn receiver_gone(&mut self, registry: &Registry, key: &Key, from: &Member, row: &Row) {
         let mine = registry.own_row(key).map(|row| row.sequence);
-        mine.into_iter().for_each(|sequence| self.forget_abandoned(sequence, &(from.clone(), row.sequence)));
+        for sequence in mine {
+            self.forget_abandoned(sequence, &(from.clone(), row.sequence));
+        }
         let Some(source) = mine.and_then(|sequence| self.source_mut(sequence)) else { return };
         source.has_successor_started = true;
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;

@@ -173,7 +173,9 @@ fn snapshot_concurrency_follows_recent_sizes() {
         [(vec![], 4), (vec![2 << 20], 2), (vec![9 << 20], 1), (vec![0], 9), (small_again, 1), (smaller, 2)]
     {
         let mut moves = Migrations::default();
-        sizes.iter().for_each(|size| moves.record_snapshot_size(*size));
+        for size in sizes.iter() {
+            moves.record_snapshot_size(*size);
+        }
         let asked = (0..9).take_while(|at| {
             let may = moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, false);
             moves.add_source(*at, freezing());
@@ -246,7 +248,9 @@ fn transfers_retransmit_at_once_after_reconnect() {
 fn retransmission_interval_grows_with_sources() {
     let mut moves = Migrations::default();
     for (all, times) in [(0, 1), (511, 1), (512, 2), (1_023, 2), (1_024, 3)] {
-        (moves.len() as u64..all).for_each(|sequence| moves.add_source(sequence, freezing()));
+        for sequence in moves.len() as u64..all {
+            moves.add_source(sequence, freezing());
+        }
         assert_eq!(moves.resend_interval(), RESEND_INTERVAL * times, "{all}");
     }
 }
@@ -345,7 +349,9 @@ fn replacement_slots_free_on_start_or_timeout() {
 fn each_budget_has_a_fifo_queue() {
     let mut moves = Migrations::default();
     assert!(moves.is_empty());
-    ["c", "a", "c", "b"].iter().for_each(|id| moves.enqueue(MoveBudget::Start, &key(id)));
+    for id in ["c", "a", "c", "b"].iter() {
+        moves.enqueue(MoveBudget::Start, &key(id));
+    }
     assert!(!moves.is_empty() && moves.is_queued(&key("a")) && !moves.is_queued(&key("d")));
     assert!(moves.has_waiting_for(MoveBudget::Start) && !moves.has_waiting_for(MoveBudget::Snapshot));
     assert_eq!((moves.len(), moves.next_waiting(MoveBudget::Snapshot)), (3, None));
@@ -392,7 +398,9 @@ fn handover_history_lasts_until_the_copy_ends() {
         is_merge: merged,
         commit_token: 0,
     };
-    (0..=MAX_RECEIVED_STATES as u64).for_each(|of| moves.record_received(1, given(of, Ok(()), true)));
+    for of in 0..=MAX_RECEIVED_STATES as u64 {
+        moves.record_received(1, given(of, Ok(()), true));
+    }
     let has = |copy, of, checksum, counter| {
         moves.earlier_offer_result(copy, &offer(of, 1, checksum), &token(counter)).is_some()
     };
@@ -431,7 +439,9 @@ fn back_off_doubles_after_long_freezes() {
 fn newest_offer_of_each_source_wins() {
     let offer = |of, attempt| offer(of, attempt, 0);
     let mut moves = Migrations::default();
-    (0..=MAX_QUEUED_OFFERS as u64).for_each(|of| moves.queue_offer(1, offer(of, 1)));
+    for of in 0..=MAX_QUEUED_OFFERS as u64 {
+        moves.queue_offer(1, offer(of, 1));
+    }
     moves.queue_offer(1, offer(1, 2));
     assert_eq!(
         (moves.next_offer(1), moves.next_offer(1)),
@@ -445,7 +455,9 @@ fn newest_offer_of_each_source_wins() {
 fn withdrawn_offers_are_not_merged() {
     let offer = |of| offer(of, 1, 0);
     let mut moves = Migrations::default();
-    [5, 6, 7].into_iter().for_each(|of| moves.queue_offer(1, offer(of)));
+    for of in [5, 6, 7] {
+        moves.queue_offer(1, offer(of));
+    }
     moves.withdraw_offer(1, &target(6));
     moves.withdraw_offer(2, &target(5));
     assert_eq!([(); 3].map(|()| moves.next_offer(1)), [Some(offer(7)), Some(offer(5)), None]);

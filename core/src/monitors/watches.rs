@@ -134,7 +134,9 @@ impl Watches {
         }
         let end = End { pid: site.registry.pid(row), mark: WatchMark(row.lineage, row.token), is_confirmed };
         for caller in callers(&self.by_child, &key.id) {
-            self.review_at(now, caller).into_iter().for_each(|watch| watch.ends.push_back(end.clone()));
+            for watch in self.review_at(now, caller) {
+                watch.ends.push_back(end.clone());
+            }
         }
         self.past.0.push(now, &key.id, end);
     }
@@ -153,7 +155,9 @@ impl Watches {
         self.past.0.record_reason(pid, reason);
         for caller in callers(&self.asking, pid) {
             self.asking.remove(&(pid.clone(), caller));
-            self.review_at(now, caller).into_iter().for_each(|watch| watch.reason = Some(reason.clone()));
+            for watch in self.review_at(now, caller) {
+                watch.reason = Some(reason.clone());
+            }
         }
     }
 
@@ -242,8 +246,12 @@ impl Watches {
         let Some(Watch { key, mut ends, due, .. }) = self.open.remove(&caller) else { return };
         step.fx.push(Effect::Reply { id: caller, reply: Reply::Ended(outcome) });
         self.by_child.remove(&(key.id, caller));
-        due.into_iter().for_each(|due| _ = self.due.remove(&(due, caller)));
-        ends.pop_front().into_iter().for_each(|end| _ = self.asking.remove(&(end.pid, caller)));
+        for due in due {
+            self.due.remove(&(due, caller));
+        }
+        for end in ends.pop_front() {
+            self.asking.remove(&(end.pid, caller));
+        }
         invariant!(self.due.len().max(self.asking.len()) <= self.open.len(), "an index outlives its watch");
     }
 }

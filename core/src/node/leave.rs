@@ -35,7 +35,9 @@ impl Node {
         let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, is_finished: false });
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
-        self.hubs.values_mut().for_each(|hub| hub.end_successor_wait(Time(u64::MAX)));
+        for hub in self.hubs.values_mut() {
+            hub.end_successor_wait(Time(u64::MAX));
+        }
         self.begin_leaves(effects);
     }
 
@@ -58,7 +60,9 @@ impl Node {
         let closing = self.closing_hubs.entry(hub.clone()).or_insert(none);
         closing.callers.push(caller);
         closing.deadline = closing.deadline.min(deadline);
-        self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.end_successor_wait(Time(u64::MAX)));
+        for hub in self.hubs.get_mut(&hub) {
+            hub.end_successor_wait(Time(u64::MAX));
+        }
         self.hub_input(&hub, HubInput::Leave, effects);
     }
 
@@ -85,7 +89,9 @@ impl Node {
                 }
             }
             for id in guarded {
-                self.hubs.get_mut(&id).into_iter().for_each(|hub| hub.await_successors(until));
+                for hub in self.hubs.get_mut(&id) {
+                    hub.await_successors(until);
+                }
             }
             self.announce_leave_tickets(effects);
         }
@@ -161,7 +167,9 @@ impl Node {
                 });
                 // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the
                 // messages that the hubs sent as they closed.
-                sends.for_each(|lane| *lane = Lane::Bulk);
+                for lane in sends {
+                    *lane = Lane::Bulk;
+                }
             }
         }
     }

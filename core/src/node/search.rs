@@ -18,13 +18,15 @@ impl Node {
         match input {
             Input::Search(event) => {
                 self.search_leads.apply_search_report(now, event);
-                self.founding_obstacles
-                    .iter_mut()
-                    .for_each(|obstacles| obstacles.apply_search_report(now, event, is_up));
+                for obstacles in self.founding_obstacles.iter_mut() {
+                    obstacles.apply_search_report(now, event, is_up);
+                }
             }
             Input::Link(event) => {
                 self.search_leads.apply_link_event(event);
-                self.founding_obstacles.iter_mut().for_each(|obstacles| obstacles.apply_link_event(now, event, is_up));
+                for obstacles in self.founding_obstacles.iter_mut() {
+                    obstacles.apply_link_event(now, event, is_up);
+                }
             }
             _ => {}
         }
@@ -51,7 +53,9 @@ impl Node {
         if serves_alone {
             for hub in searching() {
                 let members = hub.peers().accepted().filter(|peer| peer.has_declared_set());
-                members.for_each(|peer| contacts.record_registry(now, peer.member.clone(), &hub.config().id));
+                for peer in members {
+                    contacts.record_registry(now, peer.member.clone(), &hub.config().id);
+                }
             }
             contacts.observe(now, input, || self.detector.members());
         }
@@ -80,7 +84,9 @@ impl Node {
     }
 
     pub(super) fn extend_search(&mut self) {
-        self.hubs.values_mut().for_each(|hub| hub.membership_mut().extend_search(self.now));
+        for hub in self.hubs.values_mut() {
+            hub.membership_mut().extend_search(self.now);
+        }
     }
 
     pub(super) fn search_event(&mut self, event: SearchEvent) {

@@ -312,7 +312,9 @@ mod tests {
             [("a", incarnation(1, 1)), ("a", incarnation(3, 2)), ("a", incarnation(3, 3)), ("b", incarnation(5, 5))];
         let of = |order: &[usize]| {
             let mut incarnations = Incarnations::default();
-            order.iter().for_each(|at| incarnations.record(&node(to_wire[*at].0), to_wire[*at].1));
+            for at in order.iter() {
+                incarnations.record(&node(to_wire[*at].0), to_wire[*at].1);
+            }
             incarnations
         };
         let straight = of(&[0, 1, 2, 3]);

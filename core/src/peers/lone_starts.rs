@@ -65,7 +65,9 @@ impl Presence {
         if let PeerContact::Met { last_lone_sequence: lone } = &mut self.peer_contact {
             *lone = 0;
         }
-        peers.values_mut().for_each(|peer| peer.last_lone_sequence = 0);
+        for peer in peers.values_mut() {
+            peer.last_lone_sequence = 0;
+        }
     }
 
     /// The boot of `node`, if it started the instance that `row` describes before it had met another node. Always

@@ -93,7 +93,9 @@ impl Peers {
 
     /// Makes a hello to each peer due at once.
     pub(crate) fn schedule_hellos(&mut self, now: Time) {
-        self.values_mut().for_each(|peer| peer.schedule_hello(now));
+        for peer in self.values_mut() {
+            peer.schedule_hello(now);
+        }
     }
 
     pub(crate) fn channel_mut(&mut self, node: &NodeId) -> Option<&mut Channel> {

@@ -176,7 +176,9 @@ impl<'a> Planner<'a> {
         } else {
             Act::End(StopReason::Superseded)
         };
-        surplus.iter().for_each(|claim| self.grant(claim.node, act.clone()));
+        for claim in surplus.iter() {
+            self.grant(claim.node, act.clone());
+        }
         // End the standbys too: a copy that has committed to handing its state to a standby ignores orders until that
         // standby serves or is gone.
         self.end(self.claims_in(Standby), StopReason::NotNeeded);
@@ -185,7 +187,11 @@ impl<'a> Planner<'a> {
     /// Handles a child with no serving copy and no kept state. A standby may already have received a state.
     fn start_without_state(&mut self) {
         match (&self.claims_in(Standby)[..], self.claims_in(Starting).is_empty()) {
-            ([], _) => self.free_targets().for_each(|node| self.grant(node, Act::Run)),
+            ([], _) => {
+                for node in self.free_targets() {
+                    self.grant(node, Act::Run);
+                }
+            }
             ([heir], true) => self.grant(heir.node, Act::Serve),
             ([_, others @ ..], true) | (others, false) => self.end(others.iter().copied(), StopReason::NotNeeded),
         }
@@ -233,7 +239,9 @@ impl<'a> Planner<'a> {
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
             self.end_surplus(&[one]);
         } else if self.policy.merges_surplus_state {
-            kept.iter().for_each(|claim| self.grant(claim.node, Act::Merge(one.node.clone(), one.stamp.sequence)));
+            for claim in kept.iter() {
+                self.grant(claim.node, Act::Merge(one.node.clone(), one.stamp.sequence));
+            }
         } else {
             self.end(kept.iter().copied(), StopReason::Superseded);
         }
@@ -272,7 +280,9 @@ impl<'a> Planner<'a> {
         let free = self.targets.len().saturating_sub(self.claims.iter().filter(counts).count());
         let stays = |claim: &&Claim<'_>| is_passive(claim) && (self.policy.is_hot_swap || self.is_placed(claim));
         let passive: ShortList<_> = self.claims_in(Running).into_iter().filter(stays).take(free).collect();
-        passive.into_iter().for_each(|claim| self.grant(claim.node, Act::Promote));
+        for claim in passive {
+            self.grant(claim.node, Act::Promote);
+        }
     }
 
     /// The stop reason for a misplaced copy.
@@ -313,7 +323,9 @@ impl<'a> Planner<'a> {
     }
 
     fn end(&mut self, claims: impl IntoIterator<Item = &'a Claim<'a>>, why: StopReason) {
-        claims.into_iter().for_each(|claim| self.grant(claim.node, Act::End(why)));
+        for claim in claims {
+            self.grant(claim.node, Act::End(why));
+        }
     }
 
     /// Adds a grant, unless the member already has one in this decision.

@@ -191,10 +191,9 @@ impl Placement {
         let wanted = self.target_inputs(site, &subject, &claims);
         if site.is_autonomous() {
             // An owner that acts without grants never ends its copy, so no other copy may outrank it during a pause.
-            claims
-                .iter_mut()
-                .filter(|claim| wanted.owners.contains(&claim.node))
-                .for_each(|claim| claim.started_alone_boot = None);
+            for claim in claims.iter_mut().filter(|claim| wanted.owners.contains(&claim.node)) {
+                claim.started_alone_boot = None;
+            }
         }
         let targets = targets(&wanted, &claims);
         let policy = site.policy(record);

@@ -26,7 +26,9 @@ pub(super) fn decide_wrongly<'a>(
         let mut claims = claims.to_vec();
         let targets = targets();
         let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
-        others.for_each(|claim| claim.stamp.role = Role::Passive);
+        for claim in others {
+            claim.stamp.role = Role::Passive;
+        }
         return Some(decide(&claims, &targets, policy));
     }
     if sabotaged!(config, EndUntaken) {

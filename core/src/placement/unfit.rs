@@ -411,6 +411,8 @@ impl Placement {
 
     /// Drops the reports whose starts will never arrive.
     pub(crate) fn prune_early_reports(&mut self, site: &Site) {
-        core::mem::take(&mut self.unfit.reported_before_start).iter().for_each(|key| self.child_undeclared(site, key));
+        for key in core::mem::take(&mut self.unfit.reported_before_start).iter() {
+            self.child_undeclared(site, key);
+        }
     }
 }

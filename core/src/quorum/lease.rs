@@ -290,7 +290,9 @@ impl Lease {
         let sooner = self.times.fence.saturating_sub(times.fence);
         self.clear();
         self.until = until.map(|until| until.min(now + times.lease));
-        self.granted.values_mut().for_each(|grant| grant.at += sooner);
+        for grant in self.granted.values_mut() {
+            grant.at += sooner;
+        }
         self.times = times;
     }
 

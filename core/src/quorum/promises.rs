@@ -111,7 +111,9 @@ impl Quorum {
         self.memory.begin_quorum_epoch(last.known.epoch, last.known.size);
         self.memory.merge(last.known);
         self.memory.merge_names(last.known.epoch, &last.names, self.max_merged_names());
-        last.newcomers.iter().for_each(|member| self.memory.record_promised_place(member, 0));
+        for member in last.newcomers.iter() {
+            self.memory.record_promised_place(member, 0);
+        }
         // The disk does not record when each lease was granted, so treat them all as granted now.
         let given = now + last.fence.saturating_sub(self.lease.times().fence);
         // A view lacks one of any two incarnations of a name, so more would add no fence. In a crash loop they would
@@ -121,7 +123,9 @@ impl Quorum {
                 self.lease.inherit_grant(member, given);
             }
         }
-        last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
+        for node in last.forgotten.iter() {
+            self.plan_removal(node, true, 1);
+        }
         self.standing = Standing::Counted;
         self.promise_writes.latest = Some(last.clone());
         self.promise_writes.restored_from = Some(last.by);

@@ -30,8 +30,12 @@ impl Registry {
         let mut carried = alloc::vec![0_u32; self.origins.ref_counts().len()];
         let mut rows = alloc::vec![0_usize; self.hosts.len()];
         let dots = starts().map(|start| start.dot).chain(records().flat_map(Record::rows).map(super::Row::dot));
-        dots.for_each(|dot| carried[usize::from(dot.origin())] += 1);
-        records().flat_map(Record::rows).for_each(|row| rows[row.host as usize] += 1);
+        for dot in dots {
+            carried[usize::from(dot.origin())] += 1;
+        }
+        for row in records().flat_map(Record::rows) {
+            rows[row.host as usize] += 1;
+        }
         check_equal("rows of hosts", (0..).zip(&self.hosts).map(|(at, _)| self.host_row_count(at)).collect(), rows)?;
         check_equal("reference counts of origins", self.origins.ref_counts(), carried)?;
         if !self.origins.is_consistent() {
@@ -45,8 +49,12 @@ impl Registry {
         fresh.bucket_digests = alloc::vec![0; self.bucket_digests.len()];
         fresh.metadata_digests = Default::default();
         for (key, record) in self.records.iter() {
-            record.starts().iter().for_each(|start| fresh.update_digests(key, start.dot, true));
-            record.starts().iter().for_each(|start| fresh.update_metadata_digests(key, start.dot, true));
+            for start in record.starts().iter() {
+                fresh.update_digests(key, start.dot, true);
+            }
+            for start in record.starts().iter() {
+                fresh.update_metadata_digests(key, start.dot, true);
+            }
         }
         check_equal("the digests of metadata", &self.metadata_digests, &fresh.metadata_digests)?;
         check_equal("the digest", self.root_digest, fresh.root_digest)

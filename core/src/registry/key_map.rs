@@ -161,7 +161,9 @@ impl<V: Eq> Eq for KeyMap<V> {}
 impl<V: Hash> Hash for KeyMap<V> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
-        self.iter().for_each(|entry| entry.hash(state));
+        for entry in self.iter() {
+            entry.hash(state);
+        }
     }
 }
 

@@ -217,7 +217,9 @@ impl Registry {
     pub(crate) fn digests(&self, with_metadata: bool) -> Vec<u64> {
         let mut buckets = self.buckets().to_vec();
         if with_metadata {
-            buckets.iter_mut().zip(&self.metadata_digests.buckets).for_each(|(bucket, metadata)| *bucket ^= metadata);
+            for (bucket, metadata) in buckets.iter_mut().zip(&self.metadata_digests.buckets) {
+                *bucket ^= metadata;
+            }
         }
         buckets
     }

@@ -225,21 +225,23 @@ impl Registry {
         let starts = self.records.iter().flat_map(|(key, record)| record.starts.iter().map(move |start| (key, start)));
         let live: Vec<(Key, Dot)> =
             starts.filter(|(_, start)| start.dot.origin() == at).map(|(key, start)| (key.clone(), start.dot)).collect();
-        live.iter().for_each(|(key, dot)| {
+        for (key, dot) in live.iter() {
             self.update_digests(key, *dot, false);
             self.update_metadata_digests(key, *dot, false);
-        });
+        }
         self.origins.slots[usize::from(at)].member = new.clone();
         self.origins.index.insert(new.clone(), at);
-        live.iter().for_each(|(key, dot)| {
+        for (key, dot) in live.iter() {
             self.update_digests(key, *dot, true);
             self.update_metadata_digests(key, *dot, true);
             self.reposition_start(key, *dot);
-        });
+        }
         let (upto, beyond) = self.seen.seen_from(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();
         let known_as = self.intern_origin(former)?;
         self.seen.insert_upto(known_as, upto);
-        beyond.iter().for_each(|counter| self.seen.insert(Dot::new(known_as, counter)));
+        for counter in beyond.iter() {
+            self.seen.insert(Dot::new(known_as, counter));
+        }
         Some((live, known_as))
     }
 

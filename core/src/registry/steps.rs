@@ -300,6 +300,8 @@ fn different_contexts_have_different_digests() {
             context.close_incarnations(&member("b", 0).node, Boot(1 << bit));
         });
     }
-    (2..20).for_each(|origin| note(&|context| context.insert_upto(origin, 1)));
+    for origin in 2..20 {
+        note(&|context| context.insert_upto(origin, 1));
+    }
     assert_eq!(prints.len(), count);
 }

@@ -216,7 +216,9 @@ impl World {
         for (member, upto, beyond) in seen {
             let origin = self.replicas[at].intern_origin(&member).unwrap();
             context.insert_upto(origin, upto);
-            beyond.into_iter().for_each(|counter| context.insert(Dot::new(origin, counter)));
+            for counter in beyond {
+                context.insert(Dot::new(origin, counter));
+            }
         }
         context
     }
@@ -290,8 +292,12 @@ proptest! {
         }
         let mut forward = World::new();
         let mut mixed = World::new();
-        changes.iter().for_each(|change| forward.apply(0, change));
-        shuffled.iter().chain(&changes).for_each(|change| mixed.apply(0, change));
+        for change in changes.iter() {
+            forward.apply(0, change);
+        }
+        for change in shuffled.iter().chain(&changes) {
+            mixed.apply(0, change);
+        }
         prop_assert_eq!(forward.replicas[0].root_digest(), mixed.replicas[0].root_digest());
         for id in 0..6 {
             prop_assert_eq!(forward.start_ids(0, &child(id)), mixed.start_ids(0, &child(id)));

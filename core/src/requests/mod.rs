@@ -176,7 +176,9 @@ impl Requests {
                 OpenRequest::Stop(stop) => {
                     let slots = stop.slots.iter().skip(at).take(most);
                     let found = slots.clone().filter(|slot| !slot.dots.is_empty());
-                    found.for_each(|slot| each(IssuedChange::Stop(&slot.id, &slot.dots)));
+                    for slot in found {
+                        each(IssuedChange::Stop(&slot.id, &slot.dots));
+                    }
                     slots.len()
                 }
             };

@@ -48,9 +48,9 @@ impl Settings {
         {
             let mut next = self.next_generation(quorum, &config);
             next.ordered_setting = Some(name.into());
-            self.configured_values(&topology.peers, name)
-                .iter()
-                .for_each(|configured| next.add_order(name, configured));
+            for configured in self.configured_values(&topology.peers, name).iter() {
+                next.add_order(name, configured);
+            }
             return Ok(self.write_generation(next, config));
         }
         Ok(None)

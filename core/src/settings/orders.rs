@@ -90,7 +90,9 @@ impl SavedSettings {
     pub(super) fn to_agreement(&self) -> Agreement {
         let shared = SharedValues::from_fields(self.shared.iter().cloned()).unwrap_or_default();
         let mut agreed = Agreement::new(self.generation, shared);
-        self.orders.iter().for_each(|(name, configured)| agreed.add_order(name, configured));
+        for (name, configured) in self.orders.iter() {
+            agreed.add_order(name, configured);
+        }
         agreed
     }
 }

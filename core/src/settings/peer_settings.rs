@@ -68,7 +68,9 @@ impl Settings {
             ordered_setting: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
             ..Agreement::new(terms.generation.unwrap_or(0), effective.clone())
         };
-        terms.orders.iter().for_each(|(name, configured)| agreed.add_order(name, configured));
+        for (name, configured) in terms.orders.iter() {
+            agreed.add_order(name, configured);
+        }
         let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
         let overridden = terms.overridden.iter().take(wished.fields().len()).cloned().collect();
         let is_fixed = terms.generation.is_none();

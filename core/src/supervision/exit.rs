@@ -23,7 +23,9 @@ pub(crate) fn describe_exit(reason: &ExitReason) -> SmolStr {
 
 impl Supervisor {
     pub(crate) fn plan_restart(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, dot: Option<Dot>) {
-        dot.into_iter().for_each(|dot| self.record_failed_start(key, dot));
+        for dot in dot {
+            self.record_failed_start(key, dot);
+        }
         let plan =
             self.schedule_restart(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
         if plan.is_throttled {

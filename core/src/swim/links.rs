@@ -265,10 +265,9 @@ impl FailureDetector {
             }
         } else {
             self.dials.stop_dialling(&addr, self.now, &mut self.timers);
-            self.dials
-                .aliases_of(node)
-                .iter()
-                .for_each(|alias| self.dials.stop_dialling(alias, self.now, &mut self.timers));
+            for alias in self.dials.aliases_of(node).iter() {
+                self.dials.stop_dialling(alias, self.now, &mut self.timers);
+            }
         }
         if self.names.linked().next().is_none() {
             self.dials.hurry_seeds(self.now, &mut self.timers);
@@ -333,8 +332,16 @@ impl FailureDetector {
                 return self.dials.record_failed_dial(addr, often.then_some(ALIAS_REDIAL), self.now, &mut self.timers);
             }
             DialFailure::Myself => return self.dials.record_own_address(addr, &mut self.timers),
-            DialFailure::Refused => here.iter().for_each(|node| self.on_dial_refused(node, facts)),
-            DialFailure::Unreachable => here.iter().for_each(|node| self.suspect(node)),
+            DialFailure::Refused => {
+                for node in here.iter() {
+                    self.on_dial_refused(node, facts);
+                }
+            }
+            DialFailure::Unreachable => {
+                for node in here.iter() {
+                    self.suspect(node);
+                }
+            }
             DialFailure::Rejected | DialFailure::Duplicate => {}
         }
         // The address may have passed to another node, which is linked already.

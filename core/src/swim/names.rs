@@ -271,7 +271,9 @@ impl NodeTable {
                 link.received_at += span;
                 link.waiting_since = link.waiting_since.map(|since| since + span);
             }
-            name.unanswered_probes.iter_mut().for_each(|(_, sent)| *sent += span);
+            for (_, sent) in name.unanswered_probes.iter_mut() {
+                *sent += span;
+            }
         }
     }
 }

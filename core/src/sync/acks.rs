@@ -107,7 +107,9 @@ impl OwedAcks {
     /// Sends the prompt acknowledgements.
     pub(super) fn send(&mut self, step: &mut Step<'_>, peers: &mut Peers) {
         for node in self.prompt.drain(..) {
-            peers.channel_mut(&node).into_iter().for_each(|channel| channel.send_ack(step));
+            for channel in peers.channel_mut(&node) {
+                channel.send_ack(step);
+            }
         }
     }
 }

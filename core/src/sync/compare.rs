@@ -177,10 +177,9 @@ impl Synchronizer {
 
     /// Repeats the requests whose answers are overdue.
     pub(crate) fn repeat_pulls(&mut self, step: &mut Step<'_>, membership: &Membership, registry: &Registry) {
-        self.pulls
-            .retry_overdue(step.now)
-            .iter()
-            .for_each(|peer| self.send_next_request(step, membership, registry, peer));
+        for peer in self.pulls.retry_overdue(step.now).iter() {
+            self.send_next_request(step, membership, registry, peer);
+        }
     }
 
     /// Sends the next request of the comparison with a peer: first for its digests, then for each range that differs.

@@ -81,7 +81,9 @@ pub(crate) fn receive_rumor(
         let known = (view == own.view.hash()).then(|| Reached::from_wire(bits, own.view.members().len())).flatten();
         let mut reached = reached_so_far(own.view, &[&own.me.node, &from.node, &origin.node]);
         if let Some(known) = known {
-            (0..own.view.members().len()).filter(|at| known.has(*at)).for_each(|at| reached.add(at));
+            for at in (0..own.view.members().len()).filter(|at| known.has(*at)) {
+                reached.add(at);
+            }
         }
         forward(step, own, peers, origin, reached, batch, &from.node);
     }

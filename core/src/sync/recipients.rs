@@ -92,7 +92,9 @@ mod tests {
                 for (sender, mut reached) in senders {
                     let open = members.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
                     let chosen = choose(open, &members[sender].0, salt, 3);
-                    chosen.iter().for_each(|(_, at)| reached.add(*at));
+                    for (_, at) in chosen.iter() {
+                        reached.add(*at);
+                    }
                     for (_, at) in chosen {
                         if !core::mem::replace(&mut received[at], true) {
                             next.push((at, reached.clone()));

@@ -219,7 +219,13 @@ fn announce_owners(
     (departed, leave): (&[Member], impl Fn(Member) -> HookEvent),
 ) {
     let is_back = |member: &&Member| members.get(&member.node).is_some_and(ViewMember::can_own);
-    departed.iter().filter(is_back).for_each(|member| step.emit_hook(leave(member.clone())));
-    joined.iter().for_each(|member| step.emit_hook(join(member.clone())));
-    departed.iter().filter(|member| !is_back(member)).for_each(|member| step.emit_hook(leave(member.clone())));
+    for member in departed.iter().filter(is_back) {
+        step.emit_hook(leave(member.clone()));
+    }
+    for member in joined.iter() {
+        step.emit_hook(join(member.clone()));
+    }
+    for member in departed.iter().filter(|member| !is_back(member)) {
+        step.emit_hook(leave(member.clone()));
+    }
 }

@@ -71,7 +71,9 @@ fn with_unnoticed_takeover() -> (World, ChildId) {
 fn notice(world: &mut World) {
     world.cut.clear();
     let old = world.member("n1").unwrap();
-    ["n2", "n3"].into_iter().for_each(|other| world.input(other, HubInput::MemberUp(old.clone())));
+    for other in ["n2", "n3"] {
+        world.input(other, HubInput::MemberUp(old.clone()));
+    }
     world.run_for(5_000);
     world.assert_converged(1);
 }

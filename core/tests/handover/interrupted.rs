@@ -27,7 +27,9 @@ fn run_move_steps(pair: &mut Pair, steps: usize) -> bool {
             if idle > 35 {
                 return false;
             }
-            (0..2).for_each(|side| pair.next(Next::Late(side, MOMENT)));
+            for side in 0..2 {
+                pair.next(Next::Late(side, MOMENT));
+            }
         }
         pair.next(Next::Step(step % 2));
     }
@@ -52,7 +54,9 @@ fn moves_survive_interruption_at_each_step() {
                     }
                     broken_off[usize::from(strategy)] += every;
                     pair.next(event);
-                    order.iter().for_each(|next| pair.next(*next));
+                    for next in order.iter() {
+                        pair.next(*next);
+                    }
                     pair.rest();
                 }
             }

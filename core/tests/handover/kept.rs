@@ -204,7 +204,9 @@ fn no_take_back_beside_a_serving_copy() {
             Some((from, to, body)) => moving.input(to.node.as_str(), HubInput::Message { from, body }),
             None => {
                 moving.world.now += Duration::from_millis(1);
-                both.iter().for_each(|member| moving.input(member.node.as_str(), HubInput::Tick));
+                for member in both.iter() {
+                    moving.input(member.node.as_str(), HubInput::Tick);
+                }
             }
         }
     }

@@ -59,7 +59,9 @@ fn lost(world: &World) -> usize {
 }
 
 fn cut_all(world: &mut World, millis: u64) {
-    (1..ALL.len()).for_each(|at| world.partition(&ALL[..at], &ALL[at..=at]));
+    for at in 1..ALL.len() {
+        world.partition(&ALL[..at], &ALL[at..=at]);
+    }
     world.run_for(millis);
     assert!(world.live.is_empty() && world.hubs.values().all(|hub| hub.is_locked()));
 }
@@ -306,7 +308,9 @@ fn unprovable_states_are_reported() {
         let mut world = World::with(&[], config(&[("partition", partition), ("migration", MIGRATIONS[0])]));
         world.max_protocol = max_protocol;
         world.states = Some(BTreeMap::new());
-        ALL.iter().for_each(|name| world.join(name, 1, *name == "n1"));
+        for name in ALL.iter() {
+            world.join(name, 1, *name == "n1");
+        }
         world.run_for(15_000);
         world.start_ok("n1", CHILDREN);
         let count = world.count("n5");

@@ -345,7 +345,9 @@ fn successor_does_not_repeat_a_merge() {
         world.run_for(500);
     }
     assert_eq!(world.live.len(), 2);
-    world.states.iter_mut().flat_map(|states| states.values_mut()).for_each(|state| *state = "done".into());
+    for state in world.states.iter_mut().flat_map(|states| states.values_mut()) {
+        *state = "done".into();
+    }
     // Drop n1's acknowledgement of the merge, so that n2 goes on keeping the state.
     world.loses = Some(|from, to, body| {
         let taken = matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. });

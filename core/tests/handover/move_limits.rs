@@ -17,7 +17,9 @@ fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
     let mut world = World::with(names, config);
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", children);
-    world.states.iter_mut().flatten().for_each(|(_, state)| *state = Bytes::from_static(b"state"));
+    for (_, state) in world.states.iter_mut().flatten() {
+        *state = Bytes::from_static(b"state");
+    }
     world.start_duration = Duration::from_secs(5);
     world.join("late", 1, false);
     world.run_for(300_000);

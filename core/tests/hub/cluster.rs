@@ -454,7 +454,9 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
     world.live.retain(|(_, at), _| *at != gone.node);
     for name in ["n1", "n2"] {
         world.down(name, &gone);
-        (0..20).for_each(|_| world.input(name, HubInput::Tick));
+        for _ in 0..20 {
+            world.input(name, HubInput::Tick);
+        }
     }
     // Deliver messages until n2's confirmation of the view without n3 reaches n1. n1 then begins to start the children
     // that it inherits from n3.
@@ -470,7 +472,9 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
     world.input("n1", HubInput::MemberUp(ghost.clone()));
     let body = HubMessage::Hello(Box::new(hello(&world)));
     world.input("n1", HubInput::Message { from: ghost.clone(), body });
-    (0..20).for_each(|_| world.input("n1", HubInput::Tick));
+    for _ in 0..20 {
+        world.input("n1", HubInput::Tick);
+    }
     world.down("n1", &ghost);
     world.run_for(60_000);
     world.replies.clear();

@@ -68,13 +68,17 @@ impl Net {
     fn close(&mut self, end: &End) {
         let Some(other) = self.streams.remove(end) else { return };
         self.streams.remove(&other);
-        self.processes.get_mut(&other.0).into_iter().for_each(|process| process.links.closed(other.1));
+        for process in self.processes.get_mut(&other.0) {
+            process.links.closed(other.1);
+        }
     }
 
     fn run_for(&mut self, millis: u64) {
         for _ in 0..millis {
             self.now += Duration::from_millis(1);
-            self.processes.keys().cloned().collect::<Vec<_>>().iter().for_each(|addr| self.turn(addr));
+            for addr in self.processes.keys().cloned().collect::<Vec<_>>().iter() {
+                self.turn(addr);
+            }
         }
     }
 
@@ -88,7 +92,9 @@ impl Net {
             }
             let mut effects = Effects::new();
             node.step(now, input, &mut effects);
-            effects.into_iter().for_each(|effect| drop(links.apply(now, node, effect)));
+            for effect in effects {
+                drop(links.apply(now, node, effect));
+            }
         }
         let mut written = Vec::new();
         links.write(now, |link, bytes| {
@@ -137,7 +143,9 @@ impl Net {
         let Process { node, links, .. } = self.processes.get_mut(from).unwrap();
         let body = HubMessage::CallReply { number: 1, reply: Ok(Bytes::from(vec![0; 256 << 10])) };
         let send = Effect::Send { to, lane: Lane::Bulk, message: Packet(Message::Hub { hub: hub_id(), body }) };
-        (0..40).for_each(|_| drop(links.apply(self.now, node, send.clone())));
+        for _ in 0..40 {
+            drop(links.apply(self.now, node, send.clone()));
+        }
     }
 }
 
@@ -209,7 +217,9 @@ fn a_joiner_that_reaches_itself_through_a_balancer_looks_further() {
     let request = Request::open_hub(config(&[]));
     let mut effects = Effects::new();
     node.step(net.now, Input::Request { id: RequestId(1), request }, &mut effects);
-    effects.into_iter().for_each(|effect| drop(links.apply(net.now, node, effect)));
+    for effect in effects {
+        drop(links.apply(net.now, node, effect));
+    }
     net.run_for(2_500);
     assert_eq!(net.up("b"), 2, "the search would end without the cluster");
     net.run_for(10_000);

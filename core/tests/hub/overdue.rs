@@ -36,7 +36,9 @@ fn unanswered_stop_is_listed_as_overdue() {
 
 fn open(settings: &[(&str, &str)], before: impl IntoIterator<Item = Input>) -> Host {
     let mut host = Host::new(NodeConfig::new(node("n1"), "n1"), 0);
-    before.into_iter().for_each(|input| host.step(input));
+    for input in before {
+        host.step(input);
+    }
     host.ask(Request::open_hub(HubConfig { first_start: true, ..config(settings) }));
     host
 }
@@ -155,7 +157,9 @@ fn inputs_that_fit_nothing_are_named() {
         let mut host = open(&[], []);
         host.ask(start(vec![spec("c")]));
         host.quiet(Duration::from_secs(1));
-        (0..3).for_each(|_| host.node.step(host.now, input.clone(), &mut Effects::new()));
+        for _ in 0..3 {
+            host.node.step(host.now, input.clone(), &mut Effects::new());
+        }
         let found: Vec<_> = host.node.breaches().iter().map(|breach| (breach.kind, breach.times)).collect();
         assert_eq!(found, Vec::from_iter(kind.map(|kind| (kind, 3))), "{input:?}");
     }

@@ -37,7 +37,9 @@ fn populate(world: &mut World) {
     // Start other children first, so that n1's start counters for the shared ids are higher than the lone node's.
     world.start_ok_named("n1", "earlier", COUNT);
     world.start_ok("n1", COUNT);
-    world.states.as_mut().unwrap().values_mut().for_each(|state| *state = Bytes::from(RUNNING));
+    for state in world.states.as_mut().unwrap().values_mut() {
+        *state = Bytes::from(RUNNING);
+    }
 }
 
 /// Opens the hub on n3, which meets no other node until the world is healed.

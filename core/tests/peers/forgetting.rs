@@ -108,7 +108,9 @@ fn more_names_than_a_message_holds_come_and_go() {
     let sync = u64::try_from(world.config.synchronization.sync_interval().as_millis()).unwrap();
     for round in 0..ROUNDS {
         let names: Vec<String> = (0..PODS).map(|at| format!("pod-{at}-{round}")).collect();
-        names.iter().for_each(|name| restore(&mut world, "n1", pod(name)));
+        for name in names.iter() {
+            restore(&mut world, "n1", pod(name));
+        }
         world.run_for(sync);
         assert_eq!(world.hubs["n2"].crowded().map(|crowded| crowded.absent.len()), Some(PODS), "round {round}");
         // Stop all children except the first pod's, which outlives its pod.
@@ -132,10 +134,14 @@ fn more_names_than_a_message_holds_come_and_go() {
     let mut saves = vec![save(&world.hubs["n3"])];
     // So do newcomers that join together, and so also compare with hubs that lack the names.
     let together = ["m1", "m2", "m3"];
-    together.iter().for_each(|name| world.begin_join(name, 1, false));
+    for name in together.iter() {
+        world.begin_join(name, 1, false);
+    }
     world.run();
     saves.extend(together.map(|name| save(&world.hubs[name])));
-    ["n1", "n2"].iter().chain(&together).for_each(|name| world.crash(name));
+    for name in ["n1", "n2"].iter().chain(&together) {
+        world.crash(name);
+    }
     let later = saves.into_iter().map(|parts| {
         let mut later = World::new(&["n4"]);
         restore(&mut later, "n4", parts);
@@ -143,7 +149,9 @@ fn more_names_than_a_message_holds_come_and_go() {
     });
     for (mut world, at) in later.chain([(world, "n3")]) {
         for round in 0..ROUNDS {
-            (0..PODS).step_by(37).for_each(|at_pod| restore(&mut world, at, pod(&format!("pod-{at_pod}-{round}"))));
+            for at_pod in (0..PODS).step_by(37) {
+                restore(&mut world, at, pod(&format!("pod-{at_pod}-{round}")));
+            }
         }
         world.run_for(15_000);
         world.assert_converged(ROUNDS);

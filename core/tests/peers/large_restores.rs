@@ -38,7 +38,9 @@ fn restore(world: &mut World, part: &SavedPart) -> bool {
 fn restarted_alone() -> (World, Vec<SavedPart>) {
     let mut world = running();
     let parts = save(&world, "n1");
-    ["n1", "n2"].into_iter().for_each(|name| world.crash(name));
+    for name in ["n1", "n2"] {
+        world.crash(name);
+    }
     world.join("n1", 2, true);
     (world, parts)
 }

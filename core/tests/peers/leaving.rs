@@ -157,7 +157,9 @@ fn locked_node_leaves_once_joiner_has_synced() {
     );
     world.start_ok("n1", 20);
     world.config.first_start = false;
-    ["n2", "n3", "n4", "n5"].iter().for_each(|name| world.crash(name));
+    for name in ["n2", "n3", "n4", "n5"].iter() {
+        world.crash(name);
+    }
     world.run_for(20_000);
     assert_eq!(world.live.len(), 0, "it is locked");
     world.held_links.insert((node("n1"), node("n2")));
@@ -169,7 +171,9 @@ fn locked_node_leaves_once_joiner_has_synced() {
     world.run_for(2_000);
     assert!(world.hubs["n1"].has_left());
     world.crash("n1");
-    ["n3", "n4", "n5"].iter().for_each(|name| world.join(name, 2, false));
+    for name in ["n3", "n4", "n5"].iter() {
+        world.join(name, 2, false);
+    }
     world.join("n1", 2, false);
     world.run_for(60_000);
     world.assert_converged(20);

@@ -98,7 +98,9 @@ impl Net {
 fn node_with_a_reused_boot_starts_nothing_until_it_has_raised_it() {
     let names = ["n1", "n2", "n3"];
     let mut net = Net::new(&names);
-    names.iter().for_each(|name| net.open_with(name, config(&[])));
+    for name in names.iter() {
+        net.open_with(name, config(&[]));
+    }
     net.ask("n1", start(children(12)));
     let boot = net.node("n3").member().boot;
     net.0.kill(2);

@@ -137,7 +137,9 @@ fn late_hub_does_not_delay_leave() {
     ask(1, Request::open_hub(HubConfig::new(hub_id())));
     ask(2, Request::Leave { deadline: Duration::from_secs(60) });
     ask(3, Request::open_hub(HubConfig::new(HubId::new("late").unwrap())));
-    (3..1_000).for_each(|now| at.step(Time::from_millis(now), Input::Tick, &mut effects));
+    for now in 3..1_000 {
+        at.step(Time::from_millis(now), Input::Tick, &mut effects);
+    }
     let left = |effect: &Effect| matches!(effect, Effect::Reply { reply: Reply::Left(0), .. });
     assert!(effects.iter().any(left));
 }
@@ -149,7 +151,9 @@ fn restored_together() -> World {
     world.start_ok("n1", 30);
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
-    names.iter().for_each(|name| world.crash(name));
+    for name in names.iter() {
+        world.crash(name);
+    }
     world.starts = 0;
     world.steps_left = Some(0);
     for name in names {
@@ -200,7 +204,9 @@ fn grace_lasts_while_any_disk_names_a_missing_node() {
     let older = save(&world, "n1");
     world.join("n3", 1, false);
     let newer = save(&world, "n2");
-    ["n1", "n2", "n3"].iter().for_each(|name| world.crash(name));
+    for name in ["n1", "n2", "n3"].iter() {
+        world.crash(name);
+    }
     world.steps_left = Some(0);
     for (name, disk) in [("n1", older), ("n2", newer)] {
         world.join(name, 2, false);

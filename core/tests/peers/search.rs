@@ -22,7 +22,9 @@ impl Net {
         let mut net = Net(Network::new(0));
         net.0.add(SEED.into(), Host::new(NodeConfig::new(node(SEED), SEED), 0));
         net.0.silence(0);
-        names.iter().for_each(|name| net.add(name, join, hub));
+        for name in names.iter() {
+            net.add(name, join, hub);
+        }
         net
     }
 
@@ -168,7 +170,9 @@ fn a_quorum_serves_despite_an_obstacle() {
     let mut net = Net::new(&["n1"], &["n1", SEED], &hub);
     net.repeat(&look_up_failed(), 5);
     assert_eq!(net.readiness(1), Err(NotReady::LookUpFailed), "`Locked` would let a script restart the next node");
-    ["n2", "n3"].iter().for_each(|name| net.add(name, &["n1", SEED], &hub));
+    for name in ["n2", "n3"].iter() {
+        net.add(name, &["n1", SEED], &hub);
+    }
     net.repeat(&look_up_failed(), 20);
     assert_eq!([1, 2, 3].map(|at| net.readiness(at)), [Ok(()); 3]);
 }

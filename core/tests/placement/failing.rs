@@ -21,7 +21,9 @@ fn cluster(config: HubConfig, max_protocol: u16) -> (World, String) {
     world.options.move_after_failures.insert(spec("c0").kind, 3);
     world.max_protocol = max_protocol;
     world.states = Some(BTreeMap::new());
-    NAMES.iter().for_each(|name| world.join(name, 1, *name == "n1"));
+    for name in NAMES.iter() {
+        world.join(name, 1, *name == "n1");
+    }
     world.start_ok("n1", 1);
     let first = place(&world);
     (world, first)
@@ -43,7 +45,9 @@ fn exit(world: &mut World, reason: ExitReason) {
 }
 
 fn fail(world: &mut World, times: usize) {
-    (0..times).for_each(|_| exit(world, ExitReason::Error("no disk".into())));
+    for _ in 0..times {
+        exit(world, ExitReason::Error("no disk".into()));
+    }
 }
 
 fn others(first: &str) -> Vec<&'static str> {
@@ -154,7 +158,9 @@ fn state_survives_a_move_to_a_node_where_the_child_fails() {
 #[test]
 fn child_with_only_a_precondition_leaves_a_last_resort_that_fails() {
     let mut world = World::with(&[], config(&[]));
-    NAMES.iter().for_each(|name| world.join(name, 1, *name == "n1"));
+    for name in NAMES.iter() {
+        world.join(name, 1, *name == "n1");
+    }
     world.start_ok("n1", 1);
     for name in NAMES {
         world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });

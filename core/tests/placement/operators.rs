@@ -297,7 +297,9 @@ fn stalled_merge_is_retried() {
     world.run_for(2_000);
     assert_eq!(world.live.len(), 2);
     let large = Bytes::from(vec![7; 3 << 20]);
-    world.states.as_mut().unwrap().values_mut().for_each(|state| *state = large.clone());
+    for state in world.states.as_mut().unwrap().values_mut() {
+        *state = large.clone();
+    }
     world.loses = Some(
         |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Chunk { offset, .. }, .. } if *offset >= 1 << 20),
     );

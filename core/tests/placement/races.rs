@@ -268,7 +268,9 @@ fn start_waits_for_copy_of_unseen_start() {
         };
         let start = |children| Request::Start { hub: hub_id(), children, options: quick.clone() };
         // Cause a burst of changes first, so that the node sends the next three in a single batch.
-        (0..6).for_each(|at| ask(start(vec![spec(format!("other{at}"))])));
+        for at in 0..6 {
+            ask(start(vec![spec(format!("other{at}"))]));
+        }
         ask(start(vec![spec("c").requires(["left"])]));
         ask(Request::Stop {
             hub: hub_id(),

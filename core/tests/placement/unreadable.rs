@@ -38,7 +38,9 @@ fn announced_early(migration: Migration) -> World {
     });
     world.start("n3", labelled.collect(), StartOptions::default()).unwrap();
     world.failing.insert(node("n2"));
-    homed.iter().for_each(|child| cannot_read(&mut world, "n2", child));
+    for child in homed.iter() {
+        cannot_read(&mut world, "n2", child);
+    }
     world.request("n2", steer(Steer::Labels(labels())));
     world.run_for(1_000);
     assert_eq!(world.count("n3"), homed.len());
@@ -110,7 +112,9 @@ fn kept_state_returns_when_spec_is_unreadable() {
     assert_eq!(world.count("n1"), 0, "only their states are left");
 
     world.steps_left = Some(100_000);
-    children.iter().for_each(|child| cannot_read(&mut world, "n2", child));
+    for child in children.iter() {
+        cannot_read(&mut world, "n2", child);
+    }
     world.run_for(5_000);
     assert!(world.starts < 1_000, "{} starts", world.starts);
     assert_eq!(world.count("n1"), children.len());
@@ -139,10 +143,14 @@ fn healed_under_custom(migration: Migration) -> World {
     world.states = Some(BTreeMap::new());
     world.partition(&["n2"], &["n1", "n3"]);
     world.start_ok("n3", 8);
-    world.states.as_mut().unwrap().values_mut().for_each(|state| *state = "work".into());
+    for state in world.states.as_mut().unwrap().values_mut() {
+        *state = "work".into();
+    }
     world.failing.insert(node("n2"));
     world.heal();
-    (0..8).for_each(|at| cannot_read(&mut world, "n2", &id(format!("c{at}"))));
+    for at in 0..8 {
+        cannot_read(&mut world, "n2", &id(format!("c{at}")));
+    }
     world.run_for(20_000);
     world
 }

@@ -24,7 +24,9 @@ fn rumors_of_unadmitted_nodes_are_not_forwarded() {
         to.as_str() == "n6" && declared
     });
     world.join("n6", 1, false);
-    ["n3", "n4", "n5"].iter().for_each(|name| world.crash(name));
+    for name in ["n3", "n4", "n5"].iter() {
+        world.crash(name);
+    }
     world.run_for(60_000);
     assert!(world.hubs["n1"].is_locked() && world.hubs["n2"].is_locked());
 

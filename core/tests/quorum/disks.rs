@@ -114,7 +114,9 @@ fn unsaved_promises_do_not_count() {
 #[test]
 fn promises_under_another_rule_are_ignored() {
     let mut world = founded("majority:3", &NAMES, true);
-    NAMES.into_iter().for_each(|name| world.crash(name));
+    for name in NAMES {
+        world.crash(name);
+    }
     world.config.set("partition", "majority:2").unwrap();
     world.join("n1", 20, false);
     world.join("n2", 20, false);

@@ -98,7 +98,9 @@ fn forgotten_names_no_longer_count() {
 fn minority_cannot_forget_itself_into_a_quorum() {
     let mut world = founded("majority:5", &FIVE, false);
     world.partition(&FIVE[..2], &FIVE[2..]);
-    FIVE[2..].iter().for_each(|name| forget(&mut world, "n1", name));
+    for name in FIVE[2..].iter() {
+        forget(&mut world, "n1", name);
+    }
     world.run_for(30_000);
     assert_eq!(serving(&world), FIVE[2..]);
 }

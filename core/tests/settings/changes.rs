@@ -282,7 +282,9 @@ fn change_waits_for_lost_older_member() {
     let new = config(&[("migration", "hot")]);
     let mut world = running(old.clone());
     world.hubs.entry(node("n3")).and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
-    ["n1", "n2"].into_iter().for_each(|name| restart(&mut world, name, &new));
+    for name in ["n1", "n2"] {
+        restart(&mut world, name, &new);
+    }
     world.partition(&["n3"], &["n1", "n2"]);
     world.run_for(10_000);
     assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::MembersLost(vec![node("n3")])));
@@ -323,7 +325,9 @@ fn custom_strategy_rolls_in_and_is_replaced() {
     let plain = config(&[]);
     let custom = HubConfig { migration: custom_migration(), ..config(&[]) };
     let mut world = running(plain.clone());
-    NODES.into_iter().for_each(|name| restart(&mut world, name, &custom));
+    for name in NODES {
+        restart(&mut world, name, &custom);
+    }
     assert_effective(&world, &custom);
 
     world.config = plain.clone();

@@ -93,7 +93,9 @@ fn guided_rollout_waits_for_last_node() {
         assert!(matches!(world.hubs["n1"].settings().hindrance, Some(Hindrance::NodesAway(_))));
         assert_eq!(world.live.len(), COUNT * copies.min(2));
 
-        ["n3", "n4"].into_iter().for_each(|name| world.join(name, 2, false));
+        for name in ["n3", "n4"] {
+            world.join(name, 2, false);
+        }
         world.run_for(20_000);
         assert_eq!(world.hubs["n1"].settings().effective, world.config.shared_fields());
         assert_eq!(world.live.len(), COUNT * copies);
@@ -119,7 +121,9 @@ fn stale_pin_is_replaced_after_a_restart_of_all() {
     let mut world = with_stale_pins("cold");
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
-    ["n1", "n2", "n3"].into_iter().for_each(|name| world.crash(name));
+    for name in ["n1", "n2", "n3"] {
+        world.crash(name);
+    }
     world.config.set("distribution", "guided").unwrap();
     world.join("n1", 2, true);
     world.request("n1", Request::Restore { hub: hub_id(), part });

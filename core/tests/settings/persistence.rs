@@ -23,13 +23,17 @@ fn with_disks() -> World {
 
 fn boot(world: &mut World, names: &[&str], boot: u64, config: &HubConfig) {
     world.config = config.clone();
-    names.iter().for_each(|name| world.join(name, boot, false));
+    for name in names.iter() {
+        world.join(name, boot, false);
+    }
     world.run_for(15_000);
 }
 
 fn crash_all(world: &mut World) {
     let names: Vec<_> = world.hubs.keys().cloned().collect();
-    names.iter().for_each(|name| world.crash(name.as_str()));
+    for name in names.iter() {
+        world.crash(name.as_str());
+    }
 }
 
 fn restart_all(world: &mut World, number: u64, config: &HubConfig) {
@@ -38,7 +42,9 @@ fn restart_all(world: &mut World, number: u64, config: &HubConfig) {
 }
 
 fn roll(world: &mut World, config: &HubConfig) {
-    NODES.into_iter().for_each(|name| restart(world, name, config));
+    for name in NODES {
+        restart(world, name, config);
+    }
 }
 
 fn command(world: &mut World, at: &str, act: Steer) -> Result<Steered, SteerError> {

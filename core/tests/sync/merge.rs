@@ -62,5 +62,7 @@ proptest! {
 fn old_encodings_stay_readable() {
     let all = upgrade::fixtures();
     assert!(all.len() >= 40, "the fixtures are whole: {}", all.len());
-    all.iter().for_each(|(name, version, bytes)| upgrade::check(name, *version, bytes));
+    for (name, version, bytes) in all.iter() {
+        upgrade::check(name, *version, bytes);
+    }
 }

@@ -52,7 +52,9 @@ fn supervisor_restarts_no_stopped_child_after_a_heal() {
         stop(&mut world, "n2", &all);
         heal_slowly(&mut world);
         let before = world.starts;
-        own.iter().for_each(|child| world.exit("n1", child.as_str(), ExitReason::Killed));
+        for child in own.iter() {
+            world.exit("n1", child.as_str(), ExitReason::Killed);
+        }
         world.run_for(10_000);
         assert_eq!(world.starts, before, "{migration}");
         world.assert_converged(0);

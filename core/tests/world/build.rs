@@ -36,7 +36,9 @@ pub(crate) fn balanced() -> HubConfig {
 /// The default configuration with `settings` applied.
 pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
     let mut config = HubConfig::new(hub_id());
-    settings.iter().for_each(|(field, value)| config.set(field, value).unwrap());
+    for (field, value) in settings.iter() {
+        config.set(field, value).unwrap();
+    }
     config.check().unwrap();
     config
 }

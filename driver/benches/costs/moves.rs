@@ -38,9 +38,15 @@ impl Child for Porter {
     async fn handle(&mut self, load: Load, ctx: &mut Context<Self>) {
         match load {
             Load::Bytes(_) => {}
-            Load::Timers(count) => (0..count).for_each(|n| ctx.set_timer(n.to_string(), LONG, Load::Wait)),
+            Load::Timers(count) => {
+                for n in 0..count {
+                    ctx.set_timer(n.to_string(), LONG, Load::Wait);
+                }
+            }
             Load::Watches(count) => {
-                (0..count).for_each(|n| ctx.watch(&ctx.hub().child_ref::<Self>(n.to_string()).unwrap()))
+                for n in 0..count {
+                    ctx.watch(&ctx.hub().child_ref::<Self>(n.to_string()).unwrap());
+                }
             }
             Load::Wait => ctx.resource::<Arc<Notify>>().unwrap().notified().await,
         }

@@ -30,7 +30,9 @@ impl Watchdog {
         runtime.spawn(Box::pin(async move {
             period.await;
             let mailboxes = std::mem::take(&mut *watched.lock().unwrap_or_else(PoisonError::into_inner));
-            mailboxes.iter().for_each(|mailbox| mailbox.set_calls_slow());
+            for mailbox in mailboxes.iter() {
+                mailbox.set_calls_slow();
+            }
         }));
     }
 }

@@ -192,7 +192,11 @@ impl Driver {
         }
         let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
         match self.node.hub(hub) {
-            core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_stateless_loss(core)),
+            core if has_no_state => {
+                for core in core {
+                    self.journal.skip_stateless_loss(core);
+                }
+            }
             Some(core) => self.journal.record_hook(now, core, event),
             None => self.journal.record_uncounted_loss(hub, event),
         }

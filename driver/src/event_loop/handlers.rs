@@ -49,7 +49,9 @@ impl Driver {
         let AwaitedHandlers { holds_starts, limits } = AwaitedHandlers::of(hub);
         let id = hub.id();
         if limits != known.limits {
-            self.children.hooks(id).into_iter().for_each(|hooks| hooks.set_limits(limits));
+            for hooks in self.children.hooks(id) {
+                hooks.set_limits(limits);
+            }
             let starts = limits.for_starts();
             let moves = limits.for_moves();
             self.handle(now, Input::HandlerLimits { hub: id.clone(), starts, moves });

@@ -80,7 +80,9 @@ impl Driver {
     }
 
     pub(super) fn step(&mut self, now: Time, mut input: Input) {
-        self.shared.witness.iter().for_each(|witness| witness.label(&mut input));
+        for witness in self.shared.witness.iter() {
+            witness.label(&mut input);
+        }
         // The caller may have read the clock before a stall, and other steps may have run since.
         let now = if now < self.node.now() { self.now() } else { now };
         // Before the step, because the input may concern calls that have bypassed the core.
@@ -99,11 +101,19 @@ impl Driver {
     /// Steps the core in view of the counters, the flight recorder and a simulation's witness.
     fn step_core(&mut self, now: Time, input: Input, effects: &mut Effects) {
         self.shared.stats.inputs.increment();
-        self.recorder.iter_mut().for_each(|recorder| recorder.input(now, &input));
-        self.shared.witness.iter().for_each(|witness| witness.input(&input));
+        for recorder in self.recorder.iter_mut() {
+            recorder.input(now, &input);
+        }
+        for witness in self.shared.witness.iter() {
+            witness.input(&input);
+        }
         self.node.step(now, input, effects);
-        self.shared.witness.iter().for_each(|witness| witness.effects(&self.node, effects));
-        self.recorder.iter_mut().for_each(|recorder| recorder.effects(effects));
+        for witness in self.shared.witness.iter() {
+            witness.effects(&self.node, effects);
+        }
+        for recorder in self.recorder.iter_mut() {
+            recorder.effects(effects);
+        }
         self.shared.stats.effects.add(effects.len() as u64);
     }
 

@@ -19,7 +19,9 @@ struct Lane<T> {
 impl<T> Lanes<T> {
     pub(super) fn new<K: Ord>(items: impl IntoIterator<Item = (K, T)>, slots: usize) -> Self {
         let mut queues: LiteMap<K, VecDeque<T>> = LiteMap::new();
-        items.into_iter().for_each(|(lane, item)| queues.entry(lane).or_default().push_back(item));
+        for (lane, item) in items {
+            queues.entry(lane).or_default().push_back(item);
+        }
         Self {
             lanes: queues.into_iter().map(|(_, waiting)| Lane { waiting, in_flight: 0 }).collect(),
             free_slots: slots,

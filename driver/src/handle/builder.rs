@@ -54,7 +54,9 @@ pub struct HubBuilder {
 
 impl HubBuilder {
     pub(crate) fn new(node: Arc<NodeShared>, mut config: HubConfig) -> Self {
-        node.witness.iter().for_each(|witness| witness.configure(&mut config));
+        for witness in node.witness.iter() {
+            witness.configure(&mut config);
+        }
         let config = guard_strategies(config, node.witness.as_ref());
         Self {
             node,

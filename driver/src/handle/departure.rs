@@ -56,16 +56,22 @@ pub(super) async fn depart(
         // Programs take `NotReady::Leaving` as final, so a leave that may yet be refused does not report it.
         let is_forced = !matches!(request(deadline), Request::TryLeave { .. });
         if is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await {
-            hubs.iter().for_each(|hub| hub.shared().update_readiness(|obstacles| obstacles.forced_leaves += 1));
+            for hub in hubs.iter() {
+                hub.shared().update_readiness(|obstacles| obstacles.forced_leaves += 1);
+            }
             poll_fn(poll_tasks).await;
-            hubs.iter().for_each(|hub| hub.shared().update_readiness(|obstacles| obstacles.forced_leaves -= 1));
+            for hub in hubs.iter() {
+                hub.shared().update_readiness(|obstacles| obstacles.forced_leaves -= 1);
+            }
         } else {
             poll_fn(poll_tasks).await;
         }
         let remaining = deadline.saturating_sub(shared.runtime.now().since(began));
         let Ok(reply) = ask(&shared.commands, request(remaining)).await else { return };
         if matches!(reply, Reply::Stayed(_)) {
-            busy.into_iter().for_each(|(extension, layer)| extension.stay(layer));
+            for (extension, layer) in busy {
+                extension.stay(layer);
+            }
         }
         let _ = answer.send(reply);
     }));

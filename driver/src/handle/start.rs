@@ -244,7 +244,9 @@ impl IntoFuture for StartChildren {
             self.check().await?;
             let result = outcome(self.ask().await?)?;
             if !silent {
-                result.errors.iter().for_each(|failure| log_failure(&hub, failure, result.rollback));
+                for failure in result.errors.iter() {
+                    log_failure(&hub, failure, result.rollback);
+                }
             }
             save_wait.wait(&hub).await?;
             Ok(result)

@@ -66,7 +66,11 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
                     last_failure: permanent.last_failure.or(jobs.last_failure),
                 };
             }
-            Err(refusal) => children.iter().for_each(|spec| failed.add(&spec.id, &refusal)),
+            Err(refusal) => {
+                for spec in children.iter() {
+                    failed.add(&spec.id, &refusal);
+                }
+            }
         }
         if let Some((id, reason)) = &failed.last_failure {
             let message = format!("static children that do not run: {}, such as {id}: {reason}", failed.ids.len());
@@ -150,7 +154,11 @@ async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Res
                 }
             }
         }
-        Reply::Start(Err(error)) => jobs.iter().for_each(|spec| failed.add(&spec.id, &error)),
+        Reply::Start(Err(error)) => {
+            for spec in jobs.iter() {
+                failed.add(&spec.id, &error);
+            }
+        }
         _ => return Err(Closed),
     }
     Ok(failed)

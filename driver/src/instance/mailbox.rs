@@ -218,7 +218,9 @@ impl Mailbox {
     pub(crate) fn set_calls_slow(&self) {
         let mut state = self.state();
         state.is_watched = false;
-        state.current_call.iter().for_each(|call| call.set_slow());
+        for call in state.current_call.iter() {
+            call.set_slow();
+        }
         for letter in &state.queue {
             if let MailboxEntry::Call(call, _) = letter {
                 call.set_slow();

@@ -535,7 +535,9 @@ async fn handle_message<C: Child>(
             // Count the panic in the node's statistics before the caller learns of it.
             let outcome = outcome(ctx, Some(Interruption::Panicked(text.clone())));
             ctx.report_ending(ExitReason::Error(text.clone()));
-            caller.into_iter().for_each(|caller| caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone())));
+            for caller in caller {
+                caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone()));
+            }
             outcome
         }
         Err(killed) => return outcome(ctx, Some(killed)),

@@ -185,6 +185,8 @@ pub(super) fn report_dropped_results<C: Child>(ctx: &mut Context<C>) {
     if count > 0 {
         let hub = ctx.hub();
         tracing::debug!(hub = %hub.id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
-        hub.shared().node.witness.iter().for_each(|witness| witness.results_dropped(hub.id(), ctx.sequence(), count));
+        for witness in hub.shared().node.witness.iter() {
+            witness.results_dropped(hub.id(), ctx.sequence(), count);
+        }
     }
 }

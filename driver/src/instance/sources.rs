@@ -112,7 +112,9 @@ impl<E> Sources<E> {
                 #[cfg(feature = "streams")]
                 Source::Subscription(stream) => (stream.as_mut().poll_next(cx), true),
                 Source::Task(task) => {
-                    task.unspawned.take().into_iter().for_each(|task| runtime.spawn(task));
+                    for task in task.unspawned.take() {
+                        runtime.spawn(task);
+                    }
                     (Pin::new(&mut task.result).poll(cx).map(Result::ok), false)
                 }
             };

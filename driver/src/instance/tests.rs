@@ -291,7 +291,9 @@ fn a_minimal_child_is_small() {
 #[test]
 fn a_new_role_begins_the_idle_time_again() {
     let mailbox = super::mailbox::Mailbox::default();
-    (0..=super::idle::IDLE_TICKS).for_each(|_| mailbox.count_idle_tick(false));
+    for _ in 0..=super::idle::IDLE_TICKS {
+        mailbox.count_idle_tick(false);
+    }
     assert!(mailbox.is_idle());
     mailbox.set_role(Role::Active, crate::testing::token(7));
     assert!(!mailbox.is_idle());

@@ -69,7 +69,9 @@ impl<C: Child> Context<C> {
             };
             let reason = match opened {
                 Ok(watch) => {
-                    watch.mark.into_iter().for_each(|known| _ = mark.set(known));
+                    for known in watch.mark {
+                        _ = mark.set(known);
+                    }
                     watch.await
                 }
                 // The watcher ends with its hub, or runs in a unit test.

@@ -98,7 +98,9 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
                     return stop_at_once(node, again).await;
                 }
                 broken.extend(node.hubs().iter().filter(|hub| is_needed_for_quorum(hub)).map(|hub| hub.id().clone()));
-                node.hubs().iter().for_each(|hub| Layer::of(hub).hurry_leave());
+                for hub in node.hubs().iter() {
+                    Layer::of(hub).hurry_leave();
+                }
                 again
             }
             Ok(Err(reason)) => reason,
@@ -148,14 +150,18 @@ impl Leave<'_> {
             let wait = self.remaining().saturating_sub(self.reserved_time()).min(RETRY_INTERVAL);
             let is_early = self.clock.now().since(self.started_at) < JOIN_GRACE && last.iter().any(may_join);
             if (wait.is_zero() || !is_early) && !std::mem::replace(&mut is_logged, true) {
-                last.iter().for_each(|last| log(last, self.options.timeout_name));
+                for last in last.iter() {
+                    log(last, self.options.timeout_name);
+                }
             }
             if wait.is_zero() {
                 return Err(LeaveError::LastCopies(last));
             }
             self.wind_down_guards.clear();
             if std::mem::take(&mut self.is_announced) {
-                self.options.readiness_probes.iter().for_each(|probes| probes.stay());
+                for probes in self.options.readiness_probes.iter() {
+                    probes.stay();
+                }
                 (self.options.on_change)(false);
             }
             self.clock.sleep(wait).await;

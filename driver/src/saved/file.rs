@@ -136,7 +136,9 @@ mod tests {
 
     fn write(parts: &[SavedPart]) -> Vec<u8> {
         let mut writer = SavedWriter::begin(Vec::new(), "a cluster").unwrap();
-        parts.iter().for_each(|part| writer.part(part).unwrap());
+        for part in parts.iter() {
+            writer.part(part).unwrap();
+        }
         writer.into_inner()
     }
 

@@ -239,7 +239,9 @@ mod tests {
         let early: Vec<_> = (3..9).filter_map(|from| admission.admit(at(0), &peer(from)).ok()).collect();
         assert_eq!(early.len(), 4);
         let _late: Vec<_> = (3..9).filter_map(|from| admission.admit(at(1_000), &peer(from)).ok()).collect();
-        early.iter().for_each(|(ticket, _)| ticket.refund());
+        for (ticket, _) in early.iter() {
+            ticket.refund();
+        }
         assert!(
             admission.admit(at(1_001), &peer(9)).is_err(),
             "a ticket from the previous second must not be refunded now"

@@ -390,7 +390,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     async fn report_lookup(&self, name: &Addr, found: &io::Result<Vec<Addr>>) {
         if let Ok(found) = found {
             let gone = self.survey().resolved(name, found);
-            gone.iter().for_each(|at| self.addresses.forget(at));
+            for at in gone.iter() {
+                self.addresses.forget(at);
+            }
         }
         let seed = name.clone();
         let is_resolved = found.as_ref().is_ok_and(|found| !found.is_empty());

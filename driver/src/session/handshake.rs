@@ -33,7 +33,9 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Uses the first cookie in `options` as the current one, and the second as the previous one.
     pub(crate) fn new(options: &NodeOptions, member: &Member, advertises: &Addr) -> Result<Self, StartNodeError> {
-        cookie_warnings(&options.cookies).for_each(|complaint| tracing::warn!("{complaint}"));
+        for complaint in cookie_warnings(&options.cookies) {
+            tracing::warn!("{complaint}");
+        }
         let mut cookies = options.cookies.iter().cloned();
         let current = cookies.next().ok_or(StartNodeError::NoCookie)?;
         let previous = cookies.next();

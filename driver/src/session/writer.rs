@@ -39,7 +39,9 @@ impl Writer {
 
     /// Polls the future in place of the writer's task, if that task has begun.
     pub(crate) fn stand_in(&self) {
-        self.task.get().into_iter().for_each(|task| self.poll_inline(task.clone()));
+        for task in self.task.get() {
+            self.poll_inline(task.clone());
+        }
     }
 }
 

@@ -57,8 +57,12 @@ impl<C: Child> Context<C> {
             return Ok(());
         }
         let Packed { from, published, subscriptions, closed } = codec::decode_state(bytes)?;
-        subscriptions.into_iter().for_each(|(key, bookmark)| self.resume_subscription(key, bookmark));
-        closed.iter().for_each(|key| drop(self.close_inbox(key)));
+        for (key, bookmark) in subscriptions {
+            self.resume_subscription(key, bookmark);
+        }
+        for key in closed.iter() {
+            drop(self.close_inbox(key));
+        }
         let Some(history) = published else { return Ok(()) };
         // Subscribers may have seen the numbers of an instance that has served.
         if self.next_serve_cause != Some(ServeCause::Started) {

@@ -92,7 +92,9 @@ impl Follower for Arc<Mutex<Inbox>> {
             match output {
                 Output::Gap => inbox.push(None),
                 Output::Events(before, events) => {
-                    (1..).zip(events).for_each(|(nth, event)| inbox.push(Some((before.plus(nth).number, event))));
+                    for (nth, event) in (1..).zip(events) {
+                        inbox.push(Some((before.plus(nth).number, event)));
+                    }
                 }
                 Output::Fetch(..) | Output::Check => outputs.push(output),
             }

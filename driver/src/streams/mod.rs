@@ -111,7 +111,9 @@ fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) ->
     if !is_swept && hub.is_alive() {
         hub.runtime().spawn(Box::pin(sweep(hub.clone())));
     }
-    answers.into_iter().for_each(|(to, batch)| port::send(hub, LOGS_PORT, &to, Body::Batch(batch)));
+    for (to, batch) in answers {
+        port::send(hub, LOGS_PORT, &to, Body::Batch(batch));
+    }
     result
 }
 

@@ -154,7 +154,9 @@ impl Drop for Reader {
     fn drop(&mut self) {
         let mut state = lock(&self.ring.0);
         let read = self.next.saturating_sub(state.first_index) as usize;
-        state.chunks.iter_mut().skip(read).for_each(|(_, unread)| *unread -= 1);
+        for (_, unread) in state.chunks.iter_mut().skip(read) {
+            *unread -= 1;
+        }
         state.trim();
         state.readers -= 1;
         state.waiting.remove(&self.id);

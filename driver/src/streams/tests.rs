@@ -146,7 +146,9 @@ fn logs_are_bounded_and_forget_idle_children() {
     let mut logs = Logs::default();
     let answers = &mut Answers::new();
     let from = Address { node: node(), port: 9 };
-    (0..2 * CAPACITY).for_each(|_| _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers));
+    for _ in 0..2 * CAPACITY {
+        _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers);
+    }
     let oldest = logs.fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0))).unwrap();
     assert_eq!((oldest.before, oldest.events.len()), (at(7, CAPACITY as u64), 1_024));
     assert_eq!(logs.fetch(Time::ZERO, from.clone(), room(), Some(at(0, 0))), None);
@@ -163,7 +165,9 @@ fn large_logs_make_room_for_a_small_one() {
     let from = Address { node: node(), port: 9 };
     let large = Bytes::from(vec![0; 240_000]);
     for round in 0..50 {
-        (100..400).for_each(|epoch| _ = logs.publish(Time::ZERO, epoch, Some(large.clone()), answers));
+        for epoch in 100..400 {
+            _ = logs.publish(Time::ZERO, epoch, Some(large.clone()), answers);
+        }
         assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into()), answers), round + 1);
     }
     let batch = logs.fetch(Time::ZERO, from, Topic::Instance(7), Some(at(7, 0))).unwrap();

@@ -191,7 +191,9 @@ impl<C: Child> TestChild<C> {
         });
         if moved.is_ok() {
             std::mem::swap(&mut self.instance, &mut other);
-            other.mailbox.drain(|| ()).into_iter().for_each(|queued| self.push(queued.payload, queued.call));
+            for queued in other.mailbox.drain(|| ()) {
+                self.push(queued.payload, queued.call);
+            }
         }
         self.serve();
         self.host.stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });

@@ -168,7 +168,9 @@ impl ReadView {
         let mut row = None;
         if let Some(Lookup { spec, placements }) = lookup {
             let row = row.insert(Row { id: id.clone(), spec, copies: SmallVec::new() });
-            placements.into_iter().for_each(|placement| row.copies.push(self.new_copy(placement, found)));
+            for placement in placements {
+                row.copies.push(self.new_copy(placement, found));
+            }
         }
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let old = shard.get_mut(hash, id);
@@ -381,7 +383,9 @@ impl ReadView {
         for shard in shards {
             let shard = self.shards[shard].read().unwrap_or_else(PoisonError::into_inner);
             let down = shard.iter().filter(|row| row.spec.is_some() && row.live().next().is_none());
-            down.for_each(|row| each(&row.id, self.hash(&row.id)));
+            for row in down {
+                each(&row.id, self.hash(&row.id));
+            }
         }
     }
 

@@ -100,7 +100,9 @@ mod tests {
         for id in (0..100).map(id) {
             table.insert(hash(&id), Row { id, spec: None, copies: Default::default() });
         }
-        (0..=102).step_by(3).for_each(|number| table.remove(&id(number), hash));
+        for number in (0..=102).step_by(3) {
+            table.remove(&id(number), hash);
+        }
         for number in 0..100 {
             let found = table.get(hash(&id(number)), &id(number)).map(|row| row.id.clone());
             assert_eq!(found, (number % 3 != 0).then(|| id(number)));

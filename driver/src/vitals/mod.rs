@@ -77,7 +77,9 @@ impl Vitals {
     pub fn start_meters(&self) {
         let mut inner = lock(&self.0);
         inner.is_metering = true;
-        inner.meters.values().for_each(|meter| meter.start());
+        for meter in inner.meters.values() {
+            meter.start();
+        }
     }
 
     /// The traffic of each kind that this node has called lately.

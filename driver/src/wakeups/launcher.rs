@@ -38,7 +38,9 @@ impl Launcher {
 
     async fn run(self, runtime: AnyRuntime) {
         while let Some(burst) = self.next_burst() {
-            burst.into_iter().for_each(|task| runtime.spawn(task));
+            for task in burst {
+                runtime.spawn(task);
+            }
             yield_now().await;
         }
     }

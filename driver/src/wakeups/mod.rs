@@ -106,7 +106,9 @@ impl Wakeups {
     /// Runs the wake-ups one by one.
     pub(crate) fn release(&mut self) {
         self.messages = 0;
-        self.pending.drain(..).for_each(|wakeup| wakeup.run(&self.runtime));
+        for wakeup in self.pending.drain(..) {
+            wakeup.run(&self.runtime);
+        }
     }
 
     /// Asks the runtime to run the wake-ups together, and resumes after the woken tasks have had their turn. If the
@@ -149,7 +151,9 @@ impl Wake for Batch {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let wakeups = mem::take(&mut *self.wakeups());
-        wakeups.into_iter().for_each(|wakeup| wakeup.run(&self.runtime));
+        for wakeup in wakeups {
+            wakeup.run(&self.runtime);
+        }
     }
 }
 
@@ -238,7 +242,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn wakeups_are_released_before_a_mailbox_can_fill() {
         let (mut wakeups, mut reply) = with_a_reply();
-        (0..4).for_each(|_| wakeups.delivered(None, 8));
+        for _ in 0..4 {
+            wakeups.delivered(None, 8);
+        }
         assert!(reply.try_recv().is_err());
         wakeups.delivered(None, 8);
         assert!(reply.try_recv().is_ok());

@@ -48,7 +48,11 @@ impl Durable for Counter {
             Change::Add => {}
             Change::AddSlowly => ctx.sleep(Duration::from_millis(100)).await,
             Change::Notify => ctx.send::<Self>("old", Change::Add).unwrap(),
-            Change::Append(entry) => (0..16).for_each(|_| _ = ctx.log(ENTRIES).append(&entry).unwrap()),
+            Change::Append(entry) => {
+                for _ in 0..16 {
+                    _ = ctx.log(ENTRIES).append(&entry).unwrap();
+                }
+            }
         }
         self.0 += 1;
         self.0

@@ -366,10 +366,9 @@ async fn scale() {
             both.push([started.as_secs_f64() * 1e3, joined.as_secs_f64() * 1e3, latency(2_000, wake).await]);
             Arc::into_inner(cluster).unwrap().stop().await;
         }
-        [&mut starts, &mut joins, &mut wakes]
-            .into_iter()
-            .enumerate()
-            .for_each(|(at, pairs)| pairs.push((both[1][at], both[0][at])));
+        for (at, pairs) in [&mut starts, &mut joins, &mut wakes].into_iter().enumerate() {
+            pairs.push((both[1][at], both[0][at]));
+        }
     }
     report("ten million beside one million, ms for a start", &mut starts);
     report("ten million beside one million, ms for a join", &mut joins);

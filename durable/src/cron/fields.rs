@@ -162,7 +162,9 @@ impl Field {
         }
         let step = step.map_or(Some(1), |step| number(step, 1, self.max));
         let step = step.ok_or_else(|| format!("the step must be from 1 to {}", self.max))?;
-        (first..=last).step_by(step as usize).for_each(|value| set.insert(value));
+        for value in (first..=last).step_by(step as usize) {
+            set.insert(value);
+        }
         Ok(())
     }
 

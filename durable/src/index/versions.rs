@@ -74,7 +74,9 @@ mod tests {
     #[test]
     fn a_name_is_alike_until_a_release_changes_it() {
         let mut stored = IndexVersions::default();
-        [FIRST, SECOND, THIRD].into_iter().for_each(|release| stored.add("k", release));
+        for release in [FIRST, SECOND, THIRD] {
+            stored.add("k", release);
+        }
         let alike = |stored: &IndexVersions, release| ["a", "b", "c"].map(|name| stored.alike("k", release, name));
         assert_eq!(alike(&stored, FIRST), [1..=3, 1..=2, 1..=1]);
         assert_eq!(alike(&stored, SECOND), [1..=3, 1..=2, 2..=3]);

@@ -135,7 +135,9 @@ impl Permits {
     /// Locks the permits for a change, and lets time pass first.
     pub(super) fn at(permits: &Mutex<Self>, now: Time) -> Guard<'_, Self> {
         let mut permits = lock(permits);
-        permits.activities.iter_mut().for_each(|(_, pool)| pool.throttle.advance(now));
+        for (_, pool) in permits.activities.iter_mut() {
+            pool.throttle.advance(now);
+        }
         permits
     }
 

@@ -146,7 +146,9 @@ impl Relay {
         read: Vec<InboxMessage>,
     ) -> Vec<Vec<InboxMessage>> {
         let mut all = BTreeMap::<_, Vec<InboxMessage>>::new();
-        read.into_iter().for_each(|it| all.entry((it.kind.clone(), it.id.clone())).or_default().push(it));
+        for it in read {
+            all.entry((it.kind.clone(), it.id.clone())).or_default().push(it);
+        }
         let round = |(kind, id): &Recipient| -> Vec<InboxMessage> {
             let own = all.remove(&(self.config.kinds[*kind].name.to_owned(), id.clone())).unwrap_or_default();
             invariant!(own.is_sorted_by_key(|it| it.number), "rule 103: the messages to {id} are out of order");

@@ -203,7 +203,9 @@ fn calls_that_run_during_a_write_share_the_next() {
 #[test]
 fn requests_wait_for_a_free_connection_and_leave_together() {
     let mut bench = Bench::new(|_| {});
-    ["a", "b", "c"].into_iter().zip(1..).for_each(|(id, call)| bench.query(call, id));
+    for (id, call) in ["a", "b", "c"].into_iter().zip(1..) {
+        bench.query(call, id);
+    }
     assert_eq!(bench.take(), ["load a"]);
     bench.loaded(&["a"], &Loaded::Absent);
     assert_eq!(bench.take(), ["run a", "load b c"]);
@@ -419,7 +421,9 @@ fn a_record_without_any_room_still_parks_and_drops_messages() {
     let mut bench = Bench::new(|config| config.sizes.record = 1_000);
     bench.input(Input::Settings(Settings { mark: Mark::Rows, has_rows: true, ..Settings::default() }));
     let mut record = Record::default();
-    (0..4).for_each(|_| record.apply(send("b", 700), 0, || 1));
+    for _ in 0..4 {
+        record.apply(send("b", 700), 0, || 1);
+    }
     record.outbox.resend.at_ms = 60_000;
     bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
     bench.found("a", &record);
@@ -438,7 +442,9 @@ fn a_parked_ask_is_neither_reported_nor_redelivered() {
     record.apply(send("b", 1), 0, || 1);
     record.outbox.resend.at_ms = 60_000;
     // The ask has timed out, and its result is handled.
-    record.outbox.messages.values_mut().for_each(|sent| sent.ask = Some(7));
+    for sent in record.outbox.messages.values_mut() {
+        sent.ask = Some(7);
+    }
     bench.query(1, "a");
     bench.found("a", &record);
     bench.ran("a", 0, Vec::new());
@@ -535,7 +541,9 @@ fn a_node_offers_to_host_until_its_store_has_failed_for_30_s() {
     health.probed(at(0), Err(down()));
     assert!(!health.offers(at(0)), "it has never reached the store");
     health.probed(at(1), Ok(StoreId(1)));
-    [2, 20_000].into_iter().for_each(|millis| health.probed(at(millis), Err(down())));
+    for millis in [2, 20_000] {
+        health.probed(at(millis), Err(down()));
+    }
     assert_eq!([30_001, 30_002].map(|millis| health.offers(at(millis))), [true, false]);
     health.probed(at(40_000), Ok(StoreId(1)));
     assert!(health.offers(at(40_000)));

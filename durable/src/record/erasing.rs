@@ -18,7 +18,9 @@ impl Caller {
                 Outcome::Failed(text) => text.clear(),
             }
         }
-        self.failing.iter_mut().for_each(|failing| failing.error.clear());
+        for failing in self.failing.iter_mut() {
+            failing.error.clear();
+        }
     }
 }
 

@@ -190,16 +190,20 @@ impl Terms {
             head.rows.logs = exported.logs;
             head.rows.keys_until_ms = exported.keys_until_ms;
             head.rows.layouts = exported.layouts;
-            head.rows.logs.values_mut().for_each(|bounds| bounds.cleaned = bounds.first);
+            for bounds in head.rows.logs.values_mut() {
+                bounds.cleaned = bounds.first;
+            }
             // The first clean-up finds the time of the next.
             head.rows.clean_by(self.expiry_ms);
         }
         if self.mark < Mark::Six {
-            head.pending.values_mut().for_each(|pending| {
+            for pending in head.pending.values_mut() {
                 pending.runner = None;
                 pending.abandoned_ms = 0;
-            });
-            head.pending.values_mut().for_each(|pending| pending.notice = None);
+            }
+            for pending in head.pending.values_mut() {
+                pending.notice = None;
+            }
         }
         head.pending.values_mut().for_each(Self::doubt);
         // A child that has never sent a message draws a new id with its first.
@@ -295,7 +299,9 @@ mod tests {
         let terms = Terms { wall_ms: 1 << 40, expiry_ms: 1 << 40, ..TERMS };
         let mut old = child(1);
         let caller = Caller { expires_ms: 20, floor: 3, ..Caller::default() };
-        old.outbox.messages.values_mut().for_each(|sent| sent.until_ms = 10);
+        for sent in old.outbox.messages.values_mut() {
+            sent.until_ms = 10;
+        }
         old.keys.callers.insert(1, caller.clone());
         old.rows.keys_until_ms = 20;
         let row = |name| (name, encode_value(&caller), Some(20));

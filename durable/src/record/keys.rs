@@ -169,7 +169,9 @@ impl Keys {
 
     /// Keeps every caller until `least_ms` at least.
     pub(super) fn prolong_callers(&mut self, least_ms: u64) {
-        self.callers.values_mut().for_each(|caller| caller.expires_ms = caller.expires_ms.max(least_ms));
+        for caller in self.callers.values_mut() {
+            caller.expires_ms = caller.expires_ms.max(least_ms);
+        }
     }
 
     /// Takes out the keys that may move, if they have more than `room` bytes, and returns their rows. All move together,
@@ -212,7 +214,9 @@ impl Keys {
 
     /// Drops the fields that nodes of protocol 5 refuse.
     pub(crate) fn drop_origins(&mut self) {
-        self.named.values_mut().for_each(|named| named.origin = None);
+        for named in self.named.values_mut() {
+            named.origin = None;
+        }
     }
 
     /// When each entry expires, by the name that its row would have.

@@ -133,7 +133,9 @@ impl Outbox {
 
     /// Drops the field that nodes of protocol 5 refuse.
     pub(crate) fn unmark_asks(&mut self) {
-        self.messages.values_mut().chain(self.parked.values_mut()).for_each(|sent| sent.ask = None);
+        for sent in self.messages.values_mut().chain(self.parked.values_mut()) {
+            sent.ask = None;
+        }
     }
 
     /// An empty B-tree keeps its last node, which would double the memory of a small child.
@@ -177,7 +179,9 @@ impl Outbox {
         let attempts = self.resend.attempts;
         let mut seen = BTreeSet::new();
         let plain = self.messages.values_mut().filter(|sent| attempts > 0 && sent.until_ms == 0);
-        plain.filter(|sent| seen.insert(sent.to.clone())).for_each(|sent| sent.retry.attempts = attempts);
+        for sent in plain.filter(|sent| seen.insert(sent.to.clone())) {
+            sent.retry.attempts = attempts;
+        }
     }
 
     pub(super) fn due_ms(&self) -> Option<u64> {

@@ -229,6 +229,8 @@ impl Record {
     }
 
     pub(super) fn cancel_activity(&mut self, key: &SmolStr) {
-        self.pending.values_mut().filter(|it| it.key() == Some(key)).for_each(|it| it.is_cancelled = true);
+        for it in self.pending.values_mut().filter(|it| it.key() == Some(key)) {
+            it.is_cancelled = true;
+        }
     }
 }

@@ -61,7 +61,9 @@ fn extended() -> Record {
         *sent = Sent { since_ms: 1_000, until_ms: 99_000, retry, error: Some("busy".into()), ..sent.clone() };
     }
     record.outbox.park(1, "no".into(), true);
-    record.outbox.parked.values_mut().for_each(|sent| sent.is_reported = true);
+    for sent in record.outbox.parked.values_mut() {
+        sent.is_reported = true;
+    }
     record.rows.renew(rows::Area::Data, 2_000, 5);
     for name in [rows::log_key("lines", 1), rows::parked_key(7)] {
         record.rows.key_to_put(&name, 3_000, || 6);
@@ -262,7 +264,9 @@ fn rows_keep_their_bytes() {
         std::fs::write(path, &text).unwrap();
     }
     assert_eq!(text, std::fs::read_to_string(path).unwrap());
-    entries.iter().for_each(|entry| record.keys.move_in(&entry.key, &entry.value).unwrap());
+    for entry in entries.iter() {
+        record.keys.move_in(&entry.key, &entry.value).unwrap();
+    }
     assert_eq!(record, extended());
 }
 
@@ -284,7 +288,9 @@ fn spilled() -> (Record, Vec<spill::Item>) {
         Item::Message(0, sent.clone()),
         Item::Report(7, Sent { ask: None, ..sent }),
     ];
-    items.iter().for_each(|item| head.move_out(item));
+    for item in items.iter() {
+        head.move_out(item);
+    }
     let spilled = head.spilled.as_mut().unwrap();
     spilled.due_ms = 1_000;
     spilled.failing_since_ms = Some(900);
@@ -414,7 +420,9 @@ fn mutated_records_are_read_or_refused() {
 #[test]
 fn a_floor_drops_outcomes_and_bars_their_calls() {
     let mut keys = Keys::default();
-    (1..=3).for_each(|number| keys.insert(&numbered(number, 1), Outcome::Reply(Bytes::new()), None, 1));
+    for number in 1..=3 {
+        keys.insert(&numbered(number, 1), Outcome::Reply(Bytes::new()), None, 1);
+    }
     keys.raise_floor(&numbered(4, 3));
     keys.raise_floor(&numbered(2, 1));
     assert!(matches!(

@@ -279,7 +279,9 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
             [forward, shapes(Way::Back, erases, place, &this.shape, &last.shape)].concat()
         }
     };
-    found.into_iter().for_each(|(fault, problem)| report(fault, &problem.place, problem.text));
+    for (fault, problem) in found {
+        report(fault, &problem.place, problem.text);
+    }
     let Some((old, new)) = stored else { return };
     let mut report = |place: &str, text| report(Fault::Forward, place, text);
     if old.key != new.key {

@@ -187,7 +187,9 @@ impl Walk<'_> {
 
 fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> LiteMap<String, Vec<&'static str>> {
     let mut groups = LiteMap::<_, Vec<_>>::new();
-    names.iter().for_each(|name| groups.entry(own_name(name)).or_default().push(*name));
+    for name in names.iter() {
+        groups.entry(own_name(name)).or_default().push(*name);
+    }
     groups
 }
 

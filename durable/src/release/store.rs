@@ -118,7 +118,9 @@ impl Scan<'_> {
                 None => Ok(()),
             });
         }
-        head.items().for_each(|item| self.item(child, &item));
+        for item in head.items() {
+            self.item(child, &item);
+        }
         self.replies(child, &head.keys);
     }
 
@@ -178,7 +180,9 @@ impl Scan<'_> {
     }
 
     fn replies(&mut self, child: Child<'_>, keys: &Keys) {
-        keys.named_replies(self.clock_ms).for_each(|reply| self.read(child, format!("{}/reply", child.0), reply));
+        for reply in keys.named_replies(self.clock_ms) {
+            self.read(child, format!("{}/reply", child.0), reply);
+        }
     }
 
     fn read(&mut self, child: Child<'_>, place: String, bytes: &[u8]) {

@@ -39,8 +39,16 @@ fn walk<'a>(tree: &'a Tree, path: &[Branch<'a>], visit: &mut dyn FnMut(&[Branch<
     }
     let mut enter = |branch, part| walk(part, &[path, &[branch]].concat(), visit);
     match tree {
-        Tree::List(items) => items.iter().enumerate().for_each(|(at, item)| enter(Branch::Item(at), item)),
-        Tree::Map(entries) => entries.iter().for_each(|(key, value)| enter(Branch::Key(key), value)),
+        Tree::List(items) => {
+            for (at, item) in items.iter().enumerate() {
+                enter(Branch::Item(at), item);
+            }
+        }
+        Tree::Map(entries) => {
+            for (key, value) in entries.iter() {
+                enter(Branch::Key(key), value);
+            }
+        }
         _ => {}
     }
 }

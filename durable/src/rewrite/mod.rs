@@ -63,7 +63,9 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
 
 fn byte_counts(bytes: &[u8]) -> [u32; 256] {
     let mut counts = [0; 256];
-    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+    for byte in bytes.iter() {
+        counts[usize::from(*byte)] += 1;
+    }
     counts
 }
 

@@ -32,7 +32,9 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
     let observe = |result: Option<&_>| {
         let observer = node.state.observer.iter();
         let key = node.state.config.key(&address);
-        observer.for_each(|it| it.attempted(&key, name, &launch.key, launch.number, result));
+        for it in observer {
+            it.attempted(&key, name, &launch.key, launch.number, result);
+        }
     };
     observe(None);
     let began = node.layer.now();
@@ -41,7 +43,9 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
             Either::Left((result, _)) => (result, false),
             Either::Right(_) => {
                 note(Mishap::CutShort, format!("its key is `{}`", launch.key));
-                node.state.observer.iter().for_each(|it| it.interrupted(&node.state.config.key(&address), name));
+                for it in node.state.observer.iter() {
+                    it.interrupted(&node.state.config.key(&address), name);
+                }
                 (Err(ActivityError::unknown("its node has left before it ended")), true)
             }
         };

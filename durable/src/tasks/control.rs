@@ -92,8 +92,12 @@ impl Probing {
     async fn store_index_versions(&mut self, node: &DurableLayer) {
         let add = |control: &mut Control| {
             let indexed = node.state.kinds.iter().filter(|kind| kind.declared_index().version > 0);
-            indexed.for_each(|kind| control.indexes.add(kind.name(), kind.declared_index()));
-            node.state.kinds.iter().for_each(|kind| control.veto_reindex(kind.name(), kind.declared_index().version));
+            for kind in indexed {
+                control.indexes.add(kind.name(), kind.declared_index());
+            }
+            for kind in node.state.kinds.iter() {
+                control.veto_reindex(kind.name(), kind.declared_index().version);
+            }
         };
         for _ in 0..ATTEMPTS {
             let Some(stored) = self.controller.control().filter(|it| it.mark() >= Mark::Six) else { return };
@@ -112,7 +116,9 @@ impl Probing {
         let began = node.layer.now();
         let loaded = node.state.storage.load(&node.layer, &[self.controller.read()]).await?;
         let is_member = |name: &str| node.layer.hub().members().iter().any(|member| writer(member) == name);
-        loaded.into_iter().for_each(|loaded| self.controller.loaded(node.now(), loaded, is_member));
+        for loaded in loaded {
+            self.controller.loaded(node.now(), loaded, is_member);
+        }
         self.apply_control(node);
         node.state.condition.read_control(began);
         Ok(())
@@ -153,7 +159,9 @@ impl Probing {
             break;
         }
         self.warn(node);
-        self.controller.control().into_iter().for_each(|control| report_old_nodes(node, control));
+        for control in self.controller.control() {
+            report_old_nodes(node, control);
+        }
         let kinds = &node.state.names[..];
         let has_news = mark > stored || self.controller.control().is_some_and(|control| control.lacks_kinds(kinds));
         if has_news || self.controller.is_due(node.now()) || node.state.condition.health().doubts_writes() {

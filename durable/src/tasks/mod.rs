@@ -185,7 +185,9 @@ impl DurableLayer {
     }
 
     fn input(&self, input: Input) {
-        self.step(input).into_iter().for_each(|job| self.spawn(job));
+        for job in self.step(input) {
+            self.spawn(job);
+        }
     }
 
     /// Passes one input to the `Host` state machine, and carries out the effects that need no waiting. Returns the
@@ -224,7 +226,9 @@ impl DurableLayer {
             match effect {
                 Effect::Note(address, note) => self.state.reporter.note(now.time, address, note),
                 Effect::Writing(version, turns) => {
-                    self.state.observer.iter().for_each(|observer| observer.writing(*version, std::mem::take(turns)));
+                    for observer in self.state.observer.iter() {
+                        observer.writing(*version, std::mem::take(turns));
+                    }
                 }
                 _ => return true,
             }
@@ -252,9 +256,13 @@ impl DurableLayer {
                 };
                 let mut effects = node.step(input);
                 next = effects.pop();
-                effects.into_iter().for_each(|effect| node.spawn(effect));
+                for effect in effects {
+                    node.spawn(effect);
+                }
             }
-            next.into_iter().for_each(|effect| node.spawn(effect));
+            for effect in next {
+                node.spawn(effect);
+            }
         });
     }
 
@@ -273,7 +281,9 @@ impl DurableLayer {
                 };
                 let began = sort.and_then(|_| reporter.metered_now(&self.layer, address.kind));
                 let ran = kinds[address.kind].run(self, &address, job).await;
-                sort.into_iter().for_each(|sort| work.count_callback(&self.layer, &address, sort, began, &ran));
+                for sort in sort {
+                    work.count_callback(&self.layer, &address, sort, began, &ran);
+                }
                 if let (Some((observer, job)), Ran::Done { reply, .. }) = (observed, &ran)
                     && let Work::Query(query) = &job.work
                 {

@@ -81,7 +81,9 @@ impl Extension for Setup {
     }
 
     fn hurry(self: Arc<Self>, layer: Layer) {
-        DurableLayer::of(layer).iter().for_each(|node| node.state.leaves.hurry());
+        for node in DurableLayer::of(layer).iter() {
+            node.state.leaves.hurry();
+        }
     }
 
     fn after_drain(self: Arc<Self>, layer: Layer, until: Time) -> Task<u64> {

@@ -94,7 +94,9 @@ async fn a_user_who_cannot_create_the_index_gets_the_sql() {
     for undo in ["REVOKE DELETE ON process_hub_index FROM seeker", ""] {
         let error = rows.index().unwrap().prepare("shop/order").await.unwrap_err().to_string();
         let statements = error.split_once("must run: ").unwrap().1.rsplit_once("): ").unwrap().0;
-        statements.split(';').for_each(|statement| _ = sql(&url, statement));
+        for statement in statements.split(';') {
+            _ = sql(&url, statement);
+        }
         rows.index().unwrap().prepare("shop/order").await.unwrap();
         sql(&url, undo);
     }

@@ -92,7 +92,9 @@ impl<S: Data + Default, M: Data, A: Data + Default, const V: u32> Durable for Ho
         assert!(ctx.id().as_str() != "b", "on purpose");
         ctx.send::<Self>("b", message).unwrap();
         ctx.run(Errand(A::default())).unwrap();
-        (0..600).for_each(|_| _ = ctx.log(process_hub_durable::Log::new("lines")).append(&1_u8).unwrap());
+        for _ in 0..600 {
+            _ = ctx.log(process_hub_durable::Log::new("lines")).append(&1_u8).unwrap();
+        }
         ctx.map(OWED).put(&7, &7).unwrap();
         S::default()
     }

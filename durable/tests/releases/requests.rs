@@ -50,7 +50,11 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static, const TAKES_UNR
     async fn handle(&mut self, failure: Option<String>, ctx: &mut Turn<Self>) -> Vec<String> {
         match failure {
             Some(failure) => self.0.push(failure),
-            None => (0..3).for_each(|_| _ = ctx.run(Mail(T::default())).unwrap()),
+            None => {
+                for _ in 0..3 {
+                    _ = ctx.run(Mail(T::default())).unwrap();
+                }
+            }
         }
         Vec::new()
     }

@@ -113,7 +113,9 @@ impl World<'_> {
             }
             Kind::Pause => {
                 self.probes.add_line(format_args!("{name} stalls for {:?}", span(800)));
-                self.hosts[node].process.iter_mut().for_each(|process| process.runs_from = self.probes.now + span(800));
+                for process in self.hosts[node].process.iter_mut() {
+                    process.runs_from = self.probes.now + span(800);
+                }
                 self.run(span(800))?;
             }
             Kind::Disk => {
@@ -166,7 +168,9 @@ impl World<'_> {
             }
             _ => Ok(()),
         };
-        self.hosts[node].process.iter_mut().for_each(|process| process.is_leaving = true);
+        for process in self.hosts[node].process.iter_mut() {
+            process.is_leaving = true;
+        }
         self.run_until(is_answered)?;
         self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
         self.hurry_callers();
@@ -236,7 +240,9 @@ impl World<'_> {
         let healed = self.hosts.iter().map(|host| host.files.storage().is_bad_until).max().unwrap_or_default();
         self.run(healed.since(self.probes.now) + millis(3_000))?;
         self.probes.add_line("All nodes lose power");
-        (0..NODES).for_each(|node| self.kill(node));
+        for node in 0..NODES {
+            self.kill(node);
+        }
         self.run(millis(1_000))?;
         (0..NODES).filter(|node| *node != last).try_for_each(|node| self.start_process(node))?;
         self.wait_until_idle()?;

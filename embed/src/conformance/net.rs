@@ -76,7 +76,9 @@ impl Net {
 
     fn send(&mut self, now: Time, to: u64, arrival: Arrival) {
         let at = now + Duration::from_micros(self.rng.random_range(200..3_000));
-        self.ends.get_mut(&to).into_iter().zip([arrival]).for_each(|(end, it)| end.arrivals.push_back((at, it)));
+        for (end, it) in self.ends.get_mut(&to).into_iter().zip([arrival]) {
+            end.arrivals.push_back((at, it));
+        }
     }
 
     /// Opens a connection to a node, and returns the number of the dialling end, which the caller adds.
@@ -135,7 +137,9 @@ impl Sockets for NodeSockets<'_> {
                 rejected.extend(end.link.is_none().then_some(*number));
             }
         }
-        rejected.into_iter().for_each(|number| self.remove(number));
+        for number in rejected {
+            self.remove(number);
+        }
     }
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
@@ -182,6 +186,8 @@ impl Sockets for NodeSockets<'_> {
     }
 
     fn close(&mut self, link: LinkId) {
-        self.find(link).into_iter().for_each(|number| self.remove(number));
+        for number in self.find(link) {
+            self.remove(number);
+        }
     }
 }

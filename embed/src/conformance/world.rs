@@ -281,7 +281,9 @@ impl<'a> World<'a> {
                 }
             }
         }
-        replies.into_iter().for_each(|(id, reply)| self.answered(node, id, &reply));
+        for (id, reply) in replies {
+            self.answered(node, id, &reply);
+        }
         Ok(())
     }
 

@@ -83,7 +83,9 @@ impl Files for Dir {
 /// Waits for the writes in progress, and so releases the lock. Gives up on a write after a second.
 impl Drop for Dir {
     fn drop(&mut self) {
-        self.writes.values().for_each(|write| drop(write.recv_timeout(FLUSH_TIMEOUT)));
+        for write in self.writes.values() {
+            drop(write.recv_timeout(FLUSH_TIMEOUT));
+        }
     }
 }
 

@@ -33,7 +33,9 @@ impl Children for Watchers {
     }
 
     fn update_watches(&mut self, wanted: &mut Self::Child, changes: &mut WatchChanges) {
-        wanted.drain(..).for_each(|name| changes.watch(name.parse().unwrap()));
+        for name in wanted.drain(..) {
+            changes.watch(name.parse().unwrap());
+        }
     }
 
     fn watch_ended(&mut self, _: &mut Self::Child, id: ChildId, _: EndReason) {
@@ -80,7 +82,9 @@ fn open_watches_travel_and_timers_count_as_dropped() {
     belongings.timers = "from a typed node".into();
     host.answer(first[1]);
 
-    watches(&host.apply(start(2, true))).into_iter().for_each(|id| host.answer(id));
+    for id in watches(&host.apply(start(2, true))) {
+        host.answer(id);
+    }
     host.apply(Effect::Belongings(belongings));
     let loaded = host.apply(Effect::GiveState {
         hub: hub(),
@@ -91,7 +95,9 @@ fn open_watches_travel_and_timers_count_as_dropped() {
         deadline,
     });
     assert!(loaded.iter().any(|it| matches!(it, Input::Dropped { cause: DropCause::Unsupported, count: 1, .. })));
-    watches(&loaded).into_iter().for_each(|id| host.answer(id));
+    for id in watches(&loaded) {
+        host.answer(id);
+    }
     assert_eq!(host.2.0, ["a"], "neither a frozen instance nor a standby gets a report");
     host.apply(Effect::Serve { hub: hub(), id: id(), sequence: 2, token: token() });
     assert_eq!(host.2.0, ["a", "b"]);

@@ -162,7 +162,9 @@ impl Custom {
                 }
             }
         }
-        replies.into_iter().for_each(|(sequence, event)| self.report(sequence, event));
+        for (sequence, event) in replies {
+            self.report(sequence, event);
+        }
     }
 
     fn next_input(&mut self) -> Option<Input> {

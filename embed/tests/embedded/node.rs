@@ -73,9 +73,13 @@ impl Game {
     fn new(setup: Setup, files: Memory) -> Self {
         let mut game = Game(Embedded::new(setup, files).unwrap(), Counters::default());
         assert_eq!(game.0.readiness(), Err(NotReady::Joining));
-        (0..5).for_each(|_| drop(game.pump()));
+        for _ in 0..5 {
+            drop(game.pump());
+        }
         game.0.start(["a", "b"].map(|name| ChildSpec::new(id(name), Kind::new("counter").unwrap(), [])));
-        (0..5).for_each(|_| drop(game.pump()));
+        for _ in 0..5 {
+            drop(game.pump());
+        }
         assert_eq!(game.0.serving().count(), 2);
         game
     }
@@ -143,7 +147,9 @@ fn inherited_mailbox_enters_a_smaller_one_without_loss() {
     game.0.end(sequence, ExitReason::Normal);
     game.1.is_busy = false;
     game.1.mailbox_capacity = Some(4);
-    (0..40).for_each(|_| drop(game.pump()));
+    for _ in 0..40 {
+        drop(game.pump());
+    }
     let call = game.0.call(id("a"), "x", MINUTE);
     assert_eq!(game.pump(), [(call, counted(21))]);
 }

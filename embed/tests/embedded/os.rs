@@ -80,6 +80,8 @@ fn node_founds_no_cluster_while_its_seed_does_not_resolve() {
     // An address without a port fails before any name server is asked.
     let mut alone = Process::new("a", 1, &["no-port"]);
     until(|| alone.pump().ok().filter(|()| alone.0.readiness() == Err(NotReady::LookUpFailed)));
-    (0..20_000 / STEP.as_millis()).for_each(|_| alone.pump().unwrap());
+    for _ in 0..20_000 / STEP.as_millis() {
+        alone.pump().unwrap();
+    }
     assert_eq!(alone.0.readiness(), Err(NotReady::LookUpFailed));
 }

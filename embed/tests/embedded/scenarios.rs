@@ -124,7 +124,9 @@ fn correct_children_pass_and_every_check_judges() {
         summary.aborted_moves() > 0
             && Check::ALL.iter().all(|check| summary.judged(*check) > 0 || of_mail.contains(check))
     );
-    random_inputs(size(2, 60)).for_each(|test| drop(test.simulate(|| Game).unwrap()));
+    for test in random_inputs(size(2, 60)) {
+        drop(test.simulate(|| Game).unwrap());
+    }
 }
 
 #[test]

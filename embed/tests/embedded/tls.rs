@@ -129,7 +129,9 @@ impl Seen {
 fn handshake(ends: &mut [Tls<Pipes>; 2]) -> [Seen; 2] {
     let mut seen = <[Seen; 2]>::default();
     ends[0].connect(LINK, "b");
-    (0..100).for_each(|turn| seen[turn % 2].poll(&mut ends[turn % 2]));
+    for turn in 0..100 {
+        seen[turn % 2].poll(&mut ends[turn % 2]);
+    }
     seen
 }
 
@@ -154,7 +156,9 @@ fn written_bytes_arrive_without_a_further_turn_of_the_writer() {
                     *sent += len;
                 }
             }
-            (0..2).for_each(|side| seen[side].poll(&mut ends[side]));
+            for side in 0..2 {
+                seen[side].poll(&mut ends[side]);
+            }
             assert!(seen[0].bytes.len() >= sent[1]);
         }
         assert!(seen.iter().all(|seen| seen.bytes == data && seen.end.is_empty()));

@@ -110,7 +110,9 @@ impl Mover<DurableError> for Operator {
             loop {
                 held.check::<DurableError>()?;
                 pulled.add(kind, page.digest, &page.unreadable);
-                page.records.iter().for_each(|(id, _)| tally.sent(kind, id.as_str()));
+                for (id, _) in page.records.iter() {
+                    tally.sent(kind, id.as_str());
+                }
                 let imported = target.import(kind, &page.records, true).await?;
                 tally.answered(kind, imported.written, imported.kept.len(), &imported.differing);
                 let Some(next) = page.next else { break };

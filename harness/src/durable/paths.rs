@@ -14,7 +14,11 @@ impl PathCoverage {
         for order in &turn.orders {
             match order {
                 Order::SetAlarm { name, .. } => self.add(alarm(name), false),
-                Order::Request(_, it) => [true, false].into_iter().for_each(|is_ok| self.add(result(it, is_ok), false)),
+                Order::Request(_, it) => {
+                    for is_ok in [true, false] {
+                        self.add(result(it, is_ok), false);
+                    }
+                }
                 _ => {}
             }
         }

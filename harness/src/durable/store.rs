@@ -112,7 +112,9 @@ impl Store {
         *version = Version(rng.random());
         row.body = row.body.slice(..row.body.len() / 2);
         oracle.damaged(key);
-        backups.values_mut().for_each(|moments| moments.changed(tables, key));
+        for moments in backups.values_mut() {
+            moments.changed(tables, key);
+        }
         true
     }
 
@@ -127,7 +129,9 @@ impl Store {
     /// Checks the backup, unless it has failed.
     pub(super) fn backup_ended(&self, world: &World, number: u64, backup: Option<&Contents>) {
         let moments = lock(&self.state).backups.remove(&number);
-        moments.zip(backup).into_iter().for_each(|(moments, backup)| report(world, moments.check(backup)));
+        for (moments, backup) in moments.zip(backup) {
+            report(world, moments.check(backup));
+        }
     }
 
     /// Rule 81. A late write seldom hits the gap between a copy and a mark, so the gap itself counts as a violation.
@@ -188,7 +192,9 @@ impl State {
             let text = format!("{} has stored a turn of {} in the former store, after the move", node(), child());
             world.record_violation(Promise::NoCallLost, text);
         }
-        self.backups.values_mut().for_each(|moments| moments.changed(&self.sites[site].tables, &write.key));
+        for moments in self.backups.values_mut() {
+            moments.changed(&self.sites[site].tables, &write.key);
+        }
         for turn in turns {
             lock(&world.log).path_coverage.stored(kind, turn);
             report(world, self.mail.stored(&write.key, turn));
@@ -265,7 +271,9 @@ impl Connection {
         let result = {
             let mut state = lock(&world.store.state);
             let arrived: Vec<_> = state.late.extract_if(.., |(at, ..)| *at <= world.now()).collect();
-            arrived.iter().for_each(|(_, writer, write)| _ = state.land(world, *writer, write, true));
+            for (_, writer, write) in arrived.iter() {
+                _ = state.land(world, *writer, write, true);
+            }
             carry_out(&mut state)
         };
         self.travel().await.map(|()| result)

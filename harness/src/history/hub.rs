@@ -118,7 +118,9 @@ impl HubHistory {
         for (id, child) in &mut self.children {
             let mut part = Part::new(hubs.iter().map(|hub| hub.member().node.clone())).knows_all(true);
             let start = specs.get(id).map(|spec| child.start_number(spec));
-            hubs.iter().for_each(|hub| part.lists(&hub.member().node, id, start, &[]));
+            for hub in hubs.iter() {
+                part.lists(&hub.member().node, id, start, &[]);
+            }
             child.checker.keep_only(&checks);
             child.checker.judge(&part).map_err(broken_promise)?;
         }

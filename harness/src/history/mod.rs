@@ -40,7 +40,9 @@ impl World {
         } else {
             act
         });
-        history.hubs.values_mut().for_each(|hub| hub.contract.record_fault(act, self.now()));
+        for hub in history.hubs.values_mut() {
+            hub.contract.record_fault(act, self.now());
+        }
     }
 }
 
@@ -53,7 +55,9 @@ impl History {
     pub(crate) fn watch_hub(&mut self, id: &HubId) {
         self.hubs.entry(id.clone()).or_insert_with(|| {
             let mut hub = HubHistory::new(id.clone(), self.cluster_size, self.judges_children);
-            self.lasting_faults.iter().for_each(|act| hub.contract.record_fault(*act, Default::default()));
+            for act in self.lasting_faults.iter() {
+                hub.contract.record_fault(*act, Default::default());
+            }
             hub
         });
     }
@@ -74,7 +78,9 @@ impl History {
 
     /// All instances on a machine have ended at once.
     pub(crate) fn node_ended(&mut self, world: &World, machine: usize, cause: &str) {
-        self.hubs.values_mut().for_each(|hub| hub.node_ended(world, machine, true, cause));
+        for hub in self.hubs.values_mut() {
+            hub.node_ended(world, machine, true, cause);
+        }
     }
 
     pub(crate) fn label_message(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
@@ -86,10 +92,14 @@ impl History {
     }
 
     pub(crate) fn observe_input(&mut self, world: &World, machine: usize, input: &Input) {
-        self.hubs.values_mut().for_each(|hub| hub.observe_input(world, machine, input));
+        for hub in self.hubs.values_mut() {
+            hub.observe_input(world, machine, input);
+        }
     }
 
     pub(crate) fn observe_effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
-        self.hubs.values_mut().for_each(|hub| hub.observe_effects(world, machine, node, effects));
+        for hub in self.hubs.values_mut() {
+            hub.observe_effects(world, machine, node, effects);
+        }
     }
 }

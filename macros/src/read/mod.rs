@@ -130,7 +130,9 @@ impl Kind {
             events: Vec::new(),
         };
         kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.resolve_self(reply));
-        items.into_iter().for_each(|item| kind.add_item(item, errors));
+        for item in items {
+            kind.add_item(item, errors);
+        }
         kind.check_clashes(errors);
         kind.check_overrides(errors);
         kind.complete_callbacks(errors);

@@ -83,7 +83,9 @@ impl History {
                 self.altered.insert((host, spec.id.clone()), pid.clone());
             }
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::PostChildrenStart { children }, .. } } => {
-                children.iter().for_each(|child| self.on_start_ended(host, &child.id, truth));
+                for child in children.iter() {
+                    self.on_start_ended(host, &child.id, truth);
+                }
             }
             Seen::Effect { host, effect: Effect::Start { pid, .. } } => {
                 self.on_child_event(host, pid.sequence, seen, truth)
@@ -113,11 +115,15 @@ impl History {
     fn on_request(&mut self, host: HostId, node: &NodeId, id: RequestId, request: &Request) {
         let open = match request {
             Request::Start { children, .. } => {
-                children.iter().for_each(|spec| self.record(host, &spec.id, Event::Start { start: version(spec) }));
+                for spec in children.iter() {
+                    self.record(host, &spec.id, Event::Start { start: version(spec) });
+                }
                 OpenRequest::Start(children.iter().map(|spec| (spec.id.clone(), version(spec))).collect())
             }
             Request::Stop { ids, .. } => {
-                ids.iter().for_each(|child| self.record(host, child, Event::Stop { node, request: id.0 }));
+                for child in ids.iter() {
+                    self.record(host, child, Event::Stop { node, request: id.0 });
+                }
                 OpenRequest::Stop(ids.clone())
             }
             Request::Call { to, payload, .. }

@@ -196,7 +196,9 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
         }
         Seen::Effect { host, effect: Effect::Reply { id, reply } } => reply_seen(truth, host, *id, reply),
         Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
-            entries(message).iter().for_each(|entry| note_get_or_start(truth, host, &entry.spec));
+            for entry in entries(message).iter() {
+                note_get_or_start(truth, host, &entry.spec);
+            }
         }
         Seen::Row { host, id, lookup, .. } => {
             if let Some(spec) = lookup.and_then(|lookup| lookup.spec.as_ref()) {
@@ -260,19 +262,25 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
         }
         Input::Request { id, request: Request::Stop { ids, .. } } => {
             let ledger = &mut truth.ledger;
-            ids.iter().for_each(|id| ledger.observe_all(host, id));
+            for id in ids.iter() {
+                ledger.observe_all(host, id);
+            }
             if joins {
                 ledger.hosts[host].early_stops.extend(ids.iter().cloned());
             }
             let ids = ids.iter().map(|id| (id.clone(), ledger.listed_version(host, id).filter(|_| !joins))).collect();
             ledger.hosts[host].stops.insert(*id, OpenStop { ids });
         }
-        Input::Request { request: Request::Restore { part, .. }, .. } => part.children().for_each(|spec| {
-            truth.ledger.learn(host, &spec.id, version(spec));
-        }),
-        Input::Message { message: Packet(message), .. } => entries(message).iter().for_each(|entry| {
-            truth.ledger.learn(host, &entry.spec.id, version(&entry.spec));
-        }),
+        Input::Request { request: Request::Restore { part, .. }, .. } => {
+            for spec in part.children() {
+                truth.ledger.learn(host, &spec.id, version(spec));
+            }
+        }
+        Input::Message { message: Packet(message), .. } => {
+            for entry in entries(message).iter() {
+                truth.ledger.learn(host, &entry.spec.id, version(&entry.spec));
+            }
+        }
         Input::Child { sequence, event: ChildEvent::Exited { reason }, .. } => {
             note_child_exit(truth, host, *sequence, reason);
         }

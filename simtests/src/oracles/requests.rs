@@ -67,7 +67,9 @@ pub(super) fn micros(span: Duration) -> u64 {
 impl AnsweredOnce {
     fn check_overdue(&mut self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let of_locked = self.open.iter_mut().filter(|((host, _), _)| truth.hosts[*host].locked);
-        of_locked.for_each(|(_, due)| due.at = due.at.max(due.if_locked));
+        for (_, due) in of_locked {
+            due.at = due.at.max(due.if_locked);
+        }
         for ((host, id), due) in self.open.iter_mut().filter(|(_, due)| !due.is_reported && due.at < truth.now) {
             let (total, since) = self.stall_times.get(host).copied().unwrap_or_default();
             let stalled = total - due.stalled;

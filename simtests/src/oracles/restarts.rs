@@ -111,7 +111,9 @@ impl Oracle for RestartRule {
             }
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::RestartIntensityReached { id }, .. } } => {
                 let its = self.failure_histories.iter_mut().filter(|((at, of, _), _)| (at, of) == (&host, id));
-                its.for_each(|(_, failed)| failed.is_rate_limited = true);
+                for (_, failed) in its {
+                    failed.is_rate_limited = true;
+                }
             }
             Seen::Effect { host, effect: Effect::Start { spec, .. } } => {
                 self.started(host, &spec.id, ledger::version(spec), truth, verdict);

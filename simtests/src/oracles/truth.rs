@@ -420,7 +420,9 @@ impl Truth {
 
     fn died(&mut self, host: HostId) {
         let keys: Vec<Key> = self.live.values().flatten().filter(|key| key.0 == host).copied().collect();
-        keys.into_iter().for_each(|key| self.record_gone(key));
+        for key in keys {
+            self.record_gone(key);
+        }
         let host = &mut self.hosts[host];
         host.member = None;
         host.view.clear();

@@ -82,7 +82,9 @@ pub fn repeat(options: &Options) -> String {
     if let Some(branch) = options.branch {
         line += &format!(" --branch {branch}");
     }
-    options.fixed_strategies().for_each(|strategy| line += &format!(" --with {strategy}"));
+    for strategy in options.fixed_strategies() {
+        line += &format!(" --with {strategy}");
+    }
     #[cfg(feature = "sabotage")]
     if let Some(defect) = options.sabotage {
         line += &format!(" --sabotage {defect:?}");

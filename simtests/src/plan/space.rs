@@ -274,7 +274,9 @@ impl Point {
 
     /// Turns the features off, unless the run meets their precondition.
     pub(super) fn require(&mut self, is_met: bool, features: &[Feature]) {
-        features.iter().filter(|_| !is_met).for_each(|feature| self.set(*feature, 0));
+        for feature in features.iter().filter(|_| !is_met) {
+            self.set(*feature, 0);
+        }
     }
 
     /// The rows that are on.

@@ -122,7 +122,9 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
             let allowed = STRATEGIES[kind].iter().copied().filter(|(name, _)| !facts.excluded.contains(name));
             wanted[kind].or(random.weighted(allowed)).unwrap_or_default()
         });
-        names.iter().for_each(|name| apply(name, &mut drawn, &mut random, facts));
+        for name in names.iter() {
+            apply(name, &mut drawn, &mut random, facts);
+        }
         drawn.concurrent_moves = [1, 2, 8, 256, 256][random.below(5)];
         if drawn.partition.is_leased() {
             // A lease may be shorter or longer than the detection of a failure.

@@ -82,7 +82,9 @@ impl Caller {
                 self.answered_call = self.returned(from, *number).filter(|_| is_final).map(|id| (id, from.clone()));
             }
             Event::Received(from, HubMessage::CallReport(report)) => {
-                report.missed.iter().for_each(|number| _ = self.returned(from, *number));
+                for number in report.missed.iter() {
+                    _ = self.returned(from, *number);
+                }
             }
             // REPLY: a member's reply reaches its caller in the same step.
             Event::StepEnded => {

@@ -47,7 +47,9 @@ impl Checks {
             Event::Sent(_, body) => {
                 let Some(batch) = at.record.own_batch(at.node.id, body) else { return };
                 self.sent(at, &batch.starts);
-                batch.assigns.iter().for_each(|pin| _ = at.node_entry(&mut self.nodes).raise(&batch.origins, pin));
+                for pin in batch.assigns.iter() {
+                    _ = at.node_entry(&mut self.nodes).raise(&batch.origins, pin);
+                }
             }
             _ => {}
         }

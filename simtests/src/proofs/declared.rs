@@ -26,7 +26,9 @@ fn raise(highest: &mut VersionVector, origin: &Member, counter: u64) {
 }
 
 fn join(highest: &mut VersionVector, seen: &[WireSeen]) {
-    seen.iter().for_each(|it| raise(highest, &it.origin, it.beyond.last().map_or(it.upto, |last| it.upto.max(*last))));
+    for it in seen.iter() {
+        raise(highest, &it.origin, it.beyond.last().map_or(it.upto, |last| it.upto.max(*last)));
+    }
 }
 
 #[derive(Debug, Default)]
@@ -157,7 +159,9 @@ impl Replica {
     }
 
     fn learn<'a>(&mut self, origins: &[Member], dots: impl Iterator<Item = &'a WireDot>) {
-        dots.for_each(|dot| raise(&mut self.learned_dots, &origins[usize::from(dot.origin)], dot.counter));
+        for dot in dots {
+            raise(&mut self.learned_dots, &origins[usize::from(dot.origin)], dot.counter);
+        }
     }
 
     fn received(&mut self, from: &Member, body: &HubMessage) {
@@ -192,7 +196,9 @@ impl Replica {
             return;
         }
         let mut learned = self.learned_dots.clone();
-        self.comparing.iter().filter(|(other, _)| *other != to).for_each(|(_, (_, seen))| join(&mut learned, seen));
+        for (_, (_, seen)) in self.comparing.iter().filter(|(other, _)| *other != to) {
+            join(&mut learned, seen);
+        }
         let is_mine = |origin: &Member| origin.node == crate::base::names::node_name(at.node.host);
         let is_early =
             |it: &&WireSeen| it.upto != CLOSED_COUNTER && it.upto > learned.get(&it.origin).copied().unwrap_or(0);

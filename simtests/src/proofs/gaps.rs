@@ -69,10 +69,14 @@ impl Checks {
             Event::Sent(to, HubMessage::BatchAck { epoch, .. }) => {
                 let Some(gap) = own.gaps.get_mut(to).filter(|gap| gap.stream_epoch == *epoch) else { return };
                 gap.is_acknowledged = true;
-                gap.pending_violation.take().into_iter().for_each(|(step, text)| at.check(step, false, || text));
+                for (step, text) in gap.pending_violation.take() {
+                    at.check(step, false, || text);
+                }
             }
             Event::Sent(to, HubMessage::Pull { round, .. }) => {
-                own.gaps.get_mut(to).into_iter().for_each(|gap| _ = gap.comparisons.entry(*round).or_insert(tick));
+                for gap in own.gaps.get_mut(to) {
+                    _ = gap.comparisons.entry(*round).or_insert(tick);
+                }
             }
             Event::Received(from, HubMessage::Same { round, .. } | HubMessage::Digests { round, .. }) => {
                 let Some(gap) = own.gaps.get_mut(from) else { return };
@@ -89,7 +93,11 @@ impl Checks {
                     None => removed.extend(listed.remove(id).map(|start| (start, tick))),
                 }
             }
-            _ => at.starting_child(event).into_iter().for_each(|spec| own.check_start(at, spec, &self.registries)),
+            _ => {
+                for spec in at.starting_child(event) {
+                    own.check_start(at, spec, &self.registries);
+                }
+            }
         }
     }
 }

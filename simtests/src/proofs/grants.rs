@@ -67,7 +67,11 @@ impl Checks {
                     self.acts_as_home(at, at.node.view_hash, id);
                 }
             }
-            Event::Sent(_, body) => at.record.own_batch(at.node.id, body).into_iter().for_each(|it| self.sent(at, it)),
+            Event::Sent(_, body) => {
+                for it in at.record.own_batch(at.node.id, body) {
+                    self.sent(at, it);
+                }
+            }
             Event::Received(from, body) => {
                 let Some((batch, origin)) = batch_of(body) else { return };
                 for grant in batch.grants.iter().filter(|grant| grant.to == at.truth.names[at.node.host]) {

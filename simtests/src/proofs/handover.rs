@@ -92,7 +92,9 @@ impl Checks {
                 copy.deadline = at.truth.now + at.node.true_duration(micros(*deadline)).saturating_sub(3);
             }
             Event::Effect(Effect::TakeState { id, sequence, .. }) => {
-                copies.get(sequence).into_iter().for_each(|copy| copy.check_not_adopting(at, id));
+                for copy in copies.get(sequence) {
+                    copy.check_not_adopting(at, id);
+                }
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::StateTaken { result }, .. }) => {
                 let copy = copies.entry(*sequence).or_default();

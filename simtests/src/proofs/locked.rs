@@ -96,7 +96,9 @@ impl Checks {
                         pid.sequence,
                     )) =>
             {
-                own.confirmed.last_mut().into_iter().for_each(|view| view.started.push(pid.sequence));
+                for view in own.confirmed.last_mut() {
+                    view.started.push(pid.sequence);
+                }
             }
             Event::Effect(Effect::Hook { event: HookEvent::QuorumLost { .. }, .. }) => {
                 for key in at.truth.live.values().flatten().filter(|key| key.0 == node.host) {
@@ -116,10 +118,9 @@ impl Checks {
                 own.snapshots.insert(stable_hash(state), *sequence);
             }
             Event::Effect(Effect::GiveState { state, .. }) => {
-                own.snapshots
-                    .get(&stable_hash(state))
-                    .into_iter()
-                    .for_each(|source| own.check_kept_state_use(at, *source));
+                for source in own.snapshots.get(&stable_hash(state)) {
+                    own.check_kept_state_use(at, *source);
+                }
             }
             Event::Sent(member, HubMessage::Handover { source, to, step, .. }) => match step {
                 HandoverStep::Commit => drop(own.committed_standbys.insert(*source, (member.clone(), *to))),

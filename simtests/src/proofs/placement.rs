@@ -95,7 +95,9 @@ impl NodeState {
 
     /// CLAIMS: behind a stream's listing, a mark follows the rows of all instances that began before its view.
     fn sent(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage, batch: &Batch) {
-        batch.rows.iter().for_each(|row| _ = self.unclaimed.insert(row.sequence, u64::MAX));
+        for row in batch.rows.iter() {
+            self.unclaimed.insert(row.sequence, u64::MAX);
+        }
         let HubMessage::Batch { epoch, number, .. } = *body else { return };
         let (sent, is_listed, marked) = self.streams.entry((to.clone(), epoch)).or_default();
         if number != *sent {

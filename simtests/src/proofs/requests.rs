@@ -92,9 +92,13 @@ impl Checks {
             let mut note =
                 |id: Option<&ChildId>| _ = received.entry((at.node.id, id.cloned())).or_insert(at.record.tick);
             if *is_stop {
-                batch.stops.iter().for_each(|stop| note(Some(&stop.id)));
+                for stop in batch.stops.iter() {
+                    note(Some(&stop.id));
+                }
             } else if batch.snapshot == Snapshot::Not {
-                batch.starts.iter().for_each(|start| note(Some(&start.spec.id)));
+                for start in batch.starts.iter() {
+                    note(Some(&start.spec.id));
+                }
             } else {
                 note(None);
             }
@@ -111,7 +115,9 @@ impl Sender {
     fn sent(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
         match *body {
             HubMessage::Batch { epoch, number, .. } => {
-                self.peer(at, to).into_iter().for_each(|peer| peer.sent = peer.sent.max((epoch, number + 1)));
+                for peer in self.peer(at, to) {
+                    peer.sent = peer.sent.max((epoch, number + 1));
+                }
             }
             HubMessage::BatchAck { told: sender_position, .. } => {
                 let sent = self.peer(at, to).map(|peer| peer.sent).unwrap_or_default();

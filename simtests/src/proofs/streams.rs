@@ -66,7 +66,9 @@ impl Checks {
                 }
             }
             Event::Received(_, HubMessage::Rumor { origin, batch, .. }) => {
-                self.inbound(at, origin).into_iter().for_each(|inbound| _ = inbound.rumors.insert(batch.log));
+                for inbound in self.inbound(at, origin) {
+                    inbound.rumors.insert(batch.log);
+                }
             }
             Event::Sent(to, &HubMessage::BatchAck { epoch, number, .. }) => self.check_ack_order(at, to, epoch, number),
             Event::Sent(_, HubMessage::Batch { batch, .. }) if batch.prompt != Prompt::All => {
@@ -97,14 +99,15 @@ impl Checks {
             }
             // The node has dropped the member itself, and with the member its stream.
             Event::Sent(to, HubMessage::Hello(hello)) if hello.told == (0, 0) => {
-                streams.get_mut(to).into_iter().for_each(|out| out.answered_stream_epoch = out.stream_epoch);
+                for out in streams.get_mut(to) {
+                    out.answered_stream_epoch = out.stream_epoch;
+                }
             }
             Event::Other(Seen::View { view, .. }) => {
                 let is_dropped = |member: &Member| !view.contains(member) && at.node.view_before().contains(member);
-                streams
-                    .iter_mut()
-                    .filter(|(to, _)| is_dropped(to))
-                    .for_each(|(_, out)| out.answered_stream_epoch = out.stream_epoch);
+                for (_, out) in streams.iter_mut().filter(|(to, _)| is_dropped(to)) {
+                    out.answered_stream_epoch = out.stream_epoch;
+                }
             }
             Event::Received(from, body) => {
                 let Some(out) = streams.get_mut(from) else { return };

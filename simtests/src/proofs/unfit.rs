@@ -41,7 +41,9 @@ impl Checks {
             }
             Event::Sent(to, HubMessage::Batch { epoch, number, batch }) => {
                 for report in &batch.unreadable {
-                    reports.get_mut(&report.id).into_iter().for_each(|(_, sent)| _ = sent.insert(to.clone(), *epoch));
+                    for (_, sent) in reports.get_mut(&report.id) {
+                        sent.insert(to.clone(), *epoch);
+                    }
                 }
                 let next = streams.entry(to.clone()).or_default();
                 if (*epoch, *number) != (*epoch, 0).max(*next) {

@@ -57,7 +57,9 @@ impl Run {
             return Some(());
         }
         self.advance_until(MAX_ONGOING_FAULT, |run| !survivors.iter().any(|host| run.world.is_leaving(*host)))?;
-        survivors.iter().for_each(|host| self.world.boot(*host, false));
+        for host in survivors.iter() {
+            self.world.boot(*host, false);
+        }
         if survivors.iter().any(|host| self.world.needs_restart(*host)) && self.world.insider.is_none() {
             self.quiet_phase();
             self.ok_so_far()?;

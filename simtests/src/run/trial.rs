@@ -199,7 +199,9 @@ impl Run {
     fn shut_down(&mut self, survivors: &[HostId], random: &mut Random) -> bool {
         self.world.count("trial_shutdown");
         let cordoned: Vec<_> = survivors.iter().copied().filter(|_| random.chance(250_000)).collect();
-        cordoned.iter().for_each(|host| self.world.steer(*host, Steer::Cordon));
+        for host in cordoned.iter() {
+            self.world.steer(*host, Steer::Cordon);
+        }
         let mut order = survivors.to_vec();
         random.shuffle(&mut order);
         let gap = random.log_between(1, 10_000);

@@ -19,7 +19,9 @@ impl Run {
         self.wait_until_idle(survivors);
         self.world.notify_oracles(&Seen::Healed { survivors });
         let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
-        (0..CHILDREN).for_each(|_| self.check_requests(survivors, &mut random));
+        for _ in 0..CHILDREN {
+            self.check_requests(survivors, &mut random);
+        }
         self.move_some(survivors, &mut random);
     }
 }

@@ -84,7 +84,9 @@ impl Run {
     fn offer_shards(&mut self, survivors: &[HostId], hosts: &[HostId], labels: &Labels) {
         if !self.is_over() {
             self.world.notify_oracles(&Seen::Healed { survivors });
-            hosts.iter().for_each(|host| self.world.steer(*host, Steer::Labels(labels.clone())));
+            for host in hosts.iter() {
+                self.world.steer(*host, Steer::Labels(labels.clone()));
+            }
             self.agree(survivors);
         }
     }

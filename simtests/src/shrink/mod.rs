@@ -275,7 +275,9 @@ impl Shrinker {
             named.len(),
             |piece| Some(named[piece]) == host,
             |run, out| {
-                out.iter().for_each(|piece| pieces::without_host(run, named[*piece]));
+                for piece in out.iter() {
+                    pieces::without_host(run, named[*piece]);
+                }
             },
         );
     }

@@ -106,7 +106,9 @@ pub(super) fn without_host(run: &mut Decisions, host: HostId) {
     for decision in &mut run.decisions {
         match &mut decision.act {
             Act::Heal { core: survivors, crashed, silenced } => {
-                [survivors, crashed, silenced].into_iter().for_each(|hosts| hosts.retain(|other| *other != host));
+                for hosts in [survivors, crashed, silenced] {
+                    hosts.retain(|other| *other != host);
+                }
             }
             Act::RollOut { order, .. } => order.retain(|other| *other != host),
             _ => {}

@@ -189,7 +189,9 @@ impl Shrinker {
             for shorter in [0, 1_000, wait / 10 / 1_000 * 1_000, wait / 2 / 1_000 * 1_000] {
                 let sooner = |run: &mut Decisions| {
                     let by = wait - shorter;
-                    run.decisions[at..].iter_mut().for_each(|decision| decision.at -= by);
+                    for decision in run.decisions[at..].iter_mut() {
+                        decision.at -= by;
+                    }
                     end_sooner(run, by);
                 };
                 if shorter < wait && self.change(sooner) {

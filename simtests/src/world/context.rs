@@ -63,6 +63,8 @@ impl Context<'_> {
 
     /// Lets a waiting fault strike the host now.
     pub(super) fn offer(&mut self, host: HostId, moment: Moment) {
-        self.moments.iter_mut().for_each(|moments| moments.push((host, moment)));
+        for moments in self.moments.iter_mut() {
+            moments.push((host, moment));
+        }
     }
 }

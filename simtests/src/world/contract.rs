@@ -171,7 +171,9 @@ impl World {
                 if let Some((later, _)) = self.config.reconfigured.as_deref() {
                     // A saved vote holds only under its own rule.
                     self.contract_state.voters.retain(|_, rule| *rule == later.partition);
-                    self.running_hosts().into_iter().for_each(|host| self.forget_unsaved_votes(host));
+                    for host in self.running_hosts() {
+                        self.forget_unsaved_votes(host);
+                    }
                 }
             }
             Act::Disconnect { .. } => self.observer.history.checker.link_broke(),
@@ -240,7 +242,9 @@ impl World {
         if self.contract_state.is_whole {
             return;
         }
-        (0..self.hosts.len()).for_each(|host| self.note_loner(host));
+        for host in 0..self.hosts.len() {
+            self.note_loner(host);
+        }
         let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].incarnation > 0).collect();
         let Some(first) = booted.first().and_then(|host| self.hub(*host)) else { return };
         let with_metadata = self.share_metadata(&booted);

@@ -17,7 +17,9 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.child_faults = ChildFaults::default();
     world.net_faults =
         NetFaults { jitter: world.net_faults.jitter, uses_codec: world.net_faults.uses_codec, ..NetFaults::default() };
-    world.detours.lose_all().into_iter().for_each(|number| world.record_lost(number, "it went astray"));
+    for number in world.detours.lose_all() {
+        world.record_lost(number, "it went astray");
+    }
     let hosts = world.hosts.len();
     let encoding = world.common_encoding();
     for host in 0..hosts {
@@ -35,7 +37,9 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     }
     // The final checks need a single set of settings, so crash the hosts outside the core.
     if world.settings_differ() {
-        (0..hosts).filter(|host| !survivors.contains(host)).for_each(|host| world.crash(host, false));
+        for host in (0..hosts).filter(|host| !survivors.contains(host)) {
+            world.crash(host, false);
+        }
     }
     world.net.end_slowdowns();
     for from in 0..hosts {
@@ -47,7 +51,9 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
             }
         }
     }
-    world.net.flooded().into_iter().for_each(|id| world.end_flood(id));
+    for id in world.net.flooded() {
+        world.end_flood(id);
+    }
     world.resume_work(survivors);
 }
 
@@ -57,7 +63,9 @@ impl World {
         if !self.has_lasting_steering {
             self.undo_steering(survivors);
         }
-        survivors.iter().for_each(|host| self.start_second_hub_children(*host));
+        for host in survivors.iter() {
+            self.start_second_hub_children(*host);
+        }
         self.notify_oracles(&Seen::Healed { survivors });
     }
 }

@@ -86,7 +86,9 @@ impl World {
             Outcome::Handled { operation, reply } => {
                 self.notify_oracles(&Seen::Applied { host, sequence, operation });
                 self.check_room(host, sequence);
-                reply.into_iter().for_each(|event| self.send_child_event(host, sequence, event));
+                for event in reply {
+                    self.send_child_event(host, sequence, event);
+                }
                 self.begin_next_message(host, sequence);
             }
             Outcome::Frozen { id, attempt, state, refuses, queued } => {

@@ -104,7 +104,11 @@ impl World {
                 }
                 self.note_read(id, frame.len());
             }
-            SocketEvent::Refused => link.into_iter().for_each(|link| driver.links.refused(link)),
+            SocketEvent::Refused => {
+                for link in link {
+                    driver.links.refused(link);
+                }
+            }
             SocketEvent::Closed => {
                 // After a reset, only the process still knows the socket.
                 if let Some((link, _)) = driver.sockets.iter().find(|(_, socket)| **socket == id) {

@@ -323,7 +323,9 @@ impl World {
             _ if leaves => self.note_act(&Act::Leave { host, deadline: u64::MAX, hub_only: false }),
             Request::ResetClusterSize { size, .. } => self.note_act(&Act::ResetSize { host, size: *size }),
             Request::Steer { act: Steer::Forget { node }, .. } => {
-                self.host_named(node).into_iter().for_each(|gone| self.note_act(&Act::Forget { host, gone }));
+                for gone in self.host_named(node) {
+                    self.note_act(&Act::Forget { host, gone });
+                }
             }
             _ => {}
         }

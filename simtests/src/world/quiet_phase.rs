@@ -20,7 +20,9 @@ impl World {
     pub(crate) fn begin_quiet_phase(&mut self) {
         self.count("quiet_phase");
         self.dice.is_quiet = true;
-        self.hosts.iter_mut().for_each(|host| host.service_time = 0);
+        for host in self.hosts.iter_mut() {
+            host.service_time = 0;
+        }
         self.net.end_slowdowns();
         self.operator.interrupt();
     }

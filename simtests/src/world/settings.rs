@@ -118,7 +118,9 @@ impl World {
         if self.settings.initial_bounds.is_none() {
             self.settings.initial_bounds = Some(self.config.bounds);
             self.settings.covered_digests.insert(digest(&self.config.hub));
-            self.running_hosts().into_iter().for_each(|host| self.observe_settings(host, true));
+            for host in self.running_hosts() {
+                self.observe_settings(host, true);
+            }
         }
     }
 

@@ -62,7 +62,9 @@ impl World {
         if !is_periodic || node.next_timeout().is_some_and(|at| at <= now) {
             node.step(now, input, effects);
         }
-        effects.iter().for_each(|effect| shortcuts.update_routes(node, hub, effect));
+        for effect in effects.iter() {
+            shortcuts.update_routes(node, hub, effect);
+        }
         shortcuts.lend(node, hub, now, effects);
         if recalled > 0 {
             self.count("shortcut_recalled");

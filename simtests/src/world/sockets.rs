@@ -78,19 +78,27 @@ impl World {
 
     pub(super) fn close(&mut self, id: SocketId, state: SocketState, is_abrupt: bool) {
         let lost = self.net.close(context!(self), id, state, is_abrupt);
-        lost.into_iter().for_each(|(number, why)| self.record_lost(number, why));
+        for (number, why) in lost {
+            self.record_lost(number, why);
+        }
     }
 
     /// Closes the sockets of a process that ends.
     pub(super) fn close_all(&mut self, host: HostId, state: SocketState, is_abrupt: bool) {
-        self.net.live_sockets(host).into_iter().for_each(|id| self.close(id, state, is_abrupt));
+        for id in self.net.live_sockets(host) {
+            self.close(id, state, is_abrupt);
+        }
     }
 
     /// Breaks a connection at both ends at once.
     fn reset(&mut self, id: SocketId) {
         let (ends, lost) = self.net.reset(id);
-        lost.into_iter().for_each(|(number, why)| self.record_lost(number, why));
-        ends.into_iter().for_each(|(host, id)| self.arrive(host, Arrival::Socket(id, SocketEvent::Closed)));
+        for (number, why) in lost {
+            self.record_lost(number, why);
+        }
+        for (host, id) in ends {
+            self.arrive(host, Arrival::Socket(id, SocketEvent::Closed));
+        }
     }
 
     /// Breaks the link between two hosts. Returns whether they had one.

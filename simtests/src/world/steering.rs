@@ -19,7 +19,9 @@ impl World {
     /// Undoes all drains, cordons, weights and pauses on these hosts, so that the strategy alone places children.
     pub(crate) fn undo_steering(&mut self, hosts: &[HostId]) {
         for host in hosts {
-            [Steer::Undrain, Steer::Uncordon, Steer::Weight(1)].into_iter().for_each(|act| self.steer(*host, act));
+            for act in [Steer::Undrain, Steer::Uncordon, Steer::Weight(1)] {
+                self.steer(*host, act);
+            }
         }
         if let Some(host) = hosts.first() {
             // A pause applies to the whole hub, so one resume is enough.
@@ -31,7 +33,9 @@ impl World {
     pub(crate) fn reconfigure(&mut self) {
         let Some(later) = self.config.reconfigured.take() else { return };
         self.count("reconfigured");
-        self.running_hosts().into_iter().for_each(|host| self.crash(host, false));
+        for host in self.running_hosts() {
+            self.crash(host, false);
+        }
         (self.config.hub, self.config.bounds) = *later;
         self.observer.truth.bounds = self.config.bounds;
         self.observer.truth.settings_generation += 1;

@@ -25,7 +25,9 @@ fn per_mille(now: u64, before: u64, children: usize) -> u64 {
 #[ignore = "long"]
 fn f1_f2_f3_large_registries_converge_cheaply() {
     let mut c = Cluster::unbooted(4, |_| {});
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     let children = names("c", MANY);
     let inputs = c.inputs();
@@ -91,7 +93,9 @@ fn f7_start_work_grows_linearly() {
 #[ignore = "long"]
 fn a_step_never_goes_through_all_children() {
     let mut c = Cluster::unbooted(4, |hub| hub.slice = Some(16));
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     let children = names("c", 3_000);
     assert_eq!(c.start("n1", &children).status, Status::Ok);
@@ -115,7 +119,9 @@ fn a_step_never_goes_through_all_children() {
 #[ignore = "long"]
 fn large_requests_run_in_bounded_steps() {
     let mut c = Cluster::unbooted(5, |hub| hub.slice = Some(8));
-    ["n1", "n2", "n3", "n5"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3", "n5"].iter() {
+        c.boot(node);
+    }
     c.settle();
     c.children_start_slowly(true);
     let done = |c: &mut Cluster, request| match c.answer("n1", request) {

@@ -80,7 +80,9 @@ fn failed_children_are_restarted() {
     c.start("n1", &children);
     c.settle();
     let before = c.placed();
-    children.iter().for_each(|child| c.fail_child(child));
+    for child in children.iter() {
+        c.fail_child(child);
+    }
     c.run_for_secs(1);
     c.settle();
     let after = c.placed();
@@ -197,7 +199,9 @@ fn each_child_runs_once() {
 #[ignore = "long"]
 fn nodes_come_and_go() {
     let mut c = Cluster::unbooted(12, |_| {});
-    (1..=6).for_each(|node| c.boot(&format!("n{node}")));
+    for node in 1..=6 {
+        c.boot(&format!("n{node}"));
+    }
     c.settle();
     c.start("n1", &names("c", 120));
     for node in 7..=12 {
@@ -243,7 +247,9 @@ fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
 #[ignore = "long"]
 fn i10_each_membership_change_reports_redistribution() {
     let mut c = Cluster::unbooted(12, |hub| hub.partition = Partition::Divergence);
-    (1..=6).for_each(|node| c.boot(&format!("n{node}")));
+    for node in 1..=6 {
+        c.boot(&format!("n{node}"));
+    }
     c.settle();
     c.start("n1", &names("c", 120));
     let assert_never_locked = |c: &Cluster| {
@@ -415,7 +421,9 @@ fn repeated_call_is_handled_once_after_reconnect() {
 #[ignore = "long"]
 fn join_moves_only_the_joiners_share() {
     let mut c = Cluster::unbooted(4, |_| {});
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     c.start("n1", &names("c", 1_000));
     c.settle();

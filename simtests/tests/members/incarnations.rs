@@ -226,7 +226,9 @@ fn partly_forgotten_node_rejoins() {
         let mut c = compacting_cluster(nodes);
         c.start("n2", &["a", "b", "c", "d", "e", "f"]);
         let rest: Vec<String> = c.up().into_iter().skip(1).collect();
-        rest.iter().for_each(|node| c.cut("n1", node));
+        for node in rest.iter() {
+            c.cut("n1", node);
+        }
         c.run_for_secs(20);
         c.stop("n2", &["a"]);
         c.declare("n3", &["there"]);
@@ -260,7 +262,9 @@ fn assert_runs_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
 #[test]
 fn newcomer_ignores_a_forgotten_node() {
     let mut c = Cluster::unbooted(4, |_| {});
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     c.start("n1", &["a", "b", "c", "d", "e", "f"]);
     c.partition(&[&["n1", "n2"], &["n3"]]);

@@ -37,8 +37,12 @@ fn scaling_down_during_a_roll_leaves_a_margin() {
 #[test]
 fn disks_remember_a_leaver() {
     let mut c = scaled_down(true);
-    ["n1", "n2"].into_iter().for_each(|node| c.crash(node));
-    ["n1", "n2", "n3"].into_iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2"] {
+        c.crash(node);
+    }
+    for node in ["n1", "n2", "n3"] {
+        c.boot(node);
+    }
     assert_margin_of_one(&mut c);
 }
 
@@ -46,7 +50,9 @@ fn disks_remember_a_leaver() {
 #[test]
 fn members_pass_a_leaver_on() {
     let mut c = Cluster::unbooted(6, |hub| hub.set("partition", "majority:5").unwrap());
-    ["n1", "n2", "n3", "n4", "n5"].into_iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3", "n4", "n5"] {
+        c.boot(node);
+    }
     c.settle();
     c.leave("n5");
     c.roll_out(&["n4", "n3", "n2", "n1"], None);

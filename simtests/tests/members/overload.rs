@@ -34,7 +34,9 @@ fn assert_no_drops(c: &Cluster, ill: &[&str]) {
 fn overloaded_nodes_get_no_healthy_node_dropped() {
     let mut c = cluster(NODES);
     let ill = ["n2", "n3"];
-    ill.iter().for_each(|node| c.slow(node, Duration::from_millis(100)));
+    for node in ill.iter() {
+        c.slow(node, Duration::from_millis(100));
+    }
     c.run_for_secs(20);
     assert_no_drops(&c, &ill);
 }
@@ -43,7 +45,9 @@ fn overloaded_nodes_get_no_healthy_node_dropped() {
 #[test]
 fn node_that_receives_nothing_gets_no_healthy_node_dropped() {
     let mut c = cluster(NODES);
-    (2..=NODES).for_each(|node| c.cut_one_way(&format!("n{node}"), "n1"));
+    for node in 2..=NODES {
+        c.cut_one_way(&format!("n{node}"), "n1");
+    }
     c.run_for_secs(15);
     assert_no_drops(&c, &["n1"]);
 }
@@ -52,8 +56,12 @@ fn node_that_receives_nothing_gets_no_healthy_node_dropped() {
 #[test]
 fn sudden_growth_on_slow_hosts_drops_no_node() {
     let mut c = cluster(3);
-    (1..=NODES).for_each(|node| c.slow(&format!("n{node}"), Duration::from_millis(5)));
-    (4..=NODES).for_each(|node| c.boot(&format!("n{node}")));
+    for node in 1..=NODES {
+        c.slow(&format!("n{node}"), Duration::from_millis(5));
+    }
+    for node in 4..=NODES {
+        c.boot(&format!("n{node}"));
+    }
     c.run_for_secs(30);
     assert_no_drops(&c, &[]);
     c.assert_converged();
@@ -64,10 +72,14 @@ fn sudden_growth_on_slow_hosts_drops_no_node() {
 fn storm_ends_with_the_overload() {
     let mut c = cluster(NODES);
     let calm = c.frames_at_rest();
-    c.up().iter().for_each(|node| c.slow(node, Duration::from_millis(100)));
+    for node in c.up().iter() {
+        c.slow(node, Duration::from_millis(100));
+    }
     c.crash("n2");
     c.run_for_secs(40);
-    c.up().iter().for_each(|node| c.slow(node, Duration::ZERO));
+    for node in c.up().iter() {
+        c.slow(node, Duration::ZERO);
+    }
     c.settle();
     let after = c.frames_at_rest();
     assert!(after <= 2 * calm, "{calm} frames before, {after} after");

@@ -12,13 +12,19 @@ fn saved() -> Cluster {
     c.start("n1", &["a", "b", "c", "d", "e", "f"]);
     assert_eq!(c.stop("n2", &["f"]).status, Status::Ok);
     c.settle();
-    NODES.iter().for_each(|node| c.save(node));
+    for node in NODES.iter() {
+        c.save(node);
+    }
     c
 }
 
 fn all_come_back(c: &mut Cluster) {
-    NODES.iter().for_each(|node| c.crash(node));
-    NODES.iter().for_each(|node| c.boot(node));
+    for node in NODES.iter() {
+        c.crash(node);
+    }
+    for node in NODES.iter() {
+        c.boot(node);
+    }
     c.settle();
 }
 
@@ -101,7 +107,9 @@ fn disk_of_compacted_incarnation_is_harmless() {
 #[test]
 fn a_lone_node_waits_for_the_others() {
     let mut c = saved();
-    NODES.iter().for_each(|node| c.crash(node));
+    for node in NODES.iter() {
+        c.crash(node);
+    }
     c.boot("n1");
     c.run_for_secs(8);
     assert_eq!((c.declared("n1"), c.placed().len()), (5, 0), "it is within the grace");

@@ -25,7 +25,9 @@ fn survives(nodes: usize, arrange: impl Fn(&mut Cluster), setting: Option<u8>) {
 
 #[test]
 fn rolling_restart_loses_no_child() {
-    (2..=5).for_each(|nodes| survives(nodes, |_| {}, None));
+    for nodes in 2..=5 {
+        survives(nodes, |_| {}, None);
+    }
 }
 
 /// The usual setup: the first node has no address to join, and the others join the first. The `process-hub` program
@@ -36,13 +38,19 @@ fn restart_of_seedless_node_loses_nothing() {
     let first_only = |c: &mut Cluster| {
         let up = c.up();
         c.joins("n1", &["n1"]);
-        up.iter().skip(1).for_each(|node| c.joins(node, &["n1"]));
+        for node in up.iter().skip(1) {
+            c.joins(node, &["n1"]);
+        }
     };
-    (2..=5).for_each(|nodes| survives(nodes, first_only, None));
+    for nodes in 2..=5 {
+        survives(nodes, first_only, None);
+    }
 }
 
 /// The rolling restart changes a setting, so for a while some nodes have the old value and some the new one.
 #[test]
 fn local_settings_roll_out_without_loss() {
-    (0..5).for_each(|setting| survives(3, |_| {}, Some(setting)));
+    for setting in 0..5 {
+        survives(3, |_| {}, Some(setting));
+    }
 }

@@ -68,8 +68,12 @@ fn slow_members_drop_no_survivor_of_several_crashes() {
     c.run_for_secs(2);
     let nodes = c.up();
     let (survivors, victims) = nodes.split_at(NODES - 4);
-    nodes.iter().for_each(|node| c.slow(node, Duration::from_millis(16)));
-    victims.iter().for_each(|node| c.crash(node));
+    for node in nodes.iter() {
+        c.slow(node, Duration::from_millis(16));
+    }
+    for node in victims.iter() {
+        c.crash(node);
+    }
     c.run_for_secs(60);
     for node in survivors {
         assert_eq!(c.hooks(node).filter(|hook| hook.kind() == HookKind::PreNodeLeave).count(), victims.len(), "{node}");

@@ -178,7 +178,9 @@ impl Hash for State {
         for (ends, letters) in &self.wires {
             ends.hash(hasher);
             letters.len().hash(hasher);
-            letters.iter().for_each(|letter| letter.fingerprint.hash(hasher));
+            for letter in letters.iter() {
+                letter.fingerprint.hash(hasher);
+            }
         }
         (self.asked, &self.answers, &self.agenda, &self.broken).hash(hasher);
     }

@@ -178,7 +178,11 @@ proptest! {
                 }
                 Act::Part(side) => {
                     let (one, other): (Vec<_>, Vec<_>) = (0..NODES).partition(|at| side & (1 << at) != 0);
-                    one.iter().for_each(|one| other.iter().for_each(|other| c.cut(&node(*one), &node(*other))));
+                    for one in one.iter() {
+                        for other in other.iter() {
+                            c.cut(&node(*one), &node(*other));
+                        }
+                    }
                     c.run_for_secs(15);
                 }
                 Act::Wait => {

@@ -71,7 +71,9 @@ fn i14_copies_spread_when_nodes_come() {
     let children = names("c", 200);
     let started = c.start("n1", &children);
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 1), "there is one node");
-    (2..=6).for_each(|node| c.boot(&format!("n{node}")));
+    for node in 2..=6 {
+        c.boot(&format!("n{node}"));
+    }
     c.settle();
     for (child, nodes) in nodes_of(&c) {
         assert_eq!(nodes, owners_of(&c, &child));
@@ -169,7 +171,9 @@ fn hosting_node_reports_role_changes() {
 #[test]
 fn the_active_copy_stays_where_it_is() {
     let mut c = Cluster::unbooted(4, copies(Factor::Copies(2), Model::ActivePassive));
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     let children = names("c", 100);
     c.start("n1", &children);
@@ -220,7 +224,9 @@ fn a_failed_copy_comes_back() {
     let children = names("c", 30);
     c.start("n1", &children);
     c.settle();
-    children.iter().for_each(|child| c.fail_child(child));
+    for child in children.iter() {
+        c.fail_child(child);
+    }
     c.run_for_secs(1);
     c.settle();
     for child in &children {
@@ -263,10 +269,14 @@ fn failed_copies_are_reported_separately() {
     c.settle();
     assert_eq!(nodes_of(&c)["c"].len(), 3, "it was tried again");
 
-    ["n1", "n2", "n3"].iter().for_each(|node| c.starts_fail_on(node, true));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.starts_fail_on(node, true);
+    }
     let started = c.start("n1", &["d"]);
     assert_eq!((started.started.len(), started.errors.len()), (0, 3), "{started:?}");
-    ["n1", "n2", "n3"].iter().for_each(|node| c.starts_fail_on(node, false));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.starts_fail_on(node, false);
+    }
     c.settle();
     assert!(c.lookup("n3", "d").is_none());
     c.assert_converged();

@@ -27,7 +27,9 @@ fn rest(c: &mut Cluster, node: &str) -> usize {
 #[test]
 fn shards_stay_even_as_nodes_come_and_go() {
     let mut c = Cluster::new(8);
-    c.up().iter().for_each(|node| host_shards(&mut c, node));
+    for node in c.up().iter() {
+        host_shards(&mut c, node);
+    }
     c.settle();
     let shards = (0..256).map(|number| c.spec(&format!("cart.shard.{number}")).requires([LABEL])).collect();
     c.start_specs("n1", shards, StartOptions::default()).expect("they are started");

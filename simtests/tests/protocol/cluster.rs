@@ -148,7 +148,9 @@ impl Cluster {
     pub(crate) fn crash(&mut self, at: usize) {
         self.nodes[at] = Node { lease: self.nodes[at].lease, ..Node::down(at) };
         self.truth.forget(at);
-        (0..NODES).for_each(|from| self.wires[from][at].clear());
+        for from in 0..NODES {
+            self.wires[from][at].clear();
+        }
     }
 
     pub(crate) fn boot(&mut self, hub: &Hub, at: usize) {

@@ -69,7 +69,9 @@ impl Decision<'_> {
         self.end(&self.misplaced(Phase::Waiting));
         match (&serving[..], self.targets.first()) {
             ([_, _, ..], _) => {
-                serving[1..].iter().for_each(|(node, _)| self.grant(*node, Act::Yield));
+                for (node, _) in serving[1..].iter() {
+                    self.grant(*node, Act::Yield);
+                }
                 self.end(&standbys);
             }
             _ if !self.acts.is_empty() => {}
@@ -140,11 +142,15 @@ impl Decision<'_> {
     /// Orders `act`, which starts a copy, on the first `count` target nodes that report no instance.
     fn fill(&mut self, count: usize, act: Act) {
         let free: Vec<usize> = self.targets.iter().copied().filter(|node| self.claim(*node).is_none()).collect();
-        free.into_iter().take(count).for_each(|node| self.grant(node, act));
+        for node in free.into_iter().take(count) {
+            self.grant(node, act);
+        }
     }
 
     fn end(&mut self, claims: &[(usize, Claim)]) {
-        claims.iter().for_each(|(node, _)| self.grant(*node, Act::End));
+        for (node, _) in claims.iter() {
+            self.grant(*node, Act::End);
+        }
     }
 
     /// Adds an act, unless the member already has one in this decision.

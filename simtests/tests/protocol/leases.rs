@@ -96,7 +96,9 @@ impl Node {
         self.lease.round.confirms = false;
         self.continuity = [false; CHILDREN];
         self.own_mut().term += 1;
-        (0..CHILDREN).for_each(|child| self.unclaim(child));
+        for child in 0..CHILDREN {
+            self.unclaim(child);
+        }
     }
 
     /// **H4**, with leases: flags the children of a lost member as `unseen`. Its instances may serve until its lease

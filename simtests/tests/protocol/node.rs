@@ -211,7 +211,9 @@ impl Node {
             self.begin_streams(hub, begins);
             self.mark(hub, now);
             self.complete_view(hub);
-            (0..hub.children).for_each(|child| self.reconcile(hub, child, &mut effects));
+            for child in 0..hub.children {
+                self.reconcile(hub, child, &mut effects);
+            }
         }
         self.send_changes(begins, &before, &mut effects);
         effects
@@ -329,7 +331,9 @@ impl Node {
     }
 
     fn merge(&mut self, hub: &Hub, declared: &[Starts; CHILDREN]) {
-        self.declared.iter_mut().zip(declared).for_each(|(mine, theirs)| mine.merge(hub, theirs));
+        for (mine, theirs) in self.declared.iter_mut().zip(declared) {
+            mine.merge(hub, theirs);
+        }
     }
 
     fn lose(&mut self, hub: &Hub, node: usize) {
@@ -349,7 +353,9 @@ impl Node {
     /// changes of the declared set, this node's updated report, then grants and acknowledgements.
     fn send_changes(&mut self, begins: Nodes, before: &Report, effects: &mut Vec<Effect>) {
         if begins.len() > 0 {
-            self.instances.iter_mut().for_each(|instance| instance.published = None);
+            for instance in self.instances.iter_mut() {
+                instance.published = None;
+            }
         }
         let report = self.published();
         for to in 0..NODES {

@@ -89,8 +89,12 @@ impl<'a> RealCluster<'a> {
             budget: Budget::default(),
             seen: vec![],
         };
-        (0..NODES).for_each(|at| real.input(at, HubInput::Tick));
-        pairs().for_each(|(at, other)| real.input(at, HubInput::MemberUp(member(other))));
+        for at in 0..NODES {
+            real.input(at, HubInput::Tick);
+        }
+        for (at, other) in pairs() {
+            real.input(at, HubInput::MemberUp(member(other)));
+        }
         real.run(0);
         if let Some(start) = scenario.runs {
             real.ask(0, u64::MAX, Ask::Start { at: 0, child: 0, start });
@@ -186,7 +190,9 @@ impl<'a> RealCluster<'a> {
             Action::Crash(at) => {
                 self.budget.crashes -= 1;
                 self.hubs[at] = None;
-                self.wires[at].iter_mut().for_each(|wire| wire.push_back(HubInput::MemberDown(member(at))));
+                for wire in self.wires[at].iter_mut() {
+                    wire.push_back(HubInput::MemberDown(member(at)));
+                }
             }
             Action::Suspect(at, of) => {
                 self.budget.suspicions -= 1;
@@ -251,7 +257,9 @@ impl<'a> RealCluster<'a> {
                 Output::Effect(_, Some(due)) => answers.extend(Instances::answer(due, Ok("state".into()))),
             }
         });
-        answers.into_iter().for_each(|(_, sequence, event)| self.input(at, HubInput::Child { sequence, event }));
+        for (_, sequence, event) in answers {
+            self.input(at, HubInput::Child { sequence, event });
+        }
     }
 }
 

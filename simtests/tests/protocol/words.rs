@@ -62,7 +62,9 @@ impl Nodes {
 impl FromIterator<usize> for Nodes {
     fn from_iter<T: IntoIterator<Item = usize>>(nodes: T) -> Self {
         let mut all = Self::default();
-        nodes.into_iter().for_each(|node| all.add(node));
+        for node in nodes {
+            all.add(node);
+        }
         all
     }
 }

@@ -23,7 +23,9 @@ fn names(count: usize) -> Vec<String> {
 #[test]
 fn rejected_node_does_not_delay_stops() {
     let mut c = Cluster::unbooted(4, fixed(2));
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     c.start("n1", &names(12));
     c.boot("n4");
@@ -51,12 +53,16 @@ fn newcomers_form_no_second_quorum() {
             c.crash(node);
         }
         c.heal();
-        ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+        for node in ["n1", "n2", "n3"].iter() {
+            c.boot(node);
+        }
         c.settle();
         c.start("n1", &names(12));
         c.partition(&[&["n1", "n2"], &["n3", "n4", "n5"]]);
         c.run_for_secs(wait);
-        ["n4", "n5"].iter().for_each(|node| c.boot(node));
+        for node in ["n4", "n5"].iter() {
+            c.boot(node);
+        }
         c.run_for_secs(60);
         let instances: usize = c.placed().values().map(Vec::len).sum();
         assert_eq!(instances, 12, "newcomers after {wait} s");
@@ -143,16 +149,22 @@ fn last_place_admits_only_one_newcomer() {
     for (millis, alone) in spans.into_iter().flat_map(|millis| [(millis, false), (millis, true)]) {
         let mut c = Cluster::unbooted(6, fixed(3));
         use_up_first_start(&mut c, &["n5", "n6"]);
-        ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
+        for node in ["n1", "n2", "n3", "n4"].iter() {
+            c.boot(node);
+        }
         c.settle();
         // Two members meet n5 first and two meet n6. They reach the other newcomer through relays, or not at all.
         if alone {
             c.partition(&[&["n1", "n2", "n5"], &["n3", "n4", "n6"]]);
         } else {
             let cuts = [("n1", "n5"), ("n2", "n5"), ("n3", "n6"), ("n4", "n6"), ("n5", "n6")];
-            cuts.iter().for_each(|(one, other)| c.cut(one, other));
+            for (one, other) in cuts.iter() {
+                c.cut(one, other);
+            }
         }
-        ["n5", "n6"].iter().for_each(|node| c.boot(node));
+        for node in ["n5", "n6"].iter() {
+            c.boot(node);
+        }
         c.run_for(Duration::from_millis(millis));
         c.heal();
         c.run_for_secs(60);
@@ -173,11 +185,17 @@ fn members_agree_on_the_last_newcomer() {
         let mut c = Cluster::unbooted(6, |hub| {
             hub.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
         });
-        ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
+        for node in ["n1", "n2", "n3", "n4"].iter() {
+            c.boot(node);
+        }
         c.settle();
         let cuts = [("n1", "n5"), ("n2", "n5"), ("n3", "n6"), ("n4", "n6"), ("n5", "n6")];
-        cuts.iter().for_each(|(one, other)| c.cut(one, other));
-        ["n5", "n6"].iter().for_each(|node| c.boot(node));
+        for (one, other) in cuts.iter() {
+            c.cut(one, other);
+        }
+        for node in ["n5", "n6"].iter() {
+            c.boot(node);
+        }
         c.run_for(Duration::from_millis(millis));
         c.heal();
         c.run_for_secs(60);
@@ -196,7 +214,9 @@ fn surplus_node_displaces_no_member() {
         hub.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
     });
     let all = ["n2", "n3", "n4", "n5", "n6"];
-    all.iter().for_each(|node| c.boot(node));
+    for node in all.iter() {
+        c.boot(node);
+    }
     c.settle();
     c.partition(&[&all, &["n1"]]);
     c.boot("n1");
@@ -216,7 +236,9 @@ fn early_leaver_does_not_enlarge_quorum() {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     });
     use_up_first_start(&mut c, &["n4", "n5", "n6"]);
-    ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3"].iter() {
+        c.boot(node);
+    }
     c.settle();
     c.run_for_secs(30);
     for node in ["n4", "n5", "n6"] {
@@ -236,13 +258,19 @@ fn early_leaver_does_not_enlarge_quorum() {
 fn a_newcomer_that_leaves_returns_its_promised_place() {
     let mut c = Cluster::unbooted(6, fixed(3));
     use_up_first_start(&mut c, &["n5", "n6"]);
-    ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
+    for node in ["n1", "n2", "n3", "n4"].iter() {
+        c.boot(node);
+    }
     c.settle();
-    ["n3", "n4"].iter().for_each(|node| c.crash(node));
+    for node in ["n3", "n4"].iter() {
+        c.crash(node);
+    }
     c.boot("n6");
     c.run_for_secs(20);
     c.leave("n6");
-    ["n3", "n4", "n5"].iter().for_each(|node| c.boot(node));
+    for node in ["n3", "n4", "n5"].iter() {
+        c.boot(node);
+    }
     c.run_for_secs(60);
     assert_eq!(c.view("n1"), ["n1", "n2", "n3", "n4", "n5"]);
 }
@@ -257,15 +285,23 @@ fn restarts_preserve_members_and_quorum_size() {
         hub.recovery_grace = Duration::from_secs(30);
     });
     let all = ["n1", "n2", "n3", "n4"];
-    all[..3].iter().for_each(|node| c.boot(node));
+    for node in all[..3].iter() {
+        c.boot(node);
+    }
     c.settle();
     c.start("n1", &names(12));
     c.boot("n4");
     c.run_for_secs(30);
-    all.iter().for_each(|node| c.save(node));
-    all.iter().for_each(|node| c.crash(node));
+    for node in all.iter() {
+        c.save(node);
+    }
+    for node in all.iter() {
+        c.crash(node);
+    }
     c.run_for_secs(1);
-    all.iter().for_each(|node| c.boot(node));
+    for node in all.iter() {
+        c.boot(node);
+    }
     c.run_for_secs(90);
     for node in &all[..3] {
         assert_eq!(c.view(node), all[..3]);
@@ -276,7 +312,9 @@ fn restarts_preserve_members_and_quorum_size() {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: false };
     });
     let all = ["n1", "n2", "n3", "n4", "n5"];
-    all.iter().for_each(|node| c.boot(node));
+    for node in all.iter() {
+        c.boot(node);
+    }
     c.settle();
     c.reset_size("n1", 3);
     c.settle();

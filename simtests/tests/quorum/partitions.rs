@@ -31,7 +31,9 @@ fn locked(c: &Cluster) -> usize {
 }
 
 fn boot(c: &mut Cluster, nodes: std::ops::RangeInclusive<usize>) {
-    nodes.for_each(|node| c.boot(&format!("n{node}")));
+    for node in nodes {
+        c.boot(&format!("n{node}"));
+    }
 }
 
 /// Crashes a node and waits until the others have noticed.

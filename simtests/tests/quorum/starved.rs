@@ -31,7 +31,9 @@ fn events(c: &Cluster, kind: HookKind) -> usize {
 fn take_over(mut c: Cluster, service: Duration) {
     let before = c.placed();
     let locks = events(&c, HookKind::QuorumLost);
-    ALL.iter().for_each(|node| c.slow(node, service));
+    for node in ALL.iter() {
+        c.slow(node, service);
+    }
     c.crash("n3");
     c.run_for_secs(13);
     let unfinished = c.unplaced("n1");
@@ -62,7 +64,9 @@ fn slow_takeover_of_many_children_ends_no_healthy_child() {
 fn lock_keeps_snapshots_that_wait_in_the_backlog() {
     let mut c = three(900, Some(512));
     let children: Vec<String> = c.placed().into_keys().collect();
-    children.iter().for_each(|child| assert_eq!(c.call("n1", child), Ok(1)));
+    for child in children.iter() {
+        assert_eq!(c.call("n1", child), Ok(1));
+    }
     c.slow("n1", Duration::from_millis(10));
     c.partition(&[&["n1"], &["n2"], &["n3"]]);
     c.run_for_secs(20);
@@ -70,5 +74,7 @@ fn lock_keeps_snapshots_that_wait_in_the_backlog() {
     c.heal();
     c.settle();
     assert_eq!(events(&c, HookKind::MigrationFailed), 0);
-    children.iter().for_each(|child| assert_eq!(c.call("n1", child), Ok(2), "{child}"));
+    for child in children.iter() {
+        assert_eq!(c.call("n1", child), Ok(2), "{child}");
+    }
 }

@@ -53,7 +53,9 @@ fn moved_children_do_not_move_back() {
 #[test]
 fn comparisons_do_not_prolong_a_join() {
     let mut c = Cluster::unbooted(8, |hub| hub.set("partition", "majority:3").unwrap());
-    (1..8).for_each(|at| c.boot(&format!("n{at}")));
+    for at in 1..8 {
+        c.boot(&format!("n{at}"));
+    }
     c.settle();
     c.start("n2", &(0..300).map(|at| format!("c{at}")).collect::<Vec<_>>());
     c.boot("n8");

@@ -78,7 +78,9 @@ fn passing_run_omits_minimal_causes() {
 #[test]
 fn passing_run_has_no_counterpart() {
     let mut decisions = two_sides_serve(&["c0"], 1);
-    decisions.setup.clocks.iter_mut().for_each(|clock| clock.ppm = 0);
+    for clock in decisions.setup.clocks.iter_mut() {
+        clock.ppm = 0;
+    }
     assert_eq!(beside(&decisions, &history(&decisions), 1_000).unwrap(), None);
 }
 

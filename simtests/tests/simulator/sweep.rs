@@ -20,7 +20,9 @@ fn no_seed_fails() {
     let summary = sweep(range(), &Options::default(), jobs, |_| {});
     for report in &summary.failed {
         println!("{}\n  {}", report.repeat, report.about);
-        report.violations.iter().for_each(|violation| println!("  {violation}"));
+        for violation in report.violations.iter() {
+            println!("  {violation}");
+        }
     }
     assert!(summary.never.is_empty(), "never checked, or never happened: {:?}", summary.never);
     assert_eq!(summary.violations, 0);

@@ -153,7 +153,9 @@ fn call_radio(cluster: &Cluster, node: usize, name: &'static str, ask: Ask) {
 
 pub(crate) async fn chatter(cluster: Arc<Cluster>) {
     for (number, (node, name)) in (1_000..).zip((0..cluster.size()).flat_map(|node| NAMES.map(|name| (node, name)))) {
-        [true, false].into_iter().for_each(|is_durable| subscribe(&cluster, number, node, name, is_durable));
+        for is_durable in [true, false] {
+            subscribe(&cluster, number, node, name, is_durable);
+        }
     }
     let operation = async |number| {
         let name = cluster.pick(("name", number), &NAMES);

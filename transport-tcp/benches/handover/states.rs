@@ -49,7 +49,9 @@ impl Child for Blob {
     async fn handle(&mut self, message: Ask, _: &mut Context<Self>) -> bool {
         if let Ask::Fill = message {
             let mut bytes = Vec::with_capacity(usize::try_from(self.words * 8).unwrap_or(0));
-            content(self.seed, self.words).for_each(|word| bytes.extend_from_slice(&word));
+            for word in content(self.seed, self.words) {
+                bytes.extend_from_slice(&word);
+            }
             self.bytes = bytes.into();
         }
         self.bytes.chunks(8).eq(content(self.seed, self.words))

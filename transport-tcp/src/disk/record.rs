@@ -305,7 +305,9 @@ mod tests {
         put(step(1));
         put(step(2));
         fs::create_dir(&records).unwrap();
-        (3..40).for_each(|first| put(step(first)));
+        for first in 3..40 {
+            put(step(first));
+        }
         let bytes = fs::read(records.join("n1-00000000000000000007-000001.phrec")).unwrap();
         let segment = Segment::open(&bytes).unwrap();
         assert_eq!(segment.head().first, 1);
@@ -329,7 +331,9 @@ mod tests {
             };
             put(Piece::Beginning(Box::new(Beginning { config: config(), boot: Boot(boot), seed: 0 })));
             let count = if boot == 8 { 4 } else { 40 };
-            (0..count).for_each(|first| put(Piece::Steps { first, count: 1, bytes: vec![0; 70_000] }));
+            for first in 0..count {
+                put(Piece::Steps { first, count: 1, bytes: vec![0; 70_000] });
+            }
         }
         let kept = |boot: u64, file: u32| dir.path().join(format!("n1-{boot:020}-{file:06}.phrec")).exists();
         assert!(!kept(6, 0) && kept(7, 0) && kept(8, 0));

@@ -216,7 +216,9 @@ impl Keeper {
 
     fn signal_stop(&mut self) {
         self.signalled_group = self.main_process;
-        self.stop_signals().into_iter().for_each(|signal| self.signal_group(signal));
+        for signal in self.stop_signals() {
+            self.signal_group(signal);
+        }
     }
 
     fn signal_rest(&self) {

@@ -46,7 +46,9 @@ pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Si
     // Signal zombies too, because a live process whose main thread has ended also appears as a zombie.
     for pid in found.iter().filter_map(|process| Pid::from_raw(process.pid)) {
         // Ignore errors: the process may have ended since it was listed.
-        signals.iter().for_each(|signal| _ = kill_process(pid, *signal));
+        for signal in signals.iter() {
+            _ = kill_process(pid, *signal);
+        }
     }
     found.iter().filter(|process| !process.is_zombie).count()
 }

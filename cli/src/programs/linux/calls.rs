@@ -69,7 +69,9 @@ impl Calls {
             } else if input.write_all(&lines).await.is_err() {
                 // Fail only the calls in this write, one per line. The program may still answer earlier ones.
                 let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
-                (last_id + 1 - count..=last_id).for_each(|id| _ = self.fail(id, "the program has closed its input"));
+                for id in last_id + 1 - count..=last_id {
+                    _ = self.fail(id, "the program has closed its input");
+                }
             }
         }
     }
@@ -95,7 +97,9 @@ impl Calls {
     pub(super) fn fail_all(&self, why: &str) {
         let mut state = self.state();
         state.unread = Vec::new();
-        std::mem::take(&mut state.unanswered).into_values().for_each(|call| call.fail(ChildError::new(why)));
+        for call in std::mem::take(&mut state.unanswered).into_values() {
+            call.fail(ChildError::new(why));
+        }
     }
 }
 

@@ -217,7 +217,9 @@ async fn supervise(
         } else {
             tracing::warn!(%hub, %id, "{text}");
         }
-        launch.calls.iter().for_each(|calls| calls.fail_all(&text));
+        for calls in launch.calls.iter() {
+            calls.fail_all(&text);
+        }
         has_finished = match rule {
             _ if end.is_none_or(|end| end.cause != Cause::Itself) => false,
             None | Some(RestartRule::Always) => false,

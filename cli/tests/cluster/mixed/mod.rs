@@ -118,7 +118,9 @@ fn join(nodes: &[&Node], labels: &[&str], weight: u32) -> Embedded {
     let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new(hub()) };
     assert_eq!(g1.ask(Request::open_hub(config)), Reply::Opened(Ok(())));
     let names = Vec::from_iter(nodes.iter().map(|node| node.name.as_str()).chain(["g1"]));
-    nodes.iter().for_each(|node| sees(node, &names));
+    for node in nodes.iter() {
+        sees(node, &names);
+    }
     g1
 }
 

@@ -67,7 +67,9 @@ fn latencies(node: &Node, work: impl FnOnce()) -> String {
 fn seed(store: &str) -> u64 {
     let node = start(store);
     let later = json!({"later": {"add": 1, "after_ms": 86_400_000}});
-    (0..100).for_each(|_| assert_eq!(node.post(&format!("{HUB}/durable/tally/seed/call"), &later).0, 200));
+    for _ in 0..100 {
+        assert_eq!(node.post(&format!("{HUB}/durable/tally/seed/call"), &later).0, 200);
+    }
     let (_, page) = node.get(&format!("{HUB}/durable/tally?records=true&after=load"));
     page["records"][0]["record"].as_str().unwrap().len() as u64 * 3 / 4
 }

@@ -147,7 +147,9 @@ impl Load {
             when(self.acknowledged() >= self.book.acknowledged.len(), self.acknowledged())
         });
         self.book.over.store(true, SeqCst);
-        self.threads.drain(..).for_each(|thread| thread.join().unwrap());
+        for thread in self.threads.drain(..) {
+            thread.join().unwrap();
+        }
         let lasted = self.began.elapsed();
         let failed = self.book.failed.lock().unwrap();
         for (n, acknowledged) in self.book.acknowledged.iter().enumerate() {

@@ -72,7 +72,9 @@ impl<S: Site> Cluster<S> {
     }
 
     pub(crate) fn start_all(&mut self, more: &[&str]) {
-        (0..self.names.len()).for_each(|at| self.start(at, more));
+        for at in 0..self.names.len() {
+            self.start(at, more);
+        }
     }
 
     /// A node's index in `nodes`.

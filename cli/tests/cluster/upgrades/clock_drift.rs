@@ -30,7 +30,9 @@ fn start_all(release: Release, dir: &Path) -> [Node; 3] {
     let n1 = start(release, dir, "n1", "");
     let [n2, n3] = ["n2", "n3"].map(|name| start(release, dir, name, &n1.listen));
     let nodes = [n1, n2, n3];
-    nodes.iter().for_each(|node| drop(node.ready()));
+    for node in nodes.iter() {
+        drop(node.ready());
+    }
     meet(&nodes.each_ref());
     nodes
 }
@@ -71,7 +73,9 @@ fn a_cold_start_keeps_children_and_ordered_settings() {
     let old = start_all(OLD, dir.path());
     start_counters(&old[0], "c", COUNT);
     assert_prints(&old[0], &["settings", "--set", "synchronization=gossip", "--timeout", "60s"], "gossip");
-    old.iter().for_each(|node| node.signal(rustix::process::Signal::TERM));
+    for node in old.iter() {
+        node.signal(rustix::process::Signal::TERM);
+    }
     drop(old.map(Node::ended));
     let nodes = start_all(USUAL, dir.path());
     is_upgraded(&nodes.each_ref(), &["no_join", "settings_overridden"]);

@@ -233,7 +233,9 @@ fn oldest_release_opens_current_files() {
 
 #[test]
 fn previous_releases_open_current_files() {
-    (3..=PROTOCOL).for_each(|version| reopen(USUAL, Release::Protocol(version)));
+    for version in 3..=PROTOCOL {
+        reopen(USUAL, Release::Protocol(version));
+    }
 }
 
 /// Checks that the release `reader` can restore a data directory and read a flight record (the file for `process-hub

@@ -49,7 +49,9 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
     let mut rounds = 0;
     let mut work = |nodes: &[Node]| {
         meet(&Vec::from_iter(nodes));
-        nodes.iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
+        for node in nodes.iter() {
+            assert_prints(node, &["ready", "--wait"], "");
+        }
         let node = &nodes[steps % nodes.len()];
         let prefix = format!("s{steps}-");
         start_counters(node, &prefix, 6);

@@ -68,7 +68,9 @@ pub(super) fn the_scraper_lacks_the_token(job: &Job<'_>) {
 
 pub(super) fn one_node_dies(job: &Job<'_>) {
     let [n1, n2, n3] = [1, 2, 3].map(|node| job.node(node, 3, &MAJORITY));
-    [&n1, &n2, &n3].into_iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
+    for node in [&n1, &n2, &n3] {
+        assert_prints(node, &["ready", "--wait"], "");
+    }
     job.scrape(3);
     n3.kill();
     job.fires(&["NodeLost", "NoMargin", "NodeUnreachable"]);
@@ -97,7 +99,9 @@ fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], 
         Vec::from_iter((0..names.len()).map(|at| doors.start(at, &[args, &["--admin", &job.admin(at + 1)]].concat())));
     let all = Vec::from_iter(&nodes);
     meet(&all);
-    nodes.iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
+    for node in nodes.iter() {
+        assert_prints(node, &["ready", "--wait"], "");
+    }
     start_counters(&nodes[0], "c", 20);
     agreed(&all, 20);
     job.scrape(names.len());

@@ -55,7 +55,9 @@ impl Run {
         let mut values: Vec<_> = history.iter().filter(|it| it.op.add > 0).map(|it| it.op.value).collect();
         values.sort_unstable();
         println!("the subscriber has {} of {} events", events.len(), values.len());
-        events.iter().for_each(|(number, value)| assert_eq!(values[*number as usize - 1], *value, "event {number}"));
+        for (number, value) in events.iter() {
+            assert_eq!(values[*number as usize - 1], *value, "event {number}");
+        }
     }
 
     /// The updates of `t0` that a node sends within five seconds, with their ids.

@@ -137,7 +137,9 @@ impl Run {
     fn check(&self, random: &mut ChaCha8Rng) {
         let tallies = self.histories.lock().unwrap().len();
         // Query each tally once more. Its final value shows whether every addition took effect exactly once.
-        (0..tallies).for_each(|tally| self.operate(random, CALLERS, "last", tally, 0));
+        for tally in 0..tallies {
+            self.operate(random, CALLERS, "last", tally, 0);
+        }
         let mut histories = self.histories.lock().unwrap();
         for (tally, history) in histories.iter().enumerate() {
             assert!(is_linearizable(history), "t{tally}");
@@ -244,14 +246,20 @@ impl Cluster<Proxies<'_>> {
                 thread::sleep(span / 2);
                 self.start(at, &[]);
             }
-            Fault::CrashStore => crash_store
-                .into_iter()
-                .for_each(|command| assert!(Command::new("sh").args(["-c", command]).status().unwrap().success())),
+            Fault::CrashStore => {
+                for command in crash_store {
+                    assert!(Command::new("sh").args(["-c", command]).status().unwrap().success());
+                }
+            }
             Fault::KillAll => {
-                (0..3).for_each(|at| self.kill(at));
+                for at in 0..3 {
+                    self.kill(at);
+                }
                 // Old programs start first. Without data directories the new nodes would have forgotten the old ones, and
                 // would begin to write records that those refuse.
-                (0..3).rev().for_each(|at| self.start(at, &[]));
+                for at in (0..3).rev() {
+                    self.start(at, &[]);
+                }
             }
             Fault::Stall => {
                 self.signal(at, Signal::STOP);
@@ -355,7 +363,9 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         }
         run.await_work();
         drop(ending);
-        callers.into_iter().for_each(|caller| caller.join().unwrap());
+        for caller in callers {
+            caller.join().unwrap();
+        }
         let last = (new != PROGRAM).then(|| run.audit(&mut random));
         match live {
             Some(subscriber) => run.check_events(&subscriber.join().unwrap()),

@@ -33,7 +33,9 @@ fn done(node: &Node, id: &str) -> BTreeMap<String, Vec<u32>> {
         when(answer.0 == 200, answer)
     });
     let mut done: BTreeMap<String, Vec<u32>> = serde_json::from_value(reply).unwrap();
-    done.values_mut().for_each(|numbers| numbers.sort_unstable());
+    for numbers in done.values_mut() {
+        numbers.sort_unstable();
+    }
     done
 }
 

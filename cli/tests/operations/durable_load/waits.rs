@@ -59,14 +59,18 @@ fn sleep(seconds: u64) {
 
 impl Cluster<Namespaces> {
     fn restart(&mut self, nodes: Range<usize>, signal: Signal, after: u64) {
-        nodes.clone().for_each(|at| self.signal(at, signal));
+        for at in nodes.clone() {
+            self.signal(at, signal);
+        }
         for (_, log) in nodes.clone().map(|at| self.reap(at)) {
             let is_alarming =
                 |line: &&String| ["panicked", "run twice", "lost their states"].iter().any(|it| line.contains(it));
             assert_eq!(log.iter().find(is_alarming), None);
         }
         sleep(after);
-        nodes.for_each(|at| self.start(at, &[]));
+        for at in nodes {
+            self.start(at, &[]);
+        }
     }
 
     fn stall(&self, seconds: u64) {

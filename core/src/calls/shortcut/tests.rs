@@ -82,7 +82,9 @@ fn short_timeouts_and_other_instances_are_declined() {
 #[test]
 fn numbers_lapse_before_the_peer_would_drop_them() {
     let (mut shortcut, _) = lent_shortcut();
-    (1..MAX_OVERTAKING_CORE_CALLS).for_each(|_| shortcut.overtake());
+    for _ in 1..MAX_OVERTAKING_CORE_CALLS {
+        shortcut.overtake();
+    }
     assert_eq!(call_child(&mut shortcut), Some(10));
     shortcut.overtake();
     assert_eq!(call_child(&mut shortcut), None);

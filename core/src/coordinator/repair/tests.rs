@@ -79,7 +79,9 @@ fn early_tokens_use_the_saved_lineage() {
     let mut later = Hub::new(config, me, true, Time::ZERO).unwrap();
     assert_eq!(restore(&mut later, &SavedPart { lineage: 3, ..saved() }), Ok(()));
     let mut effects = Effects::new();
-    (0..100).for_each(|at| later.step(Time::from_millis(at * 200), HubInput::Tick, &mut effects));
+    for at in 0..100 {
+        later.step(Time::from_millis(at * 200), HubInput::Tick, &mut effects);
+    }
     let tokens = effects.into_iter().filter_map(|effect| match effect {
         Effect::Start { token, .. } => Some(token.lineage),
         _ => None,
@@ -115,7 +117,9 @@ fn any_number_of_stopped_children_stay_stopped() {
     let children = names.iter().map(spec).collect();
     let all = |hub: &mut Hub, request: Request| {
         ask(hub, request);
-        (0..50).for_each(|_| hub.step(Time::from_millis(1), HubInput::Tick, &mut Effects::new()));
+        for _ in 0..50 {
+            hub.step(Time::from_millis(1), HubInput::Tick, &mut Effects::new());
+        }
         let mut saving = hub.begin_saving();
         core::iter::from_fn(|| hub.save_part(&mut saving)).collect::<Vec<_>>()
     };
@@ -125,7 +129,9 @@ fn any_number_of_stopped_children_stay_stopped() {
     let after = all(&mut hub, Request::Stop { hub: id, ids: names, options });
     let mut later = self::hub("demo", 30);
     for (parts, left) in [(before, 5_000), (after, 0)] {
-        parts.iter().for_each(|part| restore(&mut later, part).unwrap());
+        for part in parts.iter() {
+            restore(&mut later, part).unwrap();
+        }
         assert_eq!(later.registry().len(), left);
     }
 }
@@ -172,7 +178,9 @@ fn saving_tolerates_changes_between_parts() {
         ask(hub, Request::Start { hub: id.clone(), children: Vec::from([spec]), options });
     };
     let before = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    before.iter().for_each(|name| start(&mut hub, name));
+    for name in before.iter() {
+        start(&mut hub, name);
+    }
     let mut saving = hub.begin_saving();
     let mut parts = Vec::from([hub.save_part(&mut saving).unwrap()]);
     assert!(!parts[0].is_last());
@@ -180,12 +188,16 @@ fn saving_tolerates_changes_between_parts() {
     let options = crate::request::StopOptions { wait: false, ..crate::request::StopOptions::default() };
     ask(&mut hub, Request::Stop { hub: id.clone(), ids: ids[..4].to_vec(), options });
     hub.reissue_starts_above(Boot(20));
-    (0..4).for_each(|at| start(&mut hub, &alloc::format!("later{at}")));
+    for at in 0..4 {
+        start(&mut hub, &alloc::format!("later{at}"));
+    }
     parts.extend(core::iter::from_fn(|| hub.save_part(&mut saving)));
     assert!(parts.windows(2).all(|pair| pair[1].follows(&pair[0])) && parts.last().unwrap().is_last());
 
     let mut later = self::hub("demo", 30);
-    parts.iter().for_each(|part| restore(&mut later, part).unwrap());
+    for part in parts.iter() {
+        restore(&mut later, part).unwrap();
+    }
     let restored: Vec<_> = later.registry().iter().map(|(id, _)| id.clone()).collect();
     let first: Vec<_> = parts[0].children().map(|spec| spec.id.clone()).collect();
     for (at, id) in ids.iter().enumerate() {

@@ -54,7 +54,9 @@ impl Draw<'_> {
         if let Some(hub) = host.node.hub(&hub()) {
             self.show(hub.view_hash());
             self.show(hub.registry().declared_digest());
-            hub.local().for_each(|(_, sequence)| self.show(sequence));
+            for (_, sequence) in hub.local() {
+                self.show(sequence);
+            }
         }
     }
 

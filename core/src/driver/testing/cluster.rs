@@ -205,7 +205,9 @@ impl Cluster {
             }
             2 | 3 => {
                 self.add_to_story(draw, move || format!("{node} is cut off."));
-                (0..self.nodes).filter(|other| *other != at).for_each(|other| self.network.cut(at, other));
+                for other in (0..self.nodes).filter(|other| *other != at) {
+                    self.network.cut(at, other);
+                }
             }
             4 => {
                 // A pause delays replies, so it must be shorter than the slack in `MAX_REQUEST_TIME`.

@@ -250,7 +250,9 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         // of the same step.
         let (probes, rest): (Vec<_>, Vec<_>) =
             effects.into_iter().partition(|effect| matches!(effect, Effect::Send { lane: Lane::Probe, .. }));
-        probes.into_iter().chain(rest).for_each(|effect| self.carry_out(effect));
+        for effect in probes.into_iter().chain(rest) {
+            self.carry_out(effect);
+        }
         self.check_invariants();
         self.newest.look(&self.node, may_shrink);
     }

@@ -58,7 +58,9 @@ impl Draw<'_> {
             1 => bytes.extend(self.raw(8)),
             _ => {
                 let at = self.below(bytes.len().clamp(1, 256));
-                bytes.get_mut(at).into_iter().for_each(|byte| *byte ^= 1 << (at & 7));
+                for byte in bytes.get_mut(at) {
+                    *byte ^= 1 << (at & 7);
+                }
             }
         }
         bytes

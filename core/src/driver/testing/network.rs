@@ -215,7 +215,9 @@ impl<M: Machine> Network<M> {
     /// Ends a machine's process. Its host closes the links.
     pub fn kill(&mut self, at: usize) {
         self.machine_states[at].power = Power::Killed;
-        core::mem::take(&mut self.machine_states[at].links).into_values().for_each(|link| self.close(at, link));
+        for link in core::mem::take(&mut self.machine_states[at].links).into_values() {
+            self.close(at, link);
+        }
     }
 
     /// Switches a machine's host off. Its links stay open at the other ends.
@@ -273,7 +275,9 @@ impl<M: Machine> Network<M> {
     /// Partitions the network: cuts all traffic between the first `count` machines and the remaining ones.
     pub fn split(&mut self, count: usize) {
         for one in 0..count {
-            (count..self.machines.len()).for_each(|other| self.cut(one, other));
+            for other in count..self.machines.len() {
+                self.cut(one, other);
+            }
         }
     }
 

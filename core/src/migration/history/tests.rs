@@ -44,8 +44,9 @@ impl Cluster {
     fn confirm(&mut self, view: &[usize]) {
         self.ballot += 1;
         let members = self.members(view);
-        view.iter()
-            .for_each(|at| self.nodes[*at].1.record_confirmed_view(self.ballot, members.clone(), view.len() < 5));
+        for at in view.iter() {
+            self.nodes[*at].1.record_confirmed_view(self.ballot, members.clone(), view.len() < 5);
+        }
     }
 
     fn start(&mut self, at: usize, child: u64) {
@@ -141,13 +142,17 @@ fn failed_start_cancels_no_earlier_one() {
 fn overflow_proves_nothing() {
     let mut cluster = Cluster::new();
     cluster.confirm(&[1, 2, 3]);
-    (100..).take(limits::BATCH + 1).for_each(|child| cluster.start(1, child));
+    for child in (100..).take(limits::BATCH + 1) {
+        cluster.start(1, child);
+    }
     assert_eq!(cluster.judge(&[1, 2, 3, 4]), Freshness::Unknown);
 
     let mut cluster = Cluster::new();
     cluster.confirm(&[1, 2, 3]);
     cluster.start(1, CHILD);
-    (0..MAX_VIEWS).for_each(|at| cluster.confirm(&[1, 2, 3, 4][..4 - at % 2]));
+    for at in 0..MAX_VIEWS {
+        cluster.confirm(&[1, 2, 3, 4][..4 - at % 2]);
+    }
     assert_eq!(cluster.judge(&[1, 2, 3, 4]), Freshness::Unknown);
 }
 

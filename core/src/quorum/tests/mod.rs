@@ -145,7 +145,9 @@ fn cluster_size_covers_all_known_names() {
     let mut stays = quorum(largest(1, false));
     for quorum in [&mut grows, &mut stays] {
         assert_eq!(quorum.votes_needed(), Some(1));
-        ["a", "b", "c", "d"].iter().for_each(|member| quorum.admit(&name(member)));
+        for member in ["a", "b", "c", "d"].iter() {
+            quorum.admit(&name(member));
+        }
         assert_eq!(quorum.votes_needed(), Some(3), "the names outnumber the configured size");
     }
     assert_eq!((grows.memory.known().size, stays.memory.known().size), (4, 1));
@@ -174,7 +176,9 @@ fn admission_keeps_quorums_overlapping() {
 #[test]
 fn node_is_surplus_when_places_are_full() {
     let mut quorum = quorum(fixed(2, true));
-    ["a", "b"].iter().for_each(|member| quorum.admit(&name(member)));
+    for member in ["a", "b"].iter() {
+        quorum.admit(&name(member));
+    }
     assert!(!quorum.is_surplus(&name("me")));
     quorum.admit(&name("c"));
     assert!(quorum.is_surplus(&name("me")) && !quorum.is_surplus(&name("a")));
@@ -262,7 +266,9 @@ fn recovery_needs_a_quorum_or_all_names() {
     // Four of the five allowed names are taken. After an operator's reset, only the newcomer whose name sorts first may
     // become the fifth.
     let mut quorum = quorum(fixed(3, true));
-    (0..4).for_each(|at| quorum.memory.admit(&name(&alloc::format!("n{at}"))));
+    for at in 0..4 {
+        quorum.memory.admit(&name(&alloc::format!("n{at}")));
+    }
     quorum.reset_by_operator = true;
     assert_eq!(quorum.possible_recovery(&name("me"), &[&name("n1"), &name("n2")]), Some(Recovery::AllPresent));
     assert_eq!(quorum.possible_recovery(&name("me"), &[&name("a"), &name("n2")]), None);

@@ -91,7 +91,9 @@ impl Node {
             let mark = topology.view.epoch();
             let known = quorum.known();
             let answer = LeaseAnswer { round, granted: true, marked_epoch: mark, standing: Standing::Counted, known };
-            voters.iter().for_each(|voter| assert!(quorum.record_answer(step, &member(voter), answer)));
+            for voter in voters.iter() {
+                assert!(quorum.record_answer(step, &member(voter), answer));
+            }
             quorum.tally(step.now, topology)
         })
     }

@@ -25,7 +25,9 @@ fn secs(secs: u64) -> Duration {
 /// A cluster of five nodes that have each stalled repeatedly for a minute.
 fn starved(seed: u64) -> Cluster {
     let mut cluster = Cluster::formed(5, seed);
-    (0..5).for_each(|at| cluster.starve(at, Some(Duration::from_millis(1_500))));
+    for at in 0..5 {
+        cluster.starve(at, Some(Duration::from_millis(1_500)));
+    }
     cluster.run(secs(60));
     cluster
 }
@@ -53,7 +55,9 @@ fn busy_nodes_still_detect_failures() {
 fn detection_speed_recovers_after_overload() {
     for seed in 0..seeds() {
         let mut cluster = starved(seed);
-        (0..5).for_each(|at| cluster.starve(at, None));
+        for at in 0..5 {
+            cluster.starve(at, None);
+        }
         cluster.run(secs(10));
         assert!(cluster.machines.iter().all(|machine| machine.detector.timeout_factor() == 1), "seed {seed}");
         cluster.silence(3);

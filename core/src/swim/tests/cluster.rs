@@ -67,7 +67,9 @@ impl Detector {
         if let Some(trace) = &mut self.trace {
             *trace = stable_hash(format!("{trace} {now} {facts:?}").as_bytes());
         }
-        facts.into_iter().for_each(|fact| self.carry_out(now, fact));
+        for fact in facts {
+            self.carry_out(now, fact);
+        }
     }
 
     fn carry_out(&mut self, now: Time, fact: Fact) {
@@ -184,7 +186,9 @@ impl Cluster {
     }
 
     pub(super) fn forget_history(&mut self) {
-        self.machines.iter_mut().for_each(|machine| machine.history.clear());
+        for machine in self.machines.iter_mut() {
+            machine.history.clear();
+        }
     }
 
     pub(super) fn member(&self, at: usize) -> Member {

@@ -162,7 +162,9 @@ fn burst_of_rejoins_is_announced_once() {
         detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     let mut facts = Vec::new();
-    (1..100).for_each(|round| detector.tick(Time::from_millis(round * 10), &mut facts));
+    for round in 1..100 {
+        detector.tick(Time::from_millis(round * 10), &mut facts);
+    }
     let announces = |fact: &&Fact| match fact {
         Fact::Send { message: crate::protocol::Message::Swim(bytes), .. } => {
             Datagram::parse(bytes).is_ok_and(|datagram| datagram.sender.generation == 1_000 && bytes.ends_with(&[6]))
@@ -212,7 +214,9 @@ fn local_stall_does_not_close_links() {
         let (mut detector, _) = linked();
         let mut facts = Vec::new();
         detector.tick(Time::ZERO, &mut facts);
-        (1..=10_000 / step).for_each(|round| detector.tick(Time::from_millis(round * step), &mut facts));
+        for round in 1..=10_000 / step {
+            detector.tick(Time::from_millis(round * step), &mut facts);
+        }
         assert_eq!(hung_up(&facts), silent, "{facts:?}");
     }
 }
@@ -390,7 +394,9 @@ fn cluster_survives_forged_generations() {
         cluster.run(Duration::from_secs(10));
         assert!(cluster.agree(), "{generation}: {}", cluster.report());
         // The forged generation must not keep the victim from rejoining after a partition either.
-        [0, 1, 3].iter().for_each(|other| cluster.cut(2, *other));
+        for other in [0, 1, 3].iter() {
+            cluster.cut(2, *other);
+        }
         cluster.run(Duration::from_secs(10));
         cluster.heal();
         cluster.run(Duration::from_secs(30));

@@ -20,7 +20,9 @@ fn linked(count: usize, seed: u64) -> Cluster {
     // With all datagrams lost, no node learns of another, so each dials only its seed, the first node.
     cluster.loss = 1_000;
     for from in 1..count {
-        (1..from).for_each(|to| cluster.connect(from, to));
+        for to in 1..from {
+            cluster.connect(from, to);
+        }
         cluster.run(Duration::from_micros(50));
     }
     cluster.run(Duration::from_millis(5));
@@ -101,7 +103,9 @@ fn broken_link_is_bypassed_soon_after_its_first_use() {
 /// A cluster whose last node has so few links that it sends keep-alives instead of pings.
 fn with_a_small_node() -> Cluster {
     let mut cluster = Cluster::joining(NODES, 1);
-    (MAX_KEEPALIVE_LINKS..NODES - 1).for_each(|other| cluster.cut(other, NODES - 1));
+    for other in MAX_KEEPALIVE_LINKS..NODES - 1 {
+        cluster.cut(other, NODES - 1);
+    }
     cluster.run(secs(10));
     cluster
 }

@@ -183,7 +183,9 @@ fn relay_bypasses_a_cut_link() {
 fn the_only_working_relay_is_found_after_one_failure() {
     for seed in 0..seeds() {
         let mut cluster = Cluster::formed(7, seed);
-        (2..7).for_each(|other| cluster.cut(0, other));
+        for other in 2..7 {
+            cluster.cut(0, other);
+        }
         cluster.run(secs(10));
         let now = cluster.now;
         let dead_end = cluster.member(5);
@@ -232,7 +234,9 @@ fn refuted_suspicions_cause_no_deaths() {
     for seed in 0..size(1, 3) {
         let mut cluster = Cluster::formed(8, seed);
         for one in 2..8 {
-            (one + 1..8).for_each(|other| cluster.cut(one, other));
+            for other in one + 1..8 {
+                cluster.cut(one, other);
+            }
         }
         cluster.loss = 50;
         cluster.run(secs(size(60, 300)));
@@ -350,7 +354,9 @@ fn departed_seed_is_found_after_restart() {
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
         let mut cluster = Cluster::joining(7, seed);
-        cluster.machines.iter_mut().for_each(|machine| machine.trace = Some(0));
+        for machine in cluster.machines.iter_mut() {
+            machine.trace = Some(0);
+        }
         cluster.loss = 100;
         cluster.run(secs(10));
         cluster.split(3);

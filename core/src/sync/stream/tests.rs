@@ -44,7 +44,9 @@ fn acks_wait_for_the_peers_stream() {
 #[test]
 fn excess_pending_acks_are_coalesced() {
     let mut out = sent(MAX_PENDING_ACKS as u64 + 5);
-    (0..MAX_PENDING_ACKS as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
+    for number in 0..MAX_PENDING_ACKS as u64 + 5 {
+        assert!(out.ack(3, number, (1, number), at(1)));
+    }
     assert_eq!(out.pending_acks.len(), MAX_PENDING_ACKS);
     assert!(out.settle_acks(&inbound_at(1, MAX_PENDING_ACKS as u64)));
     assert_eq!(out.acked_op(), MAX_PENDING_ACKS as u64 - 1);
@@ -79,7 +81,9 @@ fn backlog_is_tracked_until_fully_acknowledged() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     out.push(&Arc::default(), limits::WINDOW / 2, 1, at(1));
     assert_eq!(out.full_since(), None);
-    [2, 3].into_iter().for_each(|op| assert!(out.push(&Arc::default(), 1, op, at(op)).is_some()));
+    for op in [2, 3] {
+        assert!(out.push(&Arc::default(), 1, op, at(op)).is_some());
+    }
     assert_eq!(out.full_since(), Some(at(2)));
     out.ack(1, 0, (0, 0), at(4));
     assert_eq!(out.full_since(), None);
@@ -134,7 +138,9 @@ fn retransmissions_are_small_and_back_off() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push(&Arc::default(), 10, 1, at(1_000));
     assert_eq!(out.deadline(), Some(at(1_500)), "counted from the oldest unacknowledged batch");
-    (2..=30).for_each(|op| assert!(out.push(&Arc::default(), 10, op, at(1_200)).is_some()));
+    for op in 2..=30 {
+        assert!(out.push(&Arc::default(), 10, op, at(1_200)).is_some());
+    }
     out.push(&Arc::default(), limits::WINDOW, 31, at(1_200));
     assert_eq!(out.deadline(), Some(at(1_500)));
     for (wait, stuck) in [(1_000, false), (2_000, false), (4_000, false), (4_000, true)] {
@@ -144,7 +150,9 @@ fn retransmissions_are_small_and_back_off() {
     out.ack(3, 0, (0, 0), at(3_000));
     assert_eq!((out.deadline(), out.is_stuck()), (Some(at(3_500)), false));
     let mut little = sent(3);
-    (0..9).for_each(|_| drop(little.resend_oldest(at(0))));
+    for _ in 0..9 {
+        drop(little.resend_oldest(at(0)));
+    }
     assert!(!little.is_stuck(), "a small backlog blocks no work");
 }
 
@@ -171,7 +179,9 @@ fn acknowledged_retransmission_triggers_a_burst() {
 #[test]
 fn slow_gossip_falls_back_to_direct_sends() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
-    (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
+    for op in 1..=20 {
+        assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some());
+    }
     assert_eq!(out.deadline(), Some(at(100)));
     assert_eq!(out.resend_oldest(at(100)).len(), 20);
     assert_eq!(out.deadline(), Some(at(600)), "the first direct send causes no back-off");

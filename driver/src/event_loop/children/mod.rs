@@ -211,9 +211,9 @@ impl Children {
     /// Starts the instances that have waited long enough for a lost node to return.
     pub(crate) fn start_due_takeovers(&mut self, now: Time) {
         for (_, HubInstances { hub, takeovers, .. }) in &mut self.hubs {
-            std::iter::from_fn(|| takeovers.next_due(now))
-                .take(MAX_TAKEOVERS_PER_TURN)
-                .for_each(|job| spawn(&mut self.wakeups, hub, job));
+            for job in std::iter::from_fn(|| takeovers.next_due(now)).take(MAX_TAKEOVERS_PER_TURN) {
+                spawn(&mut self.wakeups, hub, job);
+            }
         }
     }
 
@@ -255,7 +255,9 @@ impl Children {
             Some((node, delay)) => local.takeovers.delay_start(job, node, delay),
             None => Some(job),
         };
-        job.into_iter().for_each(|job| spawn(&mut self.wakeups, &local.hub, job));
+        for job in job {
+            spawn(&mut self.wakeups, &local.hub, job);
+        }
         Ok(())
     }
 
@@ -317,7 +319,9 @@ impl Children {
     /// Hands an instance the state of another copy.
     pub(crate) fn deliver_state(&mut self, hub: &HubId, sequence: u64, take: AcceptState) {
         if let Some(instance) = self.instance(hub, sequence) {
-            take.snapshot().into_iter().for_each(|snapshot| instance.mailbox.keep_snapshot(snapshot));
+            for snapshot in take.snapshot() {
+                instance.mailbox.keep_snapshot(snapshot);
+            }
             instance.mailbox.accept_state(take);
         }
     }

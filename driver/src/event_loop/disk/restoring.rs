@@ -63,7 +63,9 @@ impl Driver {
                 tracing::info!(target: LOG, %hub, children = restore.children, "restored what was saved");
             }
         }
-        restore.callers.into_iter().for_each(|answer| self.save(now, hub.clone(), answer));
+        for answer in restore.callers {
+            self.save(now, hub.clone(), answer);
+        }
     }
 
     /// Keeps the saved data of a hub from being overwritten, and logs that once.

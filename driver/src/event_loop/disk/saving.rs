@@ -200,7 +200,11 @@ impl HubSaveState {
                 self.next_save_callers.append(&mut self.callers);
                 return Some(MIN_SAVE_PAUSE);
             }
-            Outcome::Written => self.callers.drain(..).for_each(|caller| drop(caller.send(Ok(())))),
+            Outcome::Written => {
+                for caller in self.callers.drain(..) {
+                    drop(caller.send(Ok(())));
+                }
+            }
             Outcome::Pending | Outcome::Lost => {}
         }
         self.callers.append(&mut self.next_save_callers);

@@ -162,6 +162,8 @@ impl Driver {
             self.caches.forget_timeout();
             id
         });
-        failed.into_iter().for_each(|(answer, reply)| self.children.wakeups.reply(answer, reply));
+        for (answer, reply) in failed {
+            self.children.wakeups.reply(answer, reply);
+        }
     }
 }

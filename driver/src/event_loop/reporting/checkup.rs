@@ -39,7 +39,9 @@ impl Driver {
         let saves = self.saver.as_ref().and_then(|saver| saver.stats(id, now));
         let (down_children, down_child) = self.journal.down_children(id);
         let mut protocols = hub.protocols();
-        hub.remembered_nodes().for_each(|node| _ = protocols.entry(node.clone()).or_insert(0));
+        for node in hub.remembered_nodes() {
+            _ = protocols.entry(node.clone()).or_insert(0);
+        }
         HubCheckup {
             id: id.clone(),
             locks: counts.quorum_losses,

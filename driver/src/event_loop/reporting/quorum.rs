@@ -49,7 +49,9 @@ impl Driver {
             return;
         }
         self.quorum_monitor.next_poll_at = now + POLL_PERIOD;
-        self.node.hubs().for_each(|core| self.mirror_quorum(&core.config().id));
+        for core in self.node.hubs() {
+            self.mirror_quorum(&core.config().id);
+        }
         let monitor = &mut self.quorum_monitor;
         let checks_history = monitor.history_check_at <= now;
         if checks_history {

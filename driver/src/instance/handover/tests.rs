@@ -48,13 +48,15 @@ impl Child for Sum {
             ctx.interval(Duration::from_millis(10), || 1);
         }
         if let Behaviour::Spawning(tasks) = behaviour {
-            (0..tasks).for_each(|_| ctx.spawn(async {}, |sum, (), _| sum.total += 1));
+            for _ in 0..tasks {
+                ctx.spawn(async {}, |sum, (), _| sum.total += 1);
+            }
             ctx.sleep(Duration::from_millis(10)).await;
         }
         if let Behaviour::Swamped = behaviour {
-            (0..3_000).for_each(|_| {
+            for _ in 0..3_000 {
                 ctx.spawn_message(async { 0 });
-            });
+            }
             ctx.sleep(Duration::from_millis(10)).await;
         }
         Ok(Sum { total: 0, behaviour })

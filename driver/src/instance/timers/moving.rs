@@ -62,7 +62,9 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
     for name in repeated {
         timers.remove_named(&name);
     }
-    used.0.iter().for_each(|name| timers.named_mut().used.insert(name));
+    for name in used.0.iter() {
+        timers.named_mut().used.insert(name);
+    }
     for (name, due, message, mut trail) in pending {
         let message = State::received(message).read::<C::Message>().map_err(|error| unfit(&name, &error))?;
         let mut at = belongings.local_time(Time(due));

@@ -96,7 +96,9 @@ impl Follower for StoredFollower {
                 let has_advanced = advance(position, batch, outputs);
                 if has_advanced {
                     self.fetch_at = now;
-                    self.awaited_position.iter_mut().for_each(|(_, until)| *until = now + GAP_GRACE);
+                    for (_, until) in self.awaited_position.iter_mut() {
+                        *until = now + GAP_GRACE;
+                    }
                 }
             }
             (Input::Batch(_), _) => self.check_at = now,

@@ -61,7 +61,9 @@ async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<R
     let mut machine = Receiver::new(now());
     let mut room = None;
     loop {
-        machine.tick(now()).into_iter().for_each(|pull| port.send(from, pull));
+        for pull in machine.tick(now()) {
+            port.send(from, pull);
+        }
         if let Some(end) = machine.end.take() {
             return end;
         }

@@ -67,7 +67,9 @@ impl SendTask {
             match woken.await {
                 Some(WakeReason::Mail(Mail::Datagram(from, body))) => {
                     let answer = self.machine.receive(hub.runtime().now(), &from, &body);
-                    answer.into_iter().for_each(|answer| self.port.send(&from, answer));
+                    for answer in answer {
+                        self.port.send(&from, answer);
+                    }
                 }
                 Some(WakeReason::Mail(Mail::RegistryChanged)) => {}
                 Some(WakeReason::Items(items, end)) => {

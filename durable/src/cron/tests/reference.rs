@@ -216,7 +216,9 @@ impl Zone<'_> {
             self.compared += 1;
         };
         check(span.start - 1, expected.first());
-        expected.iter().enumerate().for_each(|(n, now)| check(*now, expected.get(n + 1)));
+        for (n, now) in expected.iter().enumerate() {
+            check(*now, expected.get(n + 1));
+        }
         for _ in 0..4 {
             let now = self.random.random_range(span.clone());
             check(now, expected.get(expected.partition_point(|at| *at <= now)));

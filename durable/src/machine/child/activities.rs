@@ -69,7 +69,9 @@ impl Claims {
 
     /// The write may have landed although it is reported as a conflict. The next record that is loaded shows that.
     pub(super) fn draft_discarded(&mut self) {
-        self.written.iter_mut().for_each(|claim| claim.changes = 0);
+        for claim in self.written.iter_mut() {
+            claim.changes = 0;
+        }
     }
 }
 
@@ -107,8 +109,12 @@ impl Child {
         let Some(draft) = self.draft.as_mut().filter(|draft| !draft.is_stale) else {
             if self.trip.is_none() && !self.wants_room() {
                 let Claims { granted, written } = std::mem::take(&mut self.claims);
-                granted.into_iter().for_each(|permit| step.permits_mut().release(permit));
-                written.into_iter().for_each(|claim| claim.give_up(step));
+                for permit in granted {
+                    step.permits_mut().release(permit);
+                }
+                for claim in written {
+                    claim.give_up(step);
+                }
             }
             return;
         };
@@ -134,7 +140,9 @@ impl Child {
         // A leave waits for the permits, and so for the write that makes the record due.
         let is_late = step.last_look_ms().is_some_and(|at_ms| draft.stored.due_ms > Some(at_ms)) && !draft.is_stored();
         if !(is_late || step.is_hosted && draft.lacks_activities(step.now.wall_ms)) {
-            self.claims.granted.drain(..).for_each(|permit| step.permits_mut().release(permit));
+            for permit in self.claims.granted.drain(..) {
+                step.permits_mut().release(permit);
+            }
         }
     }
 

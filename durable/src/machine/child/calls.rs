@@ -21,7 +21,9 @@ enum Progress {
 impl Child {
     pub(super) fn run_calls(&mut self, step: &mut Step<'_>) {
         if !step.is_hosted {
-            self.queue.drain(..).for_each(|call| step.refuse(&call, Refusal::new(Why::Moved, "its shard has moved")));
+            for call in self.queue.drain(..) {
+                step.refuse(&call, Refusal::new(Why::Moved, "its shard has moved"));
+            }
         }
         while self.running.is_none() && self.draft.as_ref().is_some_and(|draft| draft.may_run(step)) {
             let Some(call) = self.queue.pop_front() else { return };

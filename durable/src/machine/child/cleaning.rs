@@ -38,7 +38,9 @@ impl Draft {
             names.extend((bounds.cleaned..end).map(|number| rows::log_key(log, number)));
             bounds.cleaned = bounds.cleaned.max(end);
         }
-        names.iter().filter_map(|name| index.key(name)).for_each(|key| self.layers.remove(key));
+        for key in names.iter().filter_map(|name| index.key(name)) {
+            self.layers.remove(key);
+        }
         if names.len() == most {
             reached!(TrimmedPage);
             index.clean_by(step.expiry_ms());
@@ -58,7 +60,9 @@ impl Draft {
         self.record.change().rows.clean_at_ms = Some(now_ms);
         if *select != Select::Expiring {
             let Page { entries, last } = page.under(select, step.sizes().page, self.layers.changes());
-            entries.into_iter().for_each(|entry| self.layers.remove(entry.key));
+            for entry in entries {
+                self.layers.remove(entry.key);
+            }
             let garbage = self.record.rows.garbage().filter(|_| is_current && last.is_none());
             return garbage.into_iter().for_each(|(area, ..)| self.record.change().rows.garbage_removed(area));
         }
@@ -68,7 +72,9 @@ impl Draft {
         let expired = page.entries.iter().filter(|entry| entry.expires_ms.is_some_and(|at_ms| at_ms <= now_ms));
         let expired = expired.filter(|entry| !is_changed(&entry.key));
         let expired: Vec<_> = expired.map(|entry| entry.key.clone()).collect();
-        expired.into_iter().for_each(|key| self.layers.remove(key));
+        for key in expired {
+            self.layers.remove(key);
+        }
         // If trimmed entries remain after this step's write, that write plans the next step.
         if is_current && (page.last.is_none() || stored.is_some()) {
             let changed = self.layers.changes().flat_map(|layer| layer.values().flatten());

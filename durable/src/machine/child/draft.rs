@@ -243,7 +243,9 @@ impl Draft {
     pub(super) fn put(&mut self, entry: Entry, step: &mut Step<'_>) {
         let key = self.record.upkeep().rows.key_to_put(&entry.key, step.now.wall_ms, || step.random());
         let expires_ms = entry.expires_ms.map(|at_ms| at_ms.min(LATEST));
-        expires_ms.into_iter().for_each(|at_ms| self.record.upkeep().rows.clean_by(step.clean_time_ms(at_ms)));
+        for at_ms in expires_ms {
+            self.record.upkeep().rows.clean_by(step.clean_time_ms(at_ms));
+        }
         self.layers.put(Entry::new(key, entry.value, expires_ms));
     }
 
@@ -349,7 +351,9 @@ impl Draft {
             self.unwritten.0 += state.bytes.len().saturating_sub(record.state_size());
             record.state = Some(state);
         }
-        orders.into_iter().for_each(|order| self.apply_order(order, step));
+        for order in orders {
+            self.apply_order(order, step);
+        }
         if ends_events && step.shared.settings.mark >= Mark::Six {
             let last = self.record.position();
             self.record.change().rows.end_events(last, step.now.wall_ms);
@@ -406,7 +410,11 @@ impl Draft {
                 self.unwritten.0 += ENTRY + key.len() + value.as_ref().map_or(0, Bytes::len);
                 match value {
                     Some(value) => self.put(Entry::new(key, value, None), step),
-                    None => self.record.rows.key(&key).into_iter().for_each(|key| self.layers.remove(key)),
+                    None => {
+                        for key in self.record.rows.key(&key) {
+                            self.layers.remove(key);
+                        }
+                    }
                 }
             }
             Order::DropMessage(number) => {

@@ -64,7 +64,9 @@ impl Layers {
     /// Closes the open layer for the write with this version, and returns its puts and removals.
     pub(super) fn begin_write(&mut self, version: Option<Version>) -> (Vec<Entry>, Vec<Bytes>) {
         invariant!(self.writing.is_none(), "a child has two writes under way");
-        self.reading.iter_mut().for_each(|reading| reading.versions.push(version));
+        for reading in self.reading.iter_mut() {
+            reading.versions.push(version);
+        }
         let (_, changes) = self.writing.insert((version, std::mem::take(&mut self.open)));
         let removals = changes.iter().filter(|(_, row)| row.is_none()).map(|(key, _)| key.clone());
         (changes.values().flatten().cloned().collect(), removals.collect())

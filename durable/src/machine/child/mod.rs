@@ -317,7 +317,9 @@ impl Child {
     pub(super) fn shrink(&mut self) {
         (self.queue, self.waiting, self.claims) = Default::default();
         self.deliveries.shrink();
-        self.draft.iter_mut().for_each(|draft| draft.record.upkeep().outbox.shrink());
+        for draft in self.draft.iter_mut() {
+            draft.record.upkeep().outbox.shrink();
+        }
         self.draft
             .iter_mut()
             .map(|it| &mut it.record.upkeep().pending)

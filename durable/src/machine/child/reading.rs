@@ -188,7 +188,9 @@ impl Child {
     /// Ignores the result of the read under way, since its draft is discarded.
     pub(super) fn abandon_fetch(&mut self) {
         self.fetch.take_if(|fetch| fetch.retry.repeats_at().is_some());
-        self.fetch.iter_mut().for_each(|fetch| fetch.is_outdated = true);
+        for fetch in self.fetch.iter_mut() {
+            fetch.is_outdated = true;
+        }
     }
 
     pub(super) fn fetched(&mut self, result: Result<RowPage, StoreError>, step: &mut Step<'_>) {
@@ -207,12 +209,16 @@ impl Child {
             // Rule 25: the rows belong to another node's write, so they do not match the draft.
             Ok(_) => {
                 draft.is_stale = true;
-                self.running.iter_mut().for_each(|running| running.is_outdated = true);
+                for running in self.running.iter_mut() {
+                    running.is_outdated = true;
+                }
                 self.conflicts += 1;
                 step.note(Note::Conflict);
             }
         }
-        self.draft.iter_mut().for_each(|draft| draft.layers.end_read());
+        for draft in self.draft.iter_mut() {
+            draft.layers.end_read();
+        }
     }
 
     fn use_rows(&mut self, Fetch { read, purpose, .. }: &Fetch, entries: Vec<Entry>, step: &mut Step<'_>) {

@@ -184,8 +184,12 @@ impl Child {
 
     /// Drops a draft whose queues cannot be read. That is as safe as a crash, and the next scan finds the child again.
     pub(super) fn give_draft_up(&mut self) {
-        self.draft.iter_mut().for_each(|draft| draft.is_stale = true);
-        self.running.iter_mut().for_each(|running| running.is_outdated = true);
+        for draft in self.draft.iter_mut() {
+            draft.is_stale = true;
+        }
+        for running in self.running.iter_mut() {
+            running.is_outdated = true;
+        }
         self.wake.take_if(|wake| !matches!(wake, Wake::Firing(_)));
         self.conflicts += 1;
     }
@@ -382,7 +386,11 @@ impl Draft {
             }
             let agendas = &mut self.record.upkeep().spilled.get_or_insert_default().agendas;
             match last.and_then(|key| agenda.after(&key[PREFIX..])) {
-                Some(place) => agendas.get_mut(&agenda).into_iter().for_each(|unread| *unread = place.clone()),
+                Some(place) => {
+                    for unread in agendas.get_mut(&agenda) {
+                        *unread = place.clone();
+                    }
+                }
                 None => drop(agendas.remove(&agenda)),
             }
             return Ok(());
@@ -406,7 +414,9 @@ impl Draft {
         if let Some(Item::Lane(to, lane)) = &item {
             self.window.lanes.insert(to.clone(), lane.clone());
         }
-        item.iter().for_each(|item| self.record.upkeep().move_in(item.clone()));
+        for item in item.iter() {
+            self.record.upkeep().move_in(item.clone());
+        }
         self.window.rows.insert(name, item);
     }
 }

@@ -127,7 +127,9 @@ impl Draft {
         let due_ms = self.queues_due_ms(step);
         self.record.upkeep().spilled.get_or_insert_default().due_ms = due_ms;
         let mut head = self.record.clone();
-        self.window.rows.values().flatten().for_each(|item| head.move_out(item));
+        for item in self.window.rows.values().flatten() {
+            head.move_out(item);
+        }
         Some(head)
     }
 
@@ -155,7 +157,9 @@ impl Draft {
                 further.push(more_names(&sent.to, number).0);
             }
         }
-        further.into_iter().for_each(|name| self.put(Entry::new(name, Bytes::new(), None), step));
+        for name in further {
+            self.put(Entry::new(name, Bytes::new(), None), step);
+        }
         lanes.retain(|_, lane| !lane.numbers.is_empty() || lane.more.is_some());
         for lane in lanes.values_mut() {
             let first = lane.numbers.first().and_then(|first| self.record.outbox.messages.get(first));
@@ -193,7 +197,9 @@ impl Draft {
         let [old_key, new_key] = if old_key == new_key { [None, None] } else { [old_key, new_key] };
         // A put replaces the removal of the same row.
         for name in old.into_iter().flat_map(Item::names).chain(old_key) {
-            self.record.rows.key(&name).into_iter().for_each(|key| self.layers.remove(key));
+            for key in self.record.rows.key(&name) {
+                self.layers.remove(key);
+            }
         }
         let value = new.map(encode_value).unwrap_or_default();
         let copies = new.into_iter().flat_map(Item::names).map(|name| (name, value.clone()));

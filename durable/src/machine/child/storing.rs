@@ -205,7 +205,9 @@ impl Child {
                 let mut record = Record { rows, ..Record::default() };
                 if record.rows.exists() || step.shared.settings.has_rows && step.shared.settings.may_extend() {
                     record.index = Index::unknown();
-                    Area::ALL.into_iter().for_each(|area| record.rows.renew(area, step.now.wall_ms, step.random()));
+                    for area in Area::ALL {
+                        record.rows.renew(area, step.now.wall_ms, step.random());
+                    }
                 }
                 return Some(record);
             }

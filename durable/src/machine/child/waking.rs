@@ -74,7 +74,9 @@ impl Draft {
         let is_deleted = self.record.state.is_none();
         reached!(Reports, if self.record.outbox.parked.values().any(|sent| sent.retry.attempts >= REPORTS));
         let parked = self.record.upkeep().outbox.parked.values_mut();
-        parked.for_each(|sent| sent.is_reported |= is_deleted || sent.retry.attempts >= REPORTS);
+        for sent in parked {
+            sent.is_reported |= is_deleted || sent.retry.attempts >= REPORTS;
+        }
     }
 
     fn result_handled(&mut self, id: RequestId, mut pending: Pending, turn: Result<Turn, String>, step: &mut Step<'_>) {

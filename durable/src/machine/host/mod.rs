@@ -152,18 +152,21 @@ impl Host {
                 }
                 self.coordinate(cx, |it, _| {
                     it.reads.answered();
-                    lengths.into_iter().for_each(|(kind, len)| it.weigh(kind, len, &self.config));
+                    for (kind, len) in lengths {
+                        it.weigh(kind, len, &self.config);
+                    }
                 })
             }
             Input::Fetched(addresses, results) => {
-                each(&addresses, results).for_each(|(to, page)| self.pass_in_batch(to, Event::Fetched(page), cx));
+                for (to, page) in each(&addresses, results) {
+                    self.pass_in_batch(to, Event::Fetched(page), cx);
+                }
                 self.coordinate(cx, |it, _| it.fetches.answered())
             }
             Input::Written(addresses, results) => {
-                addresses
-                    .iter()
-                    .zip(results)
-                    .for_each(|(to, result)| self.pass_in_batch(to, Event::Written(result), cx));
+                for (to, result) in addresses.iter().zip(results) {
+                    self.pass_in_batch(to, Event::Written(result), cx);
+                }
                 self.coordinate(cx, |it, _| it.writes.answered())
             }
             Input::Started(kind, shards) => self.coordinate(cx, |it, cx| it.serve(kind, shards, true, false, cx)),
@@ -266,7 +269,9 @@ impl Host {
     /// The sum of a usage over all stripes, including their news.
     fn usage(&self, of: impl Fn(&Stripe) -> Usage) -> Usage {
         let mut sum = Usage::default();
-        self.stripes.iter().for_each(|stripe| sum.change(Usage::default(), of(&lock(stripe))));
+        for stripe in self.stripes.iter() {
+            sum.change(Usage::default(), of(&lock(stripe)));
+        }
         sum
     }
 

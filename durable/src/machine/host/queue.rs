@@ -17,7 +17,9 @@ impl<T: Copy + Ord> Queue<T> {
     pub(super) fn set(&mut self, address: &Address, place: &mut Option<T>, time: Option<T>) {
         let before = std::mem::replace(place, time);
         if before != time {
-            before.into_iter().for_each(|before| _ = self.0.remove(&(before, address.clone())));
+            for before in before {
+                self.0.remove(&(before, address.clone()));
+            }
             self.0.extend(time.map(|time| (time, address.clone())));
         }
     }

@@ -91,7 +91,9 @@ impl Scheduler {
 
     /// Takes the news of all stripes.
     pub(super) fn collect(&mut self, host: &Host) {
-        ones(host.signals.take_marks()).for_each(|index| self.visit(host, index, |_| {}));
+        for index in ones(host.signals.take_marks()) {
+            self.visit(host, index, |_| {});
+        }
     }
 
     /// Acts on a stripe, and takes its news.
@@ -134,7 +136,9 @@ impl Scheduler {
         signals.is_over_budget.set(self.is_over_budget(config));
         let mut is_raised = signals.is_tight.set(self.lacks_room || self.usage.is_tight(config));
         let rooms = [self.reads.may_send(config), self.fetches.may_send(config), self.writes.may_send(config)];
-        signals.may_send.iter().zip(rooms).for_each(|(flag, has_room)| is_raised |= flag.set(has_room));
+        for (flag, has_room) in signals.may_send.iter().zip(rooms) {
+            is_raised |= flag.set(has_room);
+        }
         is_raised
     }
 
@@ -218,21 +222,29 @@ impl Scheduler {
         }
         backlogs.retain(|address, _| instances[usize::from(address.shard)] > 0);
         let awake = cx.host.stripe(shard).awake(kind, shard);
-        awake.iter().for_each(|address| self.pass(address, Event::Tick, cx));
+        for address in awake.iter() {
+            self.pass(address, Event::Tick, cx);
+        }
     }
 
     pub(super) fn apply_settings(&mut self, settings: Settings, cx: &Context<'_>) {
         cx.permits().apply_settings(&settings);
-        cx.host.stripes.iter().for_each(|stripe| lock(stripe).shared.settings.clone_from(&settings));
+        for stripe in cx.host.stripes.iter() {
+            lock(stripe).shared.settings.clone_from(&settings);
+        }
         self.settings = Arc::new(settings);
     }
 
     /// The stripes come first, so that no child begins an attempt once the host reports its kind as stopping.
     pub(super) fn apply_runners(&self, runners: Runners, cx: &Context<'_>) {
-        cx.host.stripes.iter().for_each(|stripe| lock(stripe).shared.runners.clone_from(&runners));
+        for stripe in cx.host.stripes.iter() {
+            lock(stripe).shared.runners.clone_from(&runners);
+        }
         let mut permits = cx.permits();
         permits.runners = runners;
-        (0..self.kinds.len()).for_each(|kind| permits.prefer_moved(kind));
+        for kind in 0..self.kinds.len() {
+            permits.prefer_moved(kind);
+        }
     }
 
     pub(super) fn scanned(&mut self, kind: usize, page: Result<Vec<Due>, StoreError>, cx: &Context<'_>) {

@@ -197,7 +197,9 @@ impl Stripe {
     /// Ticks the first child that needs it by now.
     pub(super) fn tick(&mut self, is_over_budget: bool, cx: &mut Context<'_>) {
         let Some(address) = self.ticks.pop_if(|at| at <= cx.now.time) else { return };
-        self.child(&address).into_iter().for_each(|child| child.ticks_at = None);
+        for child in self.child(&address) {
+            child.ticks_at = None;
+        }
         self.pass(&address, Event::Tick, is_over_budget, cx);
     }
 

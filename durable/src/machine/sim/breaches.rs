@@ -47,7 +47,9 @@ const BREACHES: &[(&str, Breach)] = &[
             batch: Batch::default(),
         };
         let receipt = Receipt { applied: 0, stop: Some((Stop::Refused, "full".to_owned())), reply: None };
-        (0..5).for_each(|_| it.world.ledger.receipt(&delivery, &receipt));
+        for _ in 0..5 {
+            it.world.ledger.receipt(&delivery, &receipt);
+        }
     }),
     ("progress", |it| it.call(vec![alarm(0)]).store().world.pass(HOUR)),
     ("late", |it| {
@@ -190,7 +192,9 @@ impl Forger {
 
     /// A turn that leaves the state as it is.
     fn turn(&mut self, cause: Cause, orders: Vec<Order>) -> &mut Self {
-        orders.iter().for_each(|order| self.head.apply(order.clone(), EPOCH_MS, || 1));
+        for order in orders.iter() {
+            self.head.apply(order.clone(), EPOCH_MS, || 1);
+        }
         self.turns.push(Applied {
             cause,
             before: None,
@@ -214,10 +218,10 @@ impl Forger {
     }
 
     fn store_attempt(&mut self) -> &mut Self {
-        self.head.pending.values_mut().for_each(|it| {
+        for it in self.head.pending.values_mut() {
             it.stage = Stage::Running(7);
             it.retry.at_ms = EPOCH_MS + HOUR;
-        });
+        }
         self.store()
     }
 

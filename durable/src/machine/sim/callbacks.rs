@@ -268,7 +268,9 @@ impl World {
         if appends {
             let next = data.log.end + 1;
             let first = if self.chance(15) { self.draw(data.log.start..=next) } else { data.log.start };
-            (data.log.start..first).for_each(|number| _ = data.rows.remove(&log_key("log", number)));
+            for number in data.log.start..first {
+                data.rows.remove(&log_key("log", number));
+            }
             data.log = first..next;
             orders.push(Order::Log { name: "log".into(), first, next });
         }

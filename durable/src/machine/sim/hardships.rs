@@ -83,7 +83,9 @@ impl World {
         let is_vacant = self.chance(50);
         let is_stricken = |child: &Address| child == victim || is_vacant && child.shard / 64 == group;
         let (stricken, spared): (Vec<_>, Vec<_>) = self.setting.children.iter().cloned().partition(is_stricken);
-        stricken.iter().for_each(|child| self.ledger.strike(child, self.now + 15 * MINUTE));
+        for child in stricken.iter() {
+            self.ledger.strike(child, self.now + 15 * MINUTE);
+        }
         match is_vacant {
             true => self.place(group.into(), Vec::new()),
             false => self.weather.unwritable = Some(victim.clone()),
@@ -108,6 +110,8 @@ impl World {
         check!("progress", silent.is_none(), "{silent:?} answers no query while {victim:?} has a fault");
         self.weather.unwritable = None;
         self.move_group(group.into(), 1);
-        stricken.iter().for_each(|child| self.ledger.strike(child, self.now + MINUTE));
+        for child in stricken.iter() {
+            self.ledger.strike(child, self.now + MINUTE);
+        }
     }
 }

@@ -265,7 +265,9 @@ impl Ledger {
     pub(super) fn writing(&mut self, version: Version, mut turns: Vec<Applied>, has_rows: bool, wall_ms: u64) {
         // The ledger must not keep the node's events and rows in memory.
         let is_payload = |order: &Order| matches!(order, Order::Row { .. } | Order::Publish { .. });
-        turns.iter_mut().for_each(|turn| turn.orders.retain(|order| !is_payload(order)));
+        for turn in turns.iter_mut() {
+            turn.orders.retain(|order| !is_payload(order));
+        }
         self.writes.insert(version, (turns, has_rows, wall_ms));
     }
 
@@ -315,7 +317,9 @@ impl Ledger {
         for turn in &turns {
             self.take_effect(now, address, turn);
             self.check_rejection(address, turn, has_rows);
-            turn.orders.iter().for_each(|order| self.obey(now, address, order, &mut next));
+            for order in turn.orders.iter() {
+                self.obey(now, address, order, &mut next);
+            }
         }
         if self.deletes(write) {
             let child = self.child(address);
@@ -509,7 +513,9 @@ impl Ledger {
         child.outbox = outbox;
         child.alarms = alarms;
         child.waiting = waiting;
-        self.letters.values_mut().for_each(|it| it.is_void |= it.from == *address || it.to == *address);
+        for it in self.letters.values_mut() {
+            it.is_void |= it.from == *address || it.to == *address;
+        }
         self.disturbed(now + MINUTE);
     }
 

@@ -60,7 +60,9 @@ impl World {
     pub(super) fn resume_activities(&mut self) {
         if self.setting.has_requests && !self.setting.is_held_back {
             self.change_control(|control| {
-                POLICIES.iter().for_each(|policy| control.change_limits(policy.name, |it| it.is_paused = false));
+                for policy in POLICIES.iter() {
+                    control.change_limits(policy.name, |it| it.is_paused = false);
+                }
             });
         }
     }

@@ -68,7 +68,9 @@ pub(super) fn check_changes(address: &Address, write: &RowWrite, table: &RowTabl
 pub(super) fn check_items(address: &Address, head: &Record, table: &RowTable) {
     let items: Vec<_> = table.entries().filter_map(|row| head.item_in(row)).map(Result::unwrap).collect();
     let mut counted = Record::default();
-    items.iter().for_each(|item| counted.move_out(item));
+    for item in items.iter() {
+        counted.move_out(item);
+    }
     let real = counted.spilled.unwrap_or_default();
     let stored = head.spilled.clone().unwrap_or_default();
     let is_bounded =

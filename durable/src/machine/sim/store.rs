@@ -66,7 +66,9 @@ impl World {
         let fetch = move |store: &Store| reads.iter().map(|read| store.read(read)).collect::<Vec<_>>();
         self.read(boot, fetch, move |world, mut pages| {
             for (address, page) in addresses.iter().zip(pages.iter_mut().flatten()) {
-                page.entries.iter_mut().for_each(|entry| entry.value = world.metered(boot, address, &entry.value));
+                for entry in page.entries.iter_mut() {
+                    entry.value = world.metered(boot, address, &entry.value);
+                }
             }
             Input::Fetched(addresses, pages)
         });
@@ -78,10 +80,9 @@ impl World {
 
     pub(super) fn write(&mut self, boot: Boot, addresses: Vec<Address>, mut writes: Vec<RowWrite>) {
         // The store's copy must not count as the node's memory.
-        writes
-            .iter_mut()
-            .flat_map(|write| &mut write.puts)
-            .for_each(|put| put.value = Bytes::copy_from_slice(&put.value));
+        for put in writes.iter_mut().flat_map(|write| &mut write.puts) {
+            put.value = Bytes::copy_from_slice(&put.value);
+        }
         let latency = self.store_latency();
         self.after(latency, move |world| {
             let until = world.weather.no_writes_until;

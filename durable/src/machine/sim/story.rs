@@ -206,12 +206,16 @@ impl World {
 
     /// Replaces all nodes by ones that scan the store at this interval.
     pub(super) fn restart(&mut self, scan_every: u64) {
-        self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|boot| self.crash(boot));
+        for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
+            self.crash(boot);
+        }
         self.setting.config.profile.scan_every = Duration::from_millis(scan_every);
         // A child without a timer does one piece of work for each scan. Rare scans only serve to save events.
         self.setting.config.sizes.timer_pages =
             if scan_every > 10 * SECOND { Sizes::REAL.timer_pages } else { self.setting.timer_pages };
-        (0..self.setting.nodes).for_each(|_| _ = self.start_node(0));
+        for _ in 0..self.setting.nodes {
+            _ = self.start_node(0);
+        }
         self.move_groups(1);
         self.ledger.disturbed(self.now);
     }
@@ -495,7 +499,9 @@ impl World {
         let scan_every = millis(self.setting.config.profile.scan_every);
         match self.draw(0..=5) {
             0 => {
-                self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|boot| self.crash(boot));
+                for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
+                    self.crash(boot);
+                }
                 let span = self.pick(&[HOUR, 2 * DAY, 20 * DAY]);
                 self.ledger.disturbed(self.now + span);
                 self.pass(span);
@@ -537,7 +543,9 @@ impl World {
         self.pass(120 * DAY);
         for address in self.setting.children.clone() {
             let key = self.setting.config.key(&address);
-            self.store.rows.get(&key).into_iter().for_each(|rows| self.ledger.check_rows(&address, rows));
+            for rows in self.store.rows.get(&key) {
+                self.ledger.check_rows(&address, rows);
+            }
             if self.store.heads.contains_key(&key) {
                 self.call(&address, |key| Op::Delete { key });
                 self.pass(2 * SECOND);

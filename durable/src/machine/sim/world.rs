@@ -176,7 +176,9 @@ impl World {
         let mut config = self.setting.config.clone();
         // Some nodes run a release that lacks an activity.
         if self.setting.has_requests && !self.setting.is_mended && self.chance(10) {
-            config.kinds.iter_mut().for_each(|kind| kind.activities.truncate(1));
+            for kind in config.kinds.iter_mut() {
+                kind.activities.truncate(1);
+            }
         }
         let (memory, running, paces, is_stopping, is_ending) = Default::default();
         let boot = self.unique();
@@ -206,7 +208,9 @@ impl World {
     pub(super) fn crash(&mut self, boot: Boot) {
         self.trace(|| format!("node {boot} crashes"));
         self.nodes.remove(&boot);
-        self.holders.iter_mut().for_each(|holders| holders.retain(|holder| *holder != boot));
+        for holders in self.holders.iter_mut() {
+            holders.retain(|holder| *holder != boot);
+        }
     }
 
     /// Gives a group of shards to one node, or perhaps to several at once.
@@ -217,7 +221,9 @@ impl World {
     }
 
     pub(super) fn move_groups(&mut self, copies: usize) {
-        (0..GROUPS.len()).for_each(|group| self.move_group(group, copies));
+        for group in 0..GROUPS.len() {
+            self.move_group(group, copies);
+        }
     }
 
     /// Makes exactly these nodes serve a group of shards.
@@ -239,12 +245,16 @@ impl World {
                 );
             }
         }
-        before.iter().chain(&holders).for_each(|boot| self.review_paces(*boot));
+        for boot in before.iter().chain(&holders) {
+            self.review_paces(*boot);
+        }
     }
 
     pub(super) fn probe_all(&mut self) {
         if self.now >= self.weather.no_reads_until {
-            self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|boot| self.probe(boot));
+            for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
+                self.probe(boot);
+            }
         }
     }
 
@@ -315,7 +325,9 @@ impl World {
                 }
             });
         }
-        effects.into_iter().for_each(|effect| self.carry_out(boot, effect));
+        for effect in effects {
+            self.carry_out(boot, effect);
+        }
     }
 
     fn carry_out(&mut self, boot: Boot, effect: Effect) {

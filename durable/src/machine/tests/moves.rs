@@ -19,7 +19,9 @@ fn the_next_host_replaces_an_attempt_that_never_began() {
         bench.found("a", &record);
         let running = written_record(&bench);
         bench.input(Input::Ended(0, 0..=255));
-        results.iter().for_each(|result| bench.written(&["a"], result));
+        for result in results.iter() {
+            bench.written(&["a"], result);
+        }
         let referral = |effect| if let Effect::Refer(_, permit, it) = effect { Some((permit, it)) } else { None };
         let (permit, attempted) = bench.effects.drain(..).find_map(referral).unwrap();
         assert_eq!(running.pending[&1].stage, Stage::Running(attempted.attempt));
@@ -45,7 +47,9 @@ fn a_shard_that_ends_leaves_its_senders_due() {
         assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
         let mut inputs = [Input::Ended(0, 0..=255), Input::Written(vec![address("a")], vec![Written::Done])];
         inputs.rotate_left(usize::from(is_delivering));
-        inputs.into_iter().for_each(|input| bench.input(input));
+        for input in inputs {
+            bench.input(input);
+        }
         assert_eq!(bench.last_write().row.unwrap().due_ms, Some(50));
         assert!(!bench.host.is_settled(0, 0..=255));
         bench.written(&["a"], &Written::Done);

@@ -17,9 +17,13 @@ impl Bench {
         });
         bench.input(Input::Settings(Settings { mark: Mark::Six, ..Settings::default() }));
         let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
-        (0..2).for_each(|_| record.apply(send("b", 900), 0, || 1));
+        for _ in 0..2 {
+            record.apply(send("b", 900), 0, || 1);
+        }
         record.outbox.resend.at_ms = 60_000;
-        record.outbox.messages.values_mut().for_each(|sent| sent.ask = ask);
+        for sent in record.outbox.messages.values_mut() {
+            sent.ask = ask;
+        }
         bench.query(1, "a");
         bench.found("a", &record);
         bench.ran("a", 0, Vec::new());

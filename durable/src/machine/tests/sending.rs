@@ -54,7 +54,9 @@ fn receivers_take_turns_at_the_limit_of_silent_deliveries() {
     bench.wake("a");
     let silent: Vec<_> = (0..64).map(|number| format!("s{number:02}")).collect();
     bench.send_to(&silent.iter().map(String::as_str).chain(["x", "x", "y"]).collect::<Vec<_>>());
-    (0..32).for_each(|_| bench.wait(100));
+    for _ in 0..32 {
+        bench.wait(100);
+    }
     let mut begun = bench.deliveries();
     assert_eq!(receivers(&begun), silent);
     for next in ["x", "y", "x"] {
@@ -69,8 +71,12 @@ fn first_attempts_come_before_all_retries_but_one() {
     let mut bench = Bench::new(|config| config.sizes.deliveries = 3);
     bench.enable_rows();
     let mut record = Record::default();
-    ["b", "c", "d", "x", "y", "z"].into_iter().for_each(|to| record.apply(send(to, 1), 0, || 1));
-    record.outbox.messages.values_mut().take(3).for_each(|sent| sent.retry.attempts = 1);
+    for to in ["b", "c", "d", "x", "y", "z"] {
+        record.apply(send(to, 1), 0, || 1);
+    }
+    for sent in record.outbox.messages.values_mut().take(3) {
+        sent.retry.attempts = 1;
+    }
     record.outbox.resend.at_ms = 60_000;
     bench.query(1, "a");
     bench.found("a", &record);

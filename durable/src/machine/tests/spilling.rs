@@ -149,7 +149,9 @@ fn a_large_cancelled_activity_holds_up_further_turns_until_its_write() {
     });
     desk.call(1, five_payments(2_000));
     desk.is_stuck = true;
-    (2..=5).for_each(|call| desk.call(call, vec![Order::Cancel(call.to_string().into())]));
+    for call in 2..=5 {
+        desk.call(call, vec![Order::Cancel(call.to_string().into())]);
+    }
     assert_eq!(desk.works.iter().filter(|work| matches!(work, Work::Handle(_))).count(), 2);
     desk.is_stuck = false;
     desk.settle();

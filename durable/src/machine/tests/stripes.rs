@@ -47,7 +47,9 @@ fn run_to_end(host: &Host, now: Now, input: Input, stored: &Loaded) -> Vec<Effec
 #[test]
 fn the_writes_of_all_stripes_leave_in_one_batch() {
     let mut bench = striped(|_| {});
-    ids().iter().for_each(|id| bench.wake(id));
+    for id in ids().iter() {
+        bench.wake(id);
+    }
     for (id, call) in ids().iter().zip(1..) {
         bench.call(call, id, "x");
         bench.ran(id, 1, Vec::new());
@@ -76,7 +78,9 @@ fn the_whole_budget_fills_before_the_least_recently_used_child_of_any_stripe_sle
 #[test]
 fn a_budget_may_have_fewer_children_than_the_node_has_stripes() {
     let mut bench = striped(|config| config.budget.children = 3);
-    ids().iter().zip(1..).for_each(|(id, call)| bench.query(call, id));
+    for (id, call) in ids().iter().zip(1..) {
+        bench.query(call, id);
+    }
     assert_eq!(bench.take().iter().filter(|effect| effect.ends_with("Overloaded false")).count(), 37);
     assert_eq!(bench.host.gauges(bench.now, 0).awake, 3);
 }
@@ -110,7 +114,9 @@ fn a_call_that_expires_before_the_planned_tick_gets_its_own() {
 #[test]
 fn calls_to_awake_children_take_the_scheduler_only_for_their_batches() {
     let mut bench = striped(|_| {});
-    ids().iter().for_each(|id| bench.wake(id));
+    for id in ids().iter() {
+        bench.wake(id);
+    }
     let ((), holds) = crate::locks::time_locks(|| {
         for (id, call) in ids().iter().zip(1..) {
             bench.call(call, id, "x");

@@ -59,7 +59,9 @@ impl Postgres {
             versions.dedup();
             let mut history = self.history();
             if confirms {
-                versions.into_iter().flatten().for_each(|version| history.confirm(version));
+                for version in versions.into_iter().flatten() {
+                    history.confirm(version);
+                }
                 return Ok(answers);
             }
             // An absent record has no version: its removal may be the commit that is not confirmed.

@@ -54,7 +54,9 @@ impl Postgres {
             let won = match &last_failure {
                 _ if group.is_empty() => continue,
                 Some((since, failure)) if !failure.is_lock() || since.elapsed() > SEARCH => {
-                    group.iter().for_each(|at| results[*at] = Written::Unknown(failure.error.clone()));
+                    for at in group.iter() {
+                        results[*at] = Written::Unknown(failure.error.clone());
+                    }
                     continue;
                 }
                 _ => self.send(prelude, &column(group.iter().map(|at| batch[*at]))).await,
@@ -84,7 +86,9 @@ impl Postgres {
                     if failure.is_lock() && group.len() > 1 {
                         groups.extend([(group.split_off(group.len() / 2), NO_WAIT), (group, NO_WAIT)]);
                     } else {
-                        group.iter().for_each(|at| results[*at] = Written::Unknown(failure.error.clone()));
+                        for at in group.iter() {
+                            results[*at] = Written::Unknown(failure.error.clone());
+                        }
                     }
                     last_failure = Some((last_failure.map_or_else(Instant::now, |(since, _)| since), failure));
                 }

@@ -57,9 +57,9 @@ impl Header {
         let mut bytes = Vec::with_capacity(HEADER + body.len());
         bytes.put_u8(self.standing as u8);
         bytes.put_u64(marker.due_ms);
-        [self.version, marker.expected.unwrap_or(NONE), marker.version]
-            .iter()
-            .for_each(|version| bytes.extend(version.0));
+        for version in [self.version, marker.expected.unwrap_or(NONE), marker.version].iter() {
+            bytes.extend(version.0);
+        }
         bytes.extend(body);
         bytes.into()
     }

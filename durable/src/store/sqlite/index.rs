@@ -102,7 +102,9 @@ fn search(snapshot: &Connection, read: &IndexRead) -> rusqlite::Result<IndexPage
     let parameters = params![space, name, sql(&from.0), from.1, sql(&below.0), below.1, first, end, limit];
     for id in select.query_map(parameters, |row| child_id(row, 0))? {
         let id = id?;
-        values(snapshot, space, id.as_str())?.into_iter().for_each(|(name, value)| page.push(id.clone(), name, value));
+        for (name, value) in values(snapshot, space, id.as_str())? {
+            page.push(id.clone(), name, value);
+        }
     }
     Ok(page)
 }

@@ -223,7 +223,9 @@ impl Reporter {
                     Mishap::CutShort => (None, "an attempt is interrupted: raise the node's leave timeout"),
                     Mishap::RunnerLost => (None, "the node of an attempt counts as dead, so the activity runs again"),
                 };
-                count.into_iter().for_each(|count| meters.count(count));
+                for count in count {
+                    meters.count(count);
+                }
                 if *mishap == Mishap::Undeclared {
                     let problem = format!("waits for the activity `{name}`, which this release lacks");
                     // Finding `activity_undeclared` (warning): for eleven minutes after a child waited for an activity
@@ -455,7 +457,9 @@ impl Meters {
     }
 
     fn gauges(&self, values: [f64; 7]) {
-        self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value));
+        for (gauge, value) in self.gauges.iter().zip(values) {
+            gauge.set(value);
+        }
     }
 }
 

@@ -51,7 +51,9 @@ impl Routes {
     pub(super) fn set(&self, detours: BTreeMap<(usize, Range), NodeId>) {
         let detours = (!detours.is_empty()).then_some(detours);
         if self.detours.replace(detours.clone()) != detours {
-            self.changes.iter().for_each(|changes| changes.0.notify_waiters());
+            for changes in self.changes.iter() {
+                changes.0.notify_waiters();
+            }
         }
     }
 

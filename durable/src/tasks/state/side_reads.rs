@@ -58,14 +58,24 @@ impl SideReads {
         loop {
             let (reads, answers): (Vec<_>, Vec<_>) = {
                 let mut queue = lock(&self.queue);
-                queue.iter_mut().for_each(|queue| queue.retain(|(_, answer)| !answer.is_closed()));
+                for queue in queue.iter_mut() {
+                    queue.retain(|(_, answer)| !answer.is_closed());
+                }
                 queue.take_if(|queue| queue.is_empty());
                 let Some(queue) = queue.as_mut() else { return };
                 queue.drain(..queue.len().min(BATCH)).unzip()
             };
             match self.storage.load(&layer, &reads).await {
-                Ok(loaded) => answers.into_iter().zip(loaded).for_each(|(answer, loaded)| _ = answer.send(Ok(loaded))),
-                Err(error) => answers.into_iter().for_each(|answer| _ = answer.send(Err(error.clone()))),
+                Ok(loaded) => {
+                    for (answer, loaded) in answers.into_iter().zip(loaded) {
+                        _ = answer.send(Ok(loaded));
+                    }
+                }
+                Err(error) => {
+                    for answer in answers {
+                        _ = answer.send(Err(error.clone()));
+                    }
+                }
             }
         }
     }

@@ -103,7 +103,9 @@ impl WorkMeters {
             };
             let mut traffic = recent.remove(name);
             let is_paused = activity.is_some_and(|it| host.settings().overrides(it).is_paused);
-            traffic.iter_mut().for_each(|traffic| traffic.busiest.clear());
+            for traffic in traffic.iter_mut() {
+                traffic.busiest.clear();
+            }
             if traffic.is_some() || waiting >= NOTABLE || is_paused {
                 let kind = names[kind].to_owned();
                 let activity = activity.map(str::to_owned);

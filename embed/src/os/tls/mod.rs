@@ -74,15 +74,21 @@ impl<S: Sockets> Sockets for Tls<S> {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
         let mut accepted = std::vec::Vec::new();
         self.sockets.accept(&mut || name().inspect(|link| accepted.push(*link)));
-        accepted.into_iter().for_each(|link| self.begin(link, None));
+        for link in accepted {
+            self.begin(link, None);
+        }
     }
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
         let Self { sockets, credentials, sessions, failed, unanswered_dials, .. } = self;
-        mem::take(failed).iter().for_each(|(link, why)| report(SocketEvent::Untrusted(*link, why)));
+        for (link, why) in mem::take(failed).iter() {
+            report(SocketEvent::Untrusted(*link, why));
+        }
         sockets.poll(&mut |event| match event {
             SocketEvent::Received(link, bytes) => {
-                sessions.get_mut(&link).into_iter().for_each(|session| session.receive(bytes, credentials, report));
+                for session in sessions.get_mut(&link) {
+                    session.receive(bytes, credentials, report);
+                }
             }
             SocketEvent::Closed(link) => {
                 if let Some(addr) = sessions.remove(&link).as_ref().and_then(Session::unanswered_dial) {
@@ -116,7 +122,9 @@ impl<S: Sockets> Sockets for Tls<S> {
     }
 
     fn close(&mut self, link: LinkId) {
-        self.sessions.remove(&link).into_iter().for_each(|session| session.close(&mut self.sockets));
+        for session in self.sessions.remove(&link) {
+            session.close(&mut self.sockets);
+        }
         self.sockets.close(link);
     }
 }

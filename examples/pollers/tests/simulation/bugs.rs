@@ -62,7 +62,9 @@ struct Deaf {
 impl Deaf {
     fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
         ctx.attach_stream(Feed::at(SITE).readings(ctx.id(), ctx.clock()), |poller, item, _| {
-            item.into_iter().flatten().for_each(|reading| count(&mut poller.totals, reading));
+            for reading in item.into_iter().flatten() {
+                count(&mut poller.totals, reading);
+            }
         });
     }
 
@@ -111,7 +113,9 @@ impl Ticker {
     }
 
     fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        self.timer.take().into_iter().for_each(|timer| ctx.cancel(timer));
+        for timer in self.timer.take() {
+            ctx.cancel(timer);
+        }
         Ok(None)
     }
 

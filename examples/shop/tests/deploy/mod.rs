@@ -217,7 +217,9 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
     let released = shop.search("released").await;
     let lost: Vec<_> = earlier.iter().copied().filter(|id| !paid.contains(*id) && !released.contains(*id)).collect();
     assert!(!earlier.is_empty() && lost.is_empty(), "the backup lacks {lost:?} of {} orders", earlier.len());
-    released.iter().for_each(|id| assert_eq!(shop.bank.taken(id), 0, "{id} is released, and not refunded"));
+    for id in released.iter() {
+        assert_eq!(shop.bank.taken(id), 0, "{id} is released, and not refunded");
+    }
     shop.check_books(paid.len() as u64, STOCK).await;
     log(format!(
         "the restored stock and money add up: {} orders are paid, and {} released",
@@ -238,7 +240,9 @@ async fn every_order_is_paid_by_one_attempt_during_a_deploy() {
     log(format!("{store_name}, and {}; the logs stay in {}", process_hub().display(), shop.dir.path().display()));
 
     let peers: Vec<_> = nodes[..3].iter().map(|node| format!("--join={}", node.listen)).collect();
-    nodes.iter_mut().for_each(|node| node.flags.extend_from_slice(&peers));
+    for node in nodes.iter_mut() {
+        node.flags.extend_from_slice(&peers);
+    }
     for node in &mut nodes[..3] {
         node.start(SHOP);
         node.passes("health").await;

@@ -66,10 +66,14 @@ async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
 async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
     let (shop, mut nodes) = Shop::prepare(count, None, |bank| server(bank, provider.clone())).await;
     // The shop of protocol 5 lacks this flag.
-    nodes.iter_mut().for_each(|node| node.flags.retain(|flag| !flag.starts_with("--admin-port")));
+    for node in nodes.iter_mut() {
+        node.flags.retain(|flag| !flag.starts_with("--admin-port"));
+    }
     start(&shop, &mut nodes, 0, &old_shop()).await;
     let peers: Vec<_> = nodes.iter().filter(|_| count > 1).map(|node| format!("--join={}", node.listen)).collect();
-    nodes.iter_mut().for_each(|node| node.flags.extend_from_slice(&peers));
+    for node in nodes.iter_mut() {
+        node.flags.extend_from_slice(&peers);
+    }
     for at in 1..count {
         start(&shop, &mut nodes, at, &old_shop()).await;
     }

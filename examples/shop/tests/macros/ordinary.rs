@@ -23,7 +23,9 @@ impl Game {
     #[call]
     fn add(&mut self, add: u32) -> u32 {
         self.score += add;
-        self.spectators.drain(..).for_each(|spectator| spectator.send(self.score));
+        for spectator in self.spectators.drain(..) {
+            spectator.send(self.score);
+        }
         self.score
     }
 

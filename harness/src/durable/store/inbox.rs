@@ -52,7 +52,9 @@ impl Cluster {
                     row.sent_ms = *wall_ms;
                     mail.committed(row.number, to.clone(), key, bytes);
                     tables.inbox.change(&hub, &InboxChange::Put(vec![row]));
-                    backups.values_mut().for_each(|moments| moments.changed(tables, &to));
+                    for moments in backups.values_mut() {
+                        moments.changed(tables, &to);
+                    }
                     break;
                 }
             }
@@ -84,7 +86,9 @@ impl InboxStore for Connection {
                 InboxChange::Fail { number, parked: true, .. } => mail.parked(*number),
                 InboxChange::Drop(numbers) => {
                     for child in numbers.iter().filter_map(|number| mail.dropped(*number)) {
-                        backups.values_mut().for_each(|moments| moments.changed(tables, &child));
+                        for moments in backups.values_mut() {
+                            moments.changed(tables, &child);
+                        }
                     }
                 }
                 _ => {}

@@ -23,7 +23,9 @@ fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     bench.ask_start(0, 1, 10, false);
     bench.run(host, 1, 10);
     let placed = row(10, &[pid(host, 1)]);
-    (0..nodes.len()).for_each(|other| bench.show(other, Some(&placed), owner));
+    for other in 0..nodes.len() {
+        bench.show(other, Some(&placed), owner);
+    }
     if runs.is_none() {
         bench.exit(host, 1, ExitReason::Error("lost".into()));
     }

@@ -222,7 +222,9 @@ impl Setup {
         let mut nodes = node_configs(self.nodes, &MembershipConfig::default());
         if self.seeds > 0 {
             let seeds: Vec<_> = (0..self.seeds).map(address).collect();
-            nodes.iter_mut().for_each(|node| node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed)));
+            for node in nodes.iter_mut() {
+                node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed));
+            }
             // A node with an empty join list considers itself the first node of the cluster. In half of the runs, the
             // only seed node lists its own address instead and waits for others to contact it, as in the `process-hub`
             // program.

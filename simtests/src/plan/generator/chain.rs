@@ -77,7 +77,11 @@ impl Generator {
             match phase.act {
                 Some((Start, host)) => self.start(settled, host, children / 2..children + 2, true),
                 Some((Stop, host)) => self.stop(settled, host, children / 2..children + 2),
-                Some((Move, host)) => (0..children).for_each(|child| self.request(settled, Move, host, child)),
+                Some((Move, host)) => {
+                    for child in 0..children {
+                        self.request(settled, Move, host, child);
+                    }
+                }
                 // The node restarts just as the partition changes.
                 Some((Restart, host)) => self.crash(now, host, false, now),
                 Some((Leave, host)) => self.at(settled, Act::Leave { host, deadline: SECOND, hub_only: false }),
@@ -86,12 +90,16 @@ impl Generator {
                     if others.clone().any(|host| phase.sides[host] == phase.sides[gone]) {
                         self.at(now, Act::Crash { host: gone, silent: false });
                     }
-                    others.for_each(|host| self.at(settled, Act::Forget { host, gone }));
+                    for host in others {
+                        self.at(settled, Act::Forget { host, gone });
+                    }
                 }
                 None => {}
             }
             let ends = settled + 3 * SECOND / 2;
-            (0..nodes * children).for_each(|call| self.request(ends, Feature::Call, call % nodes, call / nodes));
+            for call in 0..nodes * children {
+                self.request(ends, Feature::Call, call % nodes, call / nodes);
+            }
             now = ends + SECOND / 5;
             before = phase;
             self.plan.setup.faults_until = now;

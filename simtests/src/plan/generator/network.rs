@@ -53,12 +53,14 @@ impl Generator {
             0 => self.cut(now, until, |from, to| avoids_centre(from, to) && place[from] % 2 != place[to] % 2),
             1 => self.cut(now, until, |from, to| ![1, hosts - 1].contains(&place[from].abs_diff(place[to]))),
             2 => self.cut(now, until, avoids_centre),
-            _ => links(hosts).for_each(|link| {
-                let at = self.random.between(now, until);
-                let back = until + self.random.between(0, 3 * SECOND);
-                let is_cut = self.random.coin();
-                self.cut(at, back, |from, to| is_cut && (from, to) == link);
-            }),
+            _ => {
+                for link in links(hosts) {
+                    let at = self.random.between(now, until);
+                    let back = until + self.random.between(0, 3 * SECOND);
+                    let is_cut = self.random.coin();
+                    self.cut(at, back, |from, to| is_cut && (from, to) == link);
+                }
+            }
         }
     }
 

@@ -27,7 +27,9 @@ fn newcomer_counts_no_returned_promise() {
         trace.see(&Seen::Size { host: 0, size: 3 });
         trace.end_step(0);
         trace.send(0, 1, HubMessage::LeaseRelease { round: 1 });
-        [1, 2].into_iter().for_each(|from| trace.receive(0, from, answer(round, false)));
+        for from in [1, 2] {
+            trace.receive(0, from, answer(round, false));
+        }
         trace.send(0, 1, answer(1, true));
         assert_eq!(trace.has_fired("RETURN"), fires);
     }
@@ -42,7 +44,9 @@ fn late_return_frees_no_place_that_was_promised_again() {
         trace.see(&Seen::Size { host: 0, size: 2 });
         trace.end_step(0);
         trace.send(0, 1, names(KNOWN, 1));
-        [1, 2].into_iter().for_each(|round| trace.send(0, 1, answer(round, false)));
+        for round in [1, 2] {
+            trace.send(0, 1, answer(round, false));
+        }
         trace.receive(0, 1, HubMessage::LeaseRelease { round });
         trace.send(0, 2, answer(1, false));
         assert_eq!(trace.has_fired("PLACE"), fires);
@@ -121,7 +125,9 @@ fn leaver_asks_for_no_lease_after_its_release() {
 fn rounds_do_not_loop() {
     for (rounds, fires) in [(10, false), (1_001, true)] {
         let mut trace = Trace::new();
-        (1..=rounds).for_each(|round| trace.send(0, 1, HubMessage::LeaseAsk { round, ballot: 0, known: KNOWN }));
+        for round in 1..=rounds {
+            trace.send(0, 1, HubMessage::LeaseAsk { round, ballot: 0, known: KNOWN });
+        }
         trace.end_step(0);
         assert_eq!(trace.has_fired("ROUND"), fires);
     }

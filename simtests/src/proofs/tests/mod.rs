@@ -55,7 +55,9 @@ impl Trace {
     fn new() -> Self {
         let truth = Truth::new(3, Bounds { tokens: true, ..Bounds::default() });
         let mut trace = Self { proofs: Proofs::default(), truth, violations: Vec::new() };
-        (0..3).for_each(|host| trace.see(&Seen::Booted { host, member: &member(host) }));
+        for host in 0..3 {
+            trace.see(&Seen::Booted { host, member: &member(host) });
+        }
         for host in 0..3 {
             trace.configure(host, true);
             trace.see(&Seen::Size { host, size: 3 });
@@ -139,7 +141,9 @@ fn fence_lasts_from_the_last_lease_before_the_round_even_after_new_settings() {
 fn another_view_needs_a_higher_ballot() {
     for (ballot, fires) in [(1, true), (2, true), (3, false)] {
         let mut trace = Trace::new();
-        [0, 1].into_iter().for_each(|host| trace.see(&Seen::Confirmed { host, ballot: (0, 2) }));
+        for host in [0, 1] {
+            trace.see(&Seen::Confirmed { host, ballot: (0, 2) });
+        }
         trace.view(2, &[1, 2]);
         trace.see(&Seen::Confirmed { host: 2, ballot: (0, ballot) });
         assert_eq!(trace.has_fired("BALLOT"), fires);
@@ -184,7 +188,9 @@ fn newcomer_votes_only_once_a_quorum_knows_it() {
         trace.send(0, 1, HubMessage::LeaseAsk { round: 1, ballot: 0, known });
         let answer =
             |granted| HubMessage::LeaseGrant { round: 1, granted, mark: 0, standing: Standing::Counted, known };
-        [1, 2].into_iter().for_each(|from| trace.receive(0, from, answer(granted)));
+        for from in [1, 2] {
+            trace.receive(0, from, answer(granted));
+        }
         trace.send(0, 1, answer(true));
         assert_eq!(trace.has_fired("GROW"), !granted);
     }
@@ -213,7 +219,9 @@ fn closing_waits_for_every_name() {
     };
     for (upto, fires) in [(4, true), (5, false)] {
         let mut trace = Trace::new();
-        [1, 2].into_iter().for_each(|to| trace.send(0, to, same(5)));
+        for to in [1, 2] {
+            trace.send(0, to, same(5));
+        }
         trace.receive(0, 1, same(5));
         trace.receive(0, 2, same(upto));
         trace.send(0, 1, same(u64::MAX));
@@ -316,7 +324,9 @@ fn settings_yield_by_generation_then_reach_then_votes() {
 #[test]
 fn minority_imposes_no_settings() {
     let mut trace = Trace::new();
-    [&[0][..], &[0, 1, 2], &[0]].into_iter().for_each(|view| trace.view(0, view));
+    for view in [&[0][..], &[0, 1, 2], &[0]] {
+        trace.view(0, view);
+    }
     trace.configure(0, false);
     trace.end_step(0);
     assert!(trace.has_fired("WISH"));
@@ -354,7 +364,9 @@ fn reset_names_the_ready_members() {
         let mut trace = Trace::new();
         trace.request(0, Request::ResetClusterSize { hub: hub_id(), size: 3 });
         let memory = WireMemory { names: (0..named).map(node_name).collect(), ..WireMemory::default() };
-        [1, 2].into_iter().for_each(|to| trace.send(0, to, HubMessage::Reset(memory.clone())));
+        for to in [1, 2] {
+            trace.send(0, to, HubMessage::Reset(memory.clone()));
+        }
         assert_eq!(trace.has_fired("RESET"), fires);
     }
 }

@@ -34,7 +34,9 @@ fn same(round: u32) -> HubMessage {
 
 fn marked() -> Trace {
     let mut trace = Trace::new();
-    (0..3).for_each(|host| trace.send(host, (host + 1) % 3, numbered(0, mark(1))));
+    for host in 0..3 {
+        trace.send(host, (host + 1) % 3, numbered(0, mark(1)));
+    }
     trace
 }
 

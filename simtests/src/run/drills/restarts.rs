@@ -25,7 +25,9 @@ impl Run {
         let deadline = 2 * self.converges_within(hosts);
         Act::TryLeave { host: needed[0], deadline }.carry_out(&mut self.world);
         self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
-        spared.iter().for_each(|host| self.world.boot(*host, false));
+        for host in spared.iter() {
+            self.world.boot(*host, false);
+        }
         self.await_exit(needed[0], deadline)?;
         self.world.boot(needed[0], false);
         let mut instances = self.world.observer.truth.instances.iter();
@@ -42,7 +44,9 @@ impl Run {
         }
         self.advance(random.log_between(1_000, 10 * SECOND))?;
         if random.chance(300_000) {
-            stay[1..].iter().for_each(|host| self.world.crash(*host, false));
+            for host in stay[1..].iter() {
+                self.world.crash(*host, false);
+            }
         }
         self.leave_or_crash(stay[0], random)?;
         for host in stay {
@@ -50,7 +54,9 @@ impl Run {
             self.world.boot(*host, false);
         }
         self.await_ready(stay, "a majority with its disks")?;
-        killed.iter().for_each(|host| self.world.boot(*host, false));
+        for host in killed.iter() {
+            self.world.boot(*host, false);
+        }
         self.ok_so_far()
     }
 
@@ -91,7 +97,9 @@ impl Run {
             return Some(());
         }
         if self.setup.disks && random.coin() {
-            hosts.iter().for_each(|host| self.world.crash(*host, false));
+            for host in hosts.iter() {
+                self.world.crash(*host, false);
+            }
             for host in hosts {
                 self.advance(random.log_between(1_000, SECOND))?;
                 self.world.boot(*host, false);

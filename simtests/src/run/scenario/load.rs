@@ -92,17 +92,23 @@ impl Cluster {
 
     /// Gives all hosts their full speed, lets them calm down, and counts their frames for a few seconds.
     pub fn frames_at_rest(&mut self) -> u64 {
-        self.up().iter().for_each(|node| self.slow(node, Duration::ZERO));
+        for node in self.up().iter() {
+            self.slow(node, Duration::ZERO);
+        }
         self.run_for(COOLDOWN);
         self.frames_during(REST)
     }
 
     fn cost_under_load(&mut self, event: Event, children: usize, service: Duration) -> Cost {
         self.world.config.dial_timeout = DIAL_TIMEOUT;
-        self.world.hosts.iter_mut().for_each(|host| host.pulses = Some(Default::default()));
+        for host in self.world.hosts.iter_mut() {
+            host.pulses = Some(Default::default());
+        }
         let names: Vec<_> = (0..self.world.hosts.len()).map(node_name).collect();
         let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-        names.iter().for_each(|node| self.joins(node, if *node == "n1" { &[] } else { &["n1"] }));
+        for node in names.iter() {
+            self.joins(node, if *node == "n1" { &[] } else { &["n1"] });
+        }
         let running = match event {
             Event::Start => 0,
             Event::Join => names.len() - 1,
@@ -118,10 +124,16 @@ impl Cluster {
             self.partition(&[most, rest]);
             self.run_for_secs(20);
         }
-        names.iter().for_each(|node| self.slow(node, service));
+        for node in names.iter() {
+            self.slow(node, service);
+        }
         self.count(|c| {
             match event {
-                Event::Start | Event::Join => names[running..].iter().for_each(|node| c.boot(node)),
+                Event::Start | Event::Join => {
+                    for node in names[running..].iter() {
+                        c.boot(node);
+                    }
+                }
                 Event::Takeover => c.crash("n2"),
                 Event::Heal => c.heal(),
             }

@@ -239,7 +239,9 @@ impl Cluster {
     pub fn partition(&mut self, groups: &[&[&str]]) {
         for (index, group) in groups.iter().enumerate() {
             for other in groups[index + 1..].iter().copied().flatten() {
-                group.iter().for_each(|one| self.cut(one, other));
+                for one in group.iter() {
+                    self.cut(one, other);
+                }
             }
         }
     }

@@ -15,7 +15,9 @@ impl Cluster {
         let mut cluster = Self::unbooted(nodes, settings);
         cluster.world.has_disks = disks;
         cluster.world.disks_lag = false;
-        (0..nodes).for_each(|host| cluster.world.boot(host, false));
+        for host in 0..nodes {
+            cluster.world.boot(host, false);
+        }
         cluster.settle();
         cluster
     }

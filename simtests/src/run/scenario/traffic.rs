@@ -119,7 +119,9 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
     let names: Vec<String> = (0..nodes).map(|host| node_name(host).to_string()).collect();
     let Some(last) = names.last() else { return String::new() };
     let mut busy = new();
-    names.iter().for_each(|node| busy.slow(node, SERVICE_TIME));
+    for node in names.iter() {
+        busy.slow(node, SERVICE_TIME);
+    }
     let mut costs = vec![
         ("start at once", new().cost_of(|c| names.iter().for_each(|node| c.boot(node)))),
         ("start in turn", new().cost_of(|c| c.boot_in_turn(nodes))),

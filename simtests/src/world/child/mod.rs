@@ -199,7 +199,9 @@ impl Children {
     /// Lets the instances that hang while starting come up, or `fail`.
     pub(super) fn end_hangs(&self, cx: &mut Context<'_>, fail: bool) {
         let hanging = self.instances.values().filter(|it| it.hangs_on_start && it.stage == Stage::Starting);
-        hanging.for_each(|it| it.schedule(cx, 1, if fail { ChildStep::Fail } else { ChildStep::Up }));
+        for it in hanging {
+            it.schedule(cx, 1, if fail { ChildStep::Fail } else { ChildStep::Up });
+        }
     }
 
     /// Lets the instances that are up `defer` their moves, or ends the deferrals. Returns the instances that ask.

@@ -67,7 +67,9 @@ impl Disk {
         let Some(mut roll) = roll else { return Ok(()) };
         cx.count("disk_failed");
         let mut file = files::begin_children("cluster").unwrap_or_default();
-        self.files.parts.iter().for_each(|part| files::write_block(part, &mut file).unwrap_or_default());
+        for part in self.files.parts.iter() {
+            files::write_block(part, &mut file).unwrap_or_default();
+        }
         self.wipe();
         let at = roll.below(file.len());
         let was_intact = files::read_children(&file).is_ok();

@@ -108,7 +108,9 @@ impl Net {
     }
 
     pub(super) fn end_slowdowns(&mut self) {
-        self.directions.iter_mut().for_each(|direction| direction.slowdown = 0);
+        for direction in self.directions.iter_mut() {
+            direction.slowdown = 0;
+        }
     }
 
     /// The direction's current latency before jitter, in microseconds.

@@ -103,7 +103,9 @@ impl Net {
         let id = SocketId { dial: self.dials.len(), is_accepted: false };
         self.dials.push(to);
         self.sockets.insert(id, Socket { host, peer: to.unwrap_or(host), dialect, ..Socket::default() });
-        to.into_iter().for_each(|to| cx.schedule(0, Event::Syn(id, to)));
+        for to in to {
+            cx.schedule(0, Event::Syn(id, to));
+        }
         cx.schedule(cx.config.dial_timeout, Event::ConnectTimeout(id));
         id
     }
@@ -130,7 +132,9 @@ impl Net {
 
     /// The node uses a connection as its link, in place of an `old` one. `None` if the connection is gone.
     pub(crate) fn take_into_use(&mut self, id: SocketId, old: Option<SocketId>) -> Option<()> {
-        old.and_then(|old| self.sockets.get_mut(&old)).into_iter().for_each(|old| old.is_used = false);
+        for old in old.and_then(|old| self.sockets.get_mut(&old)) {
+            old.is_used = false;
+        }
         self.sockets.get_mut(&id).map(|socket| socket.is_used = true)
     }
 

@@ -425,7 +425,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let hubs = ["a/b", "a_b", "ü"];
         let data = DataDir::open(dir.path(), "c").unwrap();
-        hubs.iter().for_each(|hub| assert_eq!(save(&data, hub), Outcome::Written));
+        for hub in hubs.iter() {
+            assert_eq!(save(&data, hub), Outcome::Written);
+        }
         assert!(matches!(DataDir::open(dir.path(), "c"), Err(DataDirError::InUse { .. })), "it is locked");
         drop(data);
         fs::write(dir.path().join("a-0.phsaved.new"), "half").unwrap();

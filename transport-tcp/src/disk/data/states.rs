@@ -68,7 +68,9 @@ impl States {
                     write.finish(result);
                 }
                 let batch = std::mem::take(&mut *lock_mutex(&marks));
-                batch.iter().for_each(|(hub, seeds)| write_last_node_file(&dir, hub, seeds.as_deref()));
+                for (hub, seeds) in batch.iter() {
+                    write_last_node_file(&dir, hub, seeds.as_deref());
+                }
             }
         })?;
         Ok(Self {
@@ -100,7 +102,9 @@ impl SavedStateStore for States {
 
     fn set_last(&self, hub: &HubId, seeds: Option<String>) {
         lock_mutex(&self.pending_last_node).insert(hub.clone(), seeds);
-        self.wake.iter().for_each(|wake| _ = wake.try_send(()));
+        for wake in self.wake.iter() {
+            _ = wake.try_send(());
+        }
     }
 
     fn save_state(&self, write: StateWrite) {

@@ -210,7 +210,9 @@ impl Journal {
     /// Remembers starts that no caller awaits, so that their failures are logged.
     pub(crate) fn record_unawaited(&mut self, hub: &HubId, children: &[ChildSpec]) {
         let failing = &mut self.hub_log(hub).failing;
-        children.iter().take(1_000).for_each(|child| failing.record_unawaited(&child.id));
+        for child in children.iter().take(1_000) {
+            failing.record_unawaited(&child.id);
+        }
     }
 
     /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.

@@ -26,7 +26,9 @@ impl Audit {
                 continue;
             }
             self.next.learn(&item);
-            self.writing.iter_mut().for_each(|(_, record, _)| record.move_in(item.clone()));
+            for (_, record, _) in self.writing.iter_mut() {
+                record.move_in(item.clone());
+            }
             stored.move_in(item.clone());
             self.items.insert(key, Some(item));
         }

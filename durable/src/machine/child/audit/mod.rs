@@ -104,9 +104,9 @@ impl Audit {
                 let call = begun.ended.flatten().and_then(|id| self.calls.get_mut(&id));
                 let has_outcome =
                     matches!(ran, Ran::Done { .. } | Ran::Failed(_) | Ran::Rejected(_)) && !self.is_outdated;
-                call.filter(|it| has_outcome && it.name.is_some())
-                    .into_iter()
-                    .for_each(|it| it.needs = (self.sent + 1, 1));
+                for it in call.filter(|it| has_outcome && it.name.is_some()) {
+                    it.needs = (self.sent + 1, 1);
+                }
             }
             Event::Loaded(Ok(loaded)) => self.loaded(loaded, child.is_loaded()),
             Event::Fetched(Ok(page)) => {
@@ -139,7 +139,9 @@ impl Audit {
             return false;
         }
         let [effects, reads, fetches, writes] = begun.lengths;
-        step.turns.iter().for_each(|turn| self.applied(turn, begun.ended, step));
+        for turn in step.turns.iter() {
+            self.applied(turn, begun.ended, step);
+        }
         for effect in &step.effects[effects..] {
             match effect {
                 Effect::Answer(id, answer) => self.answered(*id, answer, step),
@@ -171,7 +173,9 @@ impl Audit {
             // The child has given its write up, so it no longer knows the head.
             self.stored.take_if(|_| self.writing.take().is_some());
         }
-        step.shared.writes.queued(writes).for_each(|write| self.writes(write, step));
+        for write in step.shared.writes.queued(writes) {
+            self.writes(write, step);
+        }
         rule!(15, !begun.must_wake || child.is_waking(), "a wake-up ends without asking the store");
         self.check_rest(child);
         !self.is_over
@@ -228,7 +232,9 @@ impl Audit {
         self.versions = None;
         self.is_stale = false;
         self.is_outdated = true;
-        self.calls.values_mut().filter(|call| call.name.is_some()).for_each(|call| call.needs = (0, 0));
+        for call in self.calls.values_mut().filter(|call| call.name.is_some()) {
+            call.needs = (0, 0);
+        }
     }
 
     fn delivered(&mut self, delivery: &Delivery, receipt: &Receipt) {
@@ -407,7 +413,9 @@ impl Audit {
         let is_seen = |attempt: AttemptId| self.head().pending.values().any(|it| it.stage == Stage::Running(attempt));
         let unseen = self.unstarted.iter().copied().filter(|attempt| record.spilled.is_some() && !is_seen(*attempt));
         self.unstarted = unseen.chain(begun.attempts).collect();
-        self.versions.iter_mut().for_each(|versions| versions.push(row.as_ref().map(|_| *version)));
+        for versions in self.versions.iter_mut() {
+            versions.push(row.as_ref().map(|_| *version));
+        }
         let changes = std::mem::replace(&mut self.next, Changes::after(&record));
         self.next.see_clocks(step);
         self.writing = Some((write.head.clone(), record, changes));

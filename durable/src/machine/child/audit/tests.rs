@@ -169,7 +169,9 @@ fn forge(history: Breach) {
     for order in [Order::SetAlarm { name: "alarm".into(), at_ms: LATER }, send("b", 0), send("b", 0), pay()] {
         head.apply(order, NOW, || 1);
     }
-    head.outbox.messages.values_mut().for_each(|sent| sent.until_ms = LATER);
+    for sent in head.outbox.messages.values_mut() {
+        sent.until_ms = LATER;
+    }
     head.rows.key_to_put(b"m", NOW, || 1);
     head.rows.clean_by(LATER);
     let mut shared = Shared {

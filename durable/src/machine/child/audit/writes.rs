@@ -176,7 +176,11 @@ impl Changes {
                 }
                 Order::CancelAlarm(name) => drop(self.alarms.remove(name)),
                 Order::Request(id, pending) => drop(self.requests.insert(*id, (pending.key().cloned(), false))),
-                Order::Cancel(key) => self.requests.values_mut().for_each(|it| it.1 |= it.0.as_ref() == Some(key)),
+                Order::Cancel(key) => {
+                    for it in self.requests.values_mut() {
+                        it.1 |= it.0.as_ref() == Some(key);
+                    }
+                }
                 Order::Delete => {
                     self.deletes = true;
                     self.index = None;
@@ -360,8 +364,12 @@ impl Comparison<'_> {
         for (id, new) in &self.after.pending {
             let old = self.before.pending.get(id);
             self.check_runner(old, new);
-            old.into_iter().for_each(|old| self.check_request(*id, old, new, unstarted));
-            old.into_iter().for_each(|old| self.check_notice(*id, old, new, unstarted));
+            for old in old {
+                self.check_request(*id, old, new, unstarted);
+            }
+            for old in old {
+                self.check_notice(*id, old, new, unstarted);
+            }
             if let Stage::Running(attempt) = new.stage
                 && (unstarted.contains(&attempt) || old.is_none_or(|old| old.stage != new.stage))
             {

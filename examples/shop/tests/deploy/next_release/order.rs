@@ -132,7 +132,9 @@ impl Order {
         if !matches!(self.status, Status::Released(_)) {
             ctx.send::<Item>(&self.basket.item, Stock::Release)?;
             ctx.cancel_alarm("deadline");
-            self.payment.iter().for_each(|key| ctx.cancel(key));
+            for key in self.payment.iter() {
+                ctx.cancel(key);
+            }
             self.status = Status::Released(reason);
         }
         Ok(())
