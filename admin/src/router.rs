@@ -49,12 +49,16 @@ pub(crate) fn standalone(resources: &Resources, checks: Guard) -> Router {
 
 /// The routes to merge into a user's router. Other paths are not affected.
 pub(crate) fn embedded<S>(resources: &Resources, checks: Guard) -> Router<S> {
-    routes(resources).route_layer(layer_with(Arc::new(checks), guard)).with_state(resources.node.clone())
+    routes(resources)
+        .route_layer(layer_with(Arc::new(checks), guard))
+        .with_state(resources.node.clone())
 }
 
 fn routes(resources: &Resources) -> Router<NodeHandle> {
     answer_peers(&resources.node);
-    let all_children = get(listing::children).merge(post(children::start)).merge(delete(children::stop));
+    let all_children = get(listing::children)
+        .merge(post(children::start))
+        .merge(delete(children::stop));
     let child = get(read::child).merge(delete(children::stop_one));
     let streams = Streams::new(resources.stop.clone());
     let mut router = Router::new();

@@ -101,8 +101,10 @@ fn lookup(c: &mut Criterion) {
 /// Measures the time to start `count` children in batches of `batch`, until every node sees them. Stopping them
 /// afterwards is not measured.
 async fn start_and_see(cluster: &Cluster, count: usize, batch: usize) -> Duration {
-    let batches: Vec<Vec<ChildSpec>> =
-        (0..count).step_by(batch).map(|from| specs(from..(from + batch).min(count))).collect();
+    let batches: Vec<Vec<ChildSpec>> = (0..count)
+        .step_by(batch)
+        .map(|from| specs(from..(from + batch).min(count)))
+        .collect();
     let began = Instant::now();
     let calls: Vec<_> = batches
         .into_iter()

@@ -83,7 +83,11 @@ pub(crate) fn calls(c: &mut Criterion) {
         let node = process_hub_tcp::Node::builder("n1").start().await.unwrap();
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
         config.first_start = true;
-        let hub = node.hub(config).child::<ByHand>().child::<Ordinary>().state_store(Memory::default());
+        let hub = node
+            .hub(config)
+            .child::<ByHand>()
+            .child::<Ordinary>()
+            .state_store(Memory::default());
         let hub = hub.durable::<ByHand>().durable::<Stored>().start().await.unwrap();
         let by_hand = hub.get_or_start::<ByHand>("a", ()).await.unwrap();
         let ordinary = hub.get_or_start::<Ordinary>("b", ()).await.unwrap();

@@ -51,7 +51,10 @@ fn messages() -> Vec<(&'static str, Message)> {
     vec![
         ("keepalive", Message::Keepalive),
         ("call of 64 B", Message::Hub { hub: hub.clone(), body: call }),
-        ("30 starts", Message::Hub { hub, body: HubMessage::Batch { epoch: 1, number: 2, batch: Arc::new(batch) } }),
+        (
+            "30 starts",
+            Message::Hub { hub, body: HubMessage::Batch { epoch: 1, number: 2, batch: Arc::new(batch) } },
+        ),
     ]
 }
 

@@ -33,7 +33,8 @@ impl Calls {
 
     pub(crate) fn sent(&mut self, node: &NodeId, operation: u64, starts: &Starts) {
         let to = starts.listed_on(node).filter(|start| starts.is_certainly_declared(*start));
-        self.messages.insert(operation, Message { target_start: to, ..Message::default() });
+        self.messages
+            .insert(operation, Message { target_start: to, ..Message::default() });
     }
 
     pub(crate) fn handled(&mut self, instance: &Pid, operation: u64, verdict: &mut Verdict) {

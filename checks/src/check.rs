@@ -152,6 +152,8 @@ impl Verdict {
 
     /// Takes the first failure since the last call.
     pub(crate) fn take_failure(&mut self, child: &ChildId) -> Result<(), Violation> {
-        self.failure.take().map_or(Ok(()), |(check, text)| Err(Violation { check, child: child.clone(), text }))
+        self.failure
+            .take()
+            .map_or(Ok(()), |(check, text)| Err(Violation { check, child: child.clone(), text }))
     }
 }

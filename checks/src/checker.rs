@@ -124,7 +124,12 @@ impl Checker {
     pub fn new(checks: impl IntoIterator<Item = Check>) -> Self {
         let mut verdict = Verdict::default();
         verdict.enabled.extend(checks);
-        Self { verdict, children: BTreeMap::new(), nodes_at_rest: BTreeSet::new(), may_lose_frames: false }
+        Self {
+            verdict,
+            children: BTreeMap::new(),
+            nodes_at_rest: BTreeSet::new(),
+            may_lose_frames: false,
+        }
     }
 
     /// Turns all other checks off for good. A script calls this before it breaks their premises.
@@ -149,7 +154,8 @@ impl Checker {
 
     fn changed(&mut self, instance: &Pid) {
         if self.nodes_at_rest.contains(&instance.node) {
-            self.verdict.check(Check::Rest, false, || format!("{instance} begins or ends in a cluster at rest"));
+            self.verdict
+                .check(Check::Rest, false, || format!("{instance} begins or ends in a cluster at rest"));
         }
     }
 
@@ -195,7 +201,9 @@ impl Checker {
             }
             child.mail.check_at_rest(&child.calls, &child.starts, &mut self.verdict);
             child.calls.check_at_rest(&child.starts, &mut self.verdict);
-            child.monitors.check_at_rest(&part.nodes, listed.is_some(), &child.instances, &mut self.verdict);
+            child
+                .monitors
+                .check_at_rest(&part.nodes, listed.is_some(), &child.instances, &mut self.verdict);
             self.verdict.take_failure(id)?;
         }
         Ok(())

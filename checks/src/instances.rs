@@ -76,11 +76,16 @@ impl Instances {
             return Some(start);
         }
         let is_active = |other: &Instance| matches!(other.serving_as, Some((Role::Active, _)));
-        let rival = self.conflicting_instances(instance, start, starts).find(|(_, other)| is_active(other));
+        let rival = self
+            .conflicting_instances(instance, start, starts)
+            .find(|(_, other)| is_active(other));
         let rival = rival.map(|(other, _)| format!("{instance} and {other} both serve"));
         verdict.check(Check::Single, rival.is_none(), || rival.unwrap_or_default());
         // Where instances take turns, they also serve in the order of their tokens.
-        let shown = self.last_serving_token.replace(token.clone()).filter(|_| verdict.enabled.contains(&Check::Single));
+        let shown = self
+            .last_serving_token
+            .replace(token.clone())
+            .filter(|_| verdict.enabled.contains(&Check::Single));
         if let Some(shown) = shown.filter(|shown| shown != token) {
             let text = || format!("{instance} serves with token {token}, and a resource has seen {shown}");
             verdict.check(Check::Tokens, is_later(token, &shown), text);
@@ -96,7 +101,10 @@ impl Instances {
 
     /// A stop of this start has succeeded.
     pub(crate) fn stopped(&self, start: u64, verdict: &mut Verdict) {
-        let left = self.running.iter().find(|(_, other)| other.start == start && other.serving_as.is_some());
+        let left = self
+            .running
+            .iter()
+            .find(|(_, other)| other.start == start && other.serving_as.is_some());
         let left = left.map(|(instance, _)| format!("a stop of start {start} has succeeded, and {instance} serves"));
         verdict.check(Check::Stopped, left.is_none(), || left.unwrap_or_default());
     }

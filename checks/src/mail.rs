@@ -115,7 +115,11 @@ impl Mail {
     pub(crate) fn check_at_rest(&self, calls: &Calls, starts: &Starts, verdict: &mut Verdict) {
         let mut unhandled = 0;
         let dropped = self.dropped;
-        for (&operation, cast) in self.messages.iter().filter(|(_, it)| it.accepted_at.is_some() && !it.is_at_risk) {
+        for (&operation, cast) in self
+            .messages
+            .iter()
+            .filter(|(_, it)| it.accepted_at.is_some() && !it.is_at_risk)
+        {
             let is_handled = calls.was_handled(operation);
             if cast.is_delivered && calls.has_taker(operation, starts) {
                 let text = || format!("cast {operation} has reached a mailbox, and is never handled");

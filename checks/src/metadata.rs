@@ -47,9 +47,20 @@ impl Changes {
     }
 
     pub(crate) fn requested(&mut self, node: &NodeId, request: u64, change: &MetadataChange) {
-        self.removals.extend(change.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.to_string()));
+        self.removals.extend(
+            change
+                .iter()
+                .filter(|(_, value)| value.is_none())
+                .map(|(key, _)| key.to_string()),
+        );
         if let Some(Listed { metadata, open_changes: open, .. }) = self.nodes.get_mut(node) {
-            open.insert(request, change.iter().map(|(key, _)| (key.to_string(), metadata.get(key).cloned())).collect());
+            open.insert(
+                request,
+                change
+                    .iter()
+                    .map(|(key, _)| (key.to_string(), metadata.get(key).cloned()))
+                    .collect(),
+            );
         }
     }
 
@@ -63,7 +74,9 @@ impl Changes {
     /// Judges the metadata of a start in a part that must know of every answered request.
     pub(crate) fn check_at_rest(&self, start: u64, metadata: &Metadata, verdict: &mut Verdict) {
         for (key, before) in self.replaced.get(&start).into_iter().flatten() {
-            let holds = metadata.get(key).map_or(self.removals.contains(key), |value| Some(value) != before.as_ref());
+            let holds = metadata
+                .get(key)
+                .map_or(self.removals.contains(key), |value| Some(value) != before.as_ref());
             verdict.check(Check::Survives, holds, || {
                 format!("a successful change of `{key}` in start {start} is lost: the key has {:?}", metadata.get(key))
             });

@@ -61,7 +61,8 @@ impl Monitors {
 
     pub(crate) fn listed(&mut self, node: &NodeId, start: Option<u64>) {
         let before = self.listed.insert(node.clone(), start).flatten();
-        self.saw_removal.extend((start.is_none() || before.is_some() && before != start).then(|| node.clone()));
+        self.saw_removal
+            .extend((start.is_none() || before.is_some() && before != start).then(|| node.clone()));
     }
 
     pub(crate) fn observed(&mut self, instance: &Pid, event: &ChildEvent, order: Option<StopReason>) {
@@ -88,7 +89,9 @@ impl Monitors {
         let watched = self.open.remove(&(node.clone(), request));
         verdict.check(Check::Monitors, watched.is_some(), || format!("monitor {request} on {node} is answered again"));
         let Some((watched, reason)) = watched.zip(reason) else { return };
-        let runs = watched.as_ref().map_or(!instances.running.is_empty(), |it| instances.running.contains_key(it));
+        let runs = watched
+            .as_ref()
+            .map_or(!instances.running.is_empty(), |it| instances.running.contains_key(it));
         let is_explained = || self.fates.values().any(|fate| fate.explains(reason));
         let is_true = match (&watched, reason) {
             (_, EndReason::Lost) => return self.lost_sight.extend(runs.then(|| node.clone())),
@@ -123,7 +126,9 @@ impl Monitors {
         for ((node, request), watched) in self.open.iter().filter(|((node, _), _)| nodes.contains(node)) {
             let name = watched.as_ref().map_or("the child".into(), Pid::to_string);
             let text = || format!("{name} has ended, and monitor {request} on {node} reports nothing");
-            let may_wait = watched.as_ref().map_or(is_declared, |instance| instances.running.contains_key(instance));
+            let may_wait = watched
+                .as_ref()
+                .map_or(is_declared, |instance| instances.running.contains_key(instance));
             verdict.check(Check::Monitors, may_wait, text);
         }
         if let Some(node) = self.lost_sight.intersection(nodes).next().filter(|_| is_planned(verdict)) {

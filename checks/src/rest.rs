@@ -35,9 +35,17 @@ struct Lookup {
 
 impl Lookup {
     fn describe(&self) -> String {
-        let on = self.placements.iter().map(|copy| format!("{} ({:?}, token {})", copy.pid, copy.role, copy.token));
-        let on = if self.placements.is_empty() { "no instance".to_owned() } else { Vec::from_iter(on).join(", ") };
-        self.start.map_or_else(|| format!("no start and {on}"), |start| format!("start {start} and {on}"))
+        let on = self
+            .placements
+            .iter()
+            .map(|copy| format!("{} ({:?}, token {})", copy.pid, copy.role, copy.token));
+        let on = if self.placements.is_empty() {
+            "no instance".to_owned()
+        } else {
+            Vec::from_iter(on).join(", ")
+        };
+        self.start
+            .map_or_else(|| format!("no start and {on}"), |start| format!("start {start} and {on}"))
     }
 }
 
@@ -63,12 +71,20 @@ impl Part {
     /// Adds the lookup of `child` on `node`: the declared start, if any, and the instances.
     pub fn lists(&mut self, node: &NodeId, child: &ChildId, start: Option<u64>, placements: &[Placement]) {
         let lookup = Lookup { start, placements: placements.to_vec() };
-        self.children.entry(child.clone()).or_default().lookups.insert(node.clone(), lookup);
+        self.children
+            .entry(child.clone())
+            .or_default()
+            .lookups
+            .insert(node.clone(), lookup);
     }
 
     /// Adds the metadata of `child` on `node`. A test that calls this does so for all nodes of the part.
     pub fn lists_metadata(&mut self, node: &NodeId, child: &ChildId, metadata: &Metadata) {
-        self.children.entry(child.clone()).or_default().metadata.insert(node.clone(), metadata.clone());
+        self.children
+            .entry(child.clone())
+            .or_default()
+            .metadata
+            .insert(node.clone(), metadata.clone());
     }
 
     /// The metadata of a child on the first node.
@@ -110,8 +126,10 @@ impl Part {
                 && listed == instance.serving_as
                 && lookup.start == Some(instance.start);
             verdict.check(Check::Truth, is_true, || {
-                let does =
-                    instance.serving_as.as_ref().map(|(role, token)| format!("serves ({role:?}, token {token})"));
+                let does = instance
+                    .serving_as
+                    .as_ref()
+                    .map(|(role, token)| format!("serves ({role:?}, token {token})"));
                 let start = instance.start;
                 let does = does.unwrap_or_else(|| "handles no messages".to_owned());
                 format!("{pid} of start {start} {does}, but {first} lists {}", lookup.describe())

@@ -48,7 +48,9 @@ struct Stop {
 impl Starts {
     /// Whether the start has succeeded, and no stop can have removed it.
     pub(crate) fn is_certainly_declared(&self, start: u64) -> bool {
-        self.starts.get(&start).is_some_and(|start| start.outcome == Some(Outcome::Succeeded) && start.stops == 0)
+        self.starts
+            .get(&start)
+            .is_some_and(|start| start.outcome == Some(Outcome::Succeeded) && start.stops == 0)
     }
 
     pub(crate) fn listed_on(&self, node: &NodeId) -> Option<u64> {
@@ -141,7 +143,10 @@ impl Starts {
     }
 
     pub(crate) fn began(&mut self, instance: &Pid, number: u64, verdict: &mut Verdict) {
-        let is_removed = self.nodes.get(&instance.node).is_some_and(|node| node.removed.contains(&number));
+        let is_removed = self
+            .nodes
+            .get(&instance.node)
+            .is_some_and(|node| node.removed.contains(&number));
         let start = self.start(number);
         start.has_begun = true;
         if start.outcome == Some(Outcome::Refused) {

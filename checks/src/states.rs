@@ -33,7 +33,11 @@ struct LastServing {
 
 impl States {
     pub(crate) fn handled(&mut self, instance: &Pid, operation: u64) {
-        self.by_instance.entry(instance.clone()).or_default().operations.insert(operation);
+        self.by_instance
+            .entry(instance.clone())
+            .or_default()
+            .operations
+            .insert(operation);
     }
 
     /// The instance has merged the state of `from`, or without `from` has adopted a state.

@@ -14,7 +14,11 @@ fn disabled(faults: Faults, change: fn(&mut Premises)) -> Vec<Check> {
     premises.all_hand_over = true;
     change(&mut premises);
     let enabled = premises.checks();
-    Check::ALL.iter().copied().filter(|check| !enabled.contains(check) && !OF_MAIL.contains(check)).collect()
+    Check::ALL
+        .iter()
+        .copied()
+        .filter(|check| !enabled.contains(check) && !OF_MAIL.contains(check))
+        .collect()
 }
 
 #[test]

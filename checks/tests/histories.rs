@@ -45,13 +45,33 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     (Check::Rest, "", "rest -", "rest - a1"),
     (Check::Rest, "rest 1 a1", "began c1 1", "began b1 1"),
     (Check::Monitors, "monitor b 5 a1", "ended a1; reported b 5 stopped", "reported b 5 stopped"),
-    (Check::Monitors, "monitor b 5 a1; monitor b 6 a1; reported b 5 lost", "reported b 6 lost", "reported b 5 lost"),
+    (
+        Check::Monitors,
+        "monitor b 5 a1; monitor b 6 a1; reported b 5 lost",
+        "reported b 6 lost",
+        "reported b 5 lost",
+    ),
     (Check::Monitors, "monitor b 5 a1; crashed a", "reported b 5 lost; rest -", "rest -"),
     (Check::Monitors, "monitor b 5 a1; ended a1; moved a1", "reported b 5 moved", "reported b 5 stopped"),
-    (Check::Monitors, "monitor b 5 a1; ended a1; panicked a1", "reported b 5 failed", "reported b 5 unknown"),
+    (
+        Check::Monitors,
+        "monitor b 5 a1; ended a1; panicked a1",
+        "reported b 5 failed",
+        "reported b 5 unknown",
+    ),
     (Check::Monitors, "watch b 5; ended a1; panicked a1", "reported b 5 failed", "reported b 5 stopped"),
-    (Check::Monitors, "watch b 5; ended a1; moved a1", "listed b -; reported b 5 stopped", "reported b 5 moved"),
-    (Check::Monitors, "watch c 5; ended a1; moved a1", "listed b -; reported c 5 stopped", "reported c 5 stopped"),
+    (
+        Check::Monitors,
+        "watch b 5; ended a1; moved a1",
+        "listed b -; reported b 5 stopped",
+        "reported b 5 moved",
+    ),
+    (
+        Check::Monitors,
+        "watch c 5; ended a1; moved a1",
+        "listed b -; reported c 5 stopped",
+        "reported c 5 stopped",
+    ),
     (Check::Monitors, "watch b 5; ended a1; panicked a1", "reported b 5 failed; rest -", "rest -"),
     (Check::Listed, "", "listed b 2", "listed b -"),
     (
@@ -77,7 +97,12 @@ const CASES: &[(Check, &str, &str, &str)] = &[
         "serves c1 3",
         "adopted c1 7; serves c1 3",
     ),
-    (Check::Moved, "send a 7; handled a1 7; ended a1; began b1 1", "adopted b1 7; serves b1 2", "serves b1 2"),
+    (
+        Check::Moved,
+        "send a 7; handled a1 7; ended a1; began b1 1",
+        "adopted b1 7; serves b1 2",
+        "serves b1 2",
+    ),
     (
         Check::Moved,
         "send a 7; handled a1 7; began b1 1; serves a1 1",
@@ -87,7 +112,12 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     (Check::Served, "send a 7", "handled a1 7; rest 1 a1", "rest 1 a1"),
     (Check::Served, "send a 7", "handled a1 7; rest 1 a1", "failed 7 maybe"),
     (Check::Counted, "send a 7; accepted 7", "handled a1 7; rest 1 a1", "rest 1 a1"),
-    (Check::Counted, "send a 7; accepted 7; send a 8; accepted 8", "dropped 2; rest -", "dropped 1; rest -"),
+    (
+        Check::Counted,
+        "send a 7; accepted 7; send a 8; accepted 8",
+        "dropped 2; rest -",
+        "dropped 1; rest -",
+    ),
     (Check::Counted, "send a 7; accepted 7", "crashed c; rest -", "left c; rest -"),
     (Check::Counted, "send a 7; accepted 7", "broke; rest -", "delivered 7; broke; rest -"),
     (Check::Counted, "crashed c; send a 7; accepted 7", "rest -", "delivered 7; rest -"),
@@ -113,7 +143,11 @@ fn pid(word: &str) -> Pid {
 }
 
 fn tag(word: &str) -> Metadata {
-    if word == "-" { Metadata::new() } else { Metadata::new().with("tag", word) }
+    if word == "-" {
+        Metadata::new()
+    } else {
+        Metadata::new().with("tag", word)
+    }
 }
 
 fn timers(words: &[&str]) -> Belongings {
@@ -143,77 +177,81 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
         [EndReason::Lost, EndReason::Stopped, EndReason::Moved, EndReason::Unknown, EndReason::Failed("no".into())];
     let [obeyed, broke] =
         [ExitReason::Shutdown, ExitReason::Error("no".into())].map(|reason| ChildEvent::Exited { reason });
-    history.split(';').map(|line| Vec::from_iter(line.split_whitespace())).filter(|line| !line.is_empty()).all(|line| {
-        let number = |at: usize| line[at].parse::<u64>().unwrap();
-        let state = |from: usize| Vec::from_iter((from..line.len()).map(number));
-        let outcome = || match line[3] {
-            "ok" => Outcome::Succeeded,
-            "refused" => Outcome::Refused,
-            "undone" => Outcome::RolledBack,
-            _ => Outcome::Unknown,
-        };
-        let event = match line[0] {
-            "start" => Event::Start { start: number(1) },
-            "started" => Event::Started { node: &node(line[1]), start: number(2), outcome: outcome() },
-            "stop" => Event::Stop { node: &node(line[1]), request: number(2) },
-            "stopped" => Event::Stopped { node: &node(line[1]), request: number(2), outcome: outcome() },
-            "finished" => Event::Finished { node: &node(line[1]) },
-            "send" => Event::Send { node: &node(line[1]), operation: number(2) },
-            "awaited" => Event::Awaited { node: &node(line[1]), operation: number(2) },
-            "accepted" => Event::Accepted { operation: number(1) },
-            "delivered" => Event::Delivered { operation: number(1) },
-            "overflowed" => Event::Overflowed { instance: &pid(line[1]), operation: number(2) },
-            "dropped" => Event::Dropped { count: number(1) },
-            "packed" => Event::Packed { snapshot: number(1), belongings: &timers(&line[2..]) },
-            "unpacked" => Event::Unpacked { snapshot: number(1), belongings: &timers(&line[2..]) },
-            "broke" => {
-                checker.link_broke();
-                return true;
-            }
-            "replied" => Event::Replied { operation: number(1), to: number(2) },
-            "failed" => Event::Failed { operation: number(1), may_have_been_handled: line[2] == "maybe" },
-            "listed" => Event::Listed { node: &node(line[1]), start: line[2].parse().ok() },
-            "began" => Event::Began { instance: &pid(line[1]), start: number(2) },
-            "granted" => Event::Granted { token: &token(number(1)) },
-            "serves" => Event::Serves { instance: &pid(line[1]), role: Role::Active, token: &token(number(2)) },
-            "monitor" => Event::Monitor { node: &node(line[1]), request: number(2), instance: &pid(line[3]) },
-            "reported" => Event::Reported {
-                node: &node(line[1]),
-                request: number(2),
-                reason: reasons.iter().find(|it| format!("{it:?}").to_lowercase().starts_with(line[3])),
-            },
-            "watch" => Event::Watch { node: &node(line[1]), request: number(2) },
-            "moved" => Event::Observed { instance: &pid(line[1]), event: &obeyed, order: Some(StopReason::Moved) },
-            "panicked" => Event::Observed { instance: &pid(line[1]), event: &broke, order: None },
-            "frozen" => Event::Frozen { instance: &pid(line[1]) },
-            "handled" => Event::Handled { instance: &pid(line[1]), operation: number(2) },
-            "adopted" => Event::Adopted { instance: &pid(line[1]), state: &state(2) },
-            "merged" => Event::Merged { instance: &pid(line[1]), from: &pid(line[2]), state: &state(3) },
-            "ended" => Event::Ended { instance: &pid(line[1]), by_itself: false },
-            "tagged" => Event::ListedMetadata { node: &node(line[1]), metadata: &tag(line[2]) },
-            "change" => Event::Change {
-                node: &node(line[1]),
-                request: number(2),
-                change: &MetadataChange::new().set("tag", line[3]),
-            },
-            "changed" => Event::Changed { node: &node(line[1]), request: number(2), outcome: outcome() },
-            "tags" => {
-                let mut part = part(&child, &["1", "a1"]);
-                part.lists_metadata(&node("a"), &child, &tag(line[1]));
-                part.lists_metadata(&node("b"), &child, &tag(line[2]));
-                return checker.judge(&part).is_ok();
-            }
-            "rest" => {
-                let part = part(&child, &line[1..]);
-                return checker.judge(&part).map(|()| checker.rest(&part)).is_ok();
-            }
-            end => {
-                checker.process_ended(&node(line[1]), end == "crashed");
-                return true;
-            }
-        };
-        checker.record(&child, event).is_ok()
-    })
+    history
+        .split(';')
+        .map(|line| Vec::from_iter(line.split_whitespace()))
+        .filter(|line| !line.is_empty())
+        .all(|line| {
+            let number = |at: usize| line[at].parse::<u64>().unwrap();
+            let state = |from: usize| Vec::from_iter((from..line.len()).map(number));
+            let outcome = || match line[3] {
+                "ok" => Outcome::Succeeded,
+                "refused" => Outcome::Refused,
+                "undone" => Outcome::RolledBack,
+                _ => Outcome::Unknown,
+            };
+            let event = match line[0] {
+                "start" => Event::Start { start: number(1) },
+                "started" => Event::Started { node: &node(line[1]), start: number(2), outcome: outcome() },
+                "stop" => Event::Stop { node: &node(line[1]), request: number(2) },
+                "stopped" => Event::Stopped { node: &node(line[1]), request: number(2), outcome: outcome() },
+                "finished" => Event::Finished { node: &node(line[1]) },
+                "send" => Event::Send { node: &node(line[1]), operation: number(2) },
+                "awaited" => Event::Awaited { node: &node(line[1]), operation: number(2) },
+                "accepted" => Event::Accepted { operation: number(1) },
+                "delivered" => Event::Delivered { operation: number(1) },
+                "overflowed" => Event::Overflowed { instance: &pid(line[1]), operation: number(2) },
+                "dropped" => Event::Dropped { count: number(1) },
+                "packed" => Event::Packed { snapshot: number(1), belongings: &timers(&line[2..]) },
+                "unpacked" => Event::Unpacked { snapshot: number(1), belongings: &timers(&line[2..]) },
+                "broke" => {
+                    checker.link_broke();
+                    return true;
+                }
+                "replied" => Event::Replied { operation: number(1), to: number(2) },
+                "failed" => Event::Failed { operation: number(1), may_have_been_handled: line[2] == "maybe" },
+                "listed" => Event::Listed { node: &node(line[1]), start: line[2].parse().ok() },
+                "began" => Event::Began { instance: &pid(line[1]), start: number(2) },
+                "granted" => Event::Granted { token: &token(number(1)) },
+                "serves" => Event::Serves { instance: &pid(line[1]), role: Role::Active, token: &token(number(2)) },
+                "monitor" => Event::Monitor { node: &node(line[1]), request: number(2), instance: &pid(line[3]) },
+                "reported" => Event::Reported {
+                    node: &node(line[1]),
+                    request: number(2),
+                    reason: reasons.iter().find(|it| format!("{it:?}").to_lowercase().starts_with(line[3])),
+                },
+                "watch" => Event::Watch { node: &node(line[1]), request: number(2) },
+                "moved" => Event::Observed { instance: &pid(line[1]), event: &obeyed, order: Some(StopReason::Moved) },
+                "panicked" => Event::Observed { instance: &pid(line[1]), event: &broke, order: None },
+                "frozen" => Event::Frozen { instance: &pid(line[1]) },
+                "handled" => Event::Handled { instance: &pid(line[1]), operation: number(2) },
+                "adopted" => Event::Adopted { instance: &pid(line[1]), state: &state(2) },
+                "merged" => Event::Merged { instance: &pid(line[1]), from: &pid(line[2]), state: &state(3) },
+                "ended" => Event::Ended { instance: &pid(line[1]), by_itself: false },
+                "tagged" => Event::ListedMetadata { node: &node(line[1]), metadata: &tag(line[2]) },
+                "change" => Event::Change {
+                    node: &node(line[1]),
+                    request: number(2),
+                    change: &MetadataChange::new().set("tag", line[3]),
+                },
+                "changed" => Event::Changed { node: &node(line[1]), request: number(2), outcome: outcome() },
+                "tags" => {
+                    let mut part = part(&child, &["1", "a1"]);
+                    part.lists_metadata(&node("a"), &child, &tag(line[1]));
+                    part.lists_metadata(&node("b"), &child, &tag(line[2]));
+                    return checker.judge(&part).is_ok();
+                }
+                "rest" => {
+                    let part = part(&child, &line[1..]);
+                    return checker.judge(&part).map(|()| checker.rest(&part)).is_ok();
+                }
+                end => {
+                    checker.process_ended(&node(line[1]), end == "crashed");
+                    return true;
+                }
+            };
+            checker.record(&child, event).is_ok()
+        })
 }
 
 #[test]

@@ -80,7 +80,13 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
     let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
     let addr = listener.local_addr().map_err(cannot)?;
     let recorder = Recorder::install()?;
-    Ok(Some(BoundApi { listener, allowed_hosts: args.admin_host.clone(), token, metrics_recorder: recorder, addr }))
+    Ok(Some(BoundApi {
+        listener,
+        allowed_hosts: args.admin_host.clone(),
+        token,
+        metrics_recorder: recorder,
+        addr,
+    }))
 }
 
 /// Checks whether the token is easy to guess. A weak token is rejected if `open` is set (other machines can reach the
@@ -119,5 +125,8 @@ pub(crate) fn serve(bound: BoundApi, node: NodeHandle) -> Outcome<RunningApi> {
     if let Some(token) = token {
         admin = admin.token_from(move || token.borrow().expose().to_owned());
     }
-    Ok(RunningApi { readiness_probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
+    Ok(RunningApi {
+        readiness_probes: admin.probes(),
+        server: admin.serve(listener).map_err(Failure::failed)?,
+    })
 }

@@ -51,10 +51,12 @@ impl Authority {
         }
         let read = |file: &str, prepare: fn(&[u8]) -> Result<String, &'static str>| {
             let path = dir.join(file);
-            input::read(&path).and_then(|text| prepare(text.as_bytes()).map_err(str::to_owned)).map_err(|problem| {
-                Failure::usage(format!("cannot read {}: {problem}", path.display()))
-                    .hint("an authority needs two files: its certificate and its signing key")
-            })
+            input::read(&path)
+                .and_then(|text| prepare(text.as_bytes()).map_err(str::to_owned))
+                .map_err(|problem| {
+                    Failure::usage(format!("cannot read {}: {problem}", path.display()))
+                        .hint("an authority needs two files: its certificate and its signing key")
+                })
         };
         let certificate = read(CERTIFICATE_FILE, pem_certificates)?;
         let key = read(KEY_FILE, pem_key)?;
@@ -110,9 +112,16 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     let mut params = CertificateParams::default();
     // Give each authority a unique name, so that a peer that trusts a different authority reports an unknown issuer
     // instead of a bad signature.
-    let number: String = params.key_identifier(&key).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    let number: String = params
+        .key_identifier(&key)
+        .iter()
+        .take(8)
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("ProcessHub authority {number}"));
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("ProcessHub authority {number}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let certificate = params.self_signed(&key)?;
@@ -139,7 +148,9 @@ fn key_pair(pem: &str) -> Option<KeyPair> {
         PrivateKeyDer::Sec1(key) => [P256, P384].map(|curve| pkcs8(EC, Some(curve), key.secret_sec1_der())).to_vec(),
         _ => Vec::new(),
     };
-    forms.into_iter().find_map(|key| KeyPair::try_from(&PrivatePkcs8KeyDer::from(key)).ok())
+    forms
+        .into_iter()
+        .find_map(|key| KeyPair::try_from(&PrivatePkcs8KeyDer::from(key)).ok())
 }
 
 /// Wraps a key of the given algorithm and curve in PKCS#8 (RFC 5208).

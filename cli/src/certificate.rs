@@ -72,7 +72,11 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     // Verify the result: an authority created by another tool may issue certificates that nodes reject.
     Tls::new(files.clone(), identity.clone()).map_err(Failure::failed)?;
     line(format_args!("{}: {identity}, good for {} days", files.certificate.display(), args.days));
-    line(format_args!("signed by {}: keep {} there, away from nodes", args.authority.display(), authority::KEY_FILE));
+    line(format_args!(
+        "signed by {}: keep {} there, away from nodes",
+        args.authority.display(),
+        authority::KEY_FILE
+    ));
     let name = &args.name;
     let cluster = &args.cluster;
     let out = out.display();
@@ -91,9 +95,17 @@ fn trust_bundle_with(path: &Path, signer: &str) -> Outcome<(String, bool)> {
         Failure::usage(format!("cannot read the trusted authorities in {}: {problem}", path.display()))
             .hint("nothing was changed: mend the file, or remove it to trust only the signing authority")
     };
-    let text = if path.exists() { input::read(path).map_err(unusable)? } else { String::new() };
+    let text = if path.exists() {
+        input::read(path).map_err(unusable)?
+    } else {
+        String::new()
+    };
     // A file of another type must not be overwritten.
-    let prepared = if text.trim().is_empty() { Ok(String::new()) } else { pem_certificates(text.as_bytes()) };
+    let prepared = if text.trim().is_empty() {
+        Ok(String::new())
+    } else {
+        pem_certificates(text.as_bytes())
+    };
     let trusted = prepared.and_then(|text| parse(&text).map_err(|_| DAMAGED_PEM));
     let trusted = trusted.map_err(|cause| unusable(cause.to_owned()))?;
     Ok(if trusted.is_empty() {

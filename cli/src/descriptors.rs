@@ -58,8 +58,14 @@ pub(crate) fn soft_limit() -> u64 {
 /// reports it as unlimited but refuses a soft limit above `kern.maxfilesperproc` (10,240 in older releases).
 fn limits_to_try(limit: Rlimit) -> impl Iterator<Item = Option<u64>> {
     let [current, maximum] = [limit.current, limit.maximum].map(|limit| limit.unwrap_or(u64::MAX));
-    let lower = [1 << 20, 1 << 16, 10_240, 4_096].into_iter().filter(move |lower| *lower < maximum).map(Some);
-    [limit.maximum].into_iter().chain(lower).filter(move |higher| higher.unwrap_or(u64::MAX) > current)
+    let lower = [1 << 20, 1 << 16, 10_240, 4_096]
+        .into_iter()
+        .filter(move |lower| *lower < maximum)
+        .map(Some);
+    [limit.maximum]
+        .into_iter()
+        .chain(lower)
+        .filter(move |higher| higher.unwrap_or(u64::MAX) > current)
 }
 
 /// The descriptors that the largest cluster needs: one per member, unauthenticated connection and admin client, plus

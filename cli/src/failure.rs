@@ -49,7 +49,13 @@ impl Failure {
     pub(crate) fn from_node(error: ErrorRow) -> Self {
         let child = error.child;
         let handled = error.may_have_been_handled;
-        Self { code: error.code, child, handled, is_from_node: true, ..Self::failed(error.message).hint(error.hint) }
+        Self {
+            code: error.code,
+            child,
+            handled,
+            is_from_node: true,
+            ..Self::failed(error.message).hint(error.hint)
+        }
     }
 
     /// The operation was tried and failed.
@@ -100,7 +106,11 @@ impl Failure {
         let mut lines = Vec::new();
         for (label, text) in [("error: ", Some(&self.message)), ("  hint: ", self.hint.as_ref())] {
             let parts = text.iter().flat_map(|text| text.split(|c| c == '\n' && !self.is_from_node));
-            lines.extend(parts.enumerate().map(|(at, part)| format!("{}{part}", if at == 0 { label } else { "    " })));
+            lines.extend(
+                parts
+                    .enumerate()
+                    .map(|(at, part)| format!("{}{part}", if at == 0 { label } else { "    " })),
+            );
         }
         lines
     }

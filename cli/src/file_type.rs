@@ -29,7 +29,10 @@ impl Type {
 }
 
 const DESCRIPTIONS: [(Type, &str); 4] = [
-    (Type::Backup, "it is a backup or export of durable children, for `process-hub durable restore` or `import`"),
+    (
+        Type::Backup,
+        "it is a backup or export of durable children, for `process-hub durable restore` or `import`",
+    ),
     (Type::Manifest, "it is a manifest or export of children, for --children, `start --file` or `import`"),
     (Type::Gateway, "it is the file of a gateway, for --gateway"),
     (Type::Config, "it is the configuration of a node, for --config"),
@@ -49,7 +52,11 @@ pub(crate) fn describe_mismatch(wanted: Type, bytes: &[u8]) -> Option<&'static s
         return Some(words);
     }
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(64 << 10)]);
-    let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    let lines: Vec<_> = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .collect();
     let is = |it: Type| lines.iter().any(|line| it.has_line(line));
     let first = *lines.first().filter(|_| !is(wanted))?;
     let key = first.trim_start_matches("- ").trim_start_matches("export ");

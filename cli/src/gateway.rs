@@ -92,7 +92,9 @@ fn role(keys: &[&str]) -> Option<Role> {
 fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
     // The error's usual form quotes its line, and its message a misplaced string. Either may be a token.
     let describe = |error: toml::de::Error| {
-        let line = error.span().map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
+        let line = error
+            .span()
+            .map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
         let parts = error.message().split_once('"').zip(error.message().rsplit_once('"'));
         let (before, after) = parts.map_or((error.message(), ""), |(first, last)| (first.0.trim_end(), last.1));
         format!("line {line}: {before}{after}{}", input::lookalike_hint(text, line))
@@ -126,7 +128,10 @@ fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
         (None, Some(prefix)) => grant.allow(&it.kind, prefix, &it.verbs),
         (None, None) => grant,
     };
-    let grants = file.token.iter().map(|it| (&it.secret, it.allow.iter().fold(Grant::new(&it.principal), allow)));
+    let grants = file
+        .token
+        .iter()
+        .map(|it| (&it.secret, it.allow.iter().fold(Grant::new(&it.principal), allow)));
     tokens.replace(grants).map_err(|error| invalid_file_error(path, error))?;
     Ok(file)
 }
@@ -159,7 +164,8 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
         let paths = paths.clone();
         reload_on_change(file, move || {
             let [chain, key] = read_chain_and_key(&paths)?;
-            tls.renew(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))
+            tls.renew(chain.as_bytes(), key.as_bytes())
+                .map_err(|error| invalid_file_error(&paths[0], error))
         });
     }
     Ok(tls)
@@ -181,7 +187,10 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
     let watched = WatchedFile::new(path);
     let tokens = Tokens::default();
     let file = load(path, &tokens)?;
-    file.origins.iter().try_for_each(|text| origin(text).map(drop)).map_err(|error| invalid_file_error(path, error))?;
+    file.origins
+        .iter()
+        .try_for_each(|text| origin(text).map(drop))
+        .map_err(|error| invalid_file_error(path, error))?;
     let tls = file.tls.as_ref().map(|files| tls(path, files)).transpose()?;
     let listener = TcpListener::bind(&file.listen).await.map_err(|error| {
         Failure::failed(format!("cannot serve the gateway at {}: {error}", file.listen))
@@ -223,10 +232,18 @@ pub(crate) fn serve(
     let tally = tally.query("get", |()| Question::Get).schemas(json!({}), count).events();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.local_addr().map_err(Failure::failed)?);
-    let gateway =
-        Gateway::new(hub).expose(tally).tokens(tokens).origins(file.origins).limits(file.limits).probes(probes);
+    let gateway = Gateway::new(hub)
+        .expose(tally)
+        .tokens(tokens)
+        .origins(file.origins)
+        .limits(file.limits)
+        .probes(probes);
     let gateway = if file.accept_plaintext { gateway.accept_plaintext() } else { gateway };
-    let server = tls.into_iter().fold(gateway, Gateway::tls).serve(listener).map_err(Failure::usage)?;
+    let server = tls
+        .into_iter()
+        .fold(gateway, Gateway::tls)
+        .serve(listener)
+        .map_err(Failure::usage)?;
     tracing::info!(%url, "the gateway listens");
     Ok(server)
 }

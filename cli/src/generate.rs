@@ -15,7 +15,11 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
     clap_complete::generate(args.shell, &mut Cli::command(), "process-hub", &mut script);
     // Unify the program's name in the bash script: the generator spells a hyphenated name in two ways, which breaks the
     // completion of flags.
-    verbatim(String::from_utf8_lossy(&script).replace("process__subcmd__hub", "process__hub").trim_end());
+    verbatim(
+        String::from_utf8_lossy(&script)
+            .replace("process__subcmd__hub", "process__hub")
+            .trim_end(),
+    );
     Ok(())
 }
 
@@ -34,8 +38,10 @@ pub(crate) fn man(args: &ManArgs) -> Outcome {
     };
     command.build();
     check_pages(&command, dir)?;
-    std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir)).map_err(|error| {
-        Failure::failed(format!("cannot write man pages to {}: {error}", dir.display()))
-            .hint("name a writable directory with --out")
-    })
+    std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(command, dir))
+        .map_err(|error| {
+            Failure::failed(format!("cannot write man pages to {}: {error}", dir.display()))
+                .hint("name a writable directory with --out")
+        })
 }

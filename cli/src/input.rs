@@ -29,7 +29,11 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
 
 /// The name of an input in messages: its path, or "standard input" for `-`.
 pub(crate) fn display_name(path: &Path) -> String {
-    if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
+    if path == Path::new("-") {
+        "standard input".to_owned()
+    } else {
+        path.display().to_string()
+    }
 }
 
 /// Describes a TOML error, with its line and any [`lookalike_hint`] about that line.
@@ -84,8 +88,14 @@ impl LineIndex {
 /// Describes the first character on the line that is easily mistaken for plain ASCII, such as a typographic quote
 /// pasted from a web page or word processor, or else a placeholder outside quotes. Empty if there is none.
 pub(crate) fn lookalike_hint(text: &str, line: usize) -> String {
-    let line_text = line.checked_sub(1).and_then(|before| text.split('\n').nth(before)).unwrap_or_default();
-    let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, describe_lookalike(c)?)));
+    let line_text = line
+        .checked_sub(1)
+        .and_then(|before| text.split('\n').nth(before))
+        .unwrap_or_default();
+    let found = line_text
+        .chars()
+        .enumerate()
+        .find_map(|(at, c)| Some((at + 1, c, describe_lookalike(c)?)));
     let Some((column, c, (description, instead))) = found else {
         let unquoted = line_text.split(['"', '\'', '#']).next().unwrap_or_default();
         if ["$", "{{", "{%", "<%"].iter().any(|mark| unquoted.contains(mark)) {

@@ -39,7 +39,13 @@ pub(crate) async fn until_left(
         .timeout_flag("--leave-timeout")
         .probes(probes)
         .delay(args.leave_delay)
-        .on_change(|leaves| notify(if leaves { Notification::Stopping } else { Notification::Ready("ready") }));
+        .on_change(|leaves| {
+            notify(if leaves {
+                Notification::Stopping
+            } else {
+                Notification::Ready("ready")
+            })
+        });
     if args.until_stdin_closes {
         // Force the leave: once standard input closes, the parent process is gone and cannot send a second signal.
         leave = leave.forced_by(stdin_closed());

@@ -32,9 +32,11 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
     let (writer, flushed) = tracing_appender::non_blocking(io::stderr());
     let builder = tracing_subscriber::fmt().with_env_filter(filter).log_internal_errors(false);
     let set = match args.log_format {
-        LogFormat::Text => {
-            builder.with_writer(writer).with_ansi(io::stderr().is_terminal()).fmt_fields(EscapedFields).try_init()
-        }
+        LogFormat::Text => builder
+            .with_writer(writer)
+            .with_ansi(io::stderr().is_terminal())
+            .fmt_fields(EscapedFields)
+            .try_init(),
         LogFormat::Json => builder.with_writer(move || EscapedJson(writer.clone())).json().try_init(),
     };
     set.map_err(Failure::failed)?;
@@ -53,7 +55,11 @@ fn fallback_level(filter: &str) -> Option<&'static str> {
         return None;
     }
     let terse = ["warn", "err", "crit", "fatal", "none", "quiet", "silent"];
-    Some(if terse.iter().any(|start| filter.to_lowercase().starts_with(start)) { "warn" } else { "info" })
+    Some(if terse.iter().any(|start| filter.to_lowercase().starts_with(start)) {
+        "warn"
+    } else {
+        "info"
+    })
 }
 
 /// Escapes control characters in the message and fields of a text log line. The timestamp, level and other parts are

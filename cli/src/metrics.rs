@@ -51,11 +51,21 @@ fn append_process_metrics(text: &mut String, began: SystemTime) {
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n\n");
     };
     let seconds = ProcessTime::now().as_duration().as_secs_f64();
-    append("process_cpu_seconds_total", "counter", "Time that all processors have spent on the process", seconds);
+    append(
+        "process_cpu_seconds_total",
+        "counter",
+        "Time that all processors have spent on the process",
+        seconds,
+    );
     let began = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     append("process_start_time_seconds", "gauge", "When the process began, since 1970", began);
     if let Some(memory) = memory_stats::memory_stats() {
-        append("process_resident_memory_bytes", "gauge", "Memory that the process takes", number(memory.physical_mem));
+        append(
+            "process_resident_memory_bytes",
+            "gauge",
+            "Memory that the process takes",
+            number(memory.physical_mem),
+        );
     }
     #[cfg(unix)]
     if let Some(open) = crate::descriptors::open_count() {

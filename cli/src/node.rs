@@ -49,8 +49,16 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     }
     // Read the manifest first, so that an invalid one fails before the node starts.
     let file = args.children.as_deref().and_then(WatchedFile::new);
-    let children = args.children.as_deref().map(manifest::read_for_node).transpose()?.map(|read| (read, file));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
+    let children = args
+        .children
+        .as_deref()
+        .map(manifest::read_for_node)
+        .transpose()?
+        .map(|read| (read, file));
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(Failure::failed)?;
     let store = runtime.block_on(async { store::configured_store(args) })?;
     let outcome = runtime.block_on(start_and_serve(args, store.as_ref(), children));
     // Wait for the runtime's tasks only if there is a store, because the store closes only once they have ended.
@@ -107,9 +115,14 @@ async fn start_services(
     process_hub_admin::shared::answer_peers(&node);
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
     let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;
-    let probes = serving.as_ref().map(|serving| serving.readiness_probes.clone()).unwrap_or_default();
-    let gateway =
-        gateway.zip(first.clone()).map(|(bound, hub)| gateway::serve(bound, hub, Arc::clone(&probes))).transpose()?;
+    let probes = serving
+        .as_ref()
+        .map(|serving| serving.readiness_probes.clone())
+        .unwrap_or_default();
+    let gateway = gateway
+        .zip(first.clone())
+        .map(|(bound, hub)| gateway::serve(bound, hub, Arc::clone(&probes)))
+        .transpose()?;
     let member = node.member();
     let admin = addr.as_deref().unwrap_or("off");
     tracing::info!(node = %member.node, boot = %member.boot, listen = %node.listens_at(), admin, "the node runs");
@@ -135,8 +148,11 @@ async fn serve(args: &NodeArgs, running: Running, signals: Signals) -> Outcome {
 
 async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHandle> {
     // Commas are valid in these names, so only warn that the user may have meant a list.
-    for (flag, name) in
-        args.label.iter().map(|name| ("--label", name)).chain(args.hub.iter().map(|name| ("--hub", name)))
+    for (flag, name) in args
+        .label
+        .iter()
+        .map(|name| ("--label", name))
+        .chain(args.hub.iter().map(|name| ("--hub", name)))
     {
         if name.contains(',') {
             tracing::warn!(
@@ -146,8 +162,15 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
             );
         }
     }
-    let mut builder = Node::builder(&args.name).listen(&args.listen).join(&args.join).cluster(&args.cluster);
-    builder = builder.membership(membership).weight(args.weight).labels(&args.label).max_protocol(args.max_protocol);
+    let mut builder = Node::builder(&args.name)
+        .listen(&args.listen)
+        .join(&args.join)
+        .cluster(&args.cluster);
+    builder = builder
+        .membership(membership)
+        .weight(args.weight)
+        .labels(&args.label)
+        .max_protocol(args.max_protocol);
     if let Some(advertise) = &args.advertise {
         builder = builder.advertise(advertise);
     }
@@ -155,7 +178,12 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         let cookies = secret::cookies(path)?;
         // Reject a weak cookie if the node may listen beyond loopback, which requires TLS or `--accept-plaintext`.
         let leaves = args.accept_plaintext || args.tls.is_some();
-        if let Some(weakness) = cookies.access_warning.as_ref().or(cookies.length_warning.as_ref()).filter(|_| leaves) {
+        if let Some(weakness) = cookies
+            .access_warning
+            .as_ref()
+            .or(cookies.length_warning.as_ref())
+            .filter(|_| leaves)
+        {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
         // Warn only about a cookie file that other users can access. The library itself warns about a short cookie.

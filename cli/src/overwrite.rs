@@ -43,7 +43,9 @@ pub(crate) fn check(path: &Path, sort: FileKind) -> Outcome {
     let refusal = |cause: String| Failure::usage(format!("{} is not written: {cause}", path.display()));
     // A live database needs these files even while they are empty.
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let database = ["-wal", "-shm", "-journal"].iter().find_map(|suffix| real.to_str()?.strip_suffix(suffix));
+    let database = ["-wal", "-shm", "-journal"]
+        .iter()
+        .find_map(|suffix| real.to_str()?.strip_suffix(suffix));
     if let Some(database) = database.filter(|it| head(Path::new(it)).is_ok_and(|it| it.starts_with("SQLite format 3")))
     {
         return Err(refusal(format!("the name belongs to the database {database}")).hint("write to a new file"));

@@ -27,7 +27,11 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
     let member = node.member();
     let listen = node.listens_at();
     let locked = locked.join(",");
-    let waits = if locked.is_empty() { String::new() } else { format!(" locked={locked}") };
+    let waits = if locked.is_empty() {
+        String::new()
+    } else {
+        format!(" locked={locked}")
+    };
     line(format_args!("ready listen={listen} admin={admin} boot={} node={}{waits}", member.boot, member.node));
     if locked.is_empty() {
         tracing::info!("the node is ready");
@@ -45,7 +49,9 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
 /// Waits until the node is ready in the hub, has too few peers for a quorum (`Locked`), or is leaving.
 async fn until_ready_or_blocked(hub: &Hub, began: Instant) -> Result<(), NotReady> {
     loop {
-        let now = hub.readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::Locked | NotReady::Leaving))).await;
+        let now = hub
+            .readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::Locked | NotReady::Leaving)))
+            .await;
         if now != Err(NotReady::Locked) {
             return now;
         }

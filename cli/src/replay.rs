@@ -88,8 +88,11 @@ fn find_record_files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
         }
         // Files are named `NAME-BOOT-NUMBER`, where `BOOT` identifies one run of the node and is highest for the newest
         // run. It has a fixed width, so it can be compared as text.
-        let incarnation =
-            |file: &Path| file.to_string_lossy().rsplit_once('-').map(|(incarnation, _)| incarnation.to_owned());
+        let incarnation = |file: &Path| {
+            file.to_string_lossy()
+                .rsplit_once('-')
+                .map(|(incarnation, _)| incarnation.to_owned())
+        };
         let boot = |file: &Path| incarnation(file)?.rsplit_once('-').map(|(_, boot)| boot.to_owned());
         let newest = found.iter().max_by_key(|file| boot(file)).and_then(|file| incarnation(file));
         found.retain(|file| incarnation(file) == newest);
@@ -257,8 +260,17 @@ fn show(done: &ReplayResult, args: &ReplayArgs) {
         }));
         return;
     }
-    line(format_args!("node {} boot {}, recorded by {}", head.beginning.config.name, head.boot(), head.program));
-    let verdict = if equal { "all with the effects that were recorded" } else { "up to one whose effects differ" };
+    line(format_args!(
+        "node {} boot {}, recorded by {}",
+        head.beginning.config.name,
+        head.boot(),
+        head.program
+    ));
+    let verdict = if equal {
+        "all with the effects that were recorded"
+    } else {
+        "up to one whose effects differ"
+    };
     line(format_args!("{steps} steps over {:.3} s were replayed, {verdict}", span.as_secs_f64()));
     if missing > 0 {
         line(format_args!("{missing} steps are missing; {beyond} after them were read, but not replayed"));

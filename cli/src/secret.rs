@@ -61,8 +61,10 @@ pub(crate) fn cookies(path: &Path) -> Outcome<Cookies> {
         return Err(Failure::usage(format!("the cookie file {} has more than two lines", path.display()))
             .hint("the first line is the cookie; the second, if any, the previous one while it is being changed"));
     }
-    let short =
-        [Some(&current), previous.as_ref()].into_iter().flatten().any(|secret| secret.0.len() < MIN_SECRET_BYTES);
+    let short = [Some(&current), previous.as_ref()]
+        .into_iter()
+        .flatten()
+        .any(|secret| secret.0.len() < MIN_SECRET_BYTES);
     let short = short.then(|| format!("the cookie in {} is shorter than {MIN_SECRET_BYTES} bytes", path.display()));
     Ok(Cookies { current, previous, access_warning: exposed(path), length_warning: short })
 }
@@ -92,7 +94,12 @@ fn read(path: &Path, description: &str, most: usize) -> Outcome<Vec<String>> {
             .hint("make one: openssl rand -hex 32 > FILE && chmod 600 FILE")
     };
     let text = input::read(path).map_err(|problem| unusable(&problem))?;
-    let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).take(most + 1).collect();
+    let lines: Vec<_> = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .take(most + 1)
+        .collect();
     if lines.len() > most {
         if let Some(words) = file_type::describe_mismatch(Type::Other, text.as_bytes()) {
             return Err(unusable(words));
@@ -184,7 +191,10 @@ mod tests {
     #[test]
     fn container_mounted_secrets_may_be_world_readable() {
         let memory = Path::new("/dev/shm");
-        if !memory.metadata().is_ok_and(|memory| Path::new("/").metadata().unwrap().dev() != memory.dev()) {
+        if !memory
+            .metadata()
+            .is_ok_and(|memory| Path::new("/").metadata().unwrap().dev() != memory.dev())
+        {
             println!("skipped: nothing is mounted at /dev/shm");
             return;
         }

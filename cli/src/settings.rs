@@ -95,7 +95,10 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
     if names.is_empty() {
         names.push(usual);
     }
-    let hubs: Vec<_> = names.into_iter().map(|name| hub(strategies, file, name)).collect::<Result<_, _>>()?;
+    let hubs: Vec<_> = names
+        .into_iter()
+        .map(|name| hub(strategies, file, name))
+        .collect::<Result<_, _>>()?;
     let mut membership = MembershipConfig::default();
     apply_table("membership", &file.membership, |field, value| membership.set(field, value))?;
     let in_file = membership.check().err();
@@ -105,7 +108,9 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
         _ => Problem::Arguments(error.to_string()),
     })?;
     for (name, program) in &file.programs {
-        program.check(name, &hubs).map_err(|problem| Problem::File(format!("[programs.{name}]"), problem))?;
+        program
+            .check(name, &hubs)
+            .map_err(|problem| Problem::File(format!("[programs.{name}]"), problem))?;
     }
     Ok(Settings { hubs, membership, programs: file.programs.clone() })
 }
@@ -121,7 +126,11 @@ fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Pr
     strategies.apply(&mut config)?;
     config.check().map_err(|error| match in_file {
         Some(before) if before == error => {
-            let tables = if file.hubs.contains_key(name) { format!("[hub] and [hubs.{name}]") } else { "[hub]".into() };
+            let tables = if file.hubs.contains_key(name) {
+                format!("[hub] and [hubs.{name}]")
+            } else {
+                "[hub]".into()
+            };
             Problem::File(tables, error.to_string())
         }
         _ => Problem::Arguments(format!("hub `{name}`: {error}")),
@@ -138,8 +147,9 @@ impl Strategies {
     ) -> Result<(), Problem> {
         for pair in &self.set {
             let wrong = |problem: &dyn std::fmt::Display| Problem::Arguments(format!("--set {pair}: {problem}"));
-            let (option, value) =
-                pair.split_once('=').ok_or_else(|| wrong(&"not an option and its value: write --set lease=2s"))?;
+            let (option, value) = pair
+                .split_once('=')
+                .ok_or_else(|| wrong(&"not an option and its value: write --set lease=2s"))?;
             let known = [HubConfig::SETTINGS, HubConfig::LOCAL_SETTINGS, MembershipConfig::SETTINGS].concat();
             if !known.contains(&option) {
                 return Err(wrong(&format!("there is no such option: use {}", known.join(", "))));
@@ -281,7 +291,11 @@ mod tests {
     #[test]
     fn config_errors_name_their_location() {
         for (line, text, expected) in [
-            ("--migration autonomous --handover", "", "--handover: migration `autonomous` has none: use cold or hot"),
+            (
+                "--migration autonomous --handover",
+                "",
+                "--handover: migration `autonomous` has none: use cold or hot",
+            ),
             ("--set lease", "", "--set lease: not an option and its value"),
             ("--set colour=red", "", "--set colour=red: "),
             ("--set lease=soon", "", "write it as 10s"),
@@ -289,9 +303,17 @@ mod tests {
             ("", "[hub]\nstop_timeout = 5\n", "[hub] stop_timeout: "),
             ("", "[hub]\nstop_timeout = 5.5\n", "is not allowed here"),
             ("", "[hub]\nredundancy = { factor = 3 }\n", "a table needs a strategy"),
-            ("", "[hubs.x]\npartition = { strategy = \"static\", quorum = 3 }\n", "`static` has no option `quorum`"),
+            (
+                "",
+                "[hubs.x]\npartition = { strategy = \"static\", quorum = 3 }\n",
+                "`static` has no option `quorum`",
+            ),
             ("", "[hubs.x]\nconcurrent_moves = 0\n", "[hub] and [hubs.x]: configuration: concurrent_moves = 0"),
-            ("--set concurrent_moves=0", "[hub]\nlease = \"2s\"\n", "hub `demo`: configuration: concurrent_moves = 0"),
+            (
+                "--set concurrent_moves=0",
+                "[hub]\nlease = \"2s\"\n",
+                "hub `demo`: configuration: concurrent_moves = 0",
+            ),
             ("", "[membership]\nprobe_rtt = \"1s\"\n", "must be at most half of probe_period"),
             ("", "[membership]\nsuspicion = \"soon\"\n", "[membership] suspicion: "),
         ] {
@@ -302,11 +324,18 @@ mod tests {
 
     #[test]
     fn the_files_of_the_guide_are_read() {
-        let files: Vec<&str> =
-            GUIDE.split("```toml\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0)).collect();
+        let files: Vec<&str> = GUIDE
+            .split("```toml\n")
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once("```")?.0))
+            .collect();
         let [text] = files[..] else { panic!("{} files are shown", files.len()) };
         let settings = given("", text, &["audits"]).unwrap();
-        let seen: Vec<_> = settings.hubs.iter().map(|hub| (hub.id.as_str(), hub.concurrent_moves)).collect();
+        let seen: Vec<_> = settings
+            .hubs
+            .iter()
+            .map(|hub| (hub.id.as_str(), hub.concurrent_moves))
+            .collect();
         assert_eq!(seen, [("audits", 256), ("orders", 64)]);
         for hub in &settings.hubs {
             assert_eq!(hub.synchronization.to_string(), "pubsub:sync_interval=5s");

@@ -22,9 +22,11 @@ pub(crate) fn configured_store(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
         (Some(url), _) => ("--store", url.expose().to_owned()),
         (None, Some(path)) => ("--store-file", read(path)?),
         (None, None) => match std::env::var_os(URL_VARIABLE).filter(|url| !url.is_empty()) {
-            Some(url) => {
-                (URL_VARIABLE, url.into_string().map_err(|_| Failure::usage(format!("{URL_VARIABLE} is not UTF-8")))?)
-            }
+            Some(url) => (
+                URL_VARIABLE,
+                url.into_string()
+                    .map_err(|_| Failure::usage(format!("{URL_VARIABLE} is not UTF-8")))?,
+            ),
             None => return Ok(None),
         },
     };
@@ -64,7 +66,9 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
     let mut values = ValueResolver::default();
     let url = url_in(&text, &mut values).map_err(|problem| failure(&problem))?;
     if let Some(file) = written::sqlite_file(&url) {
-        values.check_relative_path("the URL", file, path).map_err(|problem| failure(&problem))?;
+        values
+            .check_relative_path("the URL", file, path)
+            .map_err(|problem| failure(&problem))?;
     }
     values.log(path.display());
     if let Some(exposed) = secret::exposed(path).filter(|_| secret::may_have_password(&text)) {

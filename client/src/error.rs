@@ -38,13 +38,22 @@ struct Refusal {
 }
 
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
+    error
+        .source()
+        .map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
 }
 
 impl Error {
     fn new(code: &str, text: String) -> Self {
         let (may_have_taken_effect, is_transient, retry_after, detail) = Default::default();
-        Self { code: code.to_owned(), text, may_have_taken_effect, is_transient, retry_after, detail }
+        Self {
+            code: code.to_owned(),
+            text,
+            may_have_taken_effect,
+            is_transient,
+            retry_after,
+            detail,
+        }
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
@@ -53,11 +62,18 @@ impl Error {
 
     pub(crate) fn unreachable(problem: &str) -> Self {
         let text = format!("no gateway has answered ({problem}): check their addresses, and that they run");
-        Self { may_have_taken_effect: true, is_transient: true, ..Self::new("unreachable", text) }
+        Self {
+            may_have_taken_effect: true,
+            is_transient: true,
+            ..Self::new("unreachable", text)
+        }
     }
 
     pub(crate) fn from_http(error: reqwest::Error) -> Self {
-        Self { may_have_taken_effect: !error.is_connect(), ..Self::unreachable(&with_causes(&error)) }
+        Self {
+            may_have_taken_effect: !error.is_connect(),
+            ..Self::unreachable(&with_causes(&error))
+        }
     }
 
     pub(crate) fn bad_reply(error: serde_json::Error) -> Self {
@@ -70,15 +86,19 @@ impl Error {
         let is_transient = matches!(status, 408 | 429 | 502..=504);
         match serde_json::from_slice(body) {
             // The child's own error is final whatever its status, since a repeat under the key would get it again.
-            Ok(Body { error: Refusal { code, message, may_have_been_handled: may_have_taken_effect, detail, .. } })
-                if code == "rejected" =>
-            {
+            Ok(Body {
+                error: Refusal { code, message, may_have_been_handled: may_have_taken_effect, detail, .. },
+            }) if code == "rejected" => {
                 let text = format!("{message}: {detail}");
                 Self { may_have_taken_effect, detail: Some(Box::new(detail)), ..Self::new(&code, text) }
             }
-            Ok(Body { error: Refusal { code, message, hint, may_have_been_handled: may_have_taken_effect, .. } }) => {
-                Self { may_have_taken_effect, is_transient, ..Self::new(&code, format!("{message}: {hint}")) }
-            }
+            Ok(Body {
+                error: Refusal { code, message, hint, may_have_been_handled: may_have_taken_effect, .. },
+            }) => Self {
+                may_have_taken_effect,
+                is_transient,
+                ..Self::new(&code, format!("{message}: {hint}"))
+            },
             Err(_) => Self {
                 may_have_taken_effect: status >= 500,
                 is_transient,

@@ -56,7 +56,13 @@ impl Child {
 
     async fn connect(&self, after: Option<&str>) -> Result<SseStream<reqwest::Body>, Error> {
         let Self { client, kind, id } = self;
-        let get = |url| client.send(after.iter().fold(client.http.get(url), |it, id| it.header("last-event-id", *id)));
+        let get = |url| {
+            client.send(
+                after
+                    .iter()
+                    .fold(client.http.get(url), |it, id| it.header("last-event-id", *id)),
+            )
+        };
         Ok(SseStream::new(client.with_retries(&[kind, id, "events"], false, get).await?.into()))
     }
 }
@@ -88,6 +94,8 @@ impl<E: DeserializeOwned> Subscription<E> {
 
 impl<E> fmt::Debug for Subscription<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").field("last_id", &self.last_id).finish_non_exhaustive()
+        f.debug_struct("Subscription")
+            .field("last_id", &self.last_id)
+            .finish_non_exhaustive()
     }
 }

@@ -68,7 +68,11 @@ fn random_key() -> Result<String, Error> {
 
 fn checked_key(key: &str) -> Result<&str, Error> {
     let is_valid = key.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_valid { Ok(key) } else { Err(Error::invalid(format!("the key {key:?} is invalid: use visible ASCII"))) }
+    if is_valid {
+        Ok(key)
+    } else {
+        Err(Error::invalid(format!("the key {key:?} is invalid: use visible ASCII")))
+    }
 }
 
 /// An HTTP client that trusts these authorities, or else the system's.
@@ -77,10 +81,14 @@ fn http(authorities: Option<Vec<Certificate>>) -> Result<reqwest::Client, Error>
     #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     // An event stream has a sign of life every 5 s, and a gateway gives up on a call after 15 s.
-    let builder =
-        reqwest::Client::builder().read_timeout(Duration::from_secs(20)).connect_timeout(Duration::from_secs(3));
+    let builder = reqwest::Client::builder()
+        .read_timeout(Duration::from_secs(20))
+        .connect_timeout(Duration::from_secs(3));
     let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none());
-    let built = authorities.into_iter().fold(builder, reqwest::ClientBuilder::tls_certs_only).build();
+    let built = authorities
+        .into_iter()
+        .fold(builder, reqwest::ClientBuilder::tls_certs_only)
+        .build();
     built.map_err(|error| Error::invalid(format!("TLS cannot be set up: {}", error::with_causes(&error))))
 }
 
@@ -95,7 +103,10 @@ impl Client {
             let parsed = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
             parsed.ok_or_else(|| Error::invalid(format!("{url:?} is no gateway: write it like `https://HOST:PORT`")))
         };
-        let gateways = urls.into_iter().map(|url| parse(url.as_ref())).collect::<Result<Arc<[_]>, _>>()?;
+        let gateways = urls
+            .into_iter()
+            .map(|url| parse(url.as_ref()))
+            .collect::<Result<Arc<[_]>, _>>()?;
         let first = (random()? as usize).checked_rem(gateways.len());
         let first = first.ok_or_else(|| Error::invalid("the client has no gateway: give it a URL"))?;
         let mut authorization = HeaderValue::try_from(format!("Bearer {}", token.as_ref().trim()))
@@ -104,7 +115,13 @@ impl Client {
         // A system without authorities trusts none, until `with_authorities` names some.
         let http = http(gateways.iter().all(|url| url.scheme() == "http").then(Vec::new))
             .or_else(|_| http(Some(Vec::new())))?;
-        Ok(Self { http, gateways, current_gateway: Arc::new(first.into()), authorization, timeout: MAX_TIMEOUT })
+        Ok(Self {
+            http,
+            gateways,
+            current_gateway: Arc::new(first.into()),
+            authorization,
+            timeout: MAX_TIMEOUT,
+        })
     }
 
     /// Trusts only these authorities, given in PEM.
@@ -167,7 +184,9 @@ impl Child {
         name: &str,
         body: &impl Serialize,
     ) -> Result<R, Error> {
-        self.client.post(&[&self.kind, &self.id, "call", name], Some(checked_key(key)?), body, Expects::Body).await
+        self.client
+            .post(&[&self.kind, &self.id, "call", name], Some(checked_key(key)?), body, Expects::Body)
+            .await
     }
 
     /// Asks the query that the gateway exposes as `name`.
@@ -175,6 +194,8 @@ impl Child {
     /// # Errors
     /// When the gateway refuses the query, or none answers in time.
     pub async fn query<R: DeserializeOwned>(&self, name: &str, body: &impl Serialize) -> Result<R, Error> {
-        self.client.post(&[&self.kind, &self.id, "query", name], None, body, Expects::Body).await
+        self.client
+            .post(&[&self.kind, &self.id, "query", name], None, body, Expects::Body)
+            .await
     }
 }

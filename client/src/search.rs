@@ -56,11 +56,13 @@ impl Search {
     /// The children whose value lies in a range. One without bounds means all integers.
     pub fn range<V: Into<Value> + Clone>(name: &str, range: impl RangeBounds<V>) -> Self {
         let bounds = [(range.start_bound(), "from", "above"), (range.end_bound(), "to", "below")];
-        bounds.into_iter().fold(Self::by(name), |search, (bound, inclusive, exclusive)| match bound.cloned() {
-            Bound::Included(value) => search.with(inclusive, value),
-            Bound::Excluded(value) => search.with(exclusive, value),
-            Bound::Unbounded => search,
-        })
+        bounds
+            .into_iter()
+            .fold(Self::by(name), |search, (bound, inclusive, exclusive)| match bound.cloned() {
+                Bound::Included(value) => search.with(inclusive, value),
+                Bound::Excluded(value) => search.with(exclusive, value),
+                Bound::Unbounded => search,
+            })
     }
 
     /// Only the children whose id begins with `prefix`. A token that covers several prefixes must choose one.

@@ -26,13 +26,21 @@ pub(crate) fn jittered(span: Duration) -> Duration {
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name| headers.get(name)?.to_str().ok();
     let date = |name| httpdate::parse_http_date(text(name)?).ok();
-    let until_date = || date(RETRY_AFTER)?.duration_since(date(DATE).unwrap_or_else(SystemTime::now)).ok();
+    let until_date = || {
+        date(RETRY_AFTER)?
+            .duration_since(date(DATE).unwrap_or_else(SystemTime::now))
+            .ok()
+    };
     text(RETRY_AFTER)?.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
 
 /// Spells a key without escapes, so that gateways of all releases read the same key, also in the middle of an upgrade.
 fn key_header(key: &str) -> String {
-    if key.contains(['"', '\\']) && !key.starts_with('"') { key.to_owned() } else { format!("\"{key}\"") }
+    if key.contains(['"', '\\']) && !key.starts_with('"') {
+        key.to_owned()
+    } else {
+        format!("\"{key}\"")
+    }
 }
 
 /// The type that a caller expects from a route whose errors have statuses. Other routes send the whole reply anyway.
@@ -56,7 +64,9 @@ impl Client {
             serde_json::to_vec(body).map_err(|error| Error::invalid(format!("the body has no JSON form: {error}")))?;
         self.with_retries(path, key.is_some(), |url| {
             let request = self.http.post(url).header(CONTENT_TYPE, "application/json").body(body.clone());
-            let request = key.iter().fold(request, |request, key| request.header("idempotency-key", key_header(key)));
+            let request = key
+                .iter()
+                .fold(request, |request, key| request.header("idempotency-key", key_header(key)));
             async {
                 let response = match self.send(request).await {
                     Ok(response) => response,
@@ -79,8 +89,11 @@ impl Client {
     }
 
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response, Error> {
-        let response =
-            request.header(AUTHORIZATION, self.authorization.clone()).send().await.map_err(Error::from_http)?;
+        let response = request
+            .header(AUTHORIZATION, self.authorization.clone())
+            .send()
+            .await
+            .map_err(Error::from_http)?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -101,7 +114,10 @@ impl Client {
         F: Future<Output = Result<T, Error>>,
     {
         // A URL drops these, and would name another child.
-        if let Some(part) = path.iter().find(|part| ["", ".", ".."].contains(part) || part.contains(char::is_control)) {
+        if let Some(part) = path
+            .iter()
+            .find(|part| ["", ".", ".."].contains(part) || part.contains(char::is_control))
+        {
             return Err(Error::invalid(format!("{part:?} cannot be part of a URL: use another id or name")));
         }
         let deadline = Instant::now() + self.timeout;
@@ -131,9 +147,13 @@ impl Client {
             let now = Instant::now();
             let count = self.gateways.len();
             not_before[at] = now + error.retry_after.min(self.timeout);
-            let next = (1..=count).map(|step| (at + step) % count).min_by_key(|&next| not_before[next].max(now));
+            let next = (1..=count)
+                .map(|step| (at + step) % count)
+                .min_by_key(|&next| not_before[next].max(now));
             let next = next.unwrap_or(at);
-            let _ = self.current_gateway.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+            let _ = self
+                .current_gateway
+                .compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
             at = next;
             let earliest = not_before[at].max(now);
             if earliest + pause >= deadline {

@@ -93,7 +93,9 @@ impl<K> Remote<K> {
     ) -> Result<R, Error> {
         let Child { client, kind, id } = &self.0;
         let key = checked_key(key)?;
-        client.post(&[kind.as_str(), id.as_str(), "call", call.0], Some(key), body, Expects::Reply).await
+        client
+            .post(&[kind.as_str(), id.as_str(), "call", call.0], Some(key), body, Expects::Reply)
+            .await
     }
 
     /// [`Child::query`] with types.
@@ -102,7 +104,9 @@ impl<K> Remote<K> {
     /// The same as for `Child::query`. The child's own error is part of the reply.
     pub async fn query<B: Serialize, R: DeserializeOwned>(&self, query: Query<K, B, R>, body: &B) -> Result<R, Error> {
         let Child { client, kind, id } = &self.0;
-        client.post(&[kind.as_str(), id.as_str(), "query", query.0], None, body, Expects::Reply).await
+        client
+            .post(&[kind.as_str(), id.as_str(), "query", query.0], None, body, Expects::Reply)
+            .await
     }
 
     /// The handle without types, which can also [subscribe](Child::subscribe).

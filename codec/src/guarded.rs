@@ -31,7 +31,12 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn new(elements: usize) -> Self {
-        Self { stack: Stack::here(), depth: Cell::new(0), elements_left: Cell::new(elements), fingerprint: None }
+        Self {
+            stack: Stack::here(),
+            depth: Cell::new(0),
+            elements_left: Cell::new(elements),
+            fingerprint: None,
+        }
     }
 
     pub(super) fn with_fingerprint(self) -> Self {
@@ -84,8 +89,12 @@ impl Guard {
         if !self.stack.has_room(self.depth.get()) {
             return Err("it is nested too deeply");
         }
-        self.elements_left
-            .set(self.elements_left.get().checked_sub(elements.unwrap_or(0)).ok_or("it has too many elements")?);
+        self.elements_left.set(
+            self.elements_left
+                .get()
+                .checked_sub(elements.unwrap_or(0))
+                .ok_or("it has too many elements")?,
+        );
         self.depth.set(self.depth.get() + 1);
         Ok(())
     }
@@ -206,15 +215,18 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, V> {
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, reader: D) -> Result<V::Value, D::Error> {
-        self.guard.nested(None, || self.inner.visit_newtype_struct(self.guard.wrap(reader)))
+        self.guard
+            .nested(None, || self.inner.visit_newtype_struct(self.guard.wrap(reader)))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<V::Value, A::Error> {
-        self.guard.nested(items.size_hint(), || self.inner.visit_seq(self.guard.wrap(items)))
+        self.guard
+            .nested(items.size_hint(), || self.inner.visit_seq(self.guard.wrap(items)))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<V::Value, A::Error> {
-        self.guard.nested(entries.size_hint(), || self.inner.visit_map(self.guard.wrap(entries)))
+        self.guard
+            .nested(entries.size_hint(), || self.inner.visit_map(self.guard.wrap(entries)))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<V::Value, A::Error> {
@@ -256,7 +268,9 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Guarded<'a, A> {
     type Variant = Guarded<'a, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
-        self.inner.variant_seed(seed).map(|(variant, content)| (variant, self.guard.wrap(content)))
+        self.inner
+            .variant_seed(seed)
+            .map(|(variant, content)| (variant, self.guard.wrap(content)))
     }
 }
 

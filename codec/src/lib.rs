@@ -150,7 +150,11 @@ pub fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 }
 
 fn check_size(bytes: Vec<u8>, limit: usize) -> Result<Bytes, Error> {
-    if bytes.len() > limit { Err(Error::TooLarge { len: bytes.len(), limit }) } else { Ok(bytes.into()) }
+    if bytes.len() > limit {
+        Err(Error::TooLarge { len: bytes.len(), limit })
+    } else {
+        Ok(bytes.into())
+    }
 }
 
 /// Encodes a value. If MessagePack takes more than `room` bytes, tries denser forms, so that the names of fields do not
@@ -189,7 +193,10 @@ fn encode_error(error: impl ToString) -> Error {
 fn sealed<T: Serialize + DeserializeOwned>(value: &T) -> Option<Vec<u8>> {
     let config = bincode::config::standard().with_limit::<MAX_PAYLOAD_IN_MEMORY>();
     let body = bincode::serde::encode_to_vec(value, config).ok()?;
-    let (_, fingerprint) = Guard::new(MAX_PAYLOAD_IN_MEMORY).with_fingerprint().read::<T>(&body, config).ok()?;
+    let (_, fingerprint) = Guard::new(MAX_PAYLOAD_IN_MEMORY)
+        .with_fingerprint()
+        .read::<T>(&body, config)
+        .ok()?;
     Some([&PACK_PREFIX[..], &SEAL_HEADER, &fingerprint.to_be_bytes(), &body].concat())
 }
 
@@ -198,8 +205,15 @@ fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Erro
     let failed = |why: &str| Error::Decode(format!("read as bincode, which needs the very type that wrote it: {why}"));
     if let Some(body) = bytes.strip_prefix(&PACK_PREFIX) {
         if let Some((written, body)) = body.strip_prefix(&SEAL_HEADER).and_then(<[u8]>::split_first_chunk) {
-            let (value, read) = Guard::new(LIMIT).with_fingerprint().read(body, config).map_err(|why| failed(&why))?;
-            return if read == u64::from_be_bytes(*written) { Ok(value) } else { Err(failed("this is another type")) };
+            let (value, read) = Guard::new(LIMIT)
+                .with_fingerprint()
+                .read(body, config)
+                .map_err(|why| failed(&why))?;
+            return if read == u64::from_be_bytes(*written) {
+                Ok(value)
+            } else {
+                Err(failed("this is another type"))
+            };
         }
         match pack::read(body) {
             Ok(value) => return Ok(value),
@@ -208,5 +222,8 @@ fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Erro
             Err(_) => {}
         }
     }
-    Guard::new(LIMIT).read(bytes, config).map(|(value, _)| value).map_err(|why| failed(&why))
+    Guard::new(LIMIT)
+        .read(bytes, config)
+        .map(|(value, _)| value)
+        .map_err(|why| failed(&why))
 }

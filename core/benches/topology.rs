@@ -174,7 +174,9 @@ fn run(children: usize) {
     }
     bench.install(1..NODES, Snapshot::Last);
     let kind = Kind::new("counter").unwrap();
-    let ids: Vec<ChildId> = (0..children).map(|at| ChildId::new(format!("child-{at:07}")).unwrap()).collect();
+    let ids: Vec<ChildId> = (0..children)
+        .map(|at| ChildId::new(format!("child-{at:07}")).unwrap())
+        .collect();
     let before = ALLOCATED.load(Ordering::Relaxed);
     let user = member(1);
     let mut counter = 0;

@@ -107,7 +107,10 @@ fn reply(servers: &mut [Server], id: RequestId) -> Outcome<Reply> {
 /// Starts these servers on free ports, and waits until they are ready.
 fn start(names: &[&str], data: &Path) -> Outcome<Vec<Server>> {
     let sockets = names.iter().map(|_| Tcp::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    let join = sockets.iter().map(|tcp| Ok(tcp.local_addr()?.to_string().into())).collect::<Outcome<Vec<_>>>()?;
+    let join = sockets
+        .iter()
+        .map(|tcp| Ok(tcp.local_addr()?.to_string().into()))
+        .collect::<Outcome<Vec<_>>>()?;
     let servers = names.iter().zip(sockets).map(|(name, tcp)| Server::new(name, tcp, &join, data));
     let mut servers = servers.collect::<Outcome<Vec<_>>>()?;
     until(&mut servers, |servers| servers.iter().all(|server| server.node.readiness().is_ok()))?;
@@ -131,10 +134,14 @@ fn enter(servers: &mut [Server], rooms: &[ChildId]) -> Outcome<u64> {
 }
 
 fn play(data: &Path) -> Outcome<()> {
-    let rooms = (1..=6).map(|n| ChildId::new(format!("room{n}"))).collect::<Result<Vec<_>, _>>()?;
+    let rooms = (1..=6)
+        .map(|n| ChildId::new(format!("room{n}")))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut servers = start(&["n1", "n2", "n3"], data)?;
     let kind = Kind::new("room")?;
-    let started = servers[0].node.start(rooms.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), [])));
+    let started = servers[0]
+        .node
+        .start(rooms.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), [])));
     assert!(matches!(reply(&mut servers, started)?, Reply::Start(Ok(_))));
     assert_eq!(enter(&mut servers, &rooms)?, 6);
 

@@ -77,14 +77,26 @@ const PEM_SECTIONS: [(&str, &str); 6] = [
 /// A parser skips a section in silence if it is indented, follows a byte order mark, or was appended to a file without a
 /// final line end. So those are mended here.
 fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
-    let text = String::from_utf8_lossy(bytes).replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
-    let lines: Vec<_> = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty()).collect();
+    let text = String::from_utf8_lossy(bytes)
+        .replace('\u{feff}', "")
+        .replace("----------BEGIN", "-----\n-----BEGIN");
+    let lines: Vec<_> = text
+        .split(['\r', '\n'])
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect();
     let is_wanted = |line: &&str| {
-        line.strip_prefix("-----BEGIN ").and_then(|it| it.strip_suffix("-----")).is_some_and(|it| labels.contains(&it))
+        line.strip_prefix("-----BEGIN ")
+            .and_then(|it| it.strip_suffix("-----"))
+            .is_some_and(|it| labels.contains(&it))
     };
     if let Some(at) = lines.iter().position(is_wanted) {
         let is_encrypted = lines.get(at + 1).is_some_and(|line| line.starts_with("Proc-Type: 4,ENCRYPTED"));
-        return if is_encrypted { Err(PEM_SECTIONS[0].1) } else { Ok(lines.join("\n") + "\n") };
+        return if is_encrypted {
+            Err(PEM_SECTIONS[0].1)
+        } else {
+            Ok(lines.join("\n") + "\n")
+        };
     }
     let first = lines.iter().find(|line| line.contains("-----BEGIN "));
     Err(match (foreign(bytes), first) {
@@ -92,9 +104,10 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
         (None, Some(line)) if line.contains("-----END ") => "its lines are joined into one: restore the line ends",
         (None, Some(line)) if !line.starts_with("-----") => "it has other text before `-----BEGIN`: remove that text",
         (None, Some(line)) if line.contains("TRUSTED") => "it has a form of OpenSSL: convert it with `openssl x509`",
-        (None, Some(line)) => {
-            PEM_SECTIONS.iter().find(|it| line.contains(it.0)).map_or("it is PEM of another type", |it| it.1)
-        }
+        (None, Some(line)) => PEM_SECTIONS
+            .iter()
+            .find(|it| line.contains(it.0))
+            .map_or("it is PEM of another type", |it| it.1),
         (None, None) if lines.is_empty() => "it is empty",
         (None, None) if lines[0].starts_with("LS0tLS1CRUdJT") => "it is encoded again: decode it with `base64 -d`",
         (None, None) => "it has no line that begins with `-----BEGIN`",

@@ -46,7 +46,11 @@ impl Trouble {
         if !is_new && now < self.next_log_at {
             return None;
         }
-        self.interval = if is_new { MIN_INTERVAL } else { (self.interval * 2).min(MAX_INTERVAL) };
+        self.interval = if is_new {
+            MIN_INTERVAL
+        } else {
+            (self.interval * 2).min(MAX_INTERVAL)
+        };
         self.next_log_at = now + self.interval;
         self.was_logged = true;
         Some(core::mem::take(&mut self.occurrences))
@@ -93,7 +97,9 @@ mod tests {
 
     /// Records one occurrence in each of `seconds`, and returns the seconds in which it is logged.
     fn lines(trouble: &mut Trouble, seconds: core::ops::Range<u64>) -> Vec<u64> {
-        seconds.filter(|second| trouble.happened(Time::from_millis(second * 1_000)).is_some()).collect()
+        seconds
+            .filter(|second| trouble.happened(Time::from_millis(second * 1_000)).is_some())
+            .collect()
     }
 
     #[test]

@@ -220,7 +220,8 @@ impl Node {
         self.finish_leave_if_due(effects);
         self.hide_forgotten(effects);
         self.route_through_relays(effects, begin);
-        self.effect_tracker.step(self.now, &effects.iter().as_slice()[begin..], &mut self.hubs);
+        self.effect_tracker
+            .step(self.now, &effects.iter().as_slice()[begin..], &mut self.hubs);
     }
 
     fn tick(&mut self, effects: &mut Effects) {
@@ -228,7 +229,11 @@ impl Node {
             self.with_detector(effects, |detector, now, facts| detector.tick(now, facts));
         }
         let now = self.now;
-        for hub in self.hubs.values_mut().filter(|hub| hub.next_timeout().is_some_and(|at| at <= now)) {
+        for hub in self
+            .hubs
+            .values_mut()
+            .filter(|hub| hub.next_timeout().is_some_and(|at| at <= now))
+        {
             hub.step(now, HubInput::Tick, effects);
         }
     }
@@ -301,7 +306,9 @@ impl Node {
             }
             Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
             Request::TryLeave { hub, deadline, guards_last_copies } => {
-                return self.leave_attempts.push(LeaveAttempt::new(id, hub, self.now, deadline, guards_last_copies));
+                return self
+                    .leave_attempts
+                    .push(LeaveAttempt::new(id, hub, self.now, deadline, guards_last_copies));
             }
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
@@ -348,8 +355,12 @@ impl Node {
         mut options: HubOptions,
         effects: &mut Effects,
     ) -> Result<(), ConfigError> {
-        let disk =
-            self.next_hub_disk.take().filter(|(hub, _)| *hub == config.id).map(|(_, disk)| disk).unwrap_or_default();
+        let disk = self
+            .next_hub_disk
+            .take()
+            .filter(|(hub, _)| *hub == config.id)
+            .map(|(_, disk)| disk)
+            .unwrap_or_default();
         options.check()?;
         let id = config.id.clone();
         if self.hubs.contains_key(&id) {
@@ -405,7 +416,11 @@ impl Node {
     fn hub_message(&mut self, hub: HubId, message: HubInput, effects: &mut Effects) {
         if self.detector.is_checking_boot() {
             // The hub must not conclude from the silence that it is alone.
-            return self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.membership_mut().extend_search(self.now));
+            return self
+                .hubs
+                .get_mut(&hub)
+                .into_iter()
+                .for_each(|hub| hub.membership_mut().extend_search(self.now));
         }
         if self.hubs.contains_key(&hub) {
             return self.hub_input(&hub, message, effects);
@@ -435,8 +450,10 @@ impl Node {
         let mut facts = Vec::new();
         act(&mut self.detector, self.now, &mut facts);
         self.known_names_digest = self.known_names_digest.filter(|_| !facts.contains(&Fact::MembersChanged));
-        let known: Vec<HubInput> =
-            facts.into_iter().filter_map(|fact| self.apply_detector_fact(fact, effects)).collect();
+        let known: Vec<HubInput> = facts
+            .into_iter()
+            .filter_map(|fact| self.apply_detector_fact(fact, effects))
+            .collect();
         if !known.is_empty() {
             self.step_hubs(&known, effects);
         }
@@ -475,7 +492,11 @@ impl Node {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let hubs = self.hubs.values().filter_map(Hub::next_timeout).min();
-        let leaving = self.leaving.as_ref().filter(|leaving| !leaving.is_finished).map(|leaving| leaving.deadline);
+        let leaving = self
+            .leaving
+            .as_ref()
+            .filter(|leaving| !leaving.is_finished)
+            .map(|leaving| leaving.deadline);
         let closing = self.closing_hubs.values().map(|closing| closing.deadline).min();
         let attempts = self.leave_attempts.iter().map(|attempt| attempt.waits_until).min();
         let search = self.founding_obstacles.as_ref().and_then(Obstacles::deadline);
@@ -490,7 +511,13 @@ impl Node {
     /// hub's view, readiness or lease.
     #[must_use]
     pub fn call_timeout(&self) -> Option<Time> {
-        let earliest = || self.hubs.values().filter_map(Hub::next_call_timeout).min().unwrap_or(Time(u64::MAX));
+        let earliest = || {
+            self.hubs
+                .values()
+                .filter_map(Hub::next_call_timeout)
+                .min()
+                .unwrap_or(Time(u64::MAX))
+        };
         self.last_step_was_call.then(earliest)
     }
 

@@ -97,7 +97,9 @@ pub struct Overdue {
 impl fmt::Display for Overdue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`Effect::{:?}`", self.effect)?;
-        self.instance.iter().try_for_each(|(id, sequence)| write!(f, " for instance {sequence} of child `{id}`"))?;
+        self.instance
+            .iter()
+            .try_for_each(|(id, sequence)| write!(f, " for instance {sequence} of child `{id}`"))?;
         self.hub.iter().try_for_each(|hub| write!(f, " in hub `{hub}`"))?;
         self.addr.iter().try_for_each(|addr| write!(f, " to {addr:?}"))?;
         write!(f, " still awaits {}", self.effect.expected_answer())
@@ -145,7 +147,11 @@ pub(crate) struct EffectTracker {
 }
 
 fn running<'a>(hubs: &'a Hubs, hub: &HubId, sequence: u64) -> Option<&'a ChildId> {
-    hubs.get(hub)?.supervisor().get(sequence).filter(|local| !local.is_placeholder()).map(|local| &local.key.id)
+    hubs.get(hub)?
+        .supervisor()
+        .get(sequence)
+        .filter(|local| !local.is_placeholder())
+        .map(|local| &local.key.id)
 }
 
 /// Describes a wait; `None` if the hubs' tables show that the wait is over.
@@ -175,12 +181,16 @@ impl EffectTracker {
     }
 
     pub(crate) fn overdue(&self, hubs: &Hubs) -> Vec<Overdue> {
-        let stops = self.late_stops.iter().cloned().map(|OverdueStop { hub, id, sequence }| Overdue {
-            effect: Awaited::Stop,
-            hub: Some(hub),
-            instance: Some((id, sequence)),
-            addr: None,
-        });
+        let stops = self
+            .late_stops
+            .iter()
+            .cloned()
+            .map(|OverdueStop { hub, id, sequence }| Overdue {
+                effect: Awaited::Stop,
+                hub: Some(hub),
+                instance: Some((id, sequence)),
+                addr: None,
+            });
         // An effect that was never answered stays until the next sample, even if the hub has given up its instance.
         let is_open = |key, sign: &PendingEvidence| {
             matches!(sign, PendingEvidence::None | PendingEvidence::Cancelled(_))
@@ -288,11 +298,15 @@ impl EffectTracker {
 
     fn sample(&mut self, now: Time, hubs: &Hubs) {
         let is_over = |sign: &PendingEvidence| matches!(sign, PendingEvidence::Cancelled(until) if *until <= now);
-        self.late.retain(|key, (sign, _)| !is_over(sign) && describe_unanswered(hubs, key, sign).is_some());
+        self.late
+            .retain(|key, (sign, _)| !is_over(sign) && describe_unanswered(hubs, key, sign).is_some());
         for (id, hub) in hubs {
             let supervisor = hub.supervisor();
             let of = |sequence| Subject::Instance(id.clone(), sequence);
-            let starts = supervisor.starting().take(SAMPLE_SIZE).filter(|sequence| !supervisor.is_altering(*sequence));
+            let starts = supervisor
+                .starting()
+                .take(SAMPLE_SIZE)
+                .filter(|sequence| !supervisor.is_altering(*sequence));
             let starts =
                 starts.map(|sequence| ((Awaited::Start, of(sequence)), LONG_TIMEOUT, PendingEvidence::Starting));
             let calls = hub.calls().one_call_per_instance().take(SAMPLE_SIZE);
@@ -307,7 +321,11 @@ impl EffectTracker {
                 )
             });
             for (key, span, sign) in starts.chain(calls).chain(write) {
-                if self.waits.get(&key).is_some_and(|(_, earlier)| describe_unanswered(hubs, &key, earlier).is_none()) {
+                if self
+                    .waits
+                    .get(&key)
+                    .is_some_and(|(_, earlier)| describe_unanswered(hubs, &key, earlier).is_none())
+                {
                     self.cancel(&key);
                 }
                 self.begin_wait(key, now + span, sign);

@@ -47,7 +47,10 @@ impl Site {
     }
 
     pub(crate) fn move_settings_of<'r>(&self, record: impl FnOnce() -> Option<&'r Record>) -> MoveSettings {
-        let mut settings = self.config().migration.move_settings(|| record()?.winner().map(|start| &*start.spec));
+        let mut settings = self
+            .config()
+            .migration
+            .move_settings(|| record()?.winner().map(|start| &*start.spec));
         // Handover works only for children that run as a single copy. Enforce that here, since a custom migration
         // strategy cannot be validated in advance.
         settings.hands_over &= self.config().redundancy == Redundancy::Singularity;
@@ -69,7 +72,10 @@ impl Site {
             return Some(owner.clone());
         }
         let record = self.registry.record(key)?;
-        self.view.owner(&record.placement_subject(key)?).filter(|node| **node != self.me.node).cloned()
+        self.view
+            .owner(&record.placement_subject(key)?)
+            .filter(|node| **node != self.me.node)
+            .cloned()
     }
 
     pub(crate) fn serves_elsewhere(&self, key: &Key) -> bool {
@@ -87,7 +93,11 @@ impl Site {
     /// when the view changed, or it is on a lost member whose lease has not expired. A complete view rules out both.
     pub(crate) fn may_run_unseen(&self, key: &Key) -> bool {
         let is_hidden = |row: &Row| !self.registry.is_visible(row.host);
-        let has_hidden = || self.registry.record(key).is_some_and(|record| record.rows().iter().any(is_hidden));
+        let has_hidden = || {
+            self.registry
+                .record(key)
+                .is_some_and(|record| record.rows().iter().any(is_hidden))
+        };
         !self.view.is_complete() && (self.view.is_possibly_running(key) || self.quorum().is_leased() && has_hidden())
     }
 
@@ -115,7 +125,9 @@ impl Site {
     /// The fencing token of another member's instance, according to the registry.
     pub(crate) fn token_of(&self, key: &Key, target: &InstanceRef) -> Option<Token> {
         let mut theirs = self.registry.peer_rows(key);
-        theirs.find(|row| self.target(row) == *target).map(|row| self.registry.token(row))
+        theirs
+            .find(|row| self.target(row) == *target)
+            .map(|row| self.registry.token(row))
     }
 
     /// Returns the same instance, identified by the boot with which its node's process started. A running node raises

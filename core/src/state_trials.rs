@@ -58,7 +58,10 @@ struct KindTrials {
 impl StateTrials {
     /// The trials of a node on which these kinds have handover.
     pub fn new(kinds: impl Iterator<Item = Kind>) -> Self {
-        Self { kinds: kinds.map(|kind| (kind, KindTrials::default())).collect(), ..Self::default() }
+        Self {
+            kinds: kinds.map(|kind| (kind, KindTrials::default())).collect(),
+            ..Self::default()
+        }
     }
 
     /// Returns the error if the child must go back to its old node, where its state would expire after a cold swap.
@@ -101,7 +104,11 @@ impl StateTrials {
         // A single refusal counts only if the new node has found no other state of the kind that it can decode.
         let counts_one = !self.was_ready && !self.is_waiting();
         let fails = |it: &KindTrials| it.refused.len() > usize::from(!counts_one || it.decoded > 0);
-        if self.kinds.iter().any(|(kind, trials)| fails(trials) && !accepts_loss(site, kind)) {
+        if self
+            .kinds
+            .iter()
+            .any(|(kind, trials)| fails(trials) && !accepts_loss(site, kind))
+        {
             return Err(NotReady::UndecodableStates);
         }
         self.was_ready = !self.is_waiting();
@@ -162,7 +169,10 @@ impl KindTrials {
 
 /// The other members that may have a state of the child.
 fn holders(site: &Site, key: &Key) -> impl Iterator<Item = Member> {
-    site.registry.peer_rows(key).filter(|row| row.state != RowState::Standby).map(|row| site.target(row).0)
+    site.registry
+        .peer_rows(key)
+        .filter(|row| row.state != RowState::Standby)
+        .map(|row| site.target(row).0)
 }
 
 /// Whether another member is to hand the child's state to this node.
@@ -176,5 +186,8 @@ fn is_due(site: &Site, key: &Key) -> bool {
 }
 
 fn accepts_loss(site: &Site, kind: &Kind) -> bool {
-    site.attributes.labels.iter().any(|label| label.strip_prefix(OVERRIDE_LABEL) == Some(kind.as_str()))
+    site.attributes
+        .labels
+        .iter()
+        .any(|label| label.strip_prefix(OVERRIDE_LABEL) == Some(kind.as_str()))
 }

@@ -70,7 +70,9 @@ impl Work {
     }
 
     pub(crate) fn resume_postponed(&mut self, is_stale: impl Fn(u64) -> bool) {
-        let due = self.postponed_buckets.extract_if(.., |bucket| !is_stale(Registry::bucket_range(*bucket).0));
+        let due = self
+            .postponed_buckets
+            .extract_if(.., |bucket| !is_stale(Registry::bucket_range(*bucket).0));
         let due: Vec<(u64, u64)> = due.map(Registry::bucket_range).collect();
         self.add_ranges(due, Job::Reconcile);
     }
@@ -105,7 +107,11 @@ impl Work {
     }
 
     pub(crate) fn add_ranges(&mut self, ranges: impl IntoIterator<Item = (u64, u64)>, job: Job) {
-        self.passes.extend(ranges.into_iter().map(|(from, to)| Pass { from: RangeStart::Hash(from), to, job }));
+        self.passes.extend(
+            ranges
+                .into_iter()
+                .map(|(from, to)| Pass { from: RangeStart::Hash(from), to, job }),
+        );
     }
 
     pub(crate) fn next_pass(&mut self) -> Option<Pass> {

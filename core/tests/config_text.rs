@@ -125,7 +125,10 @@ fn short_forms_parse_as_documented() {
     );
     let threshold_time = Duration::from_secs(30);
     assert_eq!("dynamic:80%".parse(), Ok(Partition::DynamicQuorum { quorum_size: 80, threshold_time }));
-    assert_eq!("majority:3".parse(), Ok(Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true }));
+    assert_eq!(
+        "majority:3".parse(),
+        Ok(Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true })
+    );
     let sync_interval = Duration::from_millis(1_500);
     assert_eq!("pubsub:sync_interval=1500ms".parse(), Ok(Synchronization::PubSub { sync_interval }));
     for (text, printed) in
@@ -134,8 +137,11 @@ fn short_forms_parse_as_documented() {
         let mut config = config();
         let field = if text.starts_with("gossip") { "synchronization" } else { "migration" };
         config.set(field, text).unwrap();
-        let shown =
-            if field == "migration" { config.migration.to_string() } else { config.synchronization.to_string() };
+        let shown = if field == "migration" {
+            config.migration.to_string()
+        } else {
+            config.synchronization.to_string()
+        };
         assert_eq!(shown, printed);
     }
 }
@@ -158,9 +164,17 @@ fn parse_errors_suggest_a_remedy() {
             "factor: `many` is not a whole number from 0 to 4294967295, or cluster-size",
         ),
         ("redundancy", "replication:2:signal=loud", "signal: `loud` is not one of none, active, passive, all"),
-        ("migration", "cold:retention=5s", "`cold` has no option `retention`: its options are handover, state_ttl"),
+        (
+            "migration",
+            "cold:retention=5s",
+            "`cold` has no option `retention`: its options are handover, state_ttl",
+        ),
         ("migration", "autonomous:handover", "it has no options"),
-        ("synchronization", "gossip:sync_interval=15", "`15` is not a duration: write it as 10s, 500ms, 2m or 1h"),
+        (
+            "synchronization",
+            "gossip:sync_interval=15",
+            "`15` is not a duration: write it as 10s, 500ms, 2m or 1h",
+        ),
         ("partition", "static:half", "quorum_size: `half` is not a whole number"),
         ("stop_timeout", "-1s", "is not a duration"),
         ("stop_timeout", "99999999999999h", "is not a duration"),

@@ -69,7 +69,10 @@ fn costliest_messages() -> Vec<(&'static str, Vec<u8>)> {
         ("pairs of empty texts", encoded(HubMessage::Hello(Box::new(hello)))),
         ("stops of nothing", encoded(batch(empty))),
         ("stops of many starts", encoded(batch(stops))),
-        ("gaps", encoded(HubMessage::Same { round: 0, context: WireContext { seen, ..WireContext::default() } })),
+        (
+            "gaps",
+            encoded(HubMessage::Same { round: 0, context: WireContext { seen, ..WireContext::default() } }),
+        ),
     ]
 }
 

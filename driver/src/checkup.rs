@@ -88,6 +88,9 @@ impl HubCheckup {
     /// The nodes that are not known to speak `protocol`: members that announce an older one, and nodes that are down
     /// and have not been forgotten.
     pub fn nodes_below(&self, protocol: u16) -> impl Iterator<Item = &NodeId> {
-        self.protocols.iter().filter(move |(_, version)| **version < protocol).map(|(node, _)| node)
+        self.protocols
+            .iter()
+            .filter(move |(_, version)| **version < protocol)
+            .map(|(node, _)| node)
     }
 }

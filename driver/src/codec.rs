@@ -137,7 +137,11 @@ pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Codec
 
 /// Fails if a state of `len` bytes is too large to be handed over.
 pub(crate) fn check_state(len: usize) -> Result<(), CodecError> {
-    if len > limits::STATE { Err(CodecError::TooLarge { len, limit: limits::STATE }) } else { Ok(()) }
+    if len > limits::STATE {
+        Err(CodecError::TooLarge { len, limit: limits::STATE })
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

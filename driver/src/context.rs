@@ -242,7 +242,10 @@ impl<C: Child> Context<C> {
 
     pub(crate) fn tasks(&mut self) -> &Tasks<C> {
         let capacity = self.hub.shared().node.mailbox_capacity;
-        self.background.get_or_insert_default().tasks.get_or_insert_with(|| Tasks::new(capacity))
+        self.background
+            .get_or_insert_default()
+            .tasks
+            .get_or_insert_with(|| Tasks::new(capacity))
     }
 
     /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped,
@@ -252,7 +255,9 @@ impl<C: Child> Context<C> {
     /// replies.
     pub fn reply_later(&mut self) -> Responder<C::Reply> {
         let deferred = &mut self.background.get_or_insert_default().deferred;
-        deferred.get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence))).responder()
+        deferred
+            .get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence)))
+            .responder()
     }
 
     /// Ends this instance normally after the current callback. A permanent child is restarted; any other is removed
@@ -341,6 +346,9 @@ impl<C: Child> Context<C> {
 
 impl<C: Child> fmt::Debug for Context<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").field("id", self.id()).field("sequence", &self.sequence).finish_non_exhaustive()
+        f.debug_struct("Context")
+            .field("id", self.id())
+            .field("sequence", &self.sequence)
+            .finish_non_exhaustive()
     }
 }

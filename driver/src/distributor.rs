@@ -92,6 +92,8 @@ impl Hub {
         let deadline = self.runtime().now() + timeout;
         let verdict = unless(self.runtime().sleep_until(deadline), strategy.check(self, children)).await;
         let verdict = verdict.unwrap_or_else(|()| Err(format!("it took longer than {timeout:?}")));
-        verdict.map(|()| deadline.since(self.runtime().now())).map_err(StartError::Distribution)
+        verdict
+            .map(|()| deadline.since(self.runtime().now()))
+            .map_err(StartError::Distribution)
     }
 }

@@ -170,7 +170,10 @@ struct Sentences<'a, T>(&'a [T]);
 
 impl<T: fmt::Display> fmt::Display for Sentences<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().enumerate().try_for_each(|(at, last)| write!(f, "{}{last}", if at == 0 { "" } else { ". " }))
+        self.0
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, last)| write!(f, "{}{last}", if at == 0 { "" } else { ". " }))
     }
 }
 

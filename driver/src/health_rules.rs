@@ -37,7 +37,10 @@ impl HealthRules {
 
     /// The failures in a row after which a child of each kind moves. No child has a kind with an invalid name.
     pub(crate) fn limits(&self) -> BTreeMap<Kind, u32> {
-        self.limits.iter().filter_map(|(kind, failures)| Some((Kind::new(*kind).ok()?, *failures))).collect()
+        self.limits
+            .iter()
+            .filter_map(|(kind, failures)| Some((Kind::new(*kind).ok()?, *failures)))
+            .collect()
     }
 
     pub(crate) fn has_precondition(&self, kind: &Kind) -> bool {
@@ -58,6 +61,9 @@ impl fmt::Debug for HealthRules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let limits = fmt::from_fn(|f| f.debug_map().entries(&self.limits).finish());
         let preconditions = Vec::from_iter(self.preconditions.keys());
-        f.debug_struct("HealthRules").field("limits", &limits).field("preconditions", &preconditions).finish()
+        f.debug_struct("HealthRules")
+            .field("limits", &limits)
+            .field("preconditions", &preconditions)
+            .finish()
     }
 }

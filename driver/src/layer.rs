@@ -96,7 +96,11 @@ pub(crate) struct Extensions(Vec<Box<dyn Extension>>);
 
 impl Extensions {
     pub(crate) fn configure<E: Extension + Default>(&mut self, configure: impl FnOnce(&mut E)) {
-        match self.0.iter_mut().find_map(|extension| (extension.as_mut() as &mut dyn Any).downcast_mut()) {
+        match self
+            .0
+            .iter_mut()
+            .find_map(|extension| (extension.as_mut() as &mut dyn Any).downcast_mut())
+        {
             Some(extension) => configure(extension),
             None => {
                 let mut extension = Box::<E>::default();
@@ -149,7 +153,11 @@ impl Layer {
     #[must_use]
     pub fn extension<E: Extension>(&self) -> Option<Arc<E>> {
         let as_any = |extension: &Arc<dyn Extension>| extension.clone() as Arc<dyn Any + Send + Sync>;
-        self.0.shared().extensions.iter().find_map(|extension| as_any(extension).downcast().ok())
+        self.0
+            .shared()
+            .extensions
+            .iter()
+            .find_map(|extension| as_any(extension).downcast().ok())
     }
 
     /// The name of the node's cluster.
@@ -229,7 +237,11 @@ impl Layer {
     #[doc(hidden)]
     pub async fn instance(&self, sequence: u64) -> Option<InstanceCheckup> {
         let (answer, instance) = tokio::sync::oneshot::channel();
-        self.0.commands().send(Command::Instance { hub: self.0.id().clone(), sequence, answer }).await.ok()?;
+        self.0
+            .commands()
+            .send(Command::Instance { hub: self.0.id().clone(), sequence, answer })
+            .await
+            .ok()?;
         crate::shared::await_answer(self.0.commands(), instance).await.ok()?
     }
 
@@ -346,7 +358,11 @@ impl Layer {
     #[must_use]
     pub fn metric_labels(&self, own: &[(&'static str, &str)]) -> Vec<metrics::Label> {
         let common = [("node", self.0.member().node.as_str()), ("hub", self.0.id().as_str())];
-        common.iter().chain(own).map(|(key, value)| crate::timing::label(key, value)).collect()
+        common
+            .iter()
+            .chain(own)
+            .map(|(key, value)| crate::timing::label(key, value))
+            .collect()
     }
 }
 

@@ -42,5 +42,9 @@ macro_rules! local_only {
 }
 
 local_only!(ChildRef<C>, MovableRef, "a `ChildRef` cannot leave its node: use a `ChildAddress`");
-local_only!(TimerKey, MovableTimer, "a `TimerKey` cannot leave its instance: name the timer, with `ctx.set_timer`");
+local_only!(
+    TimerKey,
+    MovableTimer,
+    "a `TimerKey` cannot leave its instance: name the timer, with `ctx.set_timer`"
+);
 local_only!(TaskKey, MovableTask, "a `TaskKey` cannot leave its instance: keep it out of the state");

@@ -46,7 +46,9 @@ impl Resources {
 
     /// The resource of the type `T`. The error names `kind`.
     pub fn get<T: Any + Send + Sync>(&self, kind: &'static str) -> Result<Arc<T>, MissingResource> {
-        let found = self.find(TypeId::of::<T>()).and_then(|resource| resource.clone().downcast().ok());
+        let found = self
+            .find(TypeId::of::<T>())
+            .and_then(|resource| resource.clone().downcast().ok());
         found.ok_or(MissingResource { kind, resource: type_name::<T>() })
     }
 

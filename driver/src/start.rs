@@ -17,5 +17,7 @@ pub async fn start<R: Runtime, T: Transport>(
     runtime: R,
     transport: T,
 ) -> Result<NodeHandle, StartNodeError> {
-    event_loop::spawn(options, runtime, transport).await.map(NodeHandle::from_shared)
+    event_loop::spawn(options, runtime, transport)
+        .await
+        .map(NodeHandle::from_shared)
 }

@@ -58,7 +58,12 @@ struct Guarded<S: ?Sized> {
 impl<S: ?Sized> Guarded<S> {
     /// Wraps a strategy. Its name and version are read once, here, and cached.
     fn new(strategy: Arc<S>, witness: Option<&Arc<dyn Witness>>, known_by: impl Fn(&S) -> (String, u32)) -> Arc<Self> {
-        let unnamed = Self { strategy, name: "without a name".to_owned(), version: 0, witness: witness.cloned() };
+        let unnamed = Self {
+            strategy,
+            name: "without a name".to_owned(),
+            version: 0,
+            witness: witness.cloned(),
+        };
         let known_by = unnamed.catch(&unnamed.question("name and version", None), known_by);
         let (name, version) = known_by.unwrap_or_else(|| (unnamed.name.clone(), unnamed.version));
         Arc::new(Self { name, version, ..unnamed })
@@ -89,7 +94,10 @@ impl<S: ?Sized> Guarded<S> {
     ) -> Option<T> {
         let Some(witness) = &self.witness else { return self.catch(&question, ask) };
         question.arguments = BuildHasherDefault::<DefaultHasher>::default().hash_one(arguments);
-        let answer = || self.catch(&question, &ask).inspect(|answer| witness.strategy_answered(&question, answer));
+        let answer = || {
+            self.catch(&question, &ask)
+                .inspect(|answer| witness.strategy_answered(&question, answer))
+        };
         answer().and_then(|_| answer())
     }
 }
@@ -120,15 +128,18 @@ impl Replicate for Guarded<dyn Replicate> {
     }
 
     fn copies(&self, members: usize) -> usize {
-        self.call_witnessed(self.question("copies", None), members, |it| it.copies(members)).unwrap_or(1)
+        self.call_witnessed(self.question("copies", None), members, |it| it.copies(members))
+            .unwrap_or(1)
     }
 
     fn model(&self) -> Model {
-        self.call_witnessed(self.question("model", None), (), Replicate::model).unwrap_or(Model::ActiveActive)
+        self.call_witnessed(self.question("model", None), (), Replicate::model)
+            .unwrap_or(Model::ActiveActive)
     }
 
     fn signal(&self) -> Signal {
-        self.call_witnessed(self.question("signal", None), (), Replicate::signal).unwrap_or(Signal::None)
+        self.call_witnessed(self.question("signal", None), (), Replicate::signal)
+            .unwrap_or(Signal::None)
     }
 }
 

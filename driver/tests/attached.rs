@@ -123,7 +123,11 @@ impl Child for Reader {
     async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
         ctx.sleep(TICK * 20).await;
         self.items = state.read()?;
-        if self.device.refuses_a_state.swap(false, Relaxed) { Err(ChildError::new("not yet")) } else { Ok(()) }
+        if self.device.refuses_a_state.swap(false, Relaxed) {
+            Err(ChildError::new("not yet"))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -133,10 +137,19 @@ async fn cluster(migration: Migration, device: &Arc<Device>) -> Vec<(NodeHandle,
     let config = HubConfig { migration: migration.with_handover(), ..config() };
     for name in ["n1", "n2"] {
         let node = node(&network, name, &["n1"]).await;
-        let hub = node.hub(config.clone()).resource(device.clone()).child::<Reader>().start().await.unwrap();
+        let hub = node
+            .hub(config.clone())
+            .resource(device.clone())
+            .child::<Reader>()
+            .start()
+            .await
+            .unwrap();
         nodes.push((node, hub));
     }
-    until("both are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
+    until("both are ready", || {
+        nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)
+    })
+    .await;
     nodes
 }
 
@@ -149,7 +162,10 @@ async fn story_of_a_move(migration: Migration, reads: Reads, is_aborted_once: bo
     sleep(TICK * 50).await;
     let other = if reader.pid().unwrap().node.as_str() == "n1" { "n2" } else { "n1" };
     reader.cast(Ask::Stall).await.unwrap();
-    hub.operator().migrate(reader.id(), &other.parse().unwrap(), Duration::from_secs(60)).await.unwrap();
+    hub.operator()
+        .migrate(reader.id(), &other.parse().unwrap(), Duration::from_secs(60))
+        .await
+        .unwrap();
     let sent = device.sent.load(Relaxed);
     sleep(TICK * 50).await;
     let items = reader.call(Ask::Items).await.unwrap();
@@ -182,7 +198,13 @@ async fn a_child_connects_again_after_an_aborted_move() {
 #[tokio::test]
 async fn a_flood_starves_no_call_timer_stream_or_stop() {
     let node = node(&Network::default(), "n1", &[]).await;
-    let hub = node.hub(config()).resource(Arc::<Device>::default()).child::<Reader>().start().await.unwrap();
+    let hub = node
+        .hub(config())
+        .resource(Arc::<Device>::default())
+        .child::<Reader>()
+        .start()
+        .await
+        .unwrap();
     let reader = hub.get_or_start::<Reader>("c", Reads::Flood).await.unwrap();
     for _ in 0..4 {
         reader.call(Ask::Item(3)).await.unwrap();

@@ -141,7 +141,11 @@ async fn handovers_wait_briefly_for_deferred_replies() {
         let (local, remote, other) = local_and_remote().await;
         let moved = async {
             sleep(ms(10)).await;
-            other.operator().migrate(local.id(), &other.member().node, ms(20_000)).await.unwrap();
+            other
+                .operator()
+                .migrate(local.id(), &other.member().node, ms(20_000))
+                .await
+                .unwrap();
         };
         let replies = tokio::join!(local.ask(Work(millis)), remote.ask(Work(millis)), moved);
         assert_eq!(replies, (reply.clone(), reply, ()));
@@ -162,7 +166,13 @@ async fn closures_from_tasks_and_timers_run_in_order() {
 async fn task_panics_fail_the_whole_instance() {
     let node = node(&Network::default(), "n1", &[]).await;
     let resource = Arc::new(());
-    let hub = node.hub(config()).child::<Worker>().resource(resource.clone()).start().await.unwrap();
+    let hub = node
+        .hub(config())
+        .child::<Worker>()
+        .resource(resource.clone())
+        .start()
+        .await
+        .unwrap();
     let worker = hub.get_or_start::<Worker>("w", ()).await.unwrap();
     worker.ask(Trick::HoldResource).await.unwrap();
     assert_eq!(Arc::strong_count(&resource), 3);

@@ -34,7 +34,9 @@ enum Release {
 impl Release {
     fn passes_stage(&self, stage: u32) -> bool {
         let Self::HangingRetry(current) = self else { return false };
-        current.compare_exchange(stage, stage + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+        current
+            .compare_exchange(stage, stage + 1, Ordering::Relaxed, Ordering::Relaxed)
+            .is_ok()
     }
 }
 
@@ -116,7 +118,14 @@ impl Child for Bell {
 async fn open(network: &Network, name: &str, swap: &Migration, release: Release) -> (NodeHandle, Hub) {
     let node = node(network, name, &["n1"]).await;
     let config = HubConfig { migration: swap.clone().with_handover(), ..config() };
-    let hub = node.hub(config).child::<Lot>().child::<Bell>().resource(release).start().await.unwrap();
+    let hub = node
+        .hub(config)
+        .child::<Lot>()
+        .child::<Bell>()
+        .resource(release)
+        .start()
+        .await
+        .unwrap();
     hub.joined().await.unwrap();
     (node, hub)
 }
@@ -129,7 +138,10 @@ async fn bid(hub: &Hub, lot: usize, amount: u32) -> Vec<u32> {
 async fn rollout(network: &Network, swap: &Migration, release: Release) -> (Hub, NodeHandle, Hub) {
     let (_, old) = open(network, "n1", swap, Release::Sound).await;
     for lot in 0..LOTS {
-        old.start_child(ChildSpec::of::<Lot>(format!("lot{lot}"), ()).unwrap()).await.unwrap().unwrap();
+        old.start_child(ChildSpec::of::<Lot>(format!("lot{lot}"), ()).unwrap())
+            .await
+            .unwrap()
+            .unwrap();
         bid(&old, lot, 7).await;
     }
     let (node, new) = open(network, "n2", swap, release).await;
@@ -180,7 +192,11 @@ async fn other_troubles_do_not_hold_a_rollout() {
         let joined_at = Instant::now();
         timeout(MINUTE, new.ready()).await.unwrap().unwrap();
         assert!(joined_at.elapsed() < Duration::from_secs(seconds), "in virtual time");
-        assert!(timeout(Duration::from_secs(10), new.readiness_when(|now| now.is_err())).await.is_err());
+        assert!(
+            timeout(Duration::from_secs(10), new.readiness_when(|now| now.is_err()))
+                .await
+                .is_err()
+        );
     }
 }
 
@@ -222,7 +238,10 @@ async fn a_retry_that_hangs_times_out_and_the_next_keeps_the_state() {
     log::listen();
     let network = Network::default();
     let (_, old) = open(&network, "n1", &HOT, Release::Sound).await;
-    old.start_child(ChildSpec::of::<Lot>("lot0", ()).unwrap()).await.unwrap().unwrap();
+    old.start_child(ChildSpec::of::<Lot>("lot0", ()).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     bid(&old, 0, 7).await;
     let (_, new) = open(&network, "n2", &HOT, Release::HangingRetry(AtomicU32::new(0))).await;
     until("both share the hub", || old.members().len() == 2).await;
@@ -237,7 +256,9 @@ async fn undecodable_timers_of_a_kind_without_state_halt_the_rollout() {
     for swap in [HOT, Migration::cold_swap()] {
         let network = Network::default();
         let (_, old) = open(&network, "n1", &swap, Release::Sound).await;
-        old.start_children((0..20).map(|n| ChildSpec::of::<Bell>(format!("bell{n}"), ()).unwrap())).await.unwrap();
+        old.start_children((0..20).map(|n| ChildSpec::of::<Bell>(format!("bell{n}"), ()).unwrap()))
+            .await
+            .unwrap();
         let (_, new) = open(&network, "n2", &swap, Release::Sound).await;
         // A new node awaits no trial of such a kind, so it may be ready until the refusals.
         sleep(Duration::from_secs(5)).await;

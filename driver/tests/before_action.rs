@@ -27,12 +27,17 @@ impl Notes {
     }
 
     fn keys(&self) -> Vec<String> {
-        self.all().iter().map(|note| note.split(' ').next().unwrap().to_owned()).collect()
+        self.all()
+            .iter()
+            .map(|note| note.split(' ').next().unwrap().to_owned())
+            .collect()
     }
 }
 
 fn hanging(seconds: u64) -> HookHandler {
-    HookHandler::new("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(seconds)).before_action()
+    HookHandler::new("hangs", |_, _| std::future::pending())
+        .timeout(Duration::from_secs(seconds))
+        .before_action()
 }
 
 fn counter(name: &str) -> ChildSpec {
@@ -52,7 +57,12 @@ async fn seconds<T>(operation: impl IntoFuture<Output = T>) -> u64 {
 /// Returns a cluster in which each node runs some of 20 children.
 async fn filled(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeHandle, Hub)> {
     let nodes = cluster_of::<Counter>(network, size, config).await;
-    nodes[0].1.start_children((0..20).map(|n| counter(&format!("c{n}")))).wait_for_quorum(true).await.unwrap();
+    nodes[0]
+        .1
+        .start_children((0..20).map(|n| counter(&format!("c{n}"))))
+        .wait_for_quorum(true)
+        .await
+        .unwrap();
     until("all know the children", || nodes.iter().all(|(_, hub)| hub.children().running().len() == 20)).await;
     assert!(nodes.iter().all(|(_, hub)| local(hub) > 0));
     nodes
@@ -68,7 +78,10 @@ fn migrations() -> [Migration; 5] {
 async fn starts_wait_only_for_handlers_that_ask_for_it() {
     let (_node, hub) = cluster_of::<Counter>(&Network::default(), 1, config()).await.remove(0);
     let notes = Notes::default();
-    hub.hooks().register(HookKind::PreChildrenStart, [notes.counting(1)]).await.unwrap();
+    hub.hooks()
+        .register(HookKind::PreChildrenStart, [notes.counting(1)])
+        .await
+        .unwrap();
     assert_eq!(seconds(hub.start_child(counter("a"))).await, 0);
     until("it has run", || notes.all() == ["pre_children_start 1"]).await;
     hub.hooks().cancel(HookKind::PreChildrenStart, ["takes 1"]).await.unwrap();
@@ -82,8 +95,14 @@ async fn starts_wait_only_for_handlers_that_ask_for_it() {
         async { spec }
     });
     hub.hooks().register(HookKind::ChildDataAlter, [alter]).await.unwrap();
-    hub.hooks().register(HookKind::PreChildrenStart, [notes.counting(8).timeout(slow).before_action()]).await.unwrap();
-    hub.hooks().register(HookKind::PostChildrenStart, [notes.counting(0)]).await.unwrap();
+    hub.hooks()
+        .register(HookKind::PreChildrenStart, [notes.counting(8).timeout(slow).before_action()])
+        .await
+        .unwrap();
+    hub.hooks()
+        .register(HookKind::PostChildrenStart, [notes.counting(0)])
+        .await
+        .unwrap();
     assert_eq!(seconds(hub.start_children(["b", "c"].map(counter))).await, 8);
     until("all have run", || notes.all().len() == 5).await;
     assert_eq!(notes.all()[..3], ["pre_children_start 1", "child_data_alter", "child_data_alter"]);
@@ -102,7 +121,10 @@ async fn a_hanging_handler_delays_only_its_own_batch() {
             std::future::pending::<()>().await;
         }
     });
-    hub.hooks().register(HookKind::PreChildrenStart, [picky.before_action()]).await.unwrap();
+    hub.hooks()
+        .register(HookKind::PreChildrenStart, [picky.before_action()])
+        .await
+        .unwrap();
     let hangs = hub.start_children([counter("hangs")]).submit().await.unwrap();
     hub.start_children([counter("hangs-and-stops")]).initiate().await.unwrap();
     assert_eq!(seconds(hub.start_child(counter("other"))).await, 0);
@@ -134,7 +156,10 @@ async fn children_serve_until_the_handler_of_their_move_ends() {
                 }
             }
         });
-        hub.hooks().register(HookKind::PreChildrenRedistribution, [flush.before_action()]).await.unwrap();
+        hub.hooks()
+            .register(HookKind::PreChildrenRedistribution, [flush.before_action()])
+            .await
+            .unwrap();
         assert_eq!(seconds(hub.operator().drain(LONG)).await, 2, "{migration}");
         assert_eq!(notes.all(), vec!["n2 true true"; count], "{migration}");
         until("the other node runs all", || local(&nodes[1].1) == 20).await;
@@ -177,7 +202,10 @@ async fn handlers_of_a_loss_precede_the_takeover_but_not_other_starts() {
     let notes = Notes::default();
     let count = local(hub);
     let own = hub.children().local().lookups().into_keys().next().unwrap();
-    hub.hooks().register(HookKind::PreNodeLeave, [notes.counting(4).before_action()]).await.unwrap();
+    hub.hooks()
+        .register(HookKind::PreNodeLeave, [notes.counting(4).before_action()])
+        .await
+        .unwrap();
     nodes[1].0.shutdown().await;
     until("the node is lost", || hub.members().len() == 1).await;
 
@@ -217,7 +245,12 @@ async fn hanging_handlers_delay_neither_leases_nor_locks() {
 #[tokio::test(start_paused = true)]
 async fn a_hanging_handler_delays_a_leave_by_its_timeout() {
     let nodes = filled(&Network::default(), 2, config()).await;
-    nodes[0].1.hooks().register(HookKind::PreChildrenRedistribution, [hanging(7)]).await.unwrap();
+    nodes[0]
+        .1
+        .hooks()
+        .register(HookKind::PreChildrenRedistribution, [hanging(7)])
+        .await
+        .unwrap();
     let took = seconds(async { assert_eq!(nodes[0].0.leave(LONG).await, Ok(0)) }).await;
     assert!((7..=8).contains(&took), "{took}");
     assert_eq!(local(&nodes[1].1), 20);

@@ -69,7 +69,9 @@ async fn successor_runs_beside_it(on_blocked: OnBlocked) -> bool {
     log::listen();
     let runtime = OneThreadMore(TestRuntime::current(), Arc::default());
     let barrier = Arc::new(Barrier::new(2));
-    let node = driver::start(options("n1", &[]), runtime.clone(), Network::default()).await.unwrap();
+    let node = driver::start(options("n1", &[]), runtime.clone(), Network::default())
+        .await
+        .unwrap();
     let builder = node.hub(config()).child::<Blocker>().resource(barrier.clone());
     let hub = builder.on_blocked(on_blocked).start().await.unwrap();
     let start = || hub.start_children([ChildSpec::of::<Blocker>("b", ()).unwrap()]).initiate();

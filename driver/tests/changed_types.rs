@@ -85,7 +85,11 @@ release!(Broken, FirstMessage, |FirstMessage::Add { amount }| amount);
 release!(
     Second,
     SecondMessage,
-    |message| if let SecondMessage::Deposit { amount, .. } = message { amount } else { 0 },
+    |message| if let SecondMessage::Deposit { amount, .. } = message {
+        amount
+    } else {
+        0
+    },
     fn migrate_args(old: OldArgs<'_>) -> Option<Self> {
         old.read().ok().map(|First { total }| Self { region: "migrated".into(), total })
     }
@@ -93,13 +97,23 @@ release!(
 
 async fn open<C: Child>(network: &Network, name: &str, migration: &Migration) -> (NodeHandle, Hub) {
     let node = node(network, name, &["n1"]).await;
-    let hub = node.hub(HubConfig { migration: migration.clone(), ..config() }).child::<C>().start().await.unwrap();
+    let hub = node
+        .hub(HubConfig { migration: migration.clone(), ..config() })
+        .child::<C>()
+        .start()
+        .await
+        .unwrap();
     hub.joined().await.unwrap();
     (node, hub)
 }
 
 async fn add_one(hub: &Hub, child: &str) -> u32 {
-    hub.child(&id(child)).typed::<First>().call(FirstMessage::Add { amount: 1 }).await.unwrap().total
+    hub.child(&id(child))
+        .typed::<First>()
+        .call(FirstMessage::Add { amount: 1 })
+        .await
+        .unwrap()
+        .total
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,22 +121,43 @@ async fn state_survives_an_upgrade_and_rollback() {
     let network = Network::default();
     let migration = HOT.with_handover();
     let (_n1, old) = open::<First>(&network, "n1", &migration).await;
-    old.start_child(ChildSpec::of::<First>("old", First { total: 10 }).unwrap()).await.unwrap().unwrap();
+    old.start_child(ChildSpec::of::<First>("old", First { total: 10 }).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let args = Second { region: "eu".into(), total: 20 };
-    old.start_child(ChildSpec::of::<Second>("new", args).unwrap()).await.unwrap().unwrap();
+    old.start_child(ChildSpec::of::<Second>("new", args).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!((add_one(&old, "old").await, add_one(&old, "new").await), (11, 21));
 
     let (n2, new) = open::<Second>(&network, "n2", &migration).await;
     until("both share the hub", || old.members().len() == 2).await;
     assert_eq!(old.operator().drain(SOON).await, Ok(0));
     assert_eq!((add_one(&old, "old").await, add_one(&old, "new").await), (12, 22));
-    assert_eq!(new.child(&id("old")).typed::<Second>().call(SecondMessage::Read).await.unwrap().total, 12);
+    assert_eq!(
+        new.child(&id("old"))
+            .typed::<Second>()
+            .call(SecondMessage::Read)
+            .await
+            .unwrap()
+            .total,
+        12
+    );
 
     old.operator().undrain().await.unwrap();
-    until("n2 knows that n1 takes children", || new.operator().steering().nodes.values().all(|node| !node.draining))
-        .await;
+    until("n2 knows that n1 takes children", || {
+        new.operator().steering().nodes.values().all(|node| !node.draining)
+    })
+    .await;
     assert_eq!(n2.leave(SOON).await, Ok(0));
-    let unknown = old.child(&id("old")).typed::<Second>().call(SecondMessage::Read).await.unwrap_err();
+    let unknown = old
+        .child(&id("old"))
+        .typed::<Second>()
+        .call(SecondMessage::Read)
+        .await
+        .unwrap_err();
     assert!(unknown.to_string().contains("unknown variant `Read`"), "{unknown}");
     assert_eq!((add_one(&old, "old").await, add_one(&old, "new").await), (13, 23));
 }
@@ -130,7 +165,10 @@ async fn state_survives_an_upgrade_and_rollback() {
 #[tokio::test(start_paused = true)]
 async fn bincode_arguments_and_calls_still_work() {
     let (_node, hub) = open::<Second>(&Network::default(), "n1", &HOT).await;
-    hub.start_child(ChildSpec::new(id("c"), "account".parse().unwrap(), [7])).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::new(id("c"), "account".parse().unwrap(), [7]))
+        .await
+        .unwrap()
+        .unwrap();
     let reply = hub.child(&id("c")).raw().with_timeout(SOON).call(vec![0].into()).await.unwrap();
     assert_eq!(&reply[..], b"\x08migrated\x07");
 }
@@ -188,7 +226,12 @@ async fn children_stay_if_owner_cannot_read_arguments() {
             assert_eq!(why.owners == [n2.member().node.clone()], why.obstacles.iter().any(names_field), "{why:?}");
             its += usize::from(!why.obstacles.is_empty());
         }
-        let refused = old.operator().migrate(&id("c0"), &n2.member().node, SOON).await.unwrap_err().to_string();
+        let refused = old
+            .operator()
+            .migrate(&id("c0"), &n2.member().node, SOON)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(its > 0 && refused.contains("missing field `region`"), "{its}: {refused}");
 
         assert_eq!(n2.leave(SOON).await, Ok(0));

@@ -11,7 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::support::{self, Ask, Counter, Network, TestRuntime, cluster, id, node, options, until};
 
 fn counters(count: usize) -> Vec<ChildSpec> {
-    (0..count).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap()).collect()
+    (0..count)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap())
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,7 +51,12 @@ async fn each_node_can_cast_to_all() {
         let pid = nodes[0].1.child(&at).pid().unwrap();
         for (_, hub) in &nodes {
             hub.child(&at).typed::<Counter>().cast(Ask::Add(1)).await.unwrap();
-            hub.child(&at).typed::<Counter>().with_pid(pid.clone()).cast(Ask::Add(10)).await.unwrap();
+            hub.child(&at)
+                .typed::<Counter>()
+                .with_pid(pid.clone())
+                .cast(Ask::Add(10))
+                .await
+                .unwrap();
             // This call takes the same route as the casts, so its reply shows that they have been handled.
             hub.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap();
         }
@@ -69,15 +76,23 @@ async fn children_rebalance_after_crash_and_return() {
     nodes[2].0.shutdown().await;
     let survivors = &nodes[..2];
     until("the survivors run all", || {
-        survivors.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>() == 300
+        survivors
+            .iter()
+            .map(|(_, hub)| hub.children().local().running().len())
+            .sum::<usize>()
+            == 300
     })
     .await;
     until("they agree", || survivors[0].1.children().lookups() == survivors[1].1.children().lookups()).await;
     let again = node(&network, "n3", &["n1"]).await;
     let hub = support::hub(&again).await;
     until("it has its share", || hub.children().local().running().len() > 50).await;
-    until("all agree", || survivors.iter().all(|(_, other)| other.children().lookups() == hub.children().lookups()))
-        .await;
+    until("all agree", || {
+        survivors
+            .iter()
+            .all(|(_, other)| other.children().lookups() == hub.children().lookups())
+    })
+    .await;
     assert_eq!(hub.children().running().len(), 300);
 }
 
@@ -98,7 +113,9 @@ async fn a_lower_boot_is_raised_on_rejoin() {
     let after = second(3_000).await.unwrap();
     let theirs = support::hub(&after).await;
     until("they meet again", || {
-        hub.members().iter().any(|member| member.node.as_str() == "n2" && member.boot > Boot(5_000))
+        hub.members()
+            .iter()
+            .any(|member| member.node.as_str() == "n2" && member.boot > Boot(5_000))
     })
     .await;
     hub.start_children(counters(40)).await.unwrap();
@@ -196,7 +213,10 @@ async fn member_watchers_do_not_block_the_node() {
     let network = Network::default();
     let first = node(&network, "n1", &[]).await;
     let hub = support::hub(&first).await;
-    hub.start_child(ChildSpec::of::<Counter>("c", 5).unwrap()).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::of::<Counter>("c", 5).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let mut watch = first.watch_members();
     let alone = watch.now();
     let second = node(&network, "n2", &["n1"]).await;

@@ -29,7 +29,13 @@ async fn old_sending_methods_reach_their_target() {
     until("it has restarted", || hub.get_pid(&child).is_some_and(|new| new != pid)).await;
     hub.call_pid::<Counter>(&child, &pid, Ask::Get).await.unwrap_err();
     hub.call_within::<Counter>(instance, Ask::Get, SOON).await.unwrap_err();
-    assert_eq!(hub.call_within::<Counter>(Target::Child(child), Ask::Get, SOON).await.unwrap().0, 0);
+    assert_eq!(
+        hub.call_within::<Counter>(Target::Child(child), Ask::Get, SOON)
+            .await
+            .unwrap()
+            .0,
+        0
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,7 +23,13 @@ impl Distribute for Broken {
     fn owners(&self, child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
         assert!(!child.id.as_str().starts_with('x'), "no idea");
         let at = child.id.as_str().len() % members.len();
-        members.iter().cycle().skip(at).take(copies).map(|member| member.node.clone()).collect()
+        members
+            .iter()
+            .cycle()
+            .skip(at)
+            .take(copies)
+            .map(|member| member.node.clone())
+            .collect()
     }
 }
 
@@ -59,13 +65,21 @@ async fn distribution_panics_affect_only_that_child() {
     config.distribution = Distribution::Custom(Arc::new(Broken));
     let nodes = cluster_with(&Network::default(), 3, config).await;
     let children = ["a", "bb", "ccc", "x1", "x2"].map(counter).to_vec();
-    let started = nodes[0].1.start_children(children).timeout(Duration::from_secs(2)).await.unwrap();
+    let started = nodes[0]
+        .1
+        .start_children(children)
+        .timeout(Duration::from_secs(2))
+        .await
+        .unwrap();
     assert_eq!((started.started.len(), started.errors.len()), (3, 2), "{started:?}");
     assert!(started.errors.iter().all(|failure| failure.id.as_str().starts_with('x')));
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("the others run what can run", || {
-        left.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>() == 3
+        left.iter()
+            .map(|(_, hub)| hub.children().local().running().len())
+            .sum::<usize>()
+            == 3
     })
     .await;
     for (node, hub) in left {

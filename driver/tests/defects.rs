@@ -27,11 +27,16 @@ async fn children_survive_losing_two_owners() {
     }
     until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 4)).await;
     let first = &nodes[0].1;
-    let children: Vec<_> = (0..60).map(|n| ChildSpec::of::<Slow>(format!("c{n}"), Some(2_000)).unwrap()).collect();
+    let children: Vec<_> = (0..60)
+        .map(|n| ChildSpec::of::<Slow>(format!("c{n}"), Some(2_000)).unwrap())
+        .collect();
     assert_eq!(first.start_children(children).await.unwrap().errors(), []);
     let of = |hub: &Hub, node: &str| -> Vec<ChildId> {
         let list = hub.children().running();
-        list.into_iter().filter(|(_, pids)| pids[0].node.as_str() == node).map(|(child, _)| child).collect()
+        list.into_iter()
+            .filter(|(_, pids)| pids[0].node.as_str() == node)
+            .map(|(child, _)| child)
+            .collect()
     };
     let lost = of(first, "n4");
     assert!(lost.len() > 5, "{}", lost.len());
@@ -48,10 +53,16 @@ async fn children_survive_losing_two_owners() {
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("the two that are left run all", || {
-        left.iter().all(|(_, hub)| all(hub) == 60 && of(hub, "n3").is_empty() && of(hub, "n4").is_empty())
+        left.iter()
+            .all(|(_, hub)| all(hub) == 60 && of(hub, "n3").is_empty() && of(hub, "n4").is_empty())
     })
     .await;
-    assert_eq!(left.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>(), 60);
+    assert_eq!(
+        left.iter()
+            .map(|(_, hub)| hub.children().local().running().len())
+            .sum::<usize>(),
+        60
+    );
 }
 
 /// Defect 8: sync data that a node sent before it started a child arrives after that start.

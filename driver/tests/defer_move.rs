@@ -86,7 +86,14 @@ async fn busy_children_defer_moves_within_the_limit() {
             let to = name(&nodes[1].1);
             let meanwhile = async {
                 sleep(Duration::from_secs(10)).await;
-                assert!(hub.operator().explain(child.id()).await.unwrap().obstacles.contains(&Obstacle::Deferred));
+                assert!(
+                    hub.operator()
+                        .explain(child.id())
+                        .await
+                        .unwrap()
+                        .obstacles
+                        .contains(&Obstacle::Deferred)
+                );
                 assert_eq!(child.call(Duration::from_secs(1)).await, Ok(2), "the same instance serves");
             };
             let (took, ()) =
@@ -118,7 +125,10 @@ async fn a_leave_that_loses_its_taker_logs_its_wait() {
         taker.cordon().await.unwrap();
         sleep(Duration::from_secs(6)).await;
         let lines = waits();
-        assert!(matches!(&lines[..], [line] if line.starts_with("WARN") && line.contains("is cordoned")), "{lines:?}");
+        assert!(
+            matches!(&lines[..], [line] if line.starts_with("WARN") && line.contains("is cordoned")),
+            "{lines:?}"
+        );
         taker.uncordon().await.unwrap();
     };
     assert_eq!(tokio::join!(nodes[0].0.try_leave(LIMIT), meanwhile).0, Ok(0));
@@ -160,7 +170,9 @@ async fn random_joins_and_drains_cut_no_job_short() {
         let mut children = Vec::new();
         for round in 0..4 {
             for (nth, child) in (round * 100..).zip(&children) {
-                ChildRef::<Worker>::call(child, Duration::from_millis(draw(nth, 20_000))).await.unwrap();
+                ChildRef::<Worker>::call(child, Duration::from_millis(draw(nth, 20_000)))
+                    .await
+                    .unwrap();
             }
             let node = node(&network, &format!("n{round}"), &["n0"]).await;
             let hub = node.hub(config.clone()).child::<Worker>().start().await.unwrap();

@@ -128,7 +128,13 @@ async fn calls_end_with_the_node() {
 #[tokio::test(start_paused = true)]
 async fn a_message_of_another_kind_is_rejected() {
     let (_, hub, _) = routed().await;
-    let error = hub.child(&id("p")).typed::<Counter>().call(Ask::Get).await.unwrap_err().to_string();
+    let error = hub
+        .child(&id("p"))
+        .typed::<Counter>()
+        .call(Ask::Get)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("is of kind `probe`"), "{error}");
 }
 

@@ -29,14 +29,20 @@ impl Distribute for ByName {
     }
 
     fn owners(&self, _: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
-        let chosen = if *self.descending.get().unwrap() { members.last() } else { members.first() };
+        let chosen = if *self.descending.get().unwrap() {
+            members.last()
+        } else {
+            members.first()
+        };
         chosen.into_iter().map(|member| member.node.clone()).collect()
     }
 }
 
 impl Distributor for ByName {
     async fn init(&self, hub: &Hub) -> Result<(), Box<dyn Error + Send + Sync>> {
-        self.descending.set(hub.id().as_str() == "demo").map_err(|_| "it serves another hub")?;
+        self.descending
+            .set(hub.id().as_str() == "demo")
+            .map_err(|_| "it serves another hub")?;
         let joined = self.joined.clone();
         let note = HookHandler::new("joins", move |_, event| {
             if let HookEvent::PreNodeJoin { node } = event {
@@ -69,7 +75,13 @@ fn counter(name: &str) -> ChildSpec {
 async fn member(network: &Network, name: &str) -> (NodeHandle, Hub, Arc<ByName>) {
     let node = node(network, name, &["n1"]).await;
     let strategy = Arc::new(ByName::default());
-    let hub = node.hub(config()).child::<Counter>().distribution(strategy.clone()).start().await.unwrap();
+    let hub = node
+        .hub(config())
+        .child::<Counter>()
+        .distribution(strategy.clone())
+        .start()
+        .await
+        .unwrap();
     hub.ready().await.unwrap();
     (node, hub, strategy)
 }
@@ -88,7 +100,11 @@ async fn init_sets_a_distribution_up_before_the_first_event() {
 #[tokio::test(start_paused = true)]
 async fn a_failing_init_keeps_the_hub_closed() {
     let (node, _hub, used) = member(&Network::default(), "n1").await;
-    let failed = node.hub(HubConfig::new(HubId::new("other").unwrap())).distribution(used).start().await;
+    let failed = node
+        .hub(HubConfig::new(HubId::new("other").unwrap()))
+        .distribution(used)
+        .start()
+        .await;
     assert_eq!(failed.unwrap_err(), OpenHubError::Distribution("it serves another hub".into()));
     assert_eq!(node.hubs().len(), 1);
 }
@@ -111,7 +127,9 @@ async fn children_init_refuses_every_kind_of_start() {
 
     let before = strategy.checked.load(Ordering::Relaxed);
     for _ in 0..2 {
-        hub.get_or_start_spec::<Counter>(counter("good"), Duration::from_secs(1)).await.unwrap();
+        hub.get_or_start_spec::<Counter>(counter("good"), Duration::from_secs(1))
+            .await
+            .unwrap();
     }
     assert_eq!(strategy.checked.load(Ordering::Relaxed), before + 1, "a running child is not checked again");
 }
@@ -133,6 +151,10 @@ async fn children_init_counts_towards_the_deadline() {
     let hangs = HookHandler::new("hangs", |_, _| std::future::pending()).before_action();
     hub.hooks().register(HookKind::PreChildrenStart, [hangs]).await.unwrap();
     let began = Instant::now();
-    let result = hub.start_children([counter("slow")]).timeout(Duration::from_secs(4)).await.unwrap();
+    let result = hub
+        .start_children([counter("slow")])
+        .timeout(Duration::from_secs(4))
+        .await
+        .unwrap();
     assert_eq!((result.errors.len(), began.elapsed().as_secs()), (1, 4));
 }

@@ -52,7 +52,11 @@ impl Child for Touchy {
 async fn restarts_after_message(byte: u8) {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Touchy>().start().await.unwrap();
-    let first = hub.start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap()).await.unwrap().unwrap();
+    let first = hub
+        .start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let _ = hub.child(&id("c")).typed::<Touchy>().call(Picky(byte)).await;
     until("another instance runs", || hub.child(&id("c")).pid().is_some_and(|pid| pid != first)).await;
     assert_eq!(hub.child(&id("c")).typed::<Touchy>().call(Picky(7)).await, Ok(7));
@@ -84,7 +88,10 @@ async fn event_streams_end_with_the_node() {
     let mut events = hub.events();
     let end = tokio::spawn(async move { while events.next().await.is_some() {} });
     node.shutdown().await;
-    tokio::time::timeout(Duration::from_secs(60), end).await.expect("the event stream never ended").unwrap();
+    tokio::time::timeout(Duration::from_secs(60), end)
+        .await
+        .expect("the event stream never ended")
+        .unwrap();
     drop(hub);
 }
 
@@ -96,7 +103,10 @@ async fn event_streams_end_with_the_hub() {
     let mut events = hub.events();
     let end = tokio::spawn(async move { while events.next().await.is_some() {} });
     hub.leave(Duration::from_secs(1)).await.unwrap();
-    tokio::time::timeout(Duration::from_secs(60), end).await.expect("the event stream never ended").unwrap();
+    tokio::time::timeout(Duration::from_secs(60), end)
+        .await
+        .expect("the event stream never ended")
+        .unwrap();
     drop((hub, node));
 }
 
@@ -182,9 +192,14 @@ async fn children_end_before_the_recorder_closes() {
     *ENDED.lock().unwrap() = Some(child_ended.clone());
     let mut options = options("n1", &[]);
     options.record = Some(Sink::new(Hanging { child_ended, seen: seen.clone() }));
-    let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), Network::default())
+        .await
+        .unwrap();
     let hub = node.hub(config()).child::<Noting>().start().await.unwrap();
-    hub.start_child(ChildSpec::of::<Noting>("c", ()).unwrap()).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::of::<Noting>("c", ()).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     node.shutdown().await;
     let seen = *seen.lock().unwrap();
     assert_eq!(seen, Some(true), "children must end before the sink is dropped");
@@ -283,7 +298,10 @@ async fn stray_connections_keep_no_member_out() {
 async fn cancelled_leaves_still_end_the_node() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Touchy>().start().await.unwrap();
-    hub.start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap()).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let waited = tokio::time::timeout(Duration::ZERO, node.leave(Duration::from_secs(5))).await;
     assert!(waited.is_err());
     tokio::time::timeout(Duration::from_secs(60), node.closed()).await.unwrap();

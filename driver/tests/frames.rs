@@ -24,7 +24,10 @@ async fn awaited_start_takes_at_most_five_frames() {
     sleep(Duration::from_secs(5)).await;
     let before = counts(&nodes);
     for at in 0..TIMES {
-        let result = nodes[0].1.start_children([ChildSpec::of::<Counter>(format!("c{at}"), 0).unwrap()]).await;
+        let result = nodes[0]
+            .1
+            .start_children([ChildSpec::of::<Counter>(format!("c{at}"), 0).unwrap()])
+            .await;
         assert_eq!(result.unwrap().errors, []);
         sleep(Duration::from_millis(5)).await;
     }
@@ -32,7 +35,10 @@ async fn awaited_start_takes_at_most_five_frames() {
     let (frames, inputs) = counts(&nodes);
     let frames = frames - before.0;
     let inputs = inputs - before.1;
-    assert!(frames <= 5 * TIMES && inputs <= 10 * TIMES, "{frames} frames and {inputs} inputs for {TIMES} starts");
+    assert!(
+        frames <= 5 * TIMES && inputs <= 10 * TIMES,
+        "{frames} frames and {inputs} inputs for {TIMES} starts"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -56,7 +56,11 @@ async fn children_start_once_during_a_join() {
     use driver::core::hook::HookEvent::PostChildrenStart;
 
     let network = Network::slow(Duration::from_millis(3));
-    let mut hubs: Vec<_> = cluster_of::<Counter>(&network, 3, config()).await.into_iter().map(|(_, hub)| hub).collect();
+    let mut hubs: Vec<_> = cluster_of::<Counter>(&network, 3, config())
+        .await
+        .into_iter()
+        .map(|(_, hub)| hub)
+        .collect();
     hubs.push(hub_with(&node(&network, "n4", &["n1"]).await, config()).await);
     let mut callers = JoinSet::new();
     let mut watchers = JoinSet::new();
@@ -89,8 +93,10 @@ async fn children_start_once_during_a_join() {
 
 #[tokio::test(start_paused = true)]
 async fn callers_retry_when_the_starter_is_lost() {
-    let (nodes, hubs): (Vec<_>, Vec<_>) =
-        cluster_of::<Counter>(&Network::default(), 3, config()).await.into_iter().unzip();
+    let (nodes, hubs): (Vec<_>, Vec<_>) = cluster_of::<Counter>(&Network::default(), 3, config())
+        .await
+        .into_iter()
+        .unzip();
     tokio::join!(nodes[2].shutdown(), race(&hubs[..2], 0..30));
 }
 
@@ -116,8 +122,15 @@ async fn callers_outlast_a_broken_link() {
 async fn dropped_requests_do_not_undo_a_stop() {
     let nodes = cluster_of::<Slow>(&Network::default(), 1, config()).await;
     let hub = &nodes[0].1;
-    hub.start_children([ChildSpec::of::<Slow>("slow", Some(1_000)).unwrap()]).initiate().await.unwrap();
-    assert!(timeout(Duration::from_millis(100), hub.get_or_start::<Slow>("slow", Some(0))).await.is_err());
+    hub.start_children([ChildSpec::of::<Slow>("slow", Some(1_000)).unwrap()])
+        .initiate()
+        .await
+        .unwrap();
+    assert!(
+        timeout(Duration::from_millis(100), hub.get_or_start::<Slow>("slow", Some(0)))
+            .await
+            .is_err()
+    );
     hub.stop_child(id("slow")).await.unwrap().unwrap();
     sleep(Duration::from_secs(5)).await;
     assert_eq!(hub.children().count(), 0);

@@ -86,13 +86,22 @@ async fn hall(count: usize) -> (Vec<(NodeHandle, Hub)>, Group<Sensor>, Arc<Busy>
     let mut nodes = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let node = node(&network, name, &["n1"]).await;
-        let hub = node.hub(config()).resource(busy.clone()).child::<Sensor>().child::<Counter>().start().await.unwrap();
+        let hub = node
+            .hub(config())
+            .resource(busy.clone())
+            .child::<Sensor>()
+            .child::<Counter>()
+            .start()
+            .await
+            .unwrap();
         nodes.push((node, hub));
     }
     until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 3)).await;
     let hub = &nodes[0].1;
     let group = hub.children().tagged("hall").group();
-    hub.start_children((0..count).map(|n| sensor(&format!("s{n}"), Some(10)))).await.unwrap();
+    hub.start_children((0..count).map(|n| sensor(&format!("s{n}"), Some(10))))
+        .await
+        .unwrap();
     (nodes, group, busy)
 }
 
@@ -110,7 +119,9 @@ async fn each_child_has_its_own_result_by_the_deadline() {
 
     let began = Instant::now();
     // Spawned, to show that the future is `Send`.
-    let read = tokio::spawn(async move { group.with_timeout(SECOND).ask(Read(None)).await }).await.unwrap();
+    let read = tokio::spawn(async move { group.with_timeout(SECOND).ask(Read(None)).await })
+        .await
+        .unwrap();
     assert!((SECOND..SECOND + Duration::from_millis(5)).contains(&began.elapsed()));
     assert_eq!((read.results.len(), read.replies().count(), read.is_complete()), (8, 6, false));
     assert_eq!(read.results[&id("slow")], Err(GroupError::NoAnswer));
@@ -191,7 +202,11 @@ impl Child for Joiner {
     }
 
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> Self::Reply {
-        ctx.hub().child(ctx.id()).change_metadata(MetadataChange::new().set("tag", "hall")).await.unwrap();
+        ctx.hub()
+            .child(ctx.id())
+            .change_metadata(MetadataChange::new().set("tag", "hall"))
+            .await
+            .unwrap();
         (ctx.metadata().tag().map(str::to_owned), format!("{:?}", ctx.start_cause()))
     }
 }
@@ -212,7 +227,10 @@ async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
         for _ in 0..changes {
             child.call(()).await.unwrap();
         }
-        let other = nodes.iter().map(|(hub, _)| &hub.member().node).find(|it| **it != child.pid().unwrap().node);
+        let other = nodes
+            .iter()
+            .map(|(hub, _)| &hub.member().node)
+            .find(|it| **it != child.pid().unwrap().node);
         hub.operator().migrate(child.id(), other.unwrap(), 10 * SECOND).await.unwrap();
         replies.push(child.call(()).await.unwrap());
     }
@@ -223,9 +241,19 @@ async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
 async fn a_child_leaves_and_joins_a_group_and_keeps_its_state() {
     let (nodes, group, _) = hall(3).await;
     assert!(group.ask(Add(1)).await.is_complete());
-    nodes[1].1.child(&id("s0")).change_metadata(MetadataChange::new().remove("tag")).await.unwrap();
+    nodes[1]
+        .1
+        .child(&id("s0"))
+        .change_metadata(MetadataChange::new().remove("tag"))
+        .await
+        .unwrap();
     assert_eq!(nodes[2].1.child(&id("s0")).metadata(), Some(Metadata::new()));
     assert!(group.ask(Add(1)).await.is_complete());
-    nodes[2].1.child(&id("s0")).change_metadata(MetadataChange::new().set("tag", "hall")).await.unwrap();
+    nodes[2]
+        .1
+        .child(&id("s0"))
+        .change_metadata(MetadataChange::new().set("tag", "hall"))
+        .await
+        .unwrap();
     assert_eq!(Vec::from_iter(group.ask(Read(None)).await.replies().map(|(_, value)| *value)), [1, 2, 2]);
 }

@@ -91,7 +91,9 @@ async fn cluster(network: &Network, size: usize, migration: &Migration) -> Vec<(
 }
 
 fn ledgers(count: usize, behaviour: Behaviour) -> Vec<ChildSpec> {
-    (0..count).map(|n| ChildSpec::of::<Ledger>(format!("c{n}"), behaviour).unwrap()).collect()
+    (0..count)
+        .map(|n| ChildSpec::of::<Ledger>(format!("c{n}"), behaviour).unwrap())
+        .collect()
 }
 
 fn here(hub: &Hub) -> usize {
@@ -154,8 +156,16 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
     second.operator().undrain().await.unwrap();
     until("the second has its share again", || here(second) > 2).await;
     assert_eq!(nodes[2].0.leave(SOON).await, Ok(0));
-    let away = if first.child(&id("c3")).pid().unwrap().node.as_str() == "n1" { "n2" } else { "n1" };
-    first.operator().migrate(&id("c3"), &NodeId::new(away).unwrap(), SOON).await.unwrap();
+    let away = if first.child(&id("c3")).pid().unwrap().node.as_str() == "n1" {
+        "n2"
+    } else {
+        "n1"
+    };
+    first
+        .operator()
+        .migrate(&id("c3"), &NodeId::new(away).unwrap(), SOON)
+        .await
+        .unwrap();
 
     book.lock().unwrap().is_finished = true;
     for caller in callers {
@@ -209,7 +219,10 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
     first.child(&id("c0")).typed::<Ledger>().call(Order::Note(7)).await.unwrap();
     let before = first.child(&id("c0")).pid().unwrap();
     let away = if before.node.as_str() == "n1" { "n2" } else { "n1" };
-    let refused = first.operator().migrate(&id("c0"), &NodeId::new(away).unwrap(), Duration::from_secs(3)).await;
+    let refused = first
+        .operator()
+        .migrate(&id("c0"), &NodeId::new(away).unwrap(), Duration::from_secs(3))
+        .await;
     assert!(matches!(refused, Err(SteerError::Refused(Refused::Timeout(_)))), "{refused:?}");
     assert_eq!(first.child(&id("c0")).pid(), Some(before));
     assert_eq!(read(first, &id("c0")).await, [7]);
@@ -261,7 +274,12 @@ async fn drained_children_keep_their_state() {
     let first = &nodes[0].1;
     first.start_children(ledgers(40, Behaviour::Willing)).await.unwrap();
     for n in 0..40 {
-        first.child(&id(&format!("c{n}"))).typed::<Ledger>().call(Order::Note(n)).await.unwrap();
+        first
+            .child(&id(&format!("c{n}")))
+            .typed::<Ledger>()
+            .call(Order::Note(n))
+            .await
+            .unwrap();
     }
     let plan = first.operator().plan(Change::Leave(NodeId::new("n2").unwrap())).await.unwrap();
     assert!(plan.total > 5, "{}", plan.total);

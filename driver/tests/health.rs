@@ -9,10 +9,23 @@ use crate::support::{Ask, Counter, Network, Slow, TestRuntime, config, id, optio
 
 /// A node that moves a counter after two failures. With `is_picky`, it cannot run counters that start above zero.
 async fn member(network: &Network, name: &str, is_picky: bool) -> (NodeHandle, Hub) {
-    let node = driver::start(options(name, &["n1"]), TestRuntime::current(), network.clone()).await.unwrap();
-    let check = move |start: i64| if is_picky && start > 0 { Err(ChildError::new("too high")) } else { Ok(()) };
+    let node = driver::start(options(name, &["n1"]), TestRuntime::current(), network.clone())
+        .await
+        .unwrap();
+    let check = move |start: i64| {
+        if is_picky && start > 0 {
+            Err(ChildError::new("too high"))
+        } else {
+            Ok(())
+        }
+    };
     let builder = node.hub(config()).child::<Counter>().child::<Slow>();
-    let hub = builder.move_after_failures::<Counter>(2).precondition::<Counter>(check).start().await.unwrap();
+    let hub = builder
+        .move_after_failures::<Counter>(2)
+        .precondition::<Counter>(check)
+        .start()
+        .await
+        .unwrap();
     until("the node is ready", || hub.readiness().is_ok()).await;
     (node, hub)
 }
@@ -39,9 +52,15 @@ async fn child_that_keeps_failing_moves() {
 async fn joining_node_gets_only_children_whose_precondition_it_meets() {
     let network = Network::default();
     let (_n1, hub) = member(&network, "n1", false).await;
-    hub.start_children((0..40).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n % 2).unwrap())).await.unwrap();
-    let pids =
-        |rest| (0..40).filter(|n| n % 2 == rest).map(|n| hub.child(&id(&format!("c{n}"))).pid()).collect::<Vec<_>>();
+    hub.start_children((0..40).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n % 2).unwrap()))
+        .await
+        .unwrap();
+    let pids = |rest| {
+        (0..40)
+            .filter(|n| n % 2 == rest)
+            .map(|n| hub.child(&id(&format!("c{n}"))).pid())
+            .collect::<Vec<_>>()
+    };
     let high = pids(1);
     let _n2 = member(&network, "n2", true).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
@@ -76,7 +95,13 @@ async fn new_children_find_the_only_node_that_meets_their_precondition() {
     let hub = &nodes[2].1;
     for n in 0..30 {
         let name = format!("c{n}");
-        assert_eq!(hub.start_children([ChildSpec::of::<Counter>(&name, 1).unwrap()]).await.unwrap().errors, []);
+        assert_eq!(
+            hub.start_children([ChildSpec::of::<Counter>(&name, 1).unwrap()])
+                .await
+                .unwrap()
+                .errors,
+            []
+        );
         assert_eq!(hub.child(&id(&name)).pid().unwrap().node.as_str(), "n3", "{name}");
     }
 }

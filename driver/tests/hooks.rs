@@ -66,8 +66,14 @@ async fn handlers_run_by_priority_and_then_as_registered() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
-    hub.hooks().register(kind, [notes.handler("b"), notes.handler("first").priority(5)]).await.unwrap();
-    hub.hooks().register(kind, [notes.handler("a"), notes.handler("last").priority(-5)]).await.unwrap();
+    hub.hooks()
+        .register(kind, [notes.handler("b"), notes.handler("first").priority(5)])
+        .await
+        .unwrap();
+    hub.hooks()
+        .register(kind, [notes.handler("a"), notes.handler("last").priority(-5)])
+        .await
+        .unwrap();
     let listed: Vec<_> = hub.hooks().list().into_iter().map(|info| (info.id, info.priority)).collect();
     assert_eq!(listed, [("first".into(), 5), ("b".into(), 0), ("a".into(), 0), ("last".into(), -5)]);
     hub.start_child(counter("c")).await.unwrap().unwrap();
@@ -82,7 +88,10 @@ async fn start_hooks_run_in_the_reference_order() {
     for kind in [HookKind::ChildRegistered, HookKind::PostChildrenStart, HookKind::PreChildrenStart] {
         hub.hooks().register(kind, [notes.handler("h")]).await.unwrap();
     }
-    hub.hooks().register(HookKind::ChildDataAlter, [notes.alter("h")]).await.unwrap();
+    hub.hooks()
+        .register(HookKind::ChildDataAlter, [notes.alter("h")])
+        .await
+        .unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
     until("all have run", || notes.all().len() == 4).await;
     let order = ["pre_children_start", "child_data_alter", "post_children_start", "child_registered"];
@@ -95,7 +104,10 @@ async fn cancelled_handlers_no_longer_run() {
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
     hub.hooks().cancel(kind, ["nobody"]).await.unwrap();
-    hub.hooks().register(kind, [notes.handler("a"), notes.handler("b")]).await.unwrap();
+    hub.hooks()
+        .register(kind, [notes.handler("a"), notes.handler("b")])
+        .await
+        .unwrap();
     hub.start_child(counter("c1")).await.unwrap().unwrap();
     until("both have run", || notes.all().len() == 2).await;
     hub.hooks().cancel(kind, ["a", "nobody"]).await.unwrap();
@@ -144,9 +156,14 @@ async fn failing_handlers_are_reported_without_blocking() {
     let mut events = hub.events();
     let panics = HookHandler::new("panics", |_, _| async { panic!("no") }).priority(3);
     let panics_at_once = HookHandler::new("at once", |_, _| -> std::future::Ready<()> { panic!("never") }).priority(2);
-    let hangs = HookHandler::new("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(1)).priority(1);
+    let hangs = HookHandler::new("hangs", |_, _| std::future::pending())
+        .timeout(Duration::from_secs(1))
+        .priority(1);
     let kind = HookKind::ChildRegistered;
-    hub.hooks().register(kind, [panics, panics_at_once, hangs, notes.handler("last")]).await.unwrap();
+    hub.hooks()
+        .register(kind, [panics, panics_at_once, hangs, notes.handler("last")])
+        .await
+        .unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
     // The hub keeps serving while the handlers run.
     hub.child(&id("c")).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
@@ -170,7 +187,10 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
     let swaps = HookHandler::alter("swaps", |_, _| async { counter("another") }).priority(1);
     let panics = HookHandler::alter("panics", |_, _| async { panic!("no") }).priority(2);
     let kind = HookKind::ChildDataAlter;
-    hub.hooks().register(kind, [notes.alter("x"), notes.alter("y"), swaps, panics]).await.unwrap();
+    hub.hooks()
+        .register(kind, [notes.alter("x"), notes.alter("y"), swaps, panics])
+        .await
+        .unwrap();
     let seen = Notes::default();
     let altered = seen.clone();
     let watch = HookHandler::alter("watch", move |_, spec: ChildSpec| {
@@ -178,7 +198,10 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
         async { spec }
     });
     hub.hooks().register(kind, [watch.priority(-1)]).await.unwrap();
-    hub.start_children([counter("c")]).metadata(Metadata::new().with("tag", "t")).await.unwrap();
+    hub.start_children([counter("c")])
+        .metadata(Metadata::new().with("tag", "t"))
+        .await
+        .unwrap();
     assert_eq!(seen.all(), [r#"Some(Text("xy"))"#]);
     let declared = hub.child(&id("c")).lookup().unwrap().spec.unwrap();
     assert_eq!((declared.metadata.tag(), declared.metadata.get("by")), (Some("t"), None));
@@ -186,7 +209,10 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
     let hangs = HookHandler::alter("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(2));
     hub.hooks().register(kind, [hangs]).await.unwrap();
     hub.start_child(counter("d")).await.unwrap().unwrap();
-    hub.hooks().cancel(kind, ["x", "y", "swaps", "panics", "watch", "hangs"]).await.unwrap();
+    hub.hooks()
+        .cancel(kind, ["x", "y", "swaps", "panics", "watch", "hangs"])
+        .await
+        .unwrap();
     hub.start_child(counter("e")).await.unwrap().unwrap();
     assert_eq!(seen.all().len(), 2);
 }
@@ -256,7 +282,10 @@ async fn restart_hooks_run_on_every_node() {
     let nodes = cluster(&Network::default(), 3).await;
     let logs: Vec<Notes> = nodes.iter().map(|_| Notes::default()).collect();
     for ((_, hub), notes) in nodes.iter().zip(&logs) {
-        hub.hooks().register(HookKind::ChildPidUpdated, [notes.handler("h")]).await.unwrap();
+        hub.hooks()
+            .register(HookKind::ChildPidUpdated, [notes.handler("h")])
+            .await
+            .unwrap();
     }
     let hub = &nodes[0].1;
     let pid = hub.start_child(counter("c")).await.unwrap().unwrap();
@@ -270,7 +299,10 @@ async fn the_shutdown_hook_runs_once() {
     for leaves in [true, false] {
         let (node, hub) = one_node().await;
         let notes = Notes::default();
-        hub.hooks().register(HookKind::CoordinatorShutdown, [notes.handler("h")]).await.unwrap();
+        hub.hooks()
+            .register(HookKind::CoordinatorShutdown, [notes.handler("h")])
+            .await
+            .unwrap();
         if leaves {
             node.leave(Duration::from_secs(5)).await.unwrap();
         } else {

@@ -45,11 +45,14 @@ impl Proxied {
             return self.network.open(addr);
         }
         let backends = self.backends.lock().unwrap();
-        self.network.open(backends[self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(backends.len())?])
+        self.network
+            .open(backends[self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(backends.len())?])
     }
 
     async fn node(&self, name: &str, join: &[&str]) -> (NodeHandle, Hub) {
-        let node = driver::start(options(name, join), TestRuntime::current(), self.clone()).await.unwrap();
+        let node = driver::start(options(name, join), TestRuntime::current(), self.clone())
+            .await
+            .unwrap();
         let hub = hub(&node).await;
         (node, hub)
     }
@@ -103,7 +106,10 @@ impl Transport for Proxied {
 
 /// Waits until the node is ready, and returns the number of children that it knows at that moment.
 async fn children_when_ready(hub: &Hub) -> usize {
-    tokio::time::timeout(Duration::from_secs(120), hub.ready()).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(120), hub.ready())
+        .await
+        .unwrap()
+        .unwrap();
     hub.children().count()
 }
 

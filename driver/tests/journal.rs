@@ -38,7 +38,11 @@ mod moody {
         type Reply = ();
 
         async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
-            if MAY.load(Ordering::Relaxed) { Ok(Flaky) } else { Err(ChildError::new("not in the mood")) }
+            if MAY.load(Ordering::Relaxed) {
+                Ok(Flaky)
+            } else {
+                Err(ChildError::new("not in the mood"))
+            }
         }
 
         async fn handle(&mut self, (): (), _: &mut Context<Self>) {
@@ -133,7 +137,9 @@ async fn nodes_log_how_many_children_come_and_go() {
     let lines = log::about("children have moved");
     assert_eq!(lines.len(), 3, "{lines:#?}");
     let number = |line: &str, name: &str| -> usize {
-        let (_, rest) = line.split_once(&format!(" {name}=")).unwrap_or_else(|| panic!("{name} is not in {line}"));
+        let (_, rest) = line
+            .split_once(&format!(" {name}="))
+            .unwrap_or_else(|| panic!("{name} is not in {line}"));
         rest.split(' ').next().unwrap().parse().unwrap()
     };
     let (here, there): (Vec<&String>, Vec<&String>) = lines.iter().partition(|line| line.contains("went=0"));
@@ -153,7 +159,13 @@ async fn nodes_log_how_many_children_come_and_go() {
         let came = format!("came={} from=\"{} n3\"", after - before, after - before);
         assert!(lines.iter().any(|line| line.contains(&came)), "{came} is not in {lines:#?}");
     }
-    assert_eq!(lines.iter().filter(|line| line.contains("has lost a node") && line.contains("node=n3")).count(), 2);
+    assert_eq!(
+        lines
+            .iter()
+            .filter(|line| line.contains("has lost a node") && line.contains("node=n3"))
+            .count(),
+        2
+    );
 
     // A leaving node logs how many children it has handed off before it ends.
     let (leaver, hub) = nodes.remove(1);

@@ -16,7 +16,10 @@ async fn json_alone_starts_and_calls_children() {
     let kind = Kind::new("counter").unwrap();
     let args = hub.json().encode_args(&kind, &json!(40)).unwrap();
     assert_eq!(hub.json().decode_args(&kind, &args).unwrap(), json!(40));
-    hub.start_child(ChildSpec::new(id("c"), kind.clone(), args)).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::new(id("c"), kind.clone(), args))
+        .await
+        .unwrap()
+        .unwrap();
     let child = hub.child(&id("c")).raw().with_timeout(Duration::from_secs(1));
     let call = |message| {
         let payload = hub.json().encode_message(&kind, &message).unwrap();

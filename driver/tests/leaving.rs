@@ -72,7 +72,13 @@ async fn pending_settings_apply_once_other_nodes_leave() {
     assert_eq!(log::about("settings have changed: migration from cold to hot").len(), 1);
 
     second.operator().change_setting("migration", "cold:handover").await.unwrap();
-    assert!(second.operator().settings().effective.contains(&("migration".into(), "cold:handover".into())));
+    assert!(
+        second
+            .operator()
+            .settings()
+            .effective
+            .contains(&("migration".into(), "cold:handover".into()))
+    );
 }
 
 #[tokio::test(start_paused = true)]

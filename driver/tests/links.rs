@@ -48,13 +48,18 @@ async fn agree(nodes: &[(NodeHandle, Hub); 2], children: usize) {
 #[tokio::test]
 async fn unusable_limits_are_refused() {
     for (field, change) in [
-        ("outbound_bytes", (|options| options.limits.outbound_bytes = limits::WINDOW - 1) as fn(&mut NodeOptions)),
+        (
+            "outbound_bytes",
+            (|options| options.limits.outbound_bytes = limits::WINDOW - 1) as fn(&mut NodeOptions),
+        ),
         ("mailbox_capacity", |options| options.mailbox_capacity = 0),
         ("write_timeout", |options| options.limits.write_timeout = Duration::ZERO),
     ] {
         let mut options = options("n1", &[]);
         change(&mut options);
-        let refused = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap_err();
+        let refused = driver::start(options, TestRuntime::current(), Network::default())
+            .await
+            .unwrap_err();
         assert!(refused.to_string().contains(field), "{refused}");
     }
 }
@@ -139,13 +144,27 @@ async fn a_node_with_a_long_backlog_keeps_a_new_link() {
     for name in (0..SENDERS).map(|number| format!("n{number}")) {
         let sender = node(&network, &name, &["busy"]).await;
         let config = HubConfig::new(name.parse().unwrap());
-        busy.hub(config.clone()).child::<Counter>().precondition::<Counter>(takes_time).start().await.unwrap();
+        busy.hub(config.clone())
+            .child::<Counter>()
+            .precondition::<Counter>(takes_time)
+            .start()
+            .await
+            .unwrap();
         senders.push((hub_with(&sender, config).await, sender));
     }
-    until("all are ready", || senders.iter().all(|(hub, _)| hub.members().len() == 2 && hub.readiness().is_ok())).await;
+    until("all are ready", || {
+        senders
+            .iter()
+            .all(|(hub, _)| hub.members().len() == 2 && hub.readiness().is_ok())
+    })
+    .await;
     let links = busy.stats().links_up;
-    join_all(senders.iter().map(|(hub, _)| async { hub.start_children(large(0, EACH)).initiate().await.unwrap() }))
-        .await;
+    join_all(
+        senders
+            .iter()
+            .map(|(hub, _)| async { hub.start_children(large(0, EACH)).initiate().await.unwrap() }),
+    )
+    .await;
     until("the backlog has grown", || CHECKED.load(Ordering::Relaxed) > EACH * 2).await;
 
     let _joiner = node(&network, "joiner", &["busy"]).await;

@@ -93,10 +93,19 @@ async fn pair(is_direct: bool) -> (Vec<(NodeHandle, Hub)>, Handled) {
     for name in ["n1", "n2"] {
         let node = node(&network, name, &["n1"]).await;
         let hub = node.hub(HubConfig { migration: Migration::hot_swap().with_handover(), ..config() });
-        let hub = hub.direct_messages(is_direct).resource(handled.clone()).child::<Desk>().start().await.unwrap();
+        let hub = hub
+            .direct_messages(is_direct)
+            .resource(handled.clone())
+            .child::<Desk>()
+            .start()
+            .await
+            .unwrap();
         nodes.push((node, hub));
     }
-    until("both are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
+    until("both are ready", || {
+        nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)
+    })
+    .await;
     (nodes, handled)
 }
 
@@ -124,7 +133,9 @@ async fn casts_wait_for_room_in_order_and_until_their_timeout() {
     for (_, hub) in &nodes {
         let desk = ChildRef::with_backpressure(desk(hub).await).with_timeout(millis(300));
         for number in 0..50 {
-            desk.cast(Job::Work(number, if number == 47 { 1_000 } else { 20 })).await.unwrap();
+            desk.cast(Job::Work(number, if number == 47 { 1_000 } else { 20 }))
+                .await
+                .unwrap();
         }
         assert_eq!(desk.cast(Job::Work(50, 0)).await, Err(CallRefusal::Overloaded(id("d")).into()));
         sleep(millis(2_000)).await;
@@ -164,7 +175,10 @@ async fn waiting_casts_survive_moves_in_order() {
         let migrate = async {
             for _ in 0..8 {
                 sleep(millis(300)).await;
-                let (_, to) = nodes.iter().find(|(_, to)| to.member().node != desk.pid().unwrap().node).unwrap();
+                let (_, to) = nodes
+                    .iter()
+                    .find(|(_, to)| to.member().node != desk.pid().unwrap().node)
+                    .unwrap();
                 hub.operator().migrate(desk.id(), &to.member().node, IDLE).await.unwrap();
             }
         };
@@ -178,7 +192,10 @@ async fn waiting_casts_survive_moves_in_order() {
 async fn an_offer_keeps_its_written_form() {
     let (nodes, _) = pair(true).await;
     let offer = b"\xff\xc1\xfe\xff\x92\x81\xa5Child\xa1d\xc4\x01x"[..].into();
-    let answer = Layer::of(&nodes[0].1).call_node(&nodes[1].1.member().node, "offer", offer, IDLE).await.unwrap();
+    let answer = Layer::of(&nodes[0].1)
+        .call_node(&nodes[1].1.member().node, "offer", offer, IDLE)
+        .await
+        .unwrap();
     assert_eq!(answer, b"\xff\xc1\xfe\xff\x81\xa3Err\x81\xa8NotFound\xa1d"[..]);
 }
 
@@ -234,7 +251,12 @@ async fn messages_after_get_or_start_are_handled_once_around_the_removal() {
 async fn a_callback_cannot_wait_for_its_own_instance_but_a_task_can() {
     for is_direct in [true, false] {
         let (nodes, handled) = pair(is_direct).await;
-        desk(&nodes[0].1).await.with_timeout(millis(200)).call(Job::SendToItself).await.unwrap();
+        desk(&nodes[0].1)
+            .await
+            .with_timeout(millis(200))
+            .call(Job::SendToItself)
+            .await
+            .unwrap();
         sleep(millis(200)).await;
         assert_eq!(handled.take(), [1, 2, 3, 4, 6]);
         let error = nodes[0].1.get_or_start::<Desk>("vain", ()).await.unwrap_err().to_string();
@@ -245,7 +267,13 @@ async fn a_callback_cannot_wait_for_its_own_instance_but_a_task_can() {
 #[tokio::test(start_paused = true)]
 async fn the_caller_learns_why_an_idle_child_cannot_start_again() {
     let node = node(&Network::default(), "n1", &[]).await;
-    let hub = node.hub(config()).child::<Desk>().resource(Handled::default()).start().await.unwrap();
+    let hub = node
+        .hub(config())
+        .child::<Desk>()
+        .resource(Handled::default())
+        .start()
+        .await
+        .unwrap();
     let desk = hub.get_or_start::<Desk>("frail", ()).await.unwrap();
     assert!(desk.call(Job::Work(0, 0)).await.is_ok());
     until("it is removed", || hub.child(desk.id()).lookup().is_none()).await;

@@ -79,8 +79,18 @@ async fn a_leave_is_a_move_and_a_shutdown_is_a_loss() {
 #[tokio::test(start_paused = true)]
 async fn a_child_calls_and_watches_an_address_from_another_hub() {
     let nodes = cluster(&Network::default(), 2).await;
-    let other = nodes[1].0.hub(HubConfig::new(HubId::new("other").unwrap())).direct_messages(false);
-    let watcher = other.child::<Watcher>().start().await.unwrap().get_or_start::<Watcher>("w", ()).await.unwrap();
+    let other = nodes[1]
+        .0
+        .hub(HubConfig::new(HubId::new("other").unwrap()))
+        .direct_messages(false);
+    let watcher = other
+        .child::<Watcher>()
+        .start()
+        .await
+        .unwrap()
+        .get_or_start::<Watcher>("w", ())
+        .await
+        .unwrap();
     let counter = nodes[0].1.get_or_start::<Counter>("c", 0).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(watcher.call(Some((&counter).into())).await, Ok(vec![]));
@@ -95,7 +105,11 @@ async fn a_child_calls_and_watches_an_address_from_another_hub() {
 #[tokio::test(start_paused = true)]
 async fn an_address_keeps_its_written_form_and_its_pid() {
     let (_node, hub) = cluster(&Network::default(), 1).await.remove(0);
-    let child = hub.get_or_start::<Counter>("c", 0).await.unwrap().with_pid("n1/2/3".parse().unwrap());
+    let child = hub
+        .get_or_start::<Counter>("c", 0)
+        .await
+        .unwrap()
+        .with_pid("n1/2/3".parse().unwrap());
     let written = r#"{"hub":"demo","id":"c","pid":{"node":"n1","boot":2,"sequence":3}}"#;
     assert_eq!(serde_json::to_string(&ChildAddress::from(&child)).unwrap(), written);
     let read: ChildAddress<Counter> = layer::decode(&layer::encode(&ChildAddress::from(&child), 999).unwrap()).unwrap();
@@ -113,6 +127,12 @@ async fn the_stream_has_the_same_events_and_ends_with_the_node() {
     }
     node.shutdown().await;
     let streamed = streamed.await.unwrap();
-    assert_eq!(streamed.iter().filter(|it| matches!(it, HubEvent::Hook(HookEvent::ChildRegistered { .. }))).count(), 2);
+    assert_eq!(
+        streamed
+            .iter()
+            .filter(|it| matches!(it, HubEvent::Hook(HookEvent::ChildRegistered { .. })))
+            .count(),
+        2
+    );
     assert_eq!(streamed, Vec::from_iter(std::iter::from_fn(|| plain.try_next())));
 }

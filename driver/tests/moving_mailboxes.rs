@@ -126,7 +126,12 @@ impl Cluster {
     }
 
     async fn migrate(&self, to: usize) {
-        self.nodes[to].1.operator().migrate(&id("c"), &self.nodes[to].1.member().node, MINUTE).await.unwrap();
+        self.nodes[to]
+            .1
+            .operator()
+            .migrate(&id("c"), &self.nodes[to].1.member().node, MINUTE)
+            .await
+            .unwrap();
     }
 
     async fn handled(&self) -> Vec<u64> {
@@ -141,8 +146,12 @@ impl Cluster {
     }
 
     fn total(&self, counter: &str) -> u64 {
-        let of =
-            |node: &NodeHandle| node.stats().iter().find(|(name, _)| *name == counter).map_or(0, |(_, count)| count);
+        let of = |node: &NodeHandle| {
+            node.stats()
+                .iter()
+                .find(|(name, _)| *name == counter)
+                .map_or(0, |(_, count)| count)
+        };
         self.nodes.iter().map(|(node, _)| of(node)).sum()
     }
 
@@ -177,7 +186,10 @@ async fn a_leave_takes_a_hundred_full_mailboxes_along() {
     let cluster = Cluster::new(hot(), 1_024).await;
     let (node, hub) = &cluster.nodes[0];
     let clerks = join_all((0..500).map(|number| hub.get_or_start::<Clerk>(format!("c{number}"), ()))).await;
-    let local = clerks.into_iter().flatten().filter(|clerk| clerk.pid().unwrap().node == hub.member().node);
+    let local = clerks
+        .into_iter()
+        .flatten()
+        .filter(|clerk| clerk.pid().unwrap().node == hub.member().node);
     join_all(local.take(100).map(|clerk| fill(clerk, Job::Pause, 50, 8 << 10))).await;
     cluster.office.lock().unwrap().work_time = millis(100);
     assert_eq!(node.leave(MINUTE).await, Ok(0));
@@ -224,7 +236,10 @@ async fn a_mailbox_outlasts_a_slow_start_even_if_its_node_leaves() {
 
 #[tokio::test(start_paused = true)]
 async fn one_senders_casts_keep_their_order_through_fifty_moves() {
-    for (migration, is_confirmed) in ordered_migrations().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
+    for (migration, is_confirmed) in ordered_migrations()
+        .into_iter()
+        .flat_map(|it| [(it.clone(), true), (it, false)])
+    {
         let cluster = Cluster::new(migration, 1_024).await;
         cluster.office.lock().unwrap().work_time = millis(if is_confirmed { 6 } else { 0 });
         let clerk = if is_confirmed { cluster.patient(2) } else { cluster.plain(2) };
@@ -258,7 +273,12 @@ async fn messages_that_a_move_has_delayed_overflow_no_small_mailbox() {
         let send = async |number: u64| {
             sleep(millis(200 + number)).await;
             let clerk = cluster.plain(number as usize % 3);
-            if number.is_multiple_of(2) { clerk.call(note(0)).await } else { clerk.cast(note(0)).await }.unwrap();
+            if number.is_multiple_of(2) {
+                clerk.call(note(0)).await
+            } else {
+                clerk.cast(note(0)).await
+            }
+            .unwrap();
         };
         let began = Instant::now();
         tokio::join!(cluster.migrate(1), join_all((0..60).map(send)));
@@ -310,7 +330,12 @@ async fn senders_get_their_turns_and_send_each_message_once() {
     for from in [0, 1] {
         let caller = async |_| {
             for _ in 0..10 {
-                cluster.patient(from).with_timeout(millis(2_000)).call(Job::Note(0, padding.clone())).await.unwrap();
+                cluster
+                    .patient(from)
+                    .with_timeout(millis(2_000))
+                    .call(Job::Note(0, padding.clone()))
+                    .await
+                    .unwrap();
             }
         };
         join_all((0..32).map(caller)).await;

@@ -103,9 +103,17 @@ pub(crate) fn swaps() -> [HubConfig; 2] {
 pub(crate) async fn move_on(nodes: &Nodes, child: &str) -> bool {
     let pid = |at: usize| nodes[at].1.child(&id(child)).pid();
     until("all agree on the instance", || pid(0).is_some() && pid(0) == pid(1) && pid(0) == pid(2)).await;
-    let host = nodes.iter().position(|(_, hub)| hub.member().node == pid(0).unwrap().node).unwrap();
+    let host = nodes
+        .iter()
+        .position(|(_, hub)| hub.member().node == pid(0).unwrap().node)
+        .unwrap();
     let to = nodes[(host + 1) % 3].1.member().node.clone();
-    nodes[0].1.operator().migrate(&id(child), &to, Duration::from_secs(10)).await.is_ok()
+    nodes[0]
+        .1
+        .operator()
+        .migrate(&id(child), &to, Duration::from_secs(10))
+        .await
+        .is_ok()
 }
 
 /// The ticker runs on the first node, and the subscriber on the last.

@@ -40,7 +40,9 @@ impl Named {
 
     /// Starts a node whose only address to join is `join`.
     async fn node(&self, name: &str, join: &str) -> NodeHandle {
-        driver::start(options(name, &[join]), TestRuntime::current(), self.clone()).await.unwrap()
+        driver::start(options(name, &[join]), TestRuntime::current(), self.clone())
+            .await
+            .unwrap()
     }
 }
 
@@ -105,7 +107,10 @@ async fn one_host_name_forms_one_cluster() {
         network.counted();
         tokio::time::sleep(Duration::from_secs(300)).await;
         let [looked, dialled] = network.counted();
-        assert!(looked <= count * 25 && dialled == 0, "{looked} look-ups by {count}, {dialled} dials of linked nodes");
+        assert!(
+            looked <= count * 25 && dialled == 0,
+            "{looked} look-ups by {count}, {dialled} dials of linked nodes"
+        );
         let now: Vec<u64> = nodes.iter().map(|node| node.stats().links_up).collect();
         assert!(nodes.iter().all(|node| sees(node, count)) && now == links, "{links:?} {now:?}");
     }
@@ -188,7 +193,10 @@ async fn process(network: &Network, name: &str, addr: &str, boot: u64, join: &[&
 async fn is_refused(node: &NodeHandle, addr: &str) {
     tokio::time::timeout(Duration::from_secs(20), node.closed()).await.unwrap();
     let failure = node.failure();
-    assert!(matches!(&failure, Some(NodeFailure::NameTaken { addr: at, .. }) if at.as_str() == addr), "{failure:?}");
+    assert!(
+        matches!(&failure, Some(NodeFailure::NameTaken { addr: at, .. }) if at.as_str() == addr),
+        "{failure:?}"
+    );
 }
 
 /// Of two processes with the same node name, the later one ends, even if its boot is higher. The first process is not
@@ -208,7 +216,11 @@ async fn peers_refuse_a_duplicate_node_name() {
             let links = [&n1, &first].map(|node| node.stats().links_up);
             let later = process(&network, "x", "x2", boots[1], second).await;
             let hub = later.hub(config()).child::<Counter>();
-            let hub = hub.static_children([ChildSpec::of::<Counter>("c", 1).unwrap()]).start().await.unwrap();
+            let hub = hub
+                .static_children([ChildSpec::of::<Counter>("c", 1).unwrap()])
+                .start()
+                .await
+                .unwrap();
             let runs = async {
                 loop {
                     assert!(
@@ -260,7 +272,10 @@ async fn one_of_two_simultaneous_namesakes_survives() {
                 .map(|(addr, boot, join)| process(&network, "x", addr, boot, join));
             let (x1, x2) = tokio::join!(x1, x2);
             tokio::time::sleep(Duration::from_secs(60)).await;
-            let up: Vec<_> = [("x1", &x1), ("x2", &x2)].into_iter().filter(|(_, node)| node.is_alive()).collect();
+            let up: Vec<_> = [("x1", &x1), ("x2", &x2)]
+                .into_iter()
+                .filter(|(_, node)| node.is_alive())
+                .collect();
             let [(addr, node)] = up[..] else { panic!("{} go on: {joins:?} {boots:?}", up.len()) };
             assert!(sees(node, 3) && sees(&n1, 3) && sees(&n2, 3), "{joins:?} {boots:?}");
             assert!(n2.members().iter().any(|info| info.addr == addr), "{joins:?} {boots:?}");
@@ -279,8 +294,11 @@ async fn a_node_can_be_restarted_at_another_address() {
         let first = process(&network, "x", "x1", boots[0], &["n1"]).await;
         until("the first is known", || [&n1, &n2, &first].into_iter().all(|node| sees(node, 3))).await;
         let (_, later) = tokio::join!(first.shutdown(), process(&network, "x", "x2", boots[1], &["n1"]));
-        let is_there =
-            |node: &NodeHandle| node.members().iter().any(|info| info.addr == "x2" && info.state == MemberState::Up);
+        let is_there = |node: &NodeHandle| {
+            node.members()
+                .iter()
+                .any(|info| info.addr == "x2" && info.state == MemberState::Up)
+        };
         until("the new incarnation is known", || is_there(&n1) && is_there(&n2) && sees(&later, 3)).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(later.is_alive() && sees(&n1, 3));

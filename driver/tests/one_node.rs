@@ -19,7 +19,11 @@ fn counters(range: std::ops::Range<usize>) -> impl Iterator<Item = ChildSpec> {
 async fn children_are_started_found_called_and_stopped() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
-    let started = hub.start_children(counters(0..10)).metadata(Metadata::new().with("tag", "even")).await.unwrap();
+    let started = hub
+        .start_children(counters(0..10))
+        .metadata(Metadata::new().with("tag", "even"))
+        .await
+        .unwrap();
     assert_eq!(started.status(), Status::Ok);
     assert_eq!(started.cids().count(), 10);
     // Lookups show the children as soon as the awaited start has returned.
@@ -35,7 +39,16 @@ async fn children_are_started_found_called_and_stopped() {
     let pid = hub.child(&id("c3")).pid().unwrap();
     assert_eq!(hub.child(&id("c3")).typed::<Counter>().call(Ask::Add(4)).await.unwrap(), (7, pid.to_string()));
     hub.child(&id("c3")).typed::<Counter>().cast(Ask::Add(1)).await.unwrap();
-    assert_eq!(hub.child(&id("c3")).typed::<Counter>().with_pid(pid.clone()).call(Ask::Get).await.unwrap().0, 8);
+    assert_eq!(
+        hub.child(&id("c3"))
+            .typed::<Counter>()
+            .with_pid(pid.clone())
+            .call(Ask::Get)
+            .await
+            .unwrap()
+            .0,
+        8
+    );
 
     let stopped = hub.stop_children([id("c3"), id("c4")]).await.unwrap();
     assert_eq!(stopped.status(), Status::Ok);
@@ -63,7 +76,12 @@ async fn failed_starts_report_their_reason() {
     assert!(matches!(&failure.reason, ChildFailure::StartFailed(why) if why == expected), "{failure:?}");
 
     let batch = counters(0..5).chain([refused]);
-    let result = hub.start_children(batch).on_failure(OnFailure::Rollback).check_existing(false).await.unwrap();
+    let result = hub
+        .start_children(batch)
+        .on_failure(OnFailure::Rollback)
+        .check_existing(false)
+        .await
+        .unwrap();
     assert!(result.rollback);
     until("the batch is rolled back", || hub.children().running().is_empty()).await;
     let none: Vec<ChildSpec> = Vec::new();
@@ -75,13 +93,22 @@ async fn failed_starts_report_their_reason() {
 async fn panics_fail_the_call_and_restart() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
-    let pid = hub.start_child(ChildSpec::of::<Counter>("c", 5).unwrap()).await.unwrap().unwrap();
+    let pid = hub
+        .start_child(ChildSpec::of::<Counter>("c", 5).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let result = hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await;
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = result else { panic!("{result:?}") };
     assert_eq!(why, "panicked: asked to");
     until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
     assert_eq!(hub.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap().0, 5);
-    let stale = hub.child(&id("c")).typed::<Counter>().with_pid(pid.clone()).call(Ask::Get).await;
+    let stale = hub
+        .child(&id("c"))
+        .typed::<Counter>()
+        .with_pid(pid.clone())
+        .call(Ask::Get)
+        .await;
     assert_eq!(stale, Err(CallError::Refused(request::CallError::NotFound(id("c")))));
     let temporary = ChildSpec::of::<Counter>("t", 5).unwrap().restart(Restart::Temporary);
     hub.start_child(temporary).await.unwrap().unwrap();
@@ -95,7 +122,12 @@ async fn a_message_of_another_type_is_an_error() {
     let hub = hub(&node).await;
     hub.start_children(counters(0..1)).await.unwrap();
     let bytes = vec![99, 1, 2].into();
-    let refused = hub.child(&id("c0")).raw().with_timeout(Duration::from_secs(1)).call(bytes).await;
+    let refused = hub
+        .child(&id("c0"))
+        .raw()
+        .with_timeout(Duration::from_secs(1))
+        .call(bytes)
+        .await;
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = refused else { panic!("{refused:?}") };
     assert!(why.starts_with("the message does not fit kind `counter`"));
 }

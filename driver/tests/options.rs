@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::support::{Counter, Network, cluster_with, config, hub_with, id, node, until};
 
 fn counters(count: usize) -> Vec<ChildSpec> {
-    (0..count).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap()).collect()
+    (0..count)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap())
+        .collect()
 }
 
 fn name(node: &str) -> NodeId {
@@ -50,7 +52,10 @@ async fn load_is_reported_once_per_push_interval() {
         let mut events = hub.events();
         tokio::time::sleep(Duration::from_secs(30)).await;
         let reported = hooks(&mut events);
-        let reported = reported.iter().filter(|event| matches!(event, HookEvent::ScoreboardUpdated { .. })).count();
+        let reported = reported
+            .iter()
+            .filter(|event| matches!(event, HookEvent::ScoreboardUpdated { .. }))
+            .count();
         assert!((least..=most).contains(&reported), "{reported} in 30 s, at one in {seconds} s");
     }
 }
@@ -63,7 +68,13 @@ async fn the_load_balancer_places_copies_on_different_nodes() {
     let nodes = cluster_with(&network, 3, config).await;
     let started = nodes[1].1.start_children(counters(30)).await.unwrap();
     assert_eq!(started.errors(), []);
-    assert!(started.started.iter().all(|(_, pids)| pids.len() == 2 && pids[0].node != pids[1].node), "{started:?}");
+    assert!(
+        started
+            .started
+            .iter()
+            .all(|(_, pids)| pids.len() == 2 && pids[0].node != pids[1].node),
+        "{started:?}"
+    );
     let counts = nodes[0].1.children().copies_by_node();
     assert!(counts.len() == 3 && counts.values().all(|count| *count >= 10), "{counts:?}");
 }
@@ -96,8 +107,20 @@ async fn migrated_guided_children_await_their_new_node() {
     let nodes = cluster_with(&network, 3, guided).await;
     let first = &nodes[0].1;
     let child = id("c0");
-    first.start_children(counters(1)).child_mapping([(child.clone(), [name("n2")])]).await.unwrap();
-    assert_eq!(first.operator().migrate(&child, &name("n3"), Duration::from_secs(5)).await.unwrap().node, name("n3"));
+    first
+        .start_children(counters(1))
+        .child_mapping([(child.clone(), [name("n2")])])
+        .await
+        .unwrap();
+    assert_eq!(
+        first
+            .operator()
+            .migrate(&child, &name("n3"), Duration::from_secs(5))
+            .await
+            .unwrap()
+            .node,
+        name("n3")
+    );
     nodes[2].0.shutdown().await;
     until("its loss is known", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
@@ -142,11 +165,21 @@ async fn role_notifications(model: Model, signal: Signal) -> Vec<(Role, Vec<Role
     }
     until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     let hub = &nodes[0].1;
-    hub.start_child(ChildSpec::of::<Player>("p", ()).unwrap()).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::of::<Player>("p", ()).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
     let mut reported = Vec::new();
     for pid in hub.child(&id("p")).pids() {
-        reported.push(hub.child(&id("p")).typed::<Player>().with_pid(pid.clone()).call(()).await.unwrap());
+        reported.push(
+            hub.child(&id("p"))
+                .typed::<Player>()
+                .with_pid(pid.clone())
+                .call(())
+                .await
+                .unwrap(),
+        );
     }
     reported
 }
@@ -181,8 +214,10 @@ async fn the_factor_sets_the_copy_count() {
     let nodes = cluster_with(&network, 4, config).await;
     let started = nodes[0].1.start_children(counters(20)).await.unwrap();
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 3), "{started:?}");
-    until("another node sees all copies", || nodes[3].1.children().copies_by_node().values().sum::<usize>() == 60)
-        .await;
+    until("another node sees all copies", || {
+        nodes[3].1.children().copies_by_node().values().sum::<usize>() == 60
+    })
+    .await;
 }
 
 /// The original ProcessHub counts every connected node, even those without the hub (defect 22 in
@@ -192,7 +227,11 @@ async fn cluster_size_counts_only_hub_members() {
     let network = Network::default();
     let bystander = node(&network, "n9", &["n1"]).await;
     let nodes = cluster_with(&network, 2, replication(Factor::ClusterSize, Model::ActiveActive, Signal::None)).await;
-    let other = bystander.hub(HubConfig::new(HubId::new("other").unwrap())).start().await.unwrap();
+    let other = bystander
+        .hub(HubConfig::new(HubId::new("other").unwrap()))
+        .start()
+        .await
+        .unwrap();
     until("all nodes have met", || bystander.members().len() == 3 && nodes[0].0.members().len() == 3).await;
     let started = nodes[0].1.start_children(counters(10)).await.unwrap();
     assert_eq!(started.errors(), [], "no copy is expected on a node without the hub");
@@ -302,7 +341,10 @@ async fn moved(migration: Migration, takes: CallbackTimes) -> (String, i64, Vec<
     let hub = &nodes[0].1;
     let mut events = hub.events();
     let child = owned_by(hub, "n1").await;
-    hub.start_child(ChildSpec::of::<Mover>(&child, takes).unwrap()).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::of::<Mover>(&child, takes).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     hub.child(&child).typed::<Mover>().call(7).await.unwrap();
     let _ = hub.operator().migrate(&child, &name("n2"), Duration::from_secs(10)).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -323,11 +365,13 @@ async fn moved(migration: Migration, takes: CallbackTimes) -> (String, i64, Vec<
 
 /// Finds a child id that the hub places on `node`.
 async fn owned_by(hub: &Hub, node: &str) -> ChildId {
-    let probes: Vec<ChildSpec> =
-        (0..40).map(|n| ChildSpec::of::<Mover>(format!("p{n}"), CallbackTimes::default()).unwrap()).collect();
+    let probes: Vec<ChildSpec> = (0..40)
+        .map(|n| ChildSpec::of::<Mover>(format!("p{n}"), CallbackTimes::default()).unwrap())
+        .collect();
     hub.start_children(probes).await.unwrap();
-    let child =
-        (0..40).map(|n| id(&format!("p{n}"))).find(|child| hub.child(child).pid().unwrap().node.as_str() == node);
+    let child = (0..40)
+        .map(|n| id(&format!("p{n}")))
+        .find(|child| hub.child(child).pid().unwrap().node.as_str() == node);
     hub.stop_children((0..40).map(|n| id(&format!("p{n}")))).await.unwrap();
     child.unwrap()
 }

@@ -59,7 +59,10 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
             }
         }
         // Two calls fit in the mailbox. A third fits if the child took the first before all had arrived.
-        assert!((2..=3).contains(&answered) && refused == 6 - answered, "{answered} were answered, {refused} refused");
+        assert!(
+            (2..=3).contains(&answered) && refused == 6 - answered,
+            "{answered} were answered, {refused} refused"
+        );
         handled += answered;
     }
     assert_eq!(

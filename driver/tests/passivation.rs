@@ -77,7 +77,11 @@ async fn get_or_start_after_the_last_reply_starts_the_child_again() {
 async fn no_node_gets_an_instance_in_its_stop_callback() {
     let nodes = three().await;
     for (_, other) in &nodes {
-        room(&nodes[0].1, "r", Restart::Transient, 500).await.cast(Order::Close(0)).await.unwrap();
+        room(&nodes[0].1, "r", Restart::Transient, 500)
+            .await
+            .cast(Order::Close(0))
+            .await
+            .unwrap();
         sleep(Duration::from_millis(50)).await;
         assert_eq!(room(other, "r", Restart::Transient, 500).await.call(Order::Post).await, Ok(1));
         sleep(Duration::from_millis(50)).await;

@@ -53,7 +53,12 @@ impl MemorySink {
 /// Writes a record file from these pieces. The first must be a `Piece::Beginning`.
 fn file(segment: u32, pieces: &[Piece]) -> Vec<u8> {
     let [Piece::Beginning(beginning), rest @ ..] = pieces else { panic!("{:?}", pieces.first()) };
-    let head = Head { program: "a test".to_owned(), segment, first: 0, beginning: Beginning::clone(beginning) };
+    let head = Head {
+        program: "a test".to_owned(),
+        segment,
+        first: 0,
+        beginning: Beginning::clone(beginning),
+    };
     let mut writer = SegmentWriter::begin(Vec::new(), &head).unwrap();
     for piece in rest {
         match piece {
@@ -83,7 +88,9 @@ fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> 
 /// Runs starts, calls, stops and a leave on three nodes, of which the first is recorded.
 async fn run_workload(kept: &MemorySink) -> Vec<driver::NodeHandle> {
     let network = Network::default();
-    let recorded = driver::start(kept.options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
+    let recorded = driver::start(kept.options("n1", &[]), TestRuntime::current(), network.clone())
+        .await
+        .unwrap();
     let mut nodes = vec![recorded];
     for name in ["n2", "n3"] {
         nodes.push(node(&network, name, &["n1"]).await);
@@ -96,9 +103,17 @@ async fn run_workload(kept: &MemorySink) -> Vec<driver::NodeHandle> {
     let specs = (0..40).map(|number| ChildSpec::of::<Counter>(format!("c{number}"), number).unwrap());
     hubs[0].start_children(specs).await.unwrap();
     for number in 0..40 {
-        hubs[2].child(&id(&format!("c{number}"))).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
+        hubs[2]
+            .child(&id(&format!("c{number}")))
+            .typed::<Counter>()
+            .call(Ask::Add(1))
+            .await
+            .unwrap();
     }
-    hubs[1].stop_children((0..10).map(|number| id(&format!("c{number}")))).await.unwrap();
+    hubs[1]
+        .stop_children((0..10).map(|number| id(&format!("c{number}"))))
+        .await
+        .unwrap();
     nodes.pop().unwrap().leave(Duration::from_secs(5)).await.unwrap();
     until("the third is gone", || hubs[0].members().len() == 2).await;
     nodes
@@ -132,7 +147,11 @@ async fn replays_end_at_a_full_sinks_gap() {
     assert_eq!(error, None);
     assert_eq!(progress.steps, before.steps, "steps before the gap are replayed");
     assert!(progress.missing > 0 && progress.beyond > 0, "{progress:?}");
-    assert_eq!(progress.steps + progress.missing + progress.beyond, nodes[0].stats().inputs, "every input is counted");
+    assert_eq!(
+        progress.steps + progress.missing + progress.beyond,
+        nodes[0].stats().inputs,
+        "every input is counted"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -156,7 +175,10 @@ async fn altered_records_are_detected() {
 
     // Remove some steps and renumber the rest, so that the inputs differ but all checksums match.
     let mut pieces = kept.pieces.lock().unwrap().clone();
-    let dropped = pieces.iter().position(|piece| matches!(piece, Piece::Steps { first, .. } if *first > 60)).unwrap();
+    let dropped = pieces
+        .iter()
+        .position(|piece| matches!(piece, Piece::Steps { first, .. } if *first > 60))
+        .unwrap();
     let Piece::Steps { count, .. } = pieces.remove(dropped) else { panic!("it was one") };
     for piece in &mut pieces[dropped..] {
         if let Piece::Steps { first, .. } = piece {
@@ -201,7 +223,9 @@ impl driver::core::strategy::Distribute for FirstOfAll {
 #[tokio::test(start_paused = true)]
 async fn custom_strategies_leave_a_record_gap() {
     let kept = MemorySink::default();
-    let node = driver::start(kept.options("n1", &[]), TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(kept.options("n1", &[]), TestRuntime::current(), Network::default())
+        .await
+        .unwrap();
     let mut config = HubConfig::new(HubId::new("own").unwrap());
     config.distribution = driver::core::config::Distribution::Custom(Arc::new(FirstOfAll));
     node.hub(config).start().await.unwrap();

@@ -40,7 +40,12 @@ async fn a_custom_recorder_receives_the_metrics() {
     let keys = Keys::default();
     let _installed = metrics::set_default_local_recorder(&keys);
     let node = node(&Network::default(), "n1", &[]).await;
-    let _hub = node.hub(HubConfig::new(HubId::new("h").unwrap())).child::<Count>().start().await.unwrap();
+    let _hub = node
+        .hub(HubConfig::new(HubId::new("h").unwrap()))
+        .child::<Count>()
+        .start()
+        .await
+        .unwrap();
     let _ = node.publish_metrics().await;
     let keys = keys.0.lock().unwrap();
     for name in ["process_hub_nodes", "process_hub_starts_total", "process_hub_call_duration_seconds"] {
@@ -53,7 +58,12 @@ async fn failed_calls_count_by_kind_and_error() {
     let keys = Keys::default();
     let _installed = metrics::set_default_local_recorder(&keys);
     let node = node(&Network::default(), "n1", &[]).await;
-    let hub = node.hub(HubConfig::new(HubId::new("h").unwrap())).child::<Count>().start().await.unwrap();
+    let hub = node
+        .hub(HubConfig::new(HubId::new("h").unwrap()))
+        .child::<Count>()
+        .start()
+        .await
+        .unwrap();
     let child = hub.get_or_start::<Count>("c", 0).await.unwrap();
     child.call(Ask::Get).await.unwrap();
     hub.child(child.id()).raw().call("no message".into()).await.unwrap_err();
@@ -63,11 +73,15 @@ async fn failed_calls_count_by_kind_and_error() {
     }
     hub.child(&id("a")).raw().call("".into()).await.unwrap_err();
     let counters = keys.1.lock().unwrap();
-    let failures = counters.iter().filter(|(key, _)| key.name() == "process_hub_call_failures_total");
-    let counted = failures.filter(|(_, count)| count.load(Ordering::Relaxed) > 0).map(|(key, count)| {
-        let labels: Vec<_> = key.labels().map(|label| format!("{}={}", label.key(), label.value())).collect();
-        format!("{} {count:?}", labels.join(" "))
-    });
+    let failures = counters
+        .iter()
+        .filter(|(key, _)| key.name() == "process_hub_call_failures_total");
+    let counted = failures
+        .filter(|(_, count)| count.load(Ordering::Relaxed) > 0)
+        .map(|(key, count)| {
+            let labels: Vec<_> = key.labels().map(|label| format!("{}={}", label.key(), label.value())).collect();
+            format!("{} {count:?}", labels.join(" "))
+        });
     let expected = ["kind=counter error=failed 2", "kind=slow error=not_found 2", "kind= error=not_found 1"];
     assert_eq!(counted.collect::<Vec<_>>(), expected.map(|own| format!("node=n1 hub=h {own}")));
 }

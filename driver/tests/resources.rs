@@ -58,6 +58,10 @@ async fn missing_resources_are_named_in_errors() {
     assert!(error.starts_with("kind `user` needs a resource of type `it::resources::Pool`"), "{error}");
 
     let hub = node.hub(config()).child::<User>().resource(Pool("n1")).start().await.unwrap();
-    let failure = hub.start_child(ChildSpec::of::<User>("u", true).unwrap()).await.unwrap().unwrap_err();
+    let failure = hub
+        .start_child(ChildSpec::of::<User>("u", true).unwrap())
+        .await
+        .unwrap()
+        .unwrap_err();
     assert!(failure.reason.to_string().contains("needs a resource of type `u8`"), "{failure:?}");
 }

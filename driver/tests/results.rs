@@ -38,7 +38,11 @@ fn timed_out(name: &str) -> Failure {
 }
 
 fn never(name: &str) -> Failure {
-    Failure { id: id(name), node: Some(n1()), reason: ChildFailure::StartFailed("never".into()) }
+    Failure {
+        id: id(name),
+        node: Some(n1()),
+        reason: ChildFailure::StartFailed("never".into()),
+    }
 }
 
 fn ids<'a>(cids: impl Iterator<Item = &'a ChildId>) -> Vec<&'a str> {
@@ -48,7 +52,11 @@ fn ids<'a>(cids: impl Iterator<Item = &'a ChildId>) -> Vec<&'a str> {
 #[tokio::test(start_paused = true)]
 async fn a_zero_timeout_fails_every_entry() {
     let (_node, hub) = slow_hub().await;
-    let started = hub.start_children([slow("a", 0), slow("b", 50)]).timeout(Duration::ZERO).await.unwrap();
+    let started = hub
+        .start_children([slow("a", 0), slow("b", 50)])
+        .timeout(Duration::ZERO)
+        .await
+        .unwrap();
     assert_eq!(started.status(), Status::Error);
     assert_eq!(started.errors(), [timed_out("a"), timed_out("b")]);
     assert_eq!((started.cids().count(), started.pids().count(), started.nodes().count()), (0, 0, 0));
@@ -57,7 +65,11 @@ async fn a_zero_timeout_fails_every_entry() {
     until("they come up all the same", || hub.children().running().len() == 2).await;
 
     hub.start_children([slow("c", 0)]).await.unwrap();
-    let stopped = hub.stop_children([id("c"), id("nobody")]).timeout(Duration::ZERO).await.unwrap();
+    let stopped = hub
+        .stop_children([id("c"), id("nobody")])
+        .timeout(Duration::ZERO)
+        .await
+        .unwrap();
     assert_eq!((stopped.status(), stopped.cids().count(), stopped.first()), (Status::Error, 0, None));
     assert!(stopped.errors().contains(&timed_out("c")), "{stopped:?}");
 }
@@ -118,7 +130,10 @@ async fn results_are_read_by_their_accessors() {
     assert_eq!(named, ["n1", "n1", "n2", "n2"]);
     assert_eq!(started.clone().format(), Ok(started.started));
 
-    let mixed = hub.start_children([ChildSpec::of::<Counter>("c", i64::MIN).unwrap()]).await.unwrap();
+    let mixed = hub
+        .start_children([ChildSpec::of::<Counter>("c", i64::MIN).unwrap()])
+        .await
+        .unwrap();
     let (errors, left) = mixed.clone().format().unwrap_err();
     assert_eq!((&errors[..], left), (mixed.errors(), vec![]));
     assert_eq!(errors.len(), 2, "each copy that did not start has a line");
@@ -133,7 +148,10 @@ async fn results_are_read_by_their_accessors() {
     assert_eq!((first, &hosts), (&id("b"), &vec![n1(), NodeId::new("n2").unwrap()]));
     assert_eq!(stopped.nodes().count(), 4);
     assert_eq!(stopped.clone().format(), Err((vec![missing], stopped.stopped)));
-    hub.start_child(ChildSpec::of::<Counter>("d", 1).unwrap()).await.unwrap().unwrap();
+    hub.start_child(ChildSpec::of::<Counter>("d", 1).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let stopped = hub.stop_children([id("d")]).await.unwrap();
     assert_eq!(stopped.clone().format(), Ok(stopped.stopped));
 }
@@ -148,7 +166,11 @@ async fn lookups_list_every_copy() {
     let network = Network::default();
     let nodes = cluster_with(&network, 3, HubConfig { redundancy, ..config() }).await;
     let first = &nodes[0].1;
-    first.start_child(ChildSpec::of::<Counter>("a", 1).unwrap()).await.unwrap().unwrap();
+    first
+        .start_child(ChildSpec::of::<Counter>("a", 1).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     let one_active = |hub: &Hub| {
         let lookup = hub.child(&id("a")).lookup();
         lookup.is_some_and(|row| {
@@ -183,7 +205,10 @@ async fn late_starters_are_rolled_back_too() {
     let (_node, hub) = slow_hub().await;
     let mut events = hub.events();
     let batch = [slow("early", 0), slow("late", 5_000), bad("bad")];
-    let start = hub.start_children(batch).on_failure(OnFailure::Rollback).timeout(Duration::from_secs(1));
+    let start = hub
+        .start_children(batch)
+        .on_failure(OnFailure::Rollback)
+        .timeout(Duration::from_secs(1));
     let undone = start.await.unwrap();
     assert!(undone.rollback);
     assert_eq!((ids(undone.cids()), undone.errors()), (vec!["early"], &[timed_out("late"), never("bad")][..]));
@@ -206,7 +231,13 @@ async fn late_starters_are_rolled_back_too() {
 async fn hubs_survive_failing_static_children() {
     let node = node(&Network::default(), "n1", &[]).await;
     let children = (0..9).map(|n| slow(&format!("c{n}"), 0)).chain([bad("bad")]);
-    let hub = node.hub(config()).child::<Slow>().static_children(children).start().await.unwrap();
+    let hub = node
+        .hub(config())
+        .child::<Slow>()
+        .static_children(children)
+        .start()
+        .await
+        .unwrap();
     let mut events = hub.events();
     until("the others run", || hub.children().running().len() == 9).await;
     let mut failed = Vec::new();
@@ -231,7 +262,11 @@ async fn start_failures_are_logged_unless_disabled() {
     assert_eq!(log::about("culprit"), [expected]);
     let silent = hub.start_children([bad("culprit")]).disable_logging(true).await.unwrap();
     assert_eq!(silent.errors(), [never("culprit")], "the result still reports the failure");
-    hub.start_children([slow("culprit", 60_000)]).disable_logging(true).timeout(Duration::ZERO).await.unwrap();
+    hub.start_children([slow("culprit", 60_000)])
+        .disable_logging(true)
+        .timeout(Duration::ZERO)
+        .await
+        .unwrap();
     assert_eq!(log::about("culprit"), [""; 0]);
     let explicit = hub.start_children([bad("other")]).disable_logging(false).await.unwrap();
     assert_eq!((explicit.errors().len(), log::about("other").len()), (1, 1));

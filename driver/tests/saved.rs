@@ -125,7 +125,9 @@ async fn hubs_on_one_disk_are_independent() {
     for round in 0..2 {
         let mut options = options("n1", &[]);
         options.store = Some(Store::new(disk.clone()));
-        let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+        let node = driver::start(options, TestRuntime::current(), Network::default())
+            .await
+            .unwrap();
         let mut hubs = Vec::new();
         for id in &ids {
             hubs.push(hub_with(&node, HubConfig::new(id.clone())).await);
@@ -265,7 +267,9 @@ async fn restored_children_start_as_recovered() {
         let mut options = options("n1", &[]);
         options.store = Some(Store::new(disk.clone()));
         options.boot = Some(driver::core::id::Boot(boot));
-        let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+        let node = driver::start(options, TestRuntime::current(), Network::default())
+            .await
+            .unwrap();
         let hub = node.hub(crate::support::config()).child::<Why>().start().await.unwrap();
         hub.ready().await.unwrap();
         assert_eq!(hub.get_or_start::<Why>("c", ()).await.unwrap().call(false).await.unwrap(), cause);
@@ -326,7 +330,9 @@ async fn large_disk() -> (Disk, usize) {
     let count = 500;
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     let large = Metadata::new().with("large", &"x".repeat(15 << 10));
-    hub.start_children(counters(0..count).map(|spec| spec.metadata(large.clone()))).await.unwrap();
+    hub.start_children(counters(0..count).map(|spec| spec.metadata(large.clone())))
+        .await
+        .unwrap();
     node.shutdown().await;
     assert_eq!(disk.kept(), count);
     (disk, count)
@@ -343,7 +349,9 @@ async fn in_a_task(test: impl Future<Output = ()> + Send + 'static) {
 async fn restoring(disk: &Disk) -> (NodeHandle, Hub, Hub) {
     let mut options = options("n1", &[]);
     options.store = Some(Store::new(disk.clone()));
-    let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), Network::default())
+        .await
+        .unwrap();
     let other = hub_with(&node, HubConfig::new(HubId::new("other").unwrap())).await;
     let hub = hub_with(&node, HubConfig { recovery_grace: Duration::ZERO, ..crate::support::config() }).await;
     (node, hub, other)

@@ -69,7 +69,9 @@ impl SavedStateStore for Disk {
 async fn node_on(name: &str, disk: &Disk) -> (NodeHandle, Hub) {
     let mut options = options(name, &[]);
     options.store = Some(Store::new(disk.clone()));
-    let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), Network::default())
+        .await
+        .unwrap();
     let hub = hub(&node).await;
     (node, hub)
 }

@@ -45,7 +45,13 @@ impl Child for Probe {
         match message {
             Do::Note | Do::Circle(0) => {}
             Do::Sleep => ctx.sleep(Duration::from_secs(1)).await,
-            Do::Circle(left) => ctx.hub().child(ctx.id()).typed::<Self>().cast(Do::Circle(left - 1)).await.unwrap(),
+            Do::Circle(left) => ctx
+                .hub()
+                .child(ctx.id())
+                .typed::<Self>()
+                .cast(Do::Circle(left - 1))
+                .await
+                .unwrap(),
             Do::End => drop(ctx.run_after(Duration::ZERO, |_, ctx| ctx.stop())),
         }
         self.0.push(path());
@@ -99,7 +105,12 @@ impl Exported {
     fn callbacks(&self) -> Vec<String> {
         let spans = self.0.lock().unwrap();
         let describe = |span: &SpanData| {
-            let value = |key| span.attributes.iter().find(|it| it.key.as_str() == key).map(|it| it.value.to_string());
+            let value = |key| {
+                span.attributes
+                    .iter()
+                    .find(|it| it.key.as_str() == key)
+                    .map(|it| it.value.to_string())
+            };
             value("kind").filter(|kind| kind == "probe")?;
             assert_eq!((value("hub").unwrap(), value("id").unwrap()), ("demo".to_owned(), "p".to_owned()));
             let ids = |span: &SpanData| (span.span_context.trace_id(), span.span_context.span_id());
@@ -145,7 +156,11 @@ async fn casts_in_a_circle_do_not_nest_without_end() {
 fn a_message_outside_any_span_has_no_trace() {
     let _subscribed = subscribe(registry());
     assert_eq!(current_trace(), None);
-    assert!(info_span!("request").in_scope(current_trace).is_some_and(|trace| trace.context().is_none()));
+    assert!(
+        info_span!("request")
+            .in_scope(current_trace)
+            .is_some_and(|trace| trace.context().is_none())
+    );
 }
 
 #[tokio::test(start_paused = true)]

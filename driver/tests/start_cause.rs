@@ -59,7 +59,13 @@ async fn check_start_causes(migration: Migration) {
     hub.start_children(specs()).await.unwrap();
     assert_eq!(causes(hub, &all).await, ["New"]);
 
-    let joined = node(&network, "n4", &["n1"]).await.hub(config).child::<Why>().start().await.unwrap();
+    let joined = node(&network, "n4", &["n1"])
+        .await
+        .hub(config)
+        .child::<Why>()
+        .start()
+        .await
+        .unwrap();
     sleep(Duration::from_secs(10)).await;
     assert_eq!(causes(hub, &local(&joined)).await, ["Moved"]);
 

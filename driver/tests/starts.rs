@@ -23,8 +23,13 @@ async fn static_children_tolerate_ids_that_run() {
     for name in ["n1", "n2", "n3"] {
         let node = node(&network, name, &["n1"]).await;
         let config = HubConfig::new(HubId::new("demo").unwrap());
-        let hub =
-            node.hub(config).child::<Counter>().static_children(counters(&["a", "b", "c"])).start().await.unwrap();
+        let hub = node
+            .hub(config)
+            .child::<Counter>()
+            .static_children(counters(&["a", "b", "c"]))
+            .start()
+            .await
+            .unwrap();
         hub.joined().await.unwrap();
         until("they run", || hub.children().running().len() == 3).await;
         nodes.push((node, hub));
@@ -71,7 +76,10 @@ async fn static_children_wait_for_the_quorum() {
     let mut hubs = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let node = node(&network, name, &["n1"]).await;
-        let hub = node.hub(config.clone()).child::<Counter>().static_children(counters(&["a", "b", "c"]));
+        let hub = node
+            .hub(config.clone())
+            .child::<Counter>()
+            .static_children(counters(&["a", "b", "c"]));
         hubs.push((hub.start().await.unwrap(), node));
     }
     let refused = hubs[0].0.start_children(counters(&["d"])).await;

@@ -30,7 +30,9 @@ impl Child for Poller {
         if database.is_down.load(Relaxed) {
             return Err(ChildError::new("the database is down"));
         }
-        database.first_starts.fetch_add(usize::from(ctx.start_cause() == StartCause::New), Relaxed);
+        database
+            .first_starts
+            .fetch_add(usize::from(ctx.start_cause() == StartCause::New), Relaxed);
         Ok(Self)
     }
 
@@ -44,7 +46,11 @@ async fn cluster(database: &Arc<Database>, restart: Restart, latency_ms: u64) ->
     for name in ["n1", "n2", "n3"] {
         let config = HubConfig { partition: "majority:3".parse().unwrap(), ..config() };
         let specs = (0..24).map(|n| ChildSpec { restart, ..ChildSpec::of::<Poller>(format!("p{n}"), ()).unwrap() });
-        let hub = node(&network, name, &["n1"]).await.hub(config).child::<Poller>().resource(database.clone());
+        let hub = node(&network, name, &["n1"])
+            .await
+            .hub(config)
+            .child::<Poller>()
+            .resource(database.clone());
         hubs.push(hub.static_children(specs).start().await.unwrap());
     }
     hubs

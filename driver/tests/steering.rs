@@ -19,7 +19,9 @@ fn name(node: &str) -> NodeId {
 }
 
 fn counters(count: usize) -> Vec<ChildSpec> {
-    (0..count).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap()).collect()
+    (0..count)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap())
+        .collect()
 }
 
 fn node_of(hub: &Hub, child: &ChildId) -> NodeId {
@@ -59,7 +61,10 @@ async fn children_are_migrated_and_explained() {
     assert_eq!(missing, Err(steering::SteerError::NotFound(id("nobody")).into()));
     let nowhere = first.operator().migrate(&id("c1"), &name("n9"), SOON).await;
     assert_eq!(nowhere, Err(steering::SteerError::NotAMember(name("n9")).into()));
-    assert_eq!(first.operator().explain(&id("nobody")).await, Err(steering::SteerError::NotFound(id("nobody")).into()));
+    assert_eq!(
+        first.operator().explain(&id("nobody")).await,
+        Err(steering::SteerError::NotFound(id("nobody")).into())
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,7 +74,11 @@ async fn dropping_a_migration_cancels_only_the_wait() {
     let first = &nodes[0].1;
     first.start_children(counters(1)).await.unwrap();
     let child = id("c0");
-    let away = if node_of(first, &child) == name("n1") { name("n2") } else { name("n1") };
+    let away = if node_of(first, &child) == name("n1") {
+        name("n2")
+    } else {
+        name("n1")
+    };
     let cut = tokio::time::timeout(Duration::ZERO, first.operator().migrate(&child, &away, SOON)).await;
     assert!(cut.is_err());
     until("it moves all the same", || first.child(&child).pid().is_some_and(|pid| pid.node == away)).await;
@@ -84,12 +93,16 @@ async fn a_node_is_cordoned_drained_and_taken_back() {
     first.start_children(counters(60)).await.unwrap();
     second.operator().cordon().await.unwrap();
     until("all nodes know of the cordon", || {
-        nodes.iter().all(|(_, hub)| hub.operator().steering().nodes[&name("n2")].cordoned)
+        nodes
+            .iter()
+            .all(|(_, hub)| hub.operator().steering().nodes[&name("n2")].cordoned)
     })
     .await;
     let kept = here(second);
     assert!(kept > 5, "{kept}");
-    let more: Vec<ChildSpec> = (60..120).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap()).collect();
+    let more: Vec<ChildSpec> = (60..120)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap())
+        .collect();
     first.start_children(more).await.unwrap();
     assert_eq!((here(second), all(first)), (kept, 120));
     second.operator().uncordon().await.unwrap();
@@ -148,9 +161,15 @@ async fn guided_children_follow_their_mapping() {
     };
     let missing = first.start_children(counters(2)).await;
     assert_eq!(refused(missing), request::StartError::MissingChildMapping(first.id().clone()));
-    let mismatch = first.start_children(counters(2)).child_mapping([(id("c0"), [name("n2")])]).await;
+    let mismatch = first
+        .start_children(counters(2))
+        .child_mapping([(id("c0"), [name("n2")])])
+        .await;
     assert_eq!(refused(mismatch), request::StartError::ChildMappingMismatch(id("c1")));
-    let copies = first.start_children(counters(1)).child_mapping([(id("c0"), [name("n1"), name("n2")])]).await;
+    let copies = first
+        .start_children(counters(1))
+        .child_mapping([(id("c0"), [name("n1"), name("n2")])])
+        .await;
     let expected = request::StartError::ChildReplicationMismatch { id: id("c0"), nodes: 2, copies: 1 };
     assert_eq!(refused(copies), expected);
     assert_eq!(all(first), 0);
@@ -163,7 +182,11 @@ async fn guided_children_follow_their_mapping() {
     assert_eq!(why.rule, Rule::Mapping(vec![name("n2")]));
 
     let ring = cluster(&Network::default(), 1).await;
-    let unwanted = ring[0].1.start_children(counters(1)).child_mapping([(id("c0"), [name("n1")])]).await;
+    let unwanted = ring[0]
+        .1
+        .start_children(counters(1))
+        .child_mapping([(id("c0"), [name("n1")])])
+        .await;
     assert!(matches!(refused(unwanted), request::StartError::InvalidChildMapping(_)));
 }
 

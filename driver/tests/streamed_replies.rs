@@ -85,7 +85,10 @@ async fn read(mut rows: ReplyStream<(u64, String)>) -> (u64, Option<StreamError>
 #[tokio::test(start_paused = true)]
 async fn all_items_arrive_in_order_on_any_node() {
     let (_nodes, tables) = two(&Network::slow(Duration::from_millis(5))).await;
-    for (table, (rows, size)) in tables.iter().flat_map(|it| [(0, 1), (1_000, 1), (5, 200_000)].map(|ask| (it, ask))) {
+    for (table, (rows, size)) in tables
+        .iter()
+        .flat_map(|it| [(0, 1), (1_000, 1), (5, 200_000)].map(|ask| (it, ask)))
+    {
         assert_eq!(read(table.stream(Export(rows, size)).await.unwrap()).await, (rows, None));
     }
     let (rows, error) = read(tables[1].stream(Export(1, 300_000)).await.unwrap()).await;
@@ -127,7 +130,14 @@ async fn an_incomplete_stream_ends_with_an_error() {
     nodes[1].1.stop_children([tables[1].id().clone()]).await.unwrap();
     assert_eq!(read(rows).await.1, Some(StreamError::Gone));
 
-    let rows = nodes[1].1.get_or_start::<Table>("t", ()).await.unwrap().stream(Export(u64::MAX, 1)).await.unwrap();
+    let rows = nodes[1]
+        .1
+        .get_or_start::<Table>("t", ())
+        .await
+        .unwrap()
+        .stream(Export(u64::MAX, 1))
+        .await
+        .unwrap();
     nodes[0].0.shutdown().await;
     assert_eq!(read(rows).await.1, Some(StreamError::Timeout));
 }

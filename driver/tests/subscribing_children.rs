@@ -72,7 +72,13 @@ async fn listening(config: HubConfig, quirk: Option<Quirk>, listener: Listener) 
     let mut nodes = Nodes::new();
     for (name, join) in [("n1", &[][..]), ("n2", &["n1"]), ("n3", &["n1"])] {
         let node = node(&network, name, join).await;
-        let hub = node.hub(config.clone()).child::<Ticker>().child::<Listener>().start().await.unwrap();
+        let hub = node
+            .hub(config.clone())
+            .child::<Ticker>()
+            .child::<Listener>()
+            .start()
+            .await
+            .unwrap();
         nodes.push((node, hub));
     }
     until("all have joined", || nodes.iter().all(|(_, hub)| hub.members().len() == 3)).await;

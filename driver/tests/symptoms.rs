@@ -12,7 +12,12 @@ use crate::support::{Network, cluster_of, config, id, until};
 
 pub(crate) fn checks(hub: &Hub) -> Vec<String> {
     let layer = Layer::of(hub);
-    layer.vitals().symptoms(layer.now()).into_iter().map(|symptom| symptom.check).collect()
+    layer
+        .vitals()
+        .symptoms(layer.now())
+        .into_iter()
+        .map(|symptom| symptom.check)
+        .collect()
 }
 
 /// Sleeps for the seconds in each message. Without a number, the child stops itself, and hangs in `stop`.
@@ -42,7 +47,9 @@ impl Child for Sleeper {
 
 async fn hub_with_sleepers(count: usize) -> Hub {
     let (_, hub) = cluster_of::<Sleeper>(&Network::default(), 1, config()).await.remove(0);
-    hub.start_children((0..count).map(|n| ChildSpec::of::<Sleeper>(format!("s{n}"), ()).unwrap())).await.unwrap();
+    hub.start_children((0..count).map(|n| ChildSpec::of::<Sleeper>(format!("s{n}"), ()).unwrap()))
+        .await
+        .unwrap();
     hub
 }
 
@@ -73,7 +80,13 @@ async fn a_child_that_hangs_while_it_stops_itself_is_found() {
 #[tokio::test(start_paused = true)]
 async fn a_skipped_alter_handler_is_reported() {
     let hub = hub_with_sleepers(1).await;
-    hub.hooks().register(HookKind::ChildDataAlter, [HookHandler::alter("slow", |_, _| pending())]).await.unwrap();
-    hub.start_child(ChildSpec::of::<Sleeper>("late", ()).unwrap()).await.unwrap().unwrap();
+    hub.hooks()
+        .register(HookKind::ChildDataAlter, [HookHandler::alter("slow", |_, _| pending())])
+        .await
+        .unwrap();
+    hub.start_child(ChildSpec::of::<Sleeper>("late", ()).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     until("the node reports the handler", || checks(&hub) == ["handler_skipped"]).await;
 }

@@ -14,8 +14,14 @@ const DELAY: Duration = Duration::from_secs(20);
 
 async fn member(network: &Network, name: &str, config: &HubConfig) -> (NodeHandle, Hub) {
     let options = options(name, &["n1", "n2"]);
-    let node = driver::start(options, crate::support::TestRuntime::current(), network.clone()).await.unwrap();
-    let builder = node.hub(config.clone()).child::<Counter>().child::<Slow>().takeover_delay::<Counter>(DELAY);
+    let node = driver::start(options, crate::support::TestRuntime::current(), network.clone())
+        .await
+        .unwrap();
+    let builder = node
+        .hub(config.clone())
+        .child::<Counter>()
+        .child::<Slow>()
+        .takeover_delay::<Counter>(DELAY);
     let hub = builder.start().await.unwrap();
     (node, hub)
 }
@@ -59,7 +65,10 @@ impl Cluster {
     }
 
     fn running(&self) -> usize {
-        self.children_of_n3.iter().filter(|id| self.hub().child(id).pid().is_some()).count()
+        self.children_of_n3
+            .iter()
+            .filter(|id| self.hub().child(id).pid().is_some())
+            .count()
     }
 
     fn started_on_survivors(&self) -> u64 {
@@ -97,7 +106,9 @@ async fn children_wait_for_their_lost_node() {
 async fn only_delayed_kinds_wait_for_takeover() {
     let cluster = Cluster::new(&[]).await;
     let hub = cluster.hub();
-    hub.start_children((0..30).map(|n| ChildSpec::of::<Slow>(format!("s{n}"), Some(0)).unwrap())).await.unwrap();
+    hub.start_children((0..30).map(|n| ChildSpec::of::<Slow>(format!("s{n}"), Some(0)).unwrap()))
+        .await
+        .unwrap();
     let lost = cluster.lose_n3().await;
     sleep_until(lost + DELAY - Duration::from_secs(2)).await;
     assert!((0..30).all(|n| hub.child(&id(&format!("s{n}"))).pid().is_some()));
@@ -116,7 +127,12 @@ async fn takeover_delays_survive_losses_and_stops() {
     let cluster = Cluster::new(&[]).await;
     let lost = cluster.lose_n3().await;
     sleep(Duration::from_secs(6)).await;
-    cluster.hub().stop_child(cluster.children_of_n3[0].clone()).await.unwrap().unwrap();
+    cluster
+        .hub()
+        .stop_child(cluster.children_of_n3[0].clone())
+        .await
+        .unwrap()
+        .unwrap();
     cluster.nodes[1].0.shutdown().await;
     sleep_until(lost + DELAY - Duration::from_secs(1)).await;
     assert_eq!(cluster.running(), 0);

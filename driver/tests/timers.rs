@@ -73,9 +73,16 @@ async fn moved(migration: Migration, start: Duration, moves: usize) -> (Vec<Node
     let deadline = Instant::now() + start + SPAN;
     let lot = hubs[0].get_or_start::<Lot>("vase", start).await.unwrap();
     until("the lot runs", || lot.pid().is_some()).await;
-    let first = hubs.iter().position(|hub| hub.member().node == lot.pid().unwrap().node).unwrap();
+    let first = hubs
+        .iter()
+        .position(|hub| hub.member().node == lot.pid().unwrap().node)
+        .unwrap();
     for to in hubs.iter().cycle().skip(first + 1).take(moves) {
-        hubs[0].operator().migrate(lot.id(), &to.member().node, SECOND * 20).await.unwrap();
+        hubs[0]
+            .operator()
+            .migrate(lot.id(), &to.member().node, SECOND * 20)
+            .await
+            .unwrap();
     }
     (nodes, lot, deadline)
 }

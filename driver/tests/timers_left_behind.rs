@@ -48,7 +48,13 @@ fn only_a_one_shot_timer_that_was_set_later_gets_a_warning() {
     log::listen();
     let mut tally = TestChild::<Tally>::start("t", ());
     for (is_one_shot, warnings) in [(false, 0), (false, 0), (true, 1), (true, 0)] {
-        tally.with(move |_, ctx| if is_one_shot { ctx.send_after(HOUR, ()) } else { ctx.interval(HOUR, || ()) });
+        tally.with(move |_, ctx| {
+            if is_one_shot {
+                ctx.send_after(HOUR, ())
+            } else {
+                ctx.interval(HOUR, || ())
+            }
+        });
         tally.advance(Duration::from_secs(2));
         tally.hand_over().unwrap();
         assert_eq!(log::about("a move has dropped a timer").len(), warnings);

@@ -31,7 +31,11 @@ enum Act {
 }
 
 fn fate(number: usize) -> EndReason {
-    if number.is_multiple_of(7) { EndReason::Failed(number.to_string().into()) } else { EndReason::Finished }
+    if number.is_multiple_of(7) {
+        EndReason::Failed(number.to_string().into())
+    } else {
+        EndReason::Finished
+    }
 }
 
 impl Child for Actor {
@@ -56,9 +60,10 @@ impl Child for Actor {
                 Act::WatchCounter(address) => ctx.watch(&address.open(&hub).unwrap()),
                 Act::Unwatch(name) => ctx.unwatch(&actor(&hub, &name)),
                 Act::Monitor(name) => _ = ctx.monitor(&actor(&hub, &name), |this, end, _| this.0.push(end.unwrap())),
-                Act::Enter(room) => {
-                    actor(&hub, &room).cast(vec![Act::Watch(me.clone()), Act::Monitor(me.clone())]).await.unwrap()
-                }
+                Act::Enter(room) => actor(&hub, &room)
+                    .cast(vec![Act::Watch(me.clone()), Act::Monitor(me.clone())])
+                    .await
+                    .unwrap(),
                 Act::Sleep(ms) => ctx.sleep(Duration::from_millis(ms)).await,
                 Act::End(number) if fate(number) == EndReason::Finished => ctx.stop(),
                 Act::End(number) => ctx.fail(ChildError::new(number.to_string())),
@@ -103,8 +108,15 @@ async fn learned(hub: &Hub, name: &str) -> Vec<EndReason> {
 
 /// Moves a child to another node, and waits for longer than any report takes.
 async fn shift(hub: &Hub, name: &str) {
-    let to = if actor(hub, name).pid().unwrap().node.as_str() == "n2" { "n3" } else { "n2" };
-    hub.operator().migrate(&id(name), &to.parse().unwrap(), SECOND * 60).await.unwrap();
+    let to = if actor(hub, name).pid().unwrap().node.as_str() == "n2" {
+        "n3"
+    } else {
+        "n2"
+    };
+    hub.operator()
+        .migrate(&id(name), &to.parse().unwrap(), SECOND * 60)
+        .await
+        .unwrap();
     sleep(SECOND * 3).await;
 }
 
@@ -113,7 +125,9 @@ async fn a_watch_from_start_passes_over_moves_and_reports_once() {
     for swap in [Migration::hot_swap(), Migration::cold_swap()] {
         let nodes = three(swap).await;
         let hub = &nodes[0].1;
-        hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])]).await.unwrap();
+        hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])])
+            .await
+            .unwrap();
         let mut watch = hub.watch(&id("t")).await.unwrap();
         for name in ["t", "w", "t", "w"] {
             shift(hub, name).await;
@@ -174,7 +188,9 @@ async fn guests_that_enter_during_their_start_count_as_running() {
     let names = (0..30).map(|n| format!("guest{n}"));
     hub.start_children([spec("room", [])]).await.unwrap();
     sleep(SECOND).await;
-    hub.start_children(names.clone().map(|it| spec(it, [Act::Enter("room".into()), Act::Sleep(3_000)]))).await.unwrap();
+    hub.start_children(names.clone().map(|it| spec(it, [Act::Enter("room".into()), Act::Sleep(3_000)])))
+        .await
+        .unwrap();
     sleep(SECOND * 3).await;
     assert_eq!(learned(hub, "room").await, []);
     hub.stop_children(names.map(|it| id(&it))).await.unwrap();
@@ -187,7 +203,9 @@ async fn unwatch_drops_a_waiting_report_for_good() {
     let nodes = three(Migration::hot_swap()).await;
     let hub = &nodes[0].1;
     let acts = [Act::Watch("t".into()), Act::Watch("t".into()), Act::Sleep(500), Act::Unwatch("t".into())];
-    hub.start_children([spec("w", acts), spec("t", [Act::EndSoon(1)])]).await.unwrap();
+    hub.start_children([spec("w", acts), spec("t", [Act::EndSoon(1)])])
+        .await
+        .unwrap();
     shift(hub, "w").await;
     assert_eq!(learned(hub, "w").await, []);
 }
@@ -199,7 +217,9 @@ async fn a_reused_name_does_not_inherit_the_last_end() {
     let hub = &nodes[0].1;
     hub.start_children([spec("t", [Act::EndSoon(7)])]).await.unwrap();
     sleep(SECOND).await;
-    hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])]).await.unwrap();
+    hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])])
+        .await
+        .unwrap();
     shift(hub, "w").await;
     actor(hub, "t").call(vec![Act::End(1)]).await.unwrap();
     sleep(SECOND).await;

@@ -89,7 +89,10 @@ async fn front(address: String) -> Result<(), Box<dyn Error>> {
     let hub = node.hub(HubConfig::new("shop".parse()?)).start().await?;
     hub.ready().await?;
     let checkout = hub.child_ref::<Checkout>("till")?;
-    let sold = checkout.call("tea".to_owned()).instrument(tracing::info_span!("request")).await??;
+    let sold = checkout
+        .call("tea".to_owned())
+        .instrument(tracing::info_span!("request"))
+        .await??;
     println!("sold so far: {sold}");
     node.shutdown().await;
     Ok(())
@@ -98,7 +101,9 @@ async fn front(address: String) -> Result<(), Box<dyn Error>> {
 async fn back() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
     let node = Node::builder("back").labels(["back"]).start().await?;
-    let hub = node.hub(HubConfig::new("shop".parse()?)).state_store(Sqlite::open(dir.path().join("shop.db")));
+    let hub = node
+        .hub(HubConfig::new("shop".parse()?))
+        .state_store(Sqlite::open(dir.path().join("shop.db")));
     let hub = hub.child::<Checkout>().durable::<Sales>().start().await?;
     let till = ChildSpec::of::<Checkout>("till", ())?.requires(["back"]);
     hub.start_child(till).await?.map_err(|failure| failure.reason.to_string())?;

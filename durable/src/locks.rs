@@ -58,7 +58,10 @@ pub(crate) struct Guard<'a, T> {
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> Guard<'_, T> {
     // Ignoring a poisoned lock is safe, because no user code runs under these locks.
     let guard = mutex.lock().unwrap_or_else(PoisonError::into_inner);
-    Guard { guard, _held: Stopwatch::start(type_name::<T>(), std::ptr::from_ref(mutex).addr()) }
+    Guard {
+        guard,
+        _held: Stopwatch::start(type_name::<T>(), std::ptr::from_ref(mutex).addr()),
+    }
 }
 
 impl<T> Deref for Guard<'_, T> {

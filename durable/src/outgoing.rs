@@ -26,7 +26,13 @@ impl Outgoing {
         };
         let json = serde_json::to_value(message).map_err(unfit)?;
         let _: D::Message = serde::Deserialize::deserialize(&json).map_err(unfit)?;
-        Ok(Self { hub: hub.to_owned(), kind: D::KIND, id: id.to_owned(), key: None, json: json.to_string() })
+        Ok(Self {
+            hub: hub.to_owned(),
+            kind: D::KIND,
+            id: id.to_owned(),
+            key: None,
+            json: json.to_string(),
+        })
     }
 
     /// Gives the message a key, like that of [`DurableRef::call_once`](crate::DurableRef::call_once). An application that
@@ -61,7 +67,10 @@ impl Outgoing {
 
         let values = self.parameters();
         let typed = values.each_ref().map(|value| (value as &(dyn ToSql + Sync), Type::TEXT));
-        transaction.query_typed("SELECT process_hub_send($1, $2, $3, $4, $5)", &typed).await.map(drop)
+        transaction
+            .query_typed("SELECT process_hub_send($1, $2, $3, $4, $5)", &typed)
+            .await
+            .map(drop)
     }
 
     /// Sends the message in a transaction of `rusqlite`.
@@ -71,6 +80,8 @@ impl Outgoing {
     #[cfg(feature = "sqlite")]
     pub fn send_sqlite(&self, transaction: &rusqlite::Connection) -> Result<(), rusqlite::Error> {
         let values = rusqlite::params_from_iter(self.parameters());
-        transaction.execute("INSERT INTO process_hub_send VALUES (?, ?, ?, ?, ?)", values).map(drop)
+        transaction
+            .execute("INSERT INTO process_hub_send VALUES (?, ?, ?, ?, ?)", values)
+            .map(drop)
     }
 }

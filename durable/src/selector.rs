@@ -25,7 +25,9 @@ impl Selector<'_> {
             Self::Prefix(text) => ("prefix", text),
             Self::Id(text) => ("id", text),
         };
-        ChildId::new(text).map(Some).map_err(|error| format!("the {sort} is invalid, because {error}"))
+        ChildId::new(text)
+            .map(Some)
+            .map_err(|error| format!("the {sort} is invalid, because {error}"))
     }
 
     /// The likely slip behind a selector that matches no child. Real ids may have these characters too.

@@ -130,19 +130,25 @@ impl<D: Durable> TestChild<D> {
     #[must_use]
     pub fn asked<R: Durable>(&self) -> Vec<(String, R::Message)> {
         let asks = self.pending(R::KIND, true);
-        asks.filter_map(|(_, ask)| Some((ask.asked()?.to_string(), decode(&ask.request)))).collect()
+        asks.filter_map(|(_, ask)| Some((ask.asked()?.to_string(), decode(&ask.request))))
+            .collect()
     }
 
     /// The activities of the type `A` that have no result, with their keys, the oldest first.
     #[must_use]
     pub fn running<A: Activity>(&self) -> Vec<(String, A)> {
-        self.pending(A::NAME, false).filter_map(|(_, it)| Some((it.key()?.to_string(), decode(&it.request)))).collect()
+        self.pending(A::NAME, false)
+            .filter_map(|(_, it)| Some((it.key()?.to_string(), decode(&it.request))))
+            .collect()
     }
 
     /// Whether the child has cancelled the running activity with this key.
     #[must_use]
     pub fn is_cancelled(&self, key: &str) -> bool {
-        self.record.pending.values().any(|pending| pending.is_cancelled && pending.key().is_some_and(|it| it == key))
+        self.record
+            .pending
+            .values()
+            .any(|pending| pending.is_cancelled && pending.key().is_some_and(|it| it == key))
     }
 
     /// How long it is until the alarm of this name fires, if it is set.
@@ -167,7 +173,12 @@ impl<D: Durable> TestChild<D> {
     /// [`Durable::undelivered`].
     #[track_caller]
     pub fn park<R: Durable>(&mut self, may_have_taken_effect: bool) {
-        let oldest = self.record.outbox.messages.extract_if(.., |_, sent| sent.to.kind == R::KIND).next();
+        let oldest = self
+            .record
+            .outbox
+            .messages
+            .extract_if(.., |_, sent| sent.to.kind == R::KIND)
+            .next();
         let (number, sent) = or_panic(oldest.ok_or_else(|| format!("{self:?} has no message to `{}`", R::KIND)));
         let message = SentMessage { may_have_taken_effect, ..SentMessage::new(number, &sent, true) };
         self.turn(Work::Report(Box::new(message)));
@@ -179,7 +190,11 @@ impl<D: Durable> TestChild<D> {
     pub fn advance(&mut self, span: Duration) {
         let end_ms = self.wall_ms().saturating_add(millis(span));
         for _ in 0..MOST_TIMERS {
-            let alarms = self.record.alarms.iter().map(|(name, alarm)| (alarm.at_ms, Timer::Alarm(name.clone())));
+            let alarms = self
+                .record
+                .alarms
+                .iter()
+                .map(|(name, alarm)| (alarm.at_ms, Timer::Alarm(name.clone())));
             let asks = self.record.pending.iter().filter(|(_, pending)| pending.asked().is_some());
             let timers = alarms.chain(asks.map(|(id, ask)| (ask.until_ms, Timer::Ask(*id))));
             let (at_ms, timer) = timers.fold((end_ms, Timer::End), Ord::min);
@@ -202,7 +217,10 @@ impl<D: Durable> TestChild<D> {
     }
 
     fn pending(&self, name: &str, is_ask: bool) -> impl Iterator<Item = (&RequestId, &Pending)> {
-        self.record.pending.iter().filter(move |(_, it)| it.name == name && it.asked().is_some() == is_ask)
+        self.record
+            .pending
+            .iter()
+            .filter(move |(_, it)| it.name == name && it.asked().is_some() == is_ask)
     }
 
     #[track_caller]
@@ -273,7 +291,10 @@ enum Timer {
 impl<D> fmt::Debug for TestChild<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pending: Vec<_> = self.record.pending.values().map(|pending| &pending.name).collect();
-        f.debug_struct("TestChild").field("id", &self.address.id).field("pending", &pending).finish_non_exhaustive()
+        f.debug_struct("TestChild")
+            .field("id", &self.address.id)
+            .field("pending", &pending)
+            .finish_non_exhaustive()
     }
 }
 

@@ -40,7 +40,18 @@ pub struct Turn<D> {
 impl<D: Durable> Turn<D> {
     pub(crate) fn begin(id: ChildId, env: Env, sender: Option<Receiver>, published: u64, rows: Rows) -> Self {
         let (principal, orders, failure, is_err_final) = Default::default();
-        Self { id, env, sender, principal, published, orders, rows, failure, is_err_final, kind: PhantomData }
+        Self {
+            id,
+            env,
+            sender,
+            principal,
+            published,
+            orders,
+            rows,
+            failure,
+            is_err_final,
+            kind: PhantomData,
+        }
     }
 
     /// The child's id.
@@ -201,7 +212,8 @@ impl<D: Durable> Turn<D> {
         self.env.require_kind(R::KIND)?;
         let id = ChildId::new(id).map_err(invalid)?;
         let message = encode_request::<R, _>(message).map_err(invalid)?;
-        self.orders.push(Order::Send { kind: R::KIND.into(), id: id.clone(), message: message.clone() });
+        self.orders
+            .push(Order::Send { kind: R::KIND.into(), id: id.clone(), message: message.clone() });
         Ok((id, message))
     }
 

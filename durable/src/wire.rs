@@ -65,13 +65,29 @@ pub(crate) struct Post {
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
         let (wait_ms, spare_ms, is_strict, is_brief, origin, principal, must_exist, batch, post) = Default::default();
-        Self { id, op, wait_ms, spare_ms, is_strict, is_brief, origin, principal, must_exist, batch, post }
+        Self {
+            id,
+            op,
+            wait_ms,
+            spare_ms,
+            is_strict,
+            is_brief,
+            origin,
+            principal,
+            must_exist,
+            batch,
+            post,
+        }
     }
 
     /// The memory that the request takes while it waits, in bytes.
     pub(crate) fn size(&self) -> usize {
         const OVERHEAD: usize = 256;
-        let more = self.batch.iter().flat_map(|batch| &batch.more).map(|(_, message)| ENTRY + message.len());
+        let more = self
+            .batch
+            .iter()
+            .flat_map(|batch| &batch.more)
+            .map(|(_, message)| ENTRY + message.len());
         match &self.op {
             Op::Call { message: bytes, .. } | Op::Query { query: bytes, .. } => {
                 OVERHEAD + bytes.len() + more.sum::<usize>() + self.principal.as_ref().map_or(0, SmolStr::len)
@@ -135,7 +151,13 @@ pub(crate) struct Attempted {
 impl Attempted {
     /// A result of no request. It only wakes the child, which then asks its own host for permits.
     pub(crate) fn referral() -> Self {
-        Self { request: 0, attempt: 0, result: Ok(Bytes::new()), skips_pause: false, is_interrupted: false }
+        Self {
+            request: 0,
+            attempt: 0,
+            result: Ok(Bytes::new()),
+            skips_pause: false,
+            is_interrupted: false,
+        }
     }
 
     /// The result of an attempt that may be stored, but never begins: an interruption without any effect.

@@ -83,11 +83,17 @@ impl StateStore for Rowless {
 /// A hub with a book that takes several records of an export.
 async fn library(dir: &TempDir) -> (NodeHandle, Hub, DurableRef<Book>) {
     let node = node("n1", None).await;
-    let hub = shop(&node, file(dir)).durable::<Book>().durable::<Cart>().start().await.unwrap();
+    let hub = shop(&node, file(dir))
+        .durable::<Book>()
+        .durable::<Cart>()
+        .start()
+        .await
+        .unwrap();
     let book = hub.durable_ref("b").unwrap().with_timeout(Duration::from_secs(120));
     let large = (0..6).map(|_| Change::Write(4, 200_000));
-    for change in
-        [Change::Write(900, 1), Change::Write(900, 2), Change::Trim(3), Change::Mark(7)].into_iter().chain(large)
+    for change in [Change::Write(900, 1), Change::Write(900, 2), Change::Trim(3), Change::Mark(7)]
+        .into_iter()
+        .chain(large)
     {
         book.call(change).await.unwrap();
     }
@@ -110,7 +116,10 @@ async fn export(archive: &Archive, kind: &str) -> (Vec<(ChildId, Bytes)>, u64) {
 /// Moves the children of a paused hub to the store in `dir`.
 pub(crate) async fn move_to(dir: &TempDir, hub: &Hub, pause: &Pause) {
     let source = hub.durables().archive().unwrap().with_events();
-    let target = Archive::open(file(dir), &pause.origin, &pause.kinds).await.unwrap().with_events();
+    let target = Archive::open(file(dir), &pause.origin, &pause.kinds)
+        .await
+        .unwrap()
+        .with_events();
     hub.durables().hold_maintenance(pause.token, Maintenance::Moved).await.unwrap();
     for kind in &pause.kinds {
         target.import(kind, &export(&source, kind).await.0, true).await.unwrap();
@@ -120,7 +129,9 @@ pub(crate) async fn move_to(dir: &TempDir, hub: &Hub, pause: &Pause) {
 
 fn stored_rows(dir: &TempDir) -> i64 {
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-    database.query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get(0)).unwrap()
+    database
+        .query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get(0))
+        .unwrap()
 }
 
 #[tokio::test]
@@ -163,9 +174,16 @@ async fn children_of_all_sizes_keep_their_rows_in_shared_reads() {
     let dir = tempdir().unwrap();
     let other = tempdir().unwrap();
     let (_node, hub, _) = library(&dir).await;
-    for (at, (lines, bytes)) in [(0, 0), (1, 1), (256, 1), (700, 1), (3, 40_000), (2, 1)].into_iter().enumerate() {
+    for (at, (lines, bytes)) in [(0, 0), (1, 1), (256, 1), (700, 1), (3, 40_000), (2, 1)]
+        .into_iter()
+        .enumerate()
+    {
         for id in [format!("a{at}"), format!("c{at}")] {
-            hub.durable_ref::<Book>(&id).unwrap().call(Change::Write(lines, bytes)).await.unwrap();
+            hub.durable_ref::<Book>(&id)
+                .unwrap()
+                .call(Change::Write(lines, bytes))
+                .await
+                .unwrap();
         }
     }
     move_to(&other, &hub, &hub.durables().begin_maintenance(Maintenance::Moved).await.unwrap()).await;
@@ -199,8 +217,9 @@ async fn keys_fold_into_one_record_and_other_rows_are_refused_by_name() {
     assert_error(lenient.import("$hub", &books, true).await, ErrorKind::UnknownKind, "no durable kind");
 
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-    let head: Vec<u8> =
-        database.query_row("SELECT body FROM process_hub_children WHERE id = 'c'", [], |row| row.get(0)).unwrap();
+    let head: Vec<u8> = database
+        .query_row("SELECT body FROM process_hub_children WHERE id = 'c'", [], |row| row.get(0))
+        .unwrap();
     let bare = [("c".parse().unwrap(), head.into())];
     assert_error(hub.durables().import("cart", &bare, true).await, ErrorKind::Invalid, "lacks its rows");
 }
@@ -214,7 +233,12 @@ async fn maintenance_stops_calls_and_only_a_restore_erases() {
     let archive = durables.archive().unwrap();
     let first = durables.begin_maintenance(Maintenance::Backup).await.unwrap();
     assert_eq!(first.kinds, ["book", "cart"]);
-    let error = book.clone().with_timeout(Duration::from_secs(1)).call(Change::Mark(8)).await.unwrap_err();
+    let error = book
+        .clone()
+        .with_timeout(Duration::from_secs(1))
+        .call(Change::Mark(8))
+        .await
+        .unwrap_err();
     assert_eq!((error.kind(), error.may_have_taken_effect()), (ErrorKind::Maintenance, false));
     assert_error(archive.erase("book", &ids).await, ErrorKind::Invalid, "only a restore");
 
@@ -290,7 +314,10 @@ async fn a_node_with_other_kinds_and_another_store_takes_no_snapshot() {
     let stray = shop(&n2, file(&other)).durable::<Book>().start().await.unwrap();
     let archive = stray.durables().archive().unwrap();
     until("the snapshot is refused", async || {
-        archive.snapshot().await.is_err_and(|error| error.to_string().contains("kind `cart` belong to another store"))
+        archive
+            .snapshot()
+            .await
+            .is_err_and(|error| error.to_string().contains("kind `cart` belong to another store"))
     })
     .await;
 }
@@ -303,7 +330,10 @@ async fn a_member_without_store_labels_prevents_a_purge() {
     let _storeless = n2.hub(HubConfig::new(HubId::new("shop").unwrap())).start().await.unwrap();
     let archive = hub.durables().archive().unwrap();
     until("the purge is refused", async || {
-        archive.purge("book", None).await.is_err_and(|error| error.to_string().contains("node n2 hosts no durable"))
+        archive
+            .purge("book", None)
+            .await
+            .is_err_and(|error| error.to_string().contains("node n2 hosts no durable"))
     })
     .await;
 }
@@ -320,7 +350,10 @@ async fn a_copy_without_a_seal_does_not_silence_its_original() {
     };
     has_sent("p", 1).await;
     let record = durables.export("cart", None).await.unwrap().records.pop().unwrap().1;
-    durables.import("cart", &[("copy".parse().unwrap(), record)], false).await.unwrap();
+    durables
+        .import("cart", &[("copy".parse().unwrap(), record)], false)
+        .await
+        .unwrap();
     has_sent("copy", 2).await;
     has_sent("p", 3).await;
 }

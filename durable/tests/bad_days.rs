@@ -24,14 +24,26 @@ fn sql(dir: &TempDir, statements: &str) -> Connection {
 #[tokio::test]
 async fn unfit_stores_fail_the_start() {
     let dir = tempdir().unwrap();
-    assert!(refusal(Sqlite::open(dir.path().join("missing/store.db"))).await.contains("cannot be used"));
+    assert!(
+        refusal(Sqlite::open(dir.path().join("missing/store.db")))
+            .await
+            .contains("cannot be used")
+    );
     std::fs::write(dir.path().join("text"), "no database ".repeat(99)).unwrap();
-    assert!(refusal(Sqlite::open(dir.path().join("text"))).await.contains("is not one of ProcessHub"));
+    assert!(
+        refusal(Sqlite::open(dir.path().join("text")))
+            .await
+            .contains("is not one of ProcessHub")
+    );
     start(file(&dir)).await.0.shutdown().await;
     sql(&dir, "UPDATE process_hub_store SET cluster = 'staging'");
     assert!(refusal(file(&dir)).await.contains("belongs to another cluster"));
     sql(&dir, "UPDATE process_hub_store SET format = 2");
-    assert!(refusal(file(&dir)).await.contains("it has format 2, and this release reads 1): upgrade this node"));
+    assert!(
+        refusal(file(&dir))
+            .await
+            .contains("it has format 2, and this release reads 1): upgrade this node")
+    );
 }
 
 #[tokio::test]
@@ -40,7 +52,14 @@ async fn unfit_settings_fail_the_start() {
     let plain = node("n1", None).await;
     let mut config = HubConfig::new(HubId::new("shop").unwrap());
     assert!(
-        plain.hub(config.clone()).durable::<Cart>().start().await.unwrap_err().to_string().contains("need a store")
+        plain
+            .hub(config.clone())
+            .durable::<Cart>()
+            .start()
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("need a store")
     );
     config.set("redundancy", "replication:2").unwrap();
     let replicated = plain.hub(config).state_store(file(&dir)).durable::<Cart>().start().await;
@@ -51,11 +70,20 @@ async fn unfit_settings_fail_the_start() {
         "knows none",
     );
 
-    let open =
-        Node::builder("n1").listen("0.0.0.0:0").advertise("127.0.0.1:1").cookie("a".repeat(32)).accept_plaintext();
+    let open = Node::builder("n1")
+        .listen("0.0.0.0:0")
+        .advertise("127.0.0.1:1")
+        .cookie("a".repeat(32))
+        .accept_plaintext();
     let open = open.start().await.unwrap();
     assert!(
-        shop(&open, file(&dir)).durable::<Cart>().start().await.unwrap_err().to_string().contains("serves one machine")
+        shop(&open, file(&dir))
+            .durable::<Cart>()
+            .start()
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("serves one machine")
     );
     shop(&open, file(&dir).one_machine()).durable::<Cart>().start().await.unwrap();
 }
@@ -121,7 +149,11 @@ async fn a_call_outlasts_a_short_outage() {
     let (_node, hub) = start(file(&dir)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     let lock = sql(&dir, "BEGIN IMMEDIATE");
-    let error = cart(&hub, "c").with_timeout(Duration::from_millis(300)).ask_once("k", add("jam")).await.unwrap_err();
+    let error = cart(&hub, "c")
+        .with_timeout(Duration::from_millis(300))
+        .ask_once("k", add("jam"))
+        .await
+        .unwrap_err();
     assert!(error.may_have_taken_effect(), "{error}");
     assert_eq!(hub.readiness(), Ok(()));
     drop(lock);
@@ -136,7 +168,9 @@ async fn a_node_with_another_store_is_not_ready_until_the_hub_adopts_it() {
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     let second = node("n2", Some(&first)).await;
     let hub = shop(&second, file(&new)).durable::<Cart>().start().await.unwrap();
-    let readiness = hub.readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::OtherStore))).await;
+    let readiness = hub
+        .readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::OtherStore)))
+        .await;
     assert_eq!(readiness, Err(NotReady::OtherStore));
     assert_error(cart(&hub, "c").read(Items).await, ErrorKind::OtherStore, "give it the store of the others");
     assert_error(hub.durables().list("cart", None, 9).await, ErrorKind::OtherStore, "adopt-store");

@@ -96,7 +96,12 @@ fn a_test_child_has_a_principal_once_the_test_sets_one() {
 async fn a_missing_child_is_neither_created_nor_revived() {
     // Under protocol 5 the caller checks too.
     for protocol in [5, 6] {
-        let node = Node::builder("n1").listen("127.0.0.1:0").max_protocol(protocol).start().await.unwrap();
+        let node = Node::builder("n1")
+            .listen("127.0.0.1:0")
+            .max_protocol(protocol)
+            .start()
+            .await
+            .unwrap();
         let hub = open(&node, Memory::default()).await;
         let existing = book(&hub, "b").existing();
         assert_error(existing.call_once("key", Visit::Sign).await, ErrorKind::NotFound, "does not exist");

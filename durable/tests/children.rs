@@ -31,7 +31,13 @@ async fn a_file_of_format_1_opens() {
     let mut config = HubConfig::new(HubId::new("demo").unwrap());
     config.first_start = true;
     let node = node("n1", None).await;
-    let hub = node.hub(config).state_store(file(&dir)).durable::<Tally>().start().await.unwrap();
+    let hub = node
+        .hub(config)
+        .state_store(file(&dir))
+        .durable::<Tally>()
+        .start()
+        .await
+        .unwrap();
     assert_eq!(hub.durable_ref::<Tally>("a").unwrap().call(1).await, Ok(4));
     assert_eq!(hub.durables().info("tally", "b").await.unwrap().unwrap().alarms[0].name, "later-1");
 }
@@ -91,7 +97,10 @@ async fn a_node_gets_at_most_a_quarter_more_shards_than_its_share() {
     until("the second node owns 15 shards", async || {
         let mut owned = 0;
         for number in 0..256 {
-            let why = hub.operator().explain(&ChildId::new(format!("cart.shard.{number}")).unwrap()).await;
+            let why = hub
+                .operator()
+                .explain(&ChildId::new(format!("cart.shard.{number}")).unwrap())
+                .await;
             owned += usize::from(why.is_ok_and(|why| why.owners.contains(&second.member().node)));
         }
         owned == 15
@@ -177,7 +186,11 @@ impl<const VERSION: u32, const READS: u32> Durable for Count<VERSION, READS> {
     }
 
     fn migrate_state(old: OldState<'_>) -> Result<Self, ChildError> {
-        if old.version() == 0 { Ok(Self { count: old.read::<Cart>()?.items(Items).len() }) } else { old.read() }
+        if old.version() == 0 {
+            Ok(Self { count: old.read::<Cart>()?.items(Items).len() })
+        } else {
+            old.read()
+        }
     }
 }
 

@@ -66,7 +66,12 @@ impl Durable for Diary {
 
 async fn start(dir: &TempDir) -> (NodeHandle, Hub) {
     let node = node("n1", None).await;
-    let hub = shop(&node, file(dir)).durable::<Diary>().durable::<Wall>().start().await.unwrap();
+    let hub = shop(&node, file(dir))
+        .durable::<Diary>()
+        .durable::<Wall>()
+        .start()
+        .await
+        .unwrap();
     (node, hub)
 }
 
@@ -102,7 +107,10 @@ async fn an_erasure_leaves_no_text_of_its_children_in_the_store() {
     node.shutdown().await;
     let (_node, hub) = start(&dir).await;
     for number in 0..30 {
-        diary(&hub, "acme:1").call_once(&format!("secret {number}"), ("secret".into(), 2)).await.unwrap();
+        diary(&hub, "acme:1")
+            .call_once(&format!("secret {number}"), ("secret".into(), 2))
+            .await
+            .unwrap();
     }
     diary(&hub, "acme:").call_once("secret", ("secret".into(), 1)).await.unwrap();
     diary(&hub, "acme:").delete().await.unwrap();

@@ -45,10 +45,16 @@ async fn ticker<const KEEP: u64>(dir: &TempDir) -> (NodeHandle, DurableRef<Ticke
 async fn next(updates: &mut Subscription<u64>, count: usize) -> Vec<u64> {
     let mut values = Vec::new();
     while values.len() < count {
-        values.push(match tokio::time::timeout(Duration::from_secs(120), updates.next()).await.unwrap().unwrap() {
-            Update::Event(_, value) => *value,
-            Update::Gap => 0,
-        });
+        values.push(
+            match tokio::time::timeout(Duration::from_secs(120), updates.next())
+                .await
+                .unwrap()
+                .unwrap()
+            {
+                Update::Event(_, value) => *value,
+                Update::Gap => 0,
+            },
+        );
     }
     values
 }
@@ -59,7 +65,10 @@ async fn a_subscriber_resumes_after_a_move() {
     let new = tempdir().unwrap();
     let node = node("n1", None).await;
     let hub = shop(&node, file(&old)).durable::<Ticker<3_600>>().start().await.unwrap();
-    let first = hub.durable_ref::<Ticker<3_600>>("t").unwrap().with_timeout(Duration::from_secs(120));
+    let first = hub
+        .durable_ref::<Ticker<3_600>>("t")
+        .unwrap()
+        .with_timeout(Duration::from_secs(120));
     let mut updates = first.subscribe().await.unwrap();
     for _ in 0..3 {
         first.call(100).await.unwrap();
@@ -142,7 +151,11 @@ async fn a_deletion_ends_the_stored_events() {
     ticker.call(1).await.unwrap();
     assert_eq!(next(&mut ticker.subscribe_after(0).await.unwrap(), 2).await, [0, 1]);
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-    let rows = || database.query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get::<_, i64>(0)).unwrap();
+    let rows = || {
+        database
+            .query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get::<_, i64>(0))
+            .unwrap()
+    };
     until("only the new event remains", async || rows() == 1).await;
 }
 

@@ -45,7 +45,11 @@ pub(crate) async fn arrives_parks_and_moves<S: StateStore>(
     // The cluster is down, so each child gets its messages in one round.
     send("('shop', 'cart', 'c', NULL, '{\"nonsense\":1}')").unwrap();
     let keyed = ["tea", "tea", "gin"].map(|name| item("c", name).with_key("k"));
-    for message in [item("b", "bomb"), item("b", "waits")].into_iter().chain(keyed).chain([item("c", "Ann's jam")]) {
+    for message in [item("b", "bomb"), item("b", "waits")]
+        .into_iter()
+        .chain(keyed)
+        .chain([item("c", "Ann's jam")])
+    {
         send(&arguments(&message)).unwrap();
     }
     let (node, hub) = start(store()).await;
@@ -71,10 +75,17 @@ pub(crate) async fn arrives_parks_and_moves<S: StateStore>(
     let source = durables.archive().unwrap();
     let moved = Archive::open(target(), &pause.origin, &pause.kinds).await.unwrap();
     durables.hold_maintenance(pause.token, Maintenance::Moved).await.unwrap();
-    assert!(send(&arguments(&item("c", "too late"))).unwrap_err().contains("the hub has moved"));
+    assert!(
+        send(&arguments(&item("c", "too late")))
+            .unwrap_err()
+            .contains("the hub has moved")
+    );
     assert_eq!(pause.kinds, ["cart", INBOX]);
     for kind in &pause.kinds {
-        moved.import(kind, &source.export(kind, None).await.unwrap().records, true).await.unwrap();
+        moved
+            .import(kind, &source.export(kind, None).await.unwrap().records, true)
+            .await
+            .unwrap();
     }
     moved.finish_move().await.unwrap();
     node.shutdown().await;
@@ -93,7 +104,9 @@ async fn messages_arrive_are_parked_and_move() {
     let dir = tempfile::tempdir().unwrap();
     let send = |arguments: &str| {
         let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-        database.execute_batch(&format!("INSERT INTO process_hub_send VALUES {arguments}")).map_err(|it| it.to_string())
+        database
+            .execute_batch(&format!("INSERT INTO process_hub_send VALUES {arguments}"))
+            .map_err(|it| it.to_string())
     };
     arrives_parks_and_moves((|| file(&dir), || Sqlite::open(dir.path().join("new.db"))), send).await;
 }
@@ -105,7 +118,9 @@ async fn only_a_committed_message_arrives() {
     hub.ready().await.unwrap();
     let mut database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     for (name, commits) in [("tea", true), ("gin", false), ("jam", true)] {
-        let transaction = database.transaction_with_behavior(rusqlite::TransactionBehavior::Immediate).unwrap();
+        let transaction = database
+            .transaction_with_behavior(rusqlite::TransactionBehavior::Immediate)
+            .unwrap();
         item("c", name).send_sqlite(&transaction).unwrap();
         if commits { transaction.commit() } else { transaction.rollback() }.unwrap();
     }

@@ -90,7 +90,12 @@ async fn searches_follow_calls_and_refuse_bad_input() {
     let (_node, hub) = start::<1>(file(&dir), &[&earlier[..], &last].concat()).await;
     assert_error(place::<1>(&hub, ("a1", "bomb", 1)).await, ErrorKind::Failed, "on purpose");
     place::<1>(&hub, ("x", &format!("\0{}", "é".repeat(200)), 0)).await.unwrap();
-    assert_eq!(find(&hub, Search::equal("status", format!("\u{fffd}{}", "é".repeat(126)))).await.unwrap(), "x");
+    assert_eq!(
+        find(&hub, Search::equal("status", format!("\u{fffd}{}", "é".repeat(126))))
+            .await
+            .unwrap(),
+        "x"
+    );
     hub.durables().delete("order", "x").await.unwrap();
     for (search, ids) in [
         (open(), "a1 b1"),
@@ -194,7 +199,12 @@ pub(crate) async fn follows_imports_and_a_move<S: StateStore>(target: impl Fn() 
     }
     let token = durables.begin_maintenance(Maintenance::Restore).await.unwrap().token;
     durables.hold_maintenance(token, Maintenance::Restore).await.unwrap();
-    durables.archive().unwrap().erase("order", &["c".parse().unwrap()]).await.unwrap();
+    durables
+        .archive()
+        .unwrap()
+        .erase("order", &["c".parse().unwrap()])
+        .await
+        .unwrap();
     assert_error(find(&hub, open()).await, ErrorKind::Maintenance, "restore");
     durables.end_maintenance(Some(token)).await.unwrap();
     assert_eq!(find(&hub, open()).await.unwrap(), "a");
@@ -210,6 +220,10 @@ async fn the_index_follows_imports_and_a_move() {
 async fn a_store_without_an_index_fails_the_start() {
     let dir = tempdir().unwrap();
     let node = node("n1", None).await;
-    let error = shop(&node, Rowless(file(&dir))).durable::<Order<1>>().start().await.unwrap_err();
+    let error = shop(&node, Rowless(file(&dir)))
+        .durable::<Order<1>>()
+        .start()
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("kind `order` has an index, but the store has none"), "{error}");
 }

@@ -68,7 +68,12 @@ impl Durable for Account {
 
 async fn start(dir: &TempDir, is_fixed: &Arc<AtomicBool>) -> (NodeHandle, Hub) {
     let node = node("n1", None).await;
-    let hub = shop(&node, file(dir)).resource(is_fixed.clone()).durable::<Account>().start().await.unwrap();
+    let hub = shop(&node, file(dir))
+        .resource(is_fixed.clone())
+        .durable::<Account>()
+        .start()
+        .await
+        .unwrap();
     (node, hub)
 }
 
@@ -90,8 +95,10 @@ async fn a_failed_message_is_parked_reported_and_redelivered() {
     until("the sender is notified", async || state(&hub, "a").await.undelivered == [-1, -2, -3]).await;
 
     let durables = hub.durables();
-    until("only parked messages remain", async || durables.messages("account", "a", None).await.unwrap().len() == 2)
-        .await;
+    until("only parked messages remain", async || {
+        durables.messages("account", "a", None).await.unwrap().len() == 2
+    })
+    .await;
     until("the node counts them", async || durables.backlog().parked == 2).await;
     let senders = durables.senders("account", None).await.unwrap().senders;
     assert_eq!(Vec::from_iter(senders.iter().map(|(id, info)| (id.as_str(), info.parked))), [("a", 2)]);

@@ -111,7 +111,12 @@ struct Works {
 impl Works {
     async fn on(node: NodeHandle, store: impl StateStore) -> Self {
         let is_mended = Arc::new(AtomicBool::new(false));
-        let hub = shop(&node, store).resource(is_mended.clone()).durable::<Worker>().start().await.unwrap();
+        let hub = shop(&node, store)
+            .resource(is_mended.clone())
+            .durable::<Worker>()
+            .start()
+            .await
+            .unwrap();
         hub.ready().await.unwrap();
         Self { node, hub, is_mended }
     }
@@ -197,7 +202,12 @@ async fn an_operator_reaches_spilled_queues_and_a_backup_takes_them_to_any_store
 #[tokio::test]
 async fn the_queues_in_a_store_and_a_backup_of_protocol_5_open_whole() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());
-    let old = process_hub_tcp::Node::builder("n1").listen("127.0.0.1:0").max_protocol(5).start().await.unwrap();
+    let old = process_hub_tcp::Node::builder("n1")
+        .listen("127.0.0.1:0")
+        .max_protocol(5)
+        .start()
+        .await
+        .unwrap();
     let old = Works::on(old, file(&dirs[0])).await;
     old.fill().await;
     assert!(old.info("w").await.bytes > 80_000, "a node of protocol 5 could not read spilled queues");
@@ -214,7 +224,12 @@ async fn the_queues_in_a_store_and_a_backup_of_protocol_5_open_whole() {
 
     // A build of protocol 5 has written these bytes.
     let record = Bytes::from_static(include_bytes!("data/record-3-pending.bin"));
-    opened.hub.durables().import("worker", &[("old".parse().unwrap(), record)], false).await.unwrap();
+    opened
+        .hub
+        .durables()
+        .import("worker", &[("old".parse().unwrap(), record)], false)
+        .await
+        .unwrap();
     let info = opened.info("old").await;
     assert_eq!((info.alarms.len(), info.pending.len(), info.unsent), (1, 8, 1));
 }

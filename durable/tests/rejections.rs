@@ -78,11 +78,18 @@ async fn books<const NEW: bool>(account: &DurableRef<Account<NEW>>, amounts: &[i
 
 fn finds(hub: &Hub, check: &str) -> bool {
     let layer = Layer::of(hub);
-    layer.vitals().symptoms(layer.now()).iter().any(|symptom| symptom.check == check)
+    layer
+        .vitals()
+        .symptoms(layer.now())
+        .iter()
+        .any(|symptom| symptom.check == check)
 }
 
 fn execute(dir: &TempDir, sql: &str) {
-    rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(sql).unwrap();
+    rusqlite::Connection::open(dir.path().join("store.db"))
+        .unwrap()
+        .execute_batch(sql)
+        .unwrap();
 }
 
 fn send(dir: &TempDir, all: &[String]) {
@@ -120,8 +127,10 @@ async fn a_sender_that_handles_rejections_takes_its_money_back() {
     ann.call(Change::Transfer(30)).await.unwrap().unwrap();
     books(&ann, &[-30, 30]).await;
     books(&bob, &[-1]).await;
-    until("no message remains", async || hub.durables().messages("account", "ann", None).await.unwrap().is_empty())
-        .await;
+    until("no message remains", async || {
+        hub.durables().messages("account", "ann", None).await.unwrap().is_empty()
+    })
+    .await;
 }
 
 /// `send` commits a transaction that calls `process_hub_send` with each of these lists of arguments.
@@ -134,14 +143,23 @@ pub(crate) async fn the_inbox_keeps_rejected_credits(store: impl StateStore, sen
     books(&bob, &[-1]).await;
     let durables = hub.durables();
     let parked = durables.inbox_messages("account", true, 0).await.unwrap();
-    assert!(parked.iter().all(|it| it.attempts == 1 && it.error.as_ref().unwrap().contains("frozen")));
+    assert!(
+        parked
+            .iter()
+            .all(|it| it.attempts == 1 && it.error.as_ref().unwrap().contains("frozen"))
+    );
     assert_eq!((parked.len(), finds(&hub, "inbox_parked")), (100, true));
 
     // The application sends half of the credits again under their keys, and an operator retries all.
     bob.call(Change::Freeze(false)).await.unwrap().unwrap();
     send(&credits[..50]).await;
     books(&bob, &Vec::from_iter(-1..50)).await;
-    assert_eq!(durables.retry_inbox_messages(&Vec::from_iter(parked.iter().map(|it| it.number))).await, Ok(100));
+    assert_eq!(
+        durables
+            .retry_inbox_messages(&Vec::from_iter(parked.iter().map(|it| it.number)))
+            .await,
+        Ok(100)
+    );
     until("the inbox is empty", async || durables.inbox_backlog().await.unwrap().is_empty()).await;
     books(&bob, &Vec::from_iter(-1..100)).await;
 }

@@ -140,7 +140,12 @@ impl Office {
 
     async fn on(node: NodeHandle, dir: &TempDir) -> Self {
         let outside = Arc::new(Outside { attempts: Mutex::default(), gate: Semaphore::new(0) });
-        let hub = shop(&node, file(dir)).durable::<Clerk>().resource(outside.clone()).start().await.unwrap();
+        let hub = shop(&node, file(dir))
+            .durable::<Clerk>()
+            .resource(outside.clone())
+            .start()
+            .await
+            .unwrap();
         Self { hub, outside, node }
     }
 
@@ -154,7 +159,11 @@ impl Office {
 
     async fn results(&self, id: &str, count: usize) -> Vec<String> {
         let clerk = self.clerk(id);
-        clerk.wait_for((), |results| results.as_ref().unwrap().len() >= count).await.unwrap().unwrap()
+        clerk
+            .wait_for((), |results| results.as_ref().unwrap().len() >= count)
+            .await
+            .unwrap()
+            .unwrap()
     }
 
     fn attempts(&self) -> Vec<String> {
@@ -178,10 +187,15 @@ async fn the_inbox_parks_a_result() {
     let hub = shop(&node, file(&dir)).durable::<Clerk>().start().await.unwrap();
     hub.ready().await.unwrap();
     let forged = process_hub_durable::Outgoing::new::<Clerk>("shop", "c", &Step::Result("paid".into())).unwrap();
-    forged.send_sqlite(&rusqlite::Connection::open(dir.path().join("store.db")).unwrap()).unwrap();
+    forged
+        .send_sqlite(&rusqlite::Connection::open(dir.path().join("store.db")).unwrap())
+        .unwrap();
     until("the result is parked", async || {
         let parked = hub.durables().inbox_messages("clerk", true, 0).await.unwrap();
-        parked.iter().flat_map(|it| &it.error).any(|error| error.contains("takes no result"))
+        parked
+            .iter()
+            .flat_map(|it| &it.error)
+            .any(|error| error.contains("takes no result"))
     })
     .await;
 }
@@ -195,7 +209,10 @@ async fn an_activity_is_retried_under_one_key_and_its_failure_admits_a_possible_
         ("down no", "it was rejected: no"),
         ("panic no", "it was rejected, and may have taken effect: no"),
         ("down down down", "it has failed: down"),
-        ("huge", "it has failed, and may have taken effect: it has succeeded, but its output cannot be stored"),
+        (
+            "huge",
+            "it has failed, and may have taken effect: it has succeeded, but its output cannot be stored",
+        ),
     ] {
         let id = behaviours.replace(' ', "-");
         let key = office.call(&id, Step::Run(behaviours.into())).await.remove(0);

@@ -96,7 +96,12 @@ impl Durable for Endpoint {
 
 async fn start(store: &Memory) -> (NodeHandle, Hub) {
     let node = node("n1", None).await;
-    let hub = shop(&node, store.clone()).durable::<Endpoint>().durable::<Cart>().start().await.unwrap();
+    let hub = shop(&node, store.clone())
+        .durable::<Endpoint>()
+        .durable::<Cart>()
+        .start()
+        .await
+        .unwrap();
     (node, hub)
 }
 
@@ -171,7 +176,10 @@ async fn a_pause_outlasts_a_restart_and_costs_no_attempt() {
     assert_error(durables.change_limits("delivery", |_| {}).await, ErrorKind::UnknownKind, "[\"deliver\"]");
     let to_zero = |limits: &mut Limits| limits.rate = Some(Rate::per_second(0));
     assert_error(durables.change_limits("deliver", to_zero).await, ErrorKind::Invalid, "pause the activity");
-    durables.change_limits("deliver", |limits| limits.is_paused = true).await.unwrap();
+    durables
+        .change_limits("deliver", |limits| limits.is_paused = true)
+        .await
+        .unwrap();
     node.shutdown().await;
 
     let (_node, hub) = start(&store).await;
@@ -179,6 +187,9 @@ async fn a_pause_outlasts_a_restart_and_costs_no_attempt() {
     endpoint(&hub).call(Step::Deliver("fine".into())).await.unwrap();
     let queued = pending(&hub).await.remove(0);
     assert_eq!((queued.stage, queued.attempts), ("queued", 0));
-    hub.durables().change_limits("deliver", |limits| limits.is_paused = false).await.unwrap();
+    hub.durables()
+        .change_limits("deliver", |limits| limits.is_paused = false)
+        .await
+        .unwrap();
     assert_eq!(history(&hub).await, ["done"]);
 }

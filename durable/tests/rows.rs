@@ -105,7 +105,9 @@ fn book<const N: usize>(seats: [(&str, i64); N]) -> Change {
 
 fn stored_rows(dir: &TempDir) -> i64 {
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-    database.query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get(0)).unwrap()
+    database
+        .query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get(0))
+        .unwrap()
 }
 
 #[tokio::test]
@@ -141,9 +143,24 @@ async fn a_log_outgrows_a_record_and_is_read_in_pages() {
 async fn changes_over_a_limit_are_refused_by_name() {
     let dir = tempdir().unwrap();
     let (_node, _, hall) = hall::<0>(&dir).await;
-    assert!(hall.call(Change::Say(1, 300_000)).await.unwrap().contains("the limit is 262144"));
-    assert!(hall.call(Change::Say(1_001, 1)).await.unwrap().contains("a turn can change 1000 rows"));
-    assert!(hall.call(book([(&"k".repeat(1_025), 1)])).await.unwrap().contains("the key has 1025 bytes"));
+    assert!(
+        hall.call(Change::Say(1, 300_000))
+            .await
+            .unwrap()
+            .contains("the limit is 262144")
+    );
+    assert!(
+        hall.call(Change::Say(1_001, 1))
+            .await
+            .unwrap()
+            .contains("a turn can change 1000 rows")
+    );
+    assert!(
+        hall.call(book([(&"k".repeat(1_025), 1)]))
+            .await
+            .unwrap()
+            .contains("the key has 1025 bytes")
+    );
 }
 
 #[tokio::test]
@@ -197,7 +214,9 @@ async fn a_strict_call_refuses_a_key_of_another_message() {
     for round in 0..40 {
         hall.call_strict("first", seats(5)).await.unwrap();
         assert_error(hall.call_strict("first", seats(6)).await, ErrorKind::KeyReused, "another message");
-        hall.call_strict(&format!("pushes the first key out {round}"), Change::Trim(0)).await.unwrap();
+        hall.call_strict(&format!("pushes the first key out {round}"), Change::Trim(0))
+            .await
+            .unwrap();
     }
     hall.call_once("first", seats(6)).await.unwrap();
     assert_eq!(hall.query(Question::Seats(vec!["e".into()])).await.unwrap(), "[Some(5)]");

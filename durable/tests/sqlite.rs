@@ -27,7 +27,9 @@ async fn new_files_are_private() {
     let dir = tempdir().unwrap();
     let (_node, hub) = start(file(&dir)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
-    let modes = fs::read_dir(&dir).unwrap().map(|file| file.unwrap().metadata().unwrap().mode() & 0o777);
+    let modes = fs::read_dir(&dir)
+        .unwrap()
+        .map(|file| file.unwrap().metadata().unwrap().mode() & 0o777);
     assert_eq!(modes.collect::<Vec<_>>(), [0o600; 3]);
 }
 
@@ -70,7 +72,9 @@ async fn a_log_that_a_reader_has_held_shrinks_without_another_write() {
     let [reader, writer] = [(); 2].map(|()| Connection::open(dir.path().join("store.db")).unwrap());
     reader.execute_batch("BEGIN").unwrap();
     reader.query_row("SELECT 1 FROM process_hub_store", [], |_| Ok(())).unwrap();
-    writer.execute_batch("CREATE TABLE filler AS SELECT zeroblob(24000000)").unwrap();
+    writer
+        .execute_batch("CREATE TABLE filler AS SELECT zeroblob(24000000)")
+        .unwrap();
     assert_eq!(cart(&hub, "c").ask(add("tea")).await, Ok(1));
     let size = || fs::metadata(dir.path().join("store.db-wal")).unwrap().len();
     assert!(size() > 24_000_000 && hub.durables().store_bloat().is_none());
@@ -91,14 +95,23 @@ async fn the_copy_in_the_manual_ends_under_load_and_is_private() {
         return println!("skipped: there is no sqlite3");
     }
     let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/durable/stores.md")).unwrap();
-    let script = page.split("```").find_map(|block| block.strip_prefix("sh").filter(|it| it.contains("sqlite3")));
+    let script = page
+        .split("```")
+        .find_map(|block| block.strip_prefix("sh").filter(|it| it.contains("sqlite3")));
     let dir = tempdir().unwrap();
     let (_node, hub) = start(Sqlite::open(dir.path().join("tallies.db"))).await;
     // A backup that starts over after each write would not get through a file of this size.
     let filler = "CREATE TABLE filler AS SELECT zeroblob(20000000)";
-    Connection::open(dir.path().join("tallies.db")).unwrap().execute_batch(filler).unwrap();
+    Connection::open(dir.path().join("tallies.db"))
+        .unwrap()
+        .execute_batch(filler)
+        .unwrap();
     cart(&hub, "c").ask(add("tea")).await.unwrap();
-    let mut copying = Command::new("sh").args(["-c", script.unwrap()]).current_dir(&dir).spawn().unwrap();
+    let mut copying = Command::new("sh")
+        .args(["-c", script.unwrap()])
+        .current_dir(&dir)
+        .spawn()
+        .unwrap();
     until("the copy ends", async || {
         for _ in 0..20 {
             cart(&hub, "busy").ask(add("jam")).await.unwrap();

@@ -74,7 +74,12 @@ pub(crate) fn file(dir: &TempDir) -> Sqlite {
 }
 
 pub(crate) async fn node(name: &str, join: Option<&NodeHandle>) -> NodeHandle {
-    Node::builder(name).listen("127.0.0.1:0").join(join.map(|node| node.listens_at().as_str())).start().await.unwrap()
+    Node::builder(name)
+        .listen("127.0.0.1:0")
+        .join(join.map(|node| node.listens_at().as_str()))
+        .start()
+        .await
+        .unwrap()
 }
 
 pub(crate) fn shop(node: &NodeHandle, store: impl StateStore) -> HubBuilder {
@@ -114,7 +119,10 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 #[track_caller]
 pub(crate) fn assert_error<T>(result: Result<T, DurableError>, kind: ErrorKind, words: &str) {
     let error = result.err().unwrap();
-    assert!(error.kind() == kind && error.to_string().contains(words), "{error:?} is not {kind:?} with {words:?}");
+    assert!(
+        error.kind() == kind && error.to_string().contains(words),
+        "{error:?} is not {kind:?} with {words:?}"
+    );
 }
 
 /// Waits until a call to the sleeping child `id` fails with a store error whose text contains `words`.

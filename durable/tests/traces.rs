@@ -13,14 +13,21 @@ const ADDRESS: &str = "ONE_TRACE_ADDRESS";
 fn process(address: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "traces::one_request_is_one_trace_across_two_processes", "--nocapture"]);
-    command.env(ADDRESS, address).env_remove("OTEL_TRACES_SAMPLER").stdin(Stdio::piped()).stdout(Stdio::piped());
+    command
+        .env(ADDRESS, address)
+        .env_remove("OTEL_TRACES_SAMPLER")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     command
 }
 
 /// The one span in the exporter's output that has this name and contains `text`.
 fn span<'a>(output: &'a str, name: &str, text: &str) -> &'a str {
-    let spans: Vec<_> =
-        output.split("Span #").skip(1).filter(|span| field(span, "Name") == name && span.contains(text)).collect();
+    let spans: Vec<_> = output
+        .split("Span #")
+        .skip(1)
+        .filter(|span| field(span, "Name") == name && span.contains(text))
+        .collect();
     assert_eq!(spans.len(), 1, "{name} with {text} in {output}");
     spans[0]
 }
@@ -28,19 +35,26 @@ fn span<'a>(output: &'a str, name: &str, text: &str) -> &'a str {
 /// Returns the value of one of the span's own fields. It takes the first match that is indented by one tab: the fields
 /// of the span's scope are indented further, and the fields of its events come later.
 fn field<'a>(span: &'a str, name: &str) -> &'a str {
-    span.lines().find_map(|line| line.strip_prefix('\t')?.strip_prefix(name)?.trim_start().strip_prefix(": ")).unwrap()
+    span.lines()
+        .find_map(|line| line.strip_prefix('\t')?.strip_prefix(name)?.trim_start().strip_prefix(": "))
+        .unwrap()
 }
 
 #[test]
 fn one_request_is_one_trace_across_two_processes() {
     if let Ok(address) = std::env::var(ADDRESS) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        return runtime.block_on(example::run(Some(address).filter(|address| !address.is_empty()))).unwrap();
+        return runtime
+            .block_on(example::run(Some(address).filter(|address| !address.is_empty())))
+            .unwrap();
     }
     // The process ends when its standard input closes, so it also ends if this test panics.
     let mut back = process("").spawn().unwrap();
     let mut reader = BufReader::new(back.stdout.take().unwrap());
-    let address = reader.by_ref().lines().find_map(|line| Some(line.unwrap().split_once("one_trace ")?.1.to_owned()));
+    let address = reader
+        .by_ref()
+        .lines()
+        .find_map(|line| Some(line.unwrap().split_once("one_trace ")?.1.to_owned()));
     let front = process(&address.unwrap()).output().unwrap();
     drop(back.stdin.take());
     let mut behind = String::new();

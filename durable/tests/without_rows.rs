@@ -94,7 +94,11 @@ async fn a_child_that_keys_have_filled_recovers_once_it_has_rows() {
 async fn a_kind_with_rows_names_the_stores_that_have_them() {
     let dir = tempdir().unwrap();
     let node = node("n1", None).await;
-    let error = shop(&node, Plain(file(&dir))).durable::<Wordy<true>>().start().await.unwrap_err();
+    let error = shop(&node, Plain(file(&dir)))
+        .durable::<Wordy<true>>()
+        .start()
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("the store has no rows: use SQLite or PostgreSQL"), "{error}");
 }
 

@@ -133,8 +133,10 @@ impl Children for NoChildren {
     type Child = Infallible;
 
     fn start(&mut self, instance: &Instance) -> Result<Infallible, BoxError> {
-        Err(alloc::format!("node `{}` runs no children: set `weight` to 0 in its `NodeConfig`", instance.pid.node)
-            .into())
+        Err(
+            alloc::format!("node `{}` runs no children: set `weight` to 0 in its `NodeConfig`", instance.pid.node)
+                .into(),
+        )
     }
 
     fn handle(&mut self, child: &mut Infallible, _: &[u8]) -> Result<Vec<u8>, BoxError> {

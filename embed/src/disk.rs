@@ -118,7 +118,9 @@ impl Disk {
     ) -> Vec<Input> {
         let Some((state, parts)) = self.loaded.take() else { return Vec::new() };
         let mut inputs = Vec::from([Input::Disk { hub: self.hub.clone(), last: state.map(Box::new) }]);
-        let restores = parts.into_iter().map(|part| Request::Restore { hub: self.hub.clone(), part: part.into() });
+        let restores = parts
+            .into_iter()
+            .map(|part| Request::Restore { hub: self.hub.clone(), part: part.into() });
         for request in [Request::OpenHub(config.into(), options)].into_iter().chain(restores) {
             let id = next_id();
             self.restoring.insert(id);
@@ -158,7 +160,10 @@ impl Disk {
     /// Begins the writes that are due, and takes the outcomes of earlier ones.
     pub fn poll(&mut self, now: Time, node: &Node, files: &mut dyn Files) {
         self.confirmed = self.state.poll(now, files).or(self.confirmed);
-        match node.hub(&self.hub).filter(|_| self.loaded.is_none() && self.restoring.is_empty()) {
+        match node
+            .hub(&self.hub)
+            .filter(|_| self.loaded.is_none() && self.restoring.is_empty())
+        {
             None => {
                 self.saving = None;
                 self.has_changed = false;
@@ -198,12 +203,18 @@ impl Disk {
     }
 
     fn save_at(&self) -> Time {
-        if self.has_left || self.saving.is_some() { Time::ZERO } else { self.next_save_at }
+        if self.has_left || self.saving.is_some() {
+            Time::ZERO
+        } else {
+            self.next_save_at
+        }
     }
 
     /// The next input for the node.
     pub fn next_input(&mut self) -> Option<Input> {
-        self.confirmed.take().map(|number| Input::Persisted { hub: self.hub.clone(), number })
+        self.confirmed
+            .take()
+            .map(|number| Input::Persisted { hub: self.hub.clone(), number })
     }
 
     /// When the driver must run its loop again; `None` if all changes up to the last `poll` are on the disk. A node
@@ -211,6 +222,9 @@ impl Disk {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let save = (self.has_changed || self.saving.is_some()).then(|| self.save_at());
-        [self.confirmed.map(|_| Time::ZERO), self.state.due(), self.children.due(), save].into_iter().flatten().min()
+        [self.confirmed.map(|_| Time::ZERO), self.state.due(), self.children.due(), save]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

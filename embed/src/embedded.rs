@@ -172,7 +172,9 @@ impl<C> Embedded<C> {
             resends.note(now, &mut input);
             node.step(now, input, effects);
             for effect in effects.drain() {
-                let mut effect = links.apply(now, node, effect).and_then(|it| instances.apply(node, children, it));
+                let mut effect = links
+                    .apply(now, node, effect)
+                    .and_then(|it| instances.apply(node, children, it));
                 if let Some((disk, _)) = disk {
                     effect = effect.and_then(|effect| disk.apply(effect));
                 }
@@ -315,7 +317,11 @@ impl<C> Embedded<C> {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        let absent = if self.pumped_at.is_none() { NotReady::Joining } else { NotReady::Leaving };
+        let absent = if self.pumped_at.is_none() {
+            NotReady::Joining
+        } else {
+            NotReady::Leaving
+        };
         self.hub().map_or(Err(absent), Hub::readiness)
     }
 
@@ -340,6 +346,9 @@ impl<C> Embedded<C> {
 
 impl<C> fmt::Debug for Embedded<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Embedded").field("member", self.node.member()).field("hub", &self.hub).finish_non_exhaustive()
+        f.debug_struct("Embedded")
+            .field("member", self.node.member())
+            .field("hub", &self.hub)
+            .finish_non_exhaustive()
     }
 }

@@ -202,7 +202,8 @@ impl<C> Instances<C> {
                 let running = self.all.get(&key)?;
                 let capacity = children.mailbox_capacity(&running.child).unwrap_or(self.capacity);
                 let share = if is_half { (capacity / 2).max(1) } else { capacity };
-                self.room_waits.insert(key.clone(), RoomWait { capacity, share, ahead: running.mailbox.len() });
+                self.room_waits
+                    .insert(key.clone(), RoomWait { capacity, share, ahead: running.mailbox.len() });
                 self.room_checks.insert(key);
             }
             Effect::Reply { id, reply: Reply::Ended(outcome) } if self.watches.has_issued(id) => {
@@ -221,7 +222,8 @@ impl<C> Instances<C> {
             }
             Effect::SampleLoad { hub } => {
                 let children = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
-                self.inputs.push_back(Input::Load { hub, sample: LoadSample { children, ..LoadSample::default() } });
+                self.inputs
+                    .push_back(Input::Load { hub, sample: LoadSample { children, ..LoadSample::default() } });
             }
             other => {
                 match &other {
@@ -256,7 +258,10 @@ impl<C> Instances<C> {
             let Some(message) = running.mailbox.pop_front_if(|_| running.serves) else { continue };
             handled += 1;
             running.idle_checks = 0;
-            let reply = children.handle(&mut running.child, &message.payload).map(Into::into).map_err(text);
+            let reply = children
+                .handle(&mut running.child, &message.payload)
+                .map(Into::into)
+                .map_err(text);
             self.watches.change(&key, watch_changes(children, &mut running.child), false);
             if let Some(wait) = self.room_waits.get_mut(&key) {
                 wait.ahead = wait.ahead.saturating_sub(1);
@@ -291,7 +296,11 @@ impl<C> Instances<C> {
 
     /// The next input for the node.
     pub fn next_input(&mut self) -> Option<Input> {
-        self.watches.inputs.pop_front().or_else(|| self.inputs.pop_front()).or_else(|| self.next_room())
+        self.watches
+            .inputs
+            .pop_front()
+            .or_else(|| self.inputs.pop_front())
+            .or_else(|| self.next_room())
     }
 
     /// The next report of room, which is true only as the node's next input.
@@ -299,7 +308,10 @@ impl<C> Instances<C> {
         loop {
             let key = self.room_checks.pop_first()?;
             let Some((wait, running)) = self.room_waits.get(&key).zip(self.all.get(&key)) else { continue };
-            let free = wait.share.saturating_sub(wait.ahead).min(wait.capacity.saturating_sub(running.mailbox.len()));
+            let free = wait
+                .share
+                .saturating_sub(wait.ahead)
+                .min(wait.capacity.saturating_sub(running.mailbox.len()));
             if free > 0 {
                 self.room_waits.remove(&key);
                 let event = ChildEvent::Room { free: free.try_into().unwrap_or(u32::MAX) };
@@ -351,7 +363,8 @@ impl<C> Instances<C> {
             self.watches.change(&key, watch_changes(children, &mut child), false);
         }
         if let Some(timeout) = children.idle_timeout(&child) {
-            self.idle.set(now, &key, (timeout / CHECKS_PER_IDLE_TIME.into()).max(Duration::from_millis(1)));
+            self.idle
+                .set(now, &key, (timeout / CHECKS_PER_IDLE_TIME.into()).max(Duration::from_millis(1)));
         }
         let running = Running {
             instance,
@@ -370,7 +383,8 @@ impl<C> Instances<C> {
     fn adopt(&mut self, key: &Key, id: ChildId, belongings: &Belongings) -> Result<(), BoxError> {
         self.watches.unpack(key, &belongings.watches)?;
         if !belongings.timers.is_empty() {
-            self.inputs.push_back(Input::Dropped { hub: key.0.clone(), id, cause: DropCause::Unsupported, count: 1 });
+            self.inputs
+                .push_back(Input::Dropped { hub: key.0.clone(), id, cause: DropCause::Unsupported, count: 1 });
         }
         Ok(())
     }
@@ -394,7 +408,9 @@ impl<C> Instances<C> {
         let Some(call) = message.call else {
             let hub = key.0;
             let id = running.instance.spec.id.clone();
-            return self.inputs.push_back(Input::Dropped { hub, id, cause: DropCause::MailboxFull, count: 1 });
+            return self
+                .inputs
+                .push_back(Input::Dropped { hub, id, cause: DropCause::MailboxFull, count: 1 });
         };
         self.report(key, ChildEvent::Refused { call });
     }
@@ -406,7 +422,8 @@ impl<C> Instances<C> {
             _ => false,
         };
         if let Some(at) = self.inputs.iter().position(is_its_exit) {
-            self.inputs.insert(at, Input::Child { hub, sequence, event: ChildEvent::unhandled([message].into()) });
+            self.inputs
+                .insert(at, Input::Child { hub, sequence, event: ChildEvent::unhandled([message].into()) });
         } else if let (Pid::SERVICES, Some(call)) = (sequence, message.call) {
             let reply = Err(SmolStr::new_static("the node has no such service: it is embedded in another program"));
             self.report((hub, sequence), ChildEvent::Replied { call, reply });
@@ -428,7 +445,8 @@ impl<C> Instances<C> {
         let Some(spec) = node.hub(hub).and_then(|hub| hub.registry().declared(id).next().cloned()) else { return };
         if !reported.is_some_and(|reported| Arc::ptr_eq(&reported, &spec)) {
             let Err(error) = children.check(&spec) else { return };
-            self.inputs.push_back(Input::Unreadable { hub: hub.clone(), id: id.clone(), reason: text(error) });
+            self.inputs
+                .push_back(Input::Unreadable { hub: hub.clone(), id: id.clone(), reason: text(error) });
         }
         self.unreadable.insert(key, spec);
     }

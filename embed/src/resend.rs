@@ -49,7 +49,8 @@ impl Resends {
 
     /// Lets a call follow the get-or-start `id`.
     pub(crate) fn add(&mut self, id: RequestId, spec: ChildSpec, payload: Bytes) {
-        self.open.insert(id, OpenCall { spec, payload, deadline: None, is_cancelled: false });
+        self.open
+            .insert(id, OpenCall { spec, payload, deadline: None, is_cancelled: false });
     }
 
     /// The node is about to take this input. A cancelled call starts no further child, and makes one last attempt.

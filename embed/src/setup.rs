@@ -87,6 +87,10 @@ impl Setup {
 impl fmt::Debug for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut setup = f.debug_struct("Setup");
-        setup.field("node", &self.node).field("hub", &self.hub).field("cluster", &self.cluster).finish_non_exhaustive()
+        setup
+            .field("node", &self.node)
+            .field("hub", &self.hub)
+            .field("cluster", &self.cluster)
+            .finish_non_exhaustive()
     }
 }

@@ -68,7 +68,8 @@ impl Watches {
         self.issued += 1;
         open.insert(name.clone(), (name.0.clone(), id, from));
         self.requests.insert(id, (key.clone(), name.clone()));
-        self.inputs.push_back(Input::Request { id, request: Request::Watch { hub: name.0, id: name.1, from } });
+        self.inputs
+            .push_back(Input::Request { id, request: Request::Watch { hub: name.0, id: name.1, from } });
     }
 
     pub(crate) fn has_issued(&self, id: RequestId) -> bool {

@@ -26,6 +26,9 @@ fn check(identity: &Identity) {
     assert_eq!(printed.parse().as_ref(), Ok(identity), "{printed}");
     let parts = printed.strip_prefix("processhub://").and_then(|rest| rest.split_once('/'));
     let Some((cluster, node)) = parts else { panic!("{printed} has not two parts") };
-    let is_plain = |part: &str| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"%-._~".contains(&byte));
+    let is_plain = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"%-._~".contains(&byte))
+    };
     assert!(is_plain(cluster) && is_plain(node), "{printed}");
 }

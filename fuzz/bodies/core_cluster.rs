@@ -95,8 +95,11 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
     // stays locked until an operator resets the cluster's size (see `docs/reference/guarantees.md`).
     let nodes = if leased { draw.one(&[3, 3, 5]) } else { draw.one(&[3, 2, 4, 5]) };
     let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
-    let mut settings: BTreeMap<String, String> =
-        hub.fields().iter().map(|(field, value)| (field.to_string(), value.to_string())).collect();
+    let mut settings: BTreeMap<String, String> = hub
+        .fields()
+        .iter()
+        .map(|(field, value)| (field.to_string(), value.to_string()))
+        .collect();
     settings.extend(
         [("restart_backoff", 10), ("pause_bound", 1_000), ("recovery_grace", 1_000)]
             .iter()
@@ -221,8 +224,17 @@ impl<'d, 'a> Acts<'d, 'a> {
         };
         let paused = vec![0; setup.nodes];
         let is_plain = setup.seeds == 0 && !setup.neighbour;
-        let mut acts =
-            Self { draw, nodes: setup.nodes, leased, is_plain, mapped, at: 0, last: 0, paused, done: vec![] };
+        let mut acts = Self {
+            draw,
+            nodes: setup.nodes,
+            leased,
+            is_plain,
+            mapped,
+            at: 0,
+            last: 0,
+            paused,
+            done: vec![],
+        };
         for host in 0..setup.nodes {
             acts.at += acts.draw.one(&[1_000, 1, 300_000]);
             acts.push(Act::Boot { host, lower: false });

@@ -20,7 +20,10 @@ pub fn run(bytes: &[u8]) -> bool {
     let Some((clock, rest)) = bytes.split_first_chunk() else { return false };
     // Clocks of any size, from 1970 to far beyond the calendar.
     let now_ms = u64::from_le_bytes(*clock) >> (clock[0] % 32);
-    let parts = PARTS.iter().zip(rest).map(|(parts, byte)| parts[usize::from(*byte) % parts.len()]);
+    let parts = PARTS
+        .iter()
+        .zip(rest)
+        .map(|(parts, byte)| parts[usize::from(*byte) % parts.len()]);
     let mut chosen = parts.collect::<Vec<_>>().join(" ").into_bytes();
     if let Some(&[at, byte]) = rest.get(PARTS.len()..PARTS.len() + 2)
         && let Some(old) = chosen.get_mut(usize::from(at))

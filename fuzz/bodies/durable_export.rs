@@ -25,9 +25,17 @@ pub fn run(bytes: &[u8]) -> bool {
         assert!(read(&rest).is_err(), "the loss of line {} goes unnoticed", lost + 1);
     }
     let mut again = vec![Line::Begin { durable_export: FORMAT }];
-    again.extend(children.iter().cloned().map(|[kind, id, record]| Line::Record { kind, id, record }));
+    again.extend(
+        children
+            .iter()
+            .cloned()
+            .map(|[kind, id, record]| Line::Record { kind, id, record }),
+    );
     again.push(Line::End(Ending { records: children.len() as u64, ..Ending::default() }));
-    let text: String = again.iter().map(|line| serde_json::to_string(line).expect("a line is JSON") + "\n").collect();
+    let text: String = again
+        .iter()
+        .map(|line| serde_json::to_string(line).expect("a line is JSON") + "\n")
+        .collect();
     assert_eq!(read(text.as_bytes()), Ok(children));
     true
 }

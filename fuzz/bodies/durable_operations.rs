@@ -42,11 +42,18 @@ pub struct Target {
 
 impl Target {
     pub async fn start() -> Self {
-        let node = process_hub_tcp::Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
+        let node = process_hub_tcp::Node::builder("n1")
+            .listen("127.0.0.1:0")
+            .start()
+            .await
+            .unwrap();
         let dir = tempfile::tempdir().unwrap();
         let mut config = HubConfig::new(HubId::new("fuzz").unwrap());
         config.first_start = true;
-        let hub = node.hub(config).state_store(Sqlite::open(dir.path().join("store.db"))).durable::<Counter>();
+        let hub = node
+            .hub(config)
+            .state_store(Sqlite::open(dir.path().join("store.db")))
+            .durable::<Counter>();
         Self { hub: hub.start().await.unwrap(), inputs: 0, _resources: (node, dir) }
     }
 
@@ -54,7 +61,11 @@ impl Target {
     pub async fn run(&mut self, bytes: &[u8]) -> usize {
         self.inputs += 1;
         let id = ChildId::new(format!("c{}", self.inputs)).unwrap();
-        let child = self.hub.durable_ref::<Counter>(id.as_str()).unwrap().with_timeout(Duration::from_secs(60));
+        let child = self
+            .hub
+            .durable_ref::<Counter>(id.as_str())
+            .unwrap()
+            .with_timeout(Duration::from_secs(60));
         // Unlike the raw requests, this query waits until the child's shard runs.
         assert_eq!(child.query(0).await, Ok(0));
         let done = fuzz_requests(&self.hub, &id, bytes).await;

@@ -146,7 +146,9 @@ fn link(rounds: u8, piece: usize, bytes: &[u8]) {
     let mut wires = [Wire { is_called: true, ..Wire::default() }, Wire::default()];
     for round in 0..rounds % 16 {
         let at = usize::from(1 - round % 2);
-        nodes[at].pump(Time::from_millis(round.into()), &mut wires[at], &mut Echo).unwrap();
+        nodes[at]
+            .pump(Time::from_millis(round.into()), &mut wires[at], &mut Echo)
+            .unwrap();
         let written = std::mem::take(&mut wires[at].written);
         wires[1 - at].arrived.push_back(written);
     }

@@ -40,7 +40,8 @@ fn play(script: &[u8]) -> [Side; 6] {
 fn forge(sides: &[Side], act: &[u8]) -> Vec<u8> {
     let pick = |by: u8| {
         let all: Vec<&Vec<u8>> = sides.iter().flat_map(|side| &side.sent).collect();
-        all.get(usize::from(by) % all.len().max(1)).map_or_else(Vec::new, |sent| (*sent).clone())
+        all.get(usize::from(by) % all.len().max(1))
+            .map_or_else(Vec::new, |sent| (*sent).clone())
     };
     let mut sent = pick(act[1]);
     match act[0] & 15 {
@@ -69,8 +70,9 @@ fn check(side: &Side, sides: &[Side]) {
         // the first message that it sent.
         false => other.sent == side.received && other.received[..] == side.sent[..1],
     };
-    let partner =
-        sides.iter().find(|other| other.initiator != side.initiator && matches_transcript(other) || done(other, side));
+    let partner = sides
+        .iter()
+        .find(|other| other.initiator != side.initiator && matches_transcript(other) || done(other, side));
     let Some(partner) = partner else { panic!("{} accepted a transcript that no partner sent", side.member) };
     assert_eq!(partner.cookie, side.cookie, "the partner has the same cookie");
     assert!(side.peer.as_ref().is_some_and(|peer| peer.member == partner.member), "the peer is the partner");
@@ -106,7 +108,16 @@ impl Side {
             }
             false => (Handshake::responder(config, [nonce; 32]), vec![]),
         };
-        Side { member, cookie, initiator, machine, sent, received: vec![], peer: None, over: false }
+        Side {
+            member,
+            cookie,
+            initiator,
+            machine,
+            sent,
+            received: vec![],
+            peer: None,
+            over: false,
+        }
     }
 
     fn receive(&mut self, sent: Vec<u8>) {

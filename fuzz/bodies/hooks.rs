@@ -49,7 +49,10 @@ fn by(spec: &ChildSpec) -> String {
 }
 
 fn note(notes: &Notes, kind: HookKind, id: &str, given: &str) {
-    notes.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{kind} {id} {given}"));
+    notes
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .push(format!("{kind} {id} {given}"));
 }
 
 impl ModelHandler {
@@ -62,7 +65,12 @@ impl ModelHandler {
             3 if alters => Behavior::Swaps,
             _ => Behavior::Ends,
         };
-        Self { id: format!("h{}", below(7)), priority: i32::from(below(4)) - 2, alters, behavior }
+        Self {
+            id: format!("h{}", below(7)),
+            priority: i32::from(below(4)) - 2,
+            alters,
+            behavior,
+        }
     }
 
     fn handler(&self, kind: HookKind, notes: &Notes, other: &ChildSpec) -> HookHandler {
@@ -109,7 +117,10 @@ impl Reference {
             return Err(HookError::WrongKind { kind, id: wrong.id.as_str().into() });
         }
         let mut taken: BTreeSet<&str> = self.0.get(&kind).into_iter().flatten().map(|known| &*known.id).collect();
-        let twice = group.iter().filter(|known| !taken.insert(&known.id)).map(|known| known.id.as_str().into());
+        let twice = group
+            .iter()
+            .filter(|known| !taken.insert(&known.id))
+            .map(|known| known.id.as_str().into());
         let ids: Vec<_> = twice.collect();
         if !ids.is_empty() {
             return Err(HookError::AlreadyRegistered { kind, ids });
@@ -117,7 +128,10 @@ impl Reference {
         let all = self.0.entry(kind).or_default();
         for known in group {
             // Insert after all handlers of equal or higher priority.
-            let at = all.iter().position(|other| other.priority < known.priority).unwrap_or(all.len());
+            let at = all
+                .iter()
+                .position(|other| other.priority < known.priority)
+                .unwrap_or(all.len());
             all.insert(at, known.clone());
         }
         Ok(())
@@ -128,8 +142,10 @@ impl Reference {
     }
 
     fn list(&self) -> Vec<(HookKind, String, i32)> {
-        let infos =
-            self.0.iter().flat_map(|(kind, all)| all.iter().map(|known| (*kind, known.id.clone(), known.priority)));
+        let infos = self
+            .0
+            .iter()
+            .flat_map(|(kind, all)| all.iter().map(|known| (*kind, known.id.clone(), known.priority)));
         infos.collect()
     }
 
@@ -171,7 +187,10 @@ pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> 
             }
             3 => {
                 let ids: Vec<_> = (0..2).map(|_| format!("h{}", bytes.int_in_range(0..=7).unwrap_or(0))).collect();
-                hub.hooks().cancel(kind, ids.iter().map(String::as_str)).await.expect("the hub runs");
+                hub.hooks()
+                    .cancel(kind, ids.iter().map(String::as_str))
+                    .await
+                    .expect("the hub runs");
                 reference.cancel(kind, &ids);
             }
             _ => {
@@ -182,8 +201,11 @@ pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> 
                 tokio::time::sleep(Duration::from_secs(10)).await;
                 let noted = std::mem::take(&mut *notes.lock().unwrap_or_else(PoisonError::into_inner));
                 assert_eq!(noted, reference.start(), "{:?}", reference.0);
-                let is =
-                    hub.child(&declared.id).lookup().and_then(|lookup| lookup.spec).expect("the child is declared");
+                let is = hub
+                    .child(&declared.id)
+                    .lookup()
+                    .and_then(|lookup| lookup.spec)
+                    .expect("the child is declared");
                 assert_eq!(*is, declared, "the declared spec is unchanged");
             }
         }

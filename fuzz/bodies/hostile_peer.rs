@@ -141,7 +141,11 @@ impl Cluster {
         draw.note(format!("{honest:?} form a cluster with {:?}.", config.shared_fields()));
         for (seed, me) in (0..).zip(honest) {
             let mut node = NodeConfig::new(name(me), *me);
-            node.join = honest.iter().filter(|other| *other != me).map(|other| (*other).into()).collect();
+            node.join = honest
+                .iter()
+                .filter(|other| *other != me)
+                .map(|other| (*other).into())
+                .collect();
             let mut host = Host::new(node, seed);
             for node in HONEST.iter() {
                 host.newest.trust(&name(node));
@@ -160,7 +164,10 @@ impl Cluster {
     }
 
     fn hosts(&self) -> impl Iterator<Item = &Host> {
-        self.network.machines.iter().filter_map(|party| if let Party::Honest(host) = party { Some(host) } else { None })
+        self.network
+            .machines
+            .iter()
+            .filter_map(|party| if let Party::Honest(host) = party { Some(host) } else { None })
     }
 
     fn host<T>(&mut self, at: usize, act: impl FnOnce(&mut Host) -> T) -> T {
@@ -278,7 +285,10 @@ impl Cluster {
         let mut running: BTreeMap<ChildId, BTreeSet<NodeId>> = BTreeMap::new();
         for host in self.hosts() {
             for child in host.running() {
-                running.entry(child.clone()).or_default().insert(host.node.member().node.clone());
+                running
+                    .entry(child.clone())
+                    .or_default()
+                    .insert(host.node.member().node.clone());
             }
         }
         for (child, lookup) in first.registry().iter() {
@@ -290,6 +300,8 @@ impl Cluster {
                 return Some(format!("{child} runs on {found:?} and belongs to {wanted:?}"));
             }
         }
-        running.pop_first().map(|(child, nodes)| format!("{child} is not declared and runs on {nodes:?}"))
+        running
+            .pop_first()
+            .map(|(child, nodes)| format!("{child} is not declared and runs on {nodes:?}"))
     }
 }

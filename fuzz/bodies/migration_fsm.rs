@@ -122,7 +122,11 @@ impl Pair {
         let children = vec![ChildSpec::new(child.clone(), Kind::new("k").expect("a name"), vec![])];
         pair.hosts[0].ask(Request::Start { hub: hub(), children, options: StartOptions::default() });
         pair.settle(Duration::from_secs(3));
-        let here = pair.hosts.iter().position(|host| host.copies(&child) == (1, 0)).expect("it runs");
+        let here = pair
+            .hosts
+            .iter()
+            .position(|host| host.copies(&child) == (1, 0))
+            .expect("it runs");
         pair.whole = pair.migration != Migration::Autonomous;
         let to: NodeId = name(NAMES[1 - here]);
         let act = Steer::Migrate { id: child, to, timeout: Duration::from_secs(60) };
@@ -235,7 +239,12 @@ impl Pair {
                 self.next(Next::Step(0));
                 self.next(Next::Step(1));
             }
-            let next = self.hosts.iter().filter_map(|host| host.node.next_timeout()).min().unwrap_or(end);
+            let next = self
+                .hosts
+                .iter()
+                .filter_map(|host| host.node.next_timeout())
+                .min()
+                .unwrap_or(end);
             let latest = self.hosts[0].now.max(self.hosts[1].now);
             for at in 0..2 {
                 self.time(at, next.max(latest).min(end));

@@ -19,7 +19,11 @@ pub fn run(bytes: &[u8]) {
         2 => Partition::DynamicQuorum { quorum_size, threshold_time: Duration::from_secs(30) },
         _ => Partition::MajorityQuorum { initial_cluster_size: quorum_size, track_max_size: below(1) == 0 },
     };
-    let most = if matches!(rule, Partition::DynamicQuorum { .. }) { 100 } else { limits::MEMBERS as u32 };
+    let most = if matches!(rule, Partition::DynamicQuorum { .. }) {
+        100
+    } else {
+        limits::MEMBERS as u32
+    };
     assert_eq!(rule.check().is_ok(), rule == Partition::Divergence || (1..=most).contains(&quorum_size));
     if rule.check().is_err() {
         return;

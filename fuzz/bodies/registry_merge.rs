@@ -144,7 +144,10 @@ impl History {
 
     /// The starts of `id` that no stop has removed, in order. The first of them determines the child's spec.
     fn declared(&self, id: &ChildId) -> impl Iterator<Item = (&Name, u8)> {
-        let of = self.starts.iter().filter(move |(name, (of, _))| of == id && !self.stopped.contains(*name));
+        let of = self
+            .starts
+            .iter()
+            .filter(move |(name, (of, _))| of == id && !self.stopped.contains(*name));
         of.map(|(name, (_, args))| (name, *args))
     }
 
@@ -249,7 +252,9 @@ impl Replica {
                 }
                 Change::Assign(id, name, assignment) => {
                     let dot = dot(name);
-                    batch.assigns.push(WireAssign { id: id.clone(), dot, assignment: assignment.clone() });
+                    batch
+                        .assigns
+                        .push(WireAssign { id: id.clone(), dot, assignment: assignment.clone() });
                 }
             }
         }

@@ -29,7 +29,9 @@ pub fn run(bytes: &[u8]) {
         nodes.swap(at, below(at as u32) as usize);
     }
     assert_eq!(Ring::new(nodes.clone()), without);
-    let grown = nodes.iter().fold(Ring::default(), |ring, (node, weight)| ring.with(node, *weight));
+    let grown = nodes
+        .iter()
+        .fold(Ring::default(), |ring, (node, weight)| ring.with(node, *weight));
     assert_eq!(grown, without);
     let with = without.with(&joiner.0, joiner.1);
     assert_eq!(with, Ring::new(nodes.iter().cloned().chain([joiner.clone()])));

@@ -73,7 +73,9 @@ fn restore(parts: Vec<SavedPart>) {
     let parts: Vec<SavedPart> = std::iter::from_fn(|| hub.save_part(&mut saving)).collect();
     let names: BTreeSet<&ChildId> = parts.iter().flat_map(SavedPart::children).map(|spec| &spec.id).collect();
     assert!(
-        names.into_iter().eq(hub.registry().iter().map(|(id, _)| id).collect::<BTreeSet<_>>()),
+        names
+            .into_iter()
+            .eq(hub.registry().iter().map(|(id, _)| id).collect::<BTreeSet<_>>()),
         "exactly the declared children are saved"
     );
 }

@@ -23,7 +23,9 @@ const FIXTURES: [(u8, &str); 9] = [
 
 /// All fixture messages, as name, encoding version and bytes.
 pub fn fixtures() -> Vec<(&'static str, u8, Vec<u8>)> {
-    let lines = FIXTURES.iter().flat_map(|(version, text)| text.lines().map(move |line| (*version, line)));
+    let lines = FIXTURES
+        .iter()
+        .flat_map(|(version, text)| text.lines().map(move |line| (*version, line)));
     let parts = lines.filter_map(|(version, line)| line.split_once(' ').map(|(name, hex)| (name, version, hex)));
     parts.map(|(name, version, hex)| (name, version, bytes_of(hex))).collect()
 }

@@ -40,11 +40,14 @@ impl Cluster {
         times.sort();
         // If the time window for operations has already opened, shift it so that it opens now.
         let origin = self.began_at().max(self.world.now().saturating_sub(self.plan.window.start));
-        let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps_event(DrawnEvent::Operation(*number)));
+        let kept = (first..)
+            .zip(times)
+            .filter(|(number, _)| self.plan.keeps_event(DrawnEvent::Operation(*number)));
         let operation = &operation;
         run_staggered(
             &self.world,
-            kept.map(|(number, at)| (origin + at, async move { operation(number).await })).collect(),
+            kept.map(|(number, at)| (origin + at, async move { operation(number).await }))
+                .collect(),
         )
         .await
     }
@@ -65,7 +68,8 @@ impl Cluster {
     /// When `child` is not a valid id, or no reply has arrived two simulated minutes after the last fault.
     pub async fn call<C: Child<Message: Clone>>(&self, child: &str, message: C::Message) -> C::Reply {
         let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
-        self.call_until_answered(id, None, text_of(&message), move |child| send::<C>(child, message.clone())).await
+        self.call_until_answered(id, None, text_of(&message), move |child| send::<C>(child, message.clone()))
+            .await
     }
 
     /// Like [`Cluster::call`], but makes each attempt through a typed method:
@@ -106,7 +110,8 @@ impl Cluster {
         let spec = ChildSpec::of::<C>(child, args).unwrap_or_else(|error| panic!("cannot start \"{child}\": {error}"));
         let id = spec.id.clone();
         let text = text_of(&message);
-        self.call_until_answered(id, Some(spec), text, move |child| send::<C>(child, message.clone())).await
+        self.call_until_answered(id, Some(spec), text, move |child| send::<C>(child, message.clone()))
+            .await
     }
 
     async fn call_until_answered<C: Child, T: Serialize, F>(
@@ -128,7 +133,9 @@ impl Cluster {
         let mut tried = Vec::new();
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
-            via = order.find(|index| self.machines[*index].running_node().is_some()).unwrap_or(via);
+            via = order
+                .find(|index| self.machines[*index].running_node().is_some())
+                .unwrap_or(via);
             let hub = self.hub_of_child::<C>(via, &id).unwrap_or_else(|| self.hub(via));
             let first = tried.is_empty();
             tried.push(name(via));
@@ -165,8 +172,11 @@ impl Cluster {
             let problem = match outcome {
                 Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
-                    let when =
-                        if first { String::new() } else { format!(" after attempts through {}", tried.join(", ")) };
+                    let when = if first {
+                        String::new()
+                    } else {
+                        format!(" after attempts through {}", tried.join(", "))
+                    };
                     let text = format!("{text} is acknowledged{when}: the caller receives {}.", text_of(&reply));
                     self.world.log(via, Event::Note(text));
                     self.world.count_reply(&reply);
@@ -239,13 +249,24 @@ pub(crate) async fn run_staggered<F: Future>(world: &World, futures: Vec<(Durati
     let mut started = Vec::new();
     let mut outputs = BTreeMap::new();
     poll_fn(|cx| {
-        while waiting.peek_mut().is_some_and(|(due, at, ..)| *at <= world.now() || due.as_mut().poll(cx).is_ready()) {
+        while waiting
+            .peek_mut()
+            .is_some_and(|(due, at, ..)| *at <= world.now() || due.as_mut().poll(cx).is_ready())
+        {
             started.extend(waiting.next().map(|(.., number, future)| (number, Box::pin(future))));
         }
         started.retain_mut(|(number, future)| {
-            future.as_mut().poll(cx).map(|output| outputs.insert(*number, output)).is_pending()
+            future
+                .as_mut()
+                .poll(cx)
+                .map(|output| outputs.insert(*number, output))
+                .is_pending()
         });
-        if started.is_empty() && waiting.peek().is_none() { Poll::Ready(()) } else { Poll::Pending }
+        if started.is_empty() && waiting.peek().is_none() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     })
     .await;
     outputs.into_values().collect()

@@ -58,8 +58,9 @@ impl Cluster {
     }
 
     pub(crate) fn boot(world: Arc<World>, software: &Software, plan: Plan) -> Self {
-        let machines: Vec<_> =
-            (0..world.cluster_size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
+        let machines: Vec<_> = (0..world.cluster_size)
+            .map(|index| Machine::new(world.clone(), index, software.clone()))
+            .collect();
         let hosts = Vec::from_iter((0..software.hosts.len()).map(|at| HostMachine::new(&world, &software.hosts, at)));
         hosts.iter().for_each(HostMachine::boot);
         machines[..world.founders].iter().for_each(Machine::boot);
@@ -91,7 +92,11 @@ impl Cluster {
     #[must_use]
     pub fn size(&self) -> usize {
         let founders = self.world.founders;
-        founders + self.machines[founders..].iter().filter(|joiner| joiner.latest_incarnation().is_some()).count()
+        founders
+            + self.machines[founders..]
+                .iter()
+                .filter(|joiner| joiner.latest_incarnation().is_some())
+                .count()
     }
 
     /// The run's wall clock, for a scenario's deadlines. Each child's `ctx.wall_clock()` shows this time, until a
@@ -131,7 +136,11 @@ impl Cluster {
     /// judges only while the hub's settings and the faults meet the conditions of its guarantee.
     #[must_use]
     pub fn checks(&self) -> Vec<&'static str> {
-        lock(&self.world.history).exercised_checks().into_iter().map(|check| check.name()).collect()
+        lock(&self.world.history)
+            .exercised_checks()
+            .into_iter()
+            .map(|check| check.name())
+            .collect()
     }
 
     /// The scenario's connection to the run's database.
@@ -260,7 +269,11 @@ impl Cluster {
     /// When that takes more than two simulated minutes.
     pub async fn complete(&self, members: usize) {
         let is_whole = |hub: &Hub| {
-            let without = self.running_nodes().iter().filter(|it| it.hub_named(hub.id()).is_none()).count();
+            let without = self
+                .running_nodes()
+                .iter()
+                .filter(|it| it.hub_named(hub.id()).is_none())
+                .count();
             hub.members().len() + without == members
         };
         let complete = |machine: &Arc<Machine>| {
@@ -268,7 +281,8 @@ impl Cluster {
         };
         // Let the simulator end the tasks of a machine that was just killed.
         self.sleep(Duration::from_millis(1)).await;
-        self.until("all views are complete", || self.machines.iter().all(complete)).await;
+        self.until("all views are complete", || self.machines.iter().all(complete))
+            .await;
     }
 
     pub(crate) fn set_cut(&self, cause: Cause, from: usize, to: usize, cut: bool) {
@@ -285,7 +299,10 @@ impl Cluster {
     /// The links between some machines and all others, in both directions.
     pub(crate) fn links_around(&self, machines: &[usize]) -> Vec<(usize, usize)> {
         let others = || (0..self.machines.len()).filter(|other| !machines.contains(other));
-        machines.iter().flat_map(|&one| others().flat_map(move |other| [(one, other), (other, one)])).collect()
+        machines
+            .iter()
+            .flat_map(|&one| others().flat_map(move |other| [(one, other), (other, one)]))
+            .collect()
     }
 
     pub(crate) fn running_nodes(&self) -> Vec<Running> {
@@ -294,7 +311,10 @@ impl Cluster {
 
     /// A hash of the nodes' counters, used to detect that two runs differ.
     pub(crate) fn counters_hash(&self) -> u64 {
-        let stats = self.machines.iter().filter_map(|machine| Some(machine.latest_incarnation()?.node.stats()));
+        let stats = self
+            .machines
+            .iter()
+            .filter_map(|machine| Some(machine.latest_incarnation()?.node.stats()));
         let counts = stats.flat_map(|stats| stats.iter().map(|(_, count)| count).collect::<Vec<_>>());
         counts.fold(0, |tally: u64, count| tally.wrapping_mul(0x0100_0000_01b3).wrapping_add(count))
     }
@@ -308,7 +328,9 @@ impl Cluster {
 
     fn machine(&self, index: usize) -> &Arc<Machine> {
         let size = self.size();
-        self.machines.get(index).unwrap_or_else(|| panic!("there is no machine {index}: use an index below {size}"))
+        self.machines
+            .get(index)
+            .unwrap_or_else(|| panic!("there is no machine {index}: use an index below {size}"))
     }
 
     pub(crate) fn latest_incarnation(&self, index: usize) -> Running {

@@ -96,5 +96,7 @@ impl World {
 
 /// Whether a reply is an `Err`, also inside a variant of the child's reply type.
 fn is_error(reply: &Value) -> bool {
-    reply.as_object().is_some_and(|it| it.len() == 1 && it.iter().any(|(name, inner)| name == "Err" || is_error(inner)))
+    reply
+        .as_object()
+        .is_some_and(|it| it.len() == 1 && it.iter().any(|(name, inner)| name == "Err" || is_error(inner)))
 }

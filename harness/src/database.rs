@@ -60,7 +60,8 @@ impl Database {
     where
         T: Serialize + DeserializeOwned,
     {
-        self.write(key, encode(key, value), |stored| condition(stored.map(|value| decode(key, value)))).await
+        self.write(key, encode(key, value), |stored| condition(stored.map(|value| decode(key, value))))
+            .await
     }
 
     async fn write(&self, key: &str, value: Value, condition: impl FnOnce(Option<Value>) -> bool) -> bool {
@@ -79,7 +80,8 @@ impl Database {
 
     fn log(&self, event: impl FnOnce(String) -> Event) {
         if lock(&self.world.log).keeps_events {
-            self.world.log(self.machine.unwrap_or(0), event(self.machine.map_or_else(|| "The test".to_owned(), name)));
+            self.world
+                .log(self.machine.unwrap_or(0), event(self.machine.map_or_else(|| "The test".to_owned(), name)));
         }
     }
 }

@@ -32,7 +32,11 @@ impl Disk {
     }
 
     pub(crate) fn children(&self, hub: &HubId) -> BTreeSet<ChildId> {
-        self.load(hub).iter().flat_map(SavedPart::children).map(|spec| spec.id.clone()).collect()
+        self.load(hub)
+            .iter()
+            .flat_map(SavedPart::children)
+            .map(|spec| spec.id.clone())
+            .collect()
     }
 }
 
@@ -58,7 +62,11 @@ impl SavedStore for Disk {
     }
 
     fn outcome(&self, hub: &HubId) -> Outcome {
-        if lock(&self.files).get(hub).is_some_and(|file| file.failed) { Outcome::Lost } else { Outcome::Written }
+        if lock(&self.files).get(hub).is_some_and(|file| file.failed) {
+            Outcome::Lost
+        } else {
+            Outcome::Written
+        }
     }
 
     fn states(&self) -> Option<&dyn SavedStateStore> {

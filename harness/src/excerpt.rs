@@ -41,11 +41,16 @@ pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children:
     let repeats = repeats(lines);
     let subject = subject_lines(lines, message, children, &repeats);
     let distance = |at: usize| subject.iter().map(|line| line.abs_diff(at)).min().unwrap_or(lines.len() - at);
-    let mut rest: Vec<usize> = (0..lines.len().saturating_sub(LAST_LINES)).filter(|at| !subject.contains(at)).collect();
+    let mut rest: Vec<usize> = (0..lines.len().saturating_sub(LAST_LINES))
+        .filter(|at| !subject.contains(at))
+        .collect();
     let mut omitted: BTreeSet<usize> = rest.extract_if(.., |at| repeats.contains(at)).collect();
     let runs = lines.chunk_by(|one, next| one.0 == next.0);
     let in_flood: Vec<bool> = runs
-        .flat_map(|run| run.iter().map(|line| line.0 == LineKind::Routine && run.len() >= MIN_FLOOD_LINES))
+        .flat_map(|run| {
+            run.iter()
+                .map(|line| line.0 == LineKind::Routine && run.len() >= MIN_FLOOD_LINES)
+        })
         .collect();
     rest.sort_by_key(|&at| (in_flood[at], distance(at)));
     for (sort, count) in RESERVED_LINES {
@@ -65,7 +70,9 @@ fn repeats(lines: &[(LineKind, &str)]) -> BTreeSet<usize> {
     for (at, (kind, text)) in lines.iter().enumerate() {
         faults += usize::from(*kind == LineKind::Fault);
         if *kind == LineKind::Traffic {
-            let words = text.split(|c| !is_in_word(c)).filter(|word| word.starts_with(char::is_alphabetic));
+            let words = text
+                .split(|c| !is_in_word(c))
+                .filter(|word| word.starts_with(char::is_alphabetic));
             series.entry((faults, Vec::from_iter(words))).or_default().push(at);
         }
     }
@@ -82,9 +89,15 @@ fn subject_lines(
     repeats: &BTreeSet<usize>,
 ) -> BTreeSet<usize> {
     let quoted: BTreeSet<&str> = message.split(['"', '`']).skip(1).step_by(2).collect();
-    let numbered = message.split(|c| !is_in_word(c)).filter(|word| word.contains(|c: char| c.is_ascii_digit()));
+    let numbered = message
+        .split(|c| !is_in_word(c))
+        .filter(|word| word.contains(|c: char| c.is_ascii_digit()));
     let named = children.iter().copied().filter(|child| mentions(message, child));
-    let names: BTreeSet<&str> = numbered.chain(quoted).chain(named.clone()).filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<&str> = numbered
+        .chain(quoted)
+        .chain(named.clone())
+        .filter(|name| !name.is_empty())
+        .collect();
     let lines_of = |name| (0..lines.len()).filter(|&at| mentions(lines[at].1, name)).collect::<Vec<_>>();
     let mut found: Vec<_> = names.into_iter().map(lines_of).filter(|lines| !lines.is_empty()).collect();
     found.sort_by_key(Vec::len);
@@ -98,11 +111,19 @@ fn subject_lines(
         } else if subject.is_empty() {
             // Even the rarest name has too many lines. Keep its first mentions, which show where a value came from, and
             // its last mentions, which show where the value went.
-            subject.extend(lines.iter().take(SUBJECT_LINES / 2).chain(lines.iter().rev().take(SUBJECT_LINES / 2)));
+            subject.extend(
+                lines
+                    .iter()
+                    .take(SUBJECT_LINES / 2)
+                    .chain(lines.iter().rev().take(SUBJECT_LINES / 2)),
+            );
         }
     }
-    let acts =
-        |text: &str| named.clone().any(|child| text.strip_prefix(child).is_some_and(|it| it.starts_with(" on ")));
+    let acts = |text: &str| {
+        named
+            .clone()
+            .any(|child| text.strip_prefix(child).is_some_and(|it| it.starts_with(" on ")))
+    };
     for at in (0..lines.len()).rev().filter(|at| acts(lines[*at].1) && !repeats.contains(at)) {
         if subject.len() < SUBJECT_LINES {
             subject.insert(at);

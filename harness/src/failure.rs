@@ -148,7 +148,9 @@ impl Failure {
     }
 
     pub(crate) fn outcome(&self) -> String {
-        self.place.as_ref().map_or_else(|| self.message.clone(), |place| format!("{} ({place})", self.message))
+        self.place
+            .as_ref()
+            .map_or_else(|| self.message.clone(), |place| format!("{} ({place})", self.message))
     }
 
     pub(crate) fn size(&self) -> Option<String> {
@@ -170,8 +172,12 @@ impl fmt::Display for Failure {
         if self.is_out_of_time {
             writeln!(f, "Shrinking ran out of time: raise `shrink_time`, or build with optimisation.")?;
         }
-        let lines: Vec<_> =
-            self.story.iter().enumerate().map(|(at, line)| (self.omitted_lines.contains(&at), line)).collect();
+        let lines: Vec<_> = self
+            .story
+            .iter()
+            .enumerate()
+            .map(|(at, line)| (self.omitted_lines.contains(&at), line))
+            .collect();
         for run in lines.chunk_by(|one, next| one.0 && next.0) {
             match run {
                 // Print a single omitted line anyway: the placeholder would take a line too.

@@ -307,8 +307,11 @@ impl Faults {
             self.draw_from(&of_store, self.max_faults.div_ceil(2), &plan, size, &mut rng_stream(seed, "store faults"));
         // Each has its own stream and comes last, so that it changes neither the other faults nor their numbers.
         for family in copies.into_iter().filter(|_| self.max_faults > 0) {
-            let (count, mut rng) =
-                if family == Fault::Move { (1, rng_stream(seed, "move")) } else { (2, rng_stream(seed, "backups")) };
+            let (count, mut rng) = if family == Fault::Move {
+                (1, rng_stream(seed, "move"))
+            } else {
+                (2, rng_stream(seed, "backups"))
+            };
             for _ in 0..count {
                 let copy = plan.draw_backup_or_move(family, size, &mut rng);
                 plan.store_faults.push(copy);
@@ -333,7 +336,9 @@ impl Faults {
             return faults;
         }
         // Only these let an instance go on after it was replaced or frozen, so they are drawn twice as often.
-        let favoured = possible.iter().filter(|it| matches!(it, Fault::Partition | Fault::Pause | Fault::AbortedMove));
+        let favoured = possible
+            .iter()
+            .filter(|it| matches!(it, Fault::Partition | Fault::Pause | Fault::AbortedMove));
         let possible = Vec::from_iter(possible.iter().chain(favoured).copied());
         for _ in 0..rng.random_range(most.div_ceil(3)..=most) {
             let family = possible[rng.random_range(0..possible.len())];
@@ -347,8 +352,11 @@ impl Faults {
                 _ => plan.random_time(rng),
             };
             let other_than = |machine, rng: &mut ChaCha8Rng| (machine + rng.random_range(1..size.max(2))) % size;
-            let machine =
-                if plan.spares(family) { other_than(plan.spared_machine, rng) } else { rng.random_range(0..size) };
+            let machine = if plan.spares(family) {
+                other_than(plan.spared_machine, rng)
+            } else {
+                rng.random_range(0..size)
+            };
             let peer = other_than(machine, rng);
             // Choose a duration that is shorter than the time needed to detect a failed node, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
@@ -439,10 +447,19 @@ impl Plan {
     /// Each planned fault with its `DrawnEvent` identifier, including the faults that shrinking has removed.
     pub(crate) fn events(&self, uses_store: bool) -> impl Iterator<Item = (DrawnEvent, PlannedFault)> {
         let of_store = self.store_faults.iter().enumerate().filter(move |_| uses_store);
-        let of_nodes = self.faults.iter().enumerate().map(|(number, fault)| (DrawnEvent::Fault(number), *fault));
-        let of_hosts =
-            self.host_faults.iter().enumerate().map(|(number, fault)| (DrawnEvent::HostFault(number), *fault));
-        of_nodes.chain(of_store.map(|(number, fault)| (DrawnEvent::StoreFault(number), *fault))).chain(of_hosts)
+        let of_nodes = self
+            .faults
+            .iter()
+            .enumerate()
+            .map(|(number, fault)| (DrawnEvent::Fault(number), *fault));
+        let of_hosts = self
+            .host_faults
+            .iter()
+            .enumerate()
+            .map(|(number, fault)| (DrawnEvent::HostFault(number), *fault));
+        of_nodes
+            .chain(of_store.map(|(number, fault)| (DrawnEvent::StoreFault(number), *fault)))
+            .chain(of_hosts)
     }
 
     /// Whether faults of this family leave the spared machine alone.
@@ -477,6 +494,8 @@ impl Plan {
         if self.faults.is_empty() || rng.random_bool(0.5) {
             return self.random_time(rng);
         }
-        self.faults[rng.random_range(0..self.faults.len())].at.saturating_sub(millis(rng.random_range(0..25)))
+        self.faults[rng.random_range(0..self.faults.len())]
+            .at
+            .saturating_sub(millis(rng.random_range(0..25)))
     }
 }

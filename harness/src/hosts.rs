@@ -81,7 +81,16 @@ impl HostMachine {
         let (process, relay, fragments, vanish_count) = Default::default();
         let rng = Mutex::new(rng_stream(world.seed, &format!("relay {index}")));
         let relay_faults = Arc::new(RelayFaults { fragments, vanish_count, rng });
-        Self { world: world.clone(), machine, program_machine, spec, process, relay, relay_faults, link_gates }
+        Self {
+            world: world.clone(),
+            machine,
+            program_machine,
+            spec,
+            process,
+            relay,
+            relay_faults,
+            link_gates,
+        }
     }
 
     pub(crate) fn can_suffer(&self, family: Fault) -> bool {
@@ -92,10 +101,14 @@ impl HostMachine {
         self.kill_program();
         if let (Some(port), Some(backend), slot @ None) = (self.spec.port, self.spec.backend(), &mut *lock(&self.relay))
         {
-            let process = slot.insert(Process::new(self.world.clone(), self.machine, 0, Arc::default())).clone();
+            let process = slot
+                .insert(Process::new(self.world.clone(), self.machine, 0, Arc::default()))
+                .clone();
             let relay = Relay { process: process.clone(), port, backend, faults: self.relay_faults.clone() };
             let run = self.world.platform.start_relay(relay);
-            self.world.platform.boot(self.machine, Box::pin(async move { process.spawn(run) }));
+            self.world
+                .platform
+                .boot(self.machine, Box::pin(async move { process.spawn(run) }));
         }
         let process = Process::new(self.world.clone(), self.machine, 0, Arc::default());
         *lock(&self.process) = Some(process.clone());
@@ -103,8 +116,14 @@ impl HostMachine {
         let program = self.spec.program.clone();
         let host = Host(process.clone());
         let name = self.name();
-        let run = async move { program(host).await.unwrap_or_else(|error| panic!("the host {name} fails: {error}")) };
-        self.world.platform.boot(self.program_machine, Box::pin(async move { process.spawn(run) }));
+        let run = async move {
+            program(host)
+                .await
+                .unwrap_or_else(|error| panic!("the host {name} fails: {error}"))
+        };
+        self.world
+            .platform
+            .boot(self.program_machine, Box::pin(async move { process.spawn(run) }));
     }
 
     pub(crate) fn kill(&self) {
@@ -216,12 +235,14 @@ impl Cluster {
 
     /// Holds back all packets between a host and the nodes, until [`Cluster::heal_host`].
     pub fn cut_host(&self, host: &str) {
-        self.log_manual_host_fault(host, "cuts the nodes off from").hold_all_links(Cause::Scenario, true);
+        self.log_manual_host_fault(host, "cuts the nodes off from")
+            .hold_all_links(Cause::Scenario, true);
     }
 
     /// Lets the nodes reach a host again.
     pub fn heal_host(&self, host: &str) {
-        self.log_manual_host_fault(host, "connects the nodes to").hold_all_links(Cause::Scenario, false);
+        self.log_manual_host_fault(host, "connects the nodes to")
+            .hold_all_links(Cause::Scenario, false);
     }
 
     fn log_manual_host_fault(&self, name: &str, verb: &str) -> &HostMachine {

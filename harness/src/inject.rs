@@ -33,17 +33,19 @@ pub(crate) async fn inject(cluster: &Cluster) {
     let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
     all.sort_by_key(|(_, (_, fault))| fault.at);
     let faults =
-        all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps_event(*event)).map(|(number, (_, fault))| {
-            let cause = Cause::Fault(number);
-            (cluster.began_at(), async move {
-                let fault = cluster.wait_for_trigger(cause, fault).await.outlasting(takeover_wait(cluster));
-                let has_children = lock(&cluster.world.history).has_children();
-                #[cfg(feature = "durable")]
-                let has_children = has_children || cluster.world.store.has_children();
-                lock(&cluster.world.log).has_tested_children |= has_children;
-                Injection { cluster, cause, fault }.run().await
-            })
-        });
+        all.into_iter()
+            .filter(|(_, (event, _))| cluster.plan.keeps_event(*event))
+            .map(|(number, (_, fault))| {
+                let cause = Cause::Fault(number);
+                (cluster.began_at(), async move {
+                    let fault = cluster.wait_for_trigger(cause, fault).await.outlasting(takeover_wait(cluster));
+                    let has_children = lock(&cluster.world.history).has_children();
+                    #[cfg(feature = "durable")]
+                    let has_children = has_children || cluster.world.store.has_children();
+                    lock(&cluster.world.log).has_tested_children |= has_children;
+                    Injection { cluster, cause, fault }.run().await
+                })
+            });
     run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
 }
@@ -83,8 +85,11 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
     // A machine that is down gets the new store too, because the former one takes no more calls.
     lock(&machine.release).uses_new_store |= change.uses_new_store;
     let Some(running) = machine.running_node() else { return };
-    let log_fault =
-        |text: &str| cluster.world.log(machine.index(), Event::Fault(format!("{} {text}.", name(machine.index()))));
+    let log_fault = |text: &str| {
+        cluster
+            .world
+            .log(machine.index(), Event::Fault(format!("{} {text}.", name(machine.index()))))
+    };
     log_fault(match change {
         Release { uses_new_store: true, .. } => "leaves the cluster for the new store",
         Release { upgraded: true, .. } => "leaves the cluster for an upgrade",
@@ -119,7 +124,9 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
                     log_fault(&format!("waits to leave: {last}"));
                 }
                 is_first = false;
-                cluster.sleep(remaining().saturating_sub(reserve).min(TARGET_POLL_INTERVAL)).await;
+                cluster
+                    .sleep(remaining().saturating_sub(reserve).min(TARGET_POLL_INTERVAL))
+                    .await;
             }
             Err(LeaveError::LastCopies(_)) => break "no other node takes its children",
             Err(LeaveError::Quorum(_)) => break "a quorum needs it",
@@ -138,8 +145,11 @@ struct Injection<'a> {
 
 impl Injection<'_> {
     async fn run(self) {
-        let Self { cluster, cause, fault: PlannedFault { family, machine: index, peer, detail_seed: choice, .. } } =
-            self;
+        let Self {
+            cluster,
+            cause,
+            fault: PlannedFault { family, machine: index, peer, detail_seed: choice, .. },
+        } = self;
         let machine = self.machine();
         let node = name(index);
         let other = name(peer);
@@ -155,15 +165,25 @@ impl Injection<'_> {
                     .await;
             }
             Fault::Cut => {
-                self.cut(format!("{node} and {other} cannot reach each other"), &[(index, peer), (peer, index)]).await
+                self.cut(format!("{node} and {other} cannot reach each other"), &[(index, peer), (peer, index)])
+                    .await
             }
-            Fault::OneWayCut => self.cut(format!("Nothing that {node} sends reaches {other}"), &[(index, peer)]).await,
+            Fault::OneWayCut => {
+                self.cut(format!("Nothing that {node} sends reaches {other}"), &[(index, peer)])
+                    .await
+            }
             Fault::Pause | Fault::Slow if machine.process().is_none() => {}
-            Fault::Pause => self.hold_for_duration(format!("{node} is paused"), |on| machine.pause(cause, on)).await,
+            Fault::Pause => {
+                self.hold_for_duration(format!("{node} is paused"), |on| machine.pause(cause, on))
+                    .await
+            }
             Fault::Slow => self.slow_down().await,
             Fault::Loss => {
-                let links: Vec<_> =
-                    cluster.links_around(&[index]).iter().map(|(from, to)| cluster.world.link(*from, *to)).collect();
+                let links: Vec<_> = cluster
+                    .links_around(&[index])
+                    .iter()
+                    .map(|(from, to)| cluster.world.link(*from, *to))
+                    .collect();
                 cluster.world.record_fault(ClusterFault::Disturbance);
                 for link in links.iter() {
                     link.reset();
@@ -213,7 +233,8 @@ impl Injection<'_> {
             Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, ..Release::default() }).await,
             Fault::Upgrade => redeploy(cluster, machine, Release { upgraded: true, ..Release::default() }).await,
             Fault::StoreDown => {
-                self.hold_for_duration("The store is down".to_owned(), |on| _ = store.down.set(cause, on)).await
+                self.hold_for_duration("The store is down".to_owned(), |on| _ = store.down.set(cause, on))
+                    .await
             }
             Fault::StoreCut => {
                 self.hold_for_duration(format!("{node} cannot reach the store"), |on| {
@@ -222,7 +243,8 @@ impl Injection<'_> {
                 .await
             }
             Fault::StoreSlow => {
-                self.hold_for_duration("The store is slow".to_owned(), |on| _ = store.slow.set(cause, on)).await
+                self.hold_for_duration("The store is slow".to_owned(), |on| _ = store.slow.set(cause, on))
+                    .await
             }
             Fault::StoreLoss => {
                 self.hold_for_duration("The store loses answers, and lands writes late or twice".to_owned(), |on| {
@@ -297,12 +319,13 @@ impl Injection<'_> {
 
     async fn power_loss(&self) {
         let spared = &self.cluster.machines[self.cluster.plan.spared_machine];
-        let saved = self
-            .cluster
-            .running_nodes()
-            .iter()
-            .flat_map(|it| it.hubs.iter())
-            .all(|hub| spared.disk.children(hub.id()).into_iter().eq(hub.children().lookups().into_keys()));
+        let saved = self.cluster.running_nodes().iter().flat_map(|it| it.hubs.iter()).all(|hub| {
+            spared
+                .disk
+                .children(hub.id())
+                .into_iter()
+                .eq(hub.children().lookups().into_keys())
+        });
         if !saved || spared.running_node().is_none() {
             return;
         }
@@ -372,7 +395,11 @@ impl Injection<'_> {
         let span = self.fault.duration;
         let end = self.cluster.world.sleep(span);
         let has_several = self.cluster.latest_incarnation(self.fault.machine).hubs.len() > 1;
-        let place = if has_several { format!("{node} in the hub {}", hub.id()) } else { node.to_string() };
+        let place = if has_several {
+            format!("{node} in the hub {}", hub.id())
+        } else {
+            node.to_string()
+        };
         match self.fault.family {
             Fault::Drain => {
                 self.log_fault_with_span(format!("An operator drains {place}"));
@@ -397,7 +424,11 @@ impl Injection<'_> {
                     return;
                 };
                 let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
-                let to = if here { self.cluster.hub(self.fault.peer).member().node.clone() } else { node.clone() };
+                let to = if here {
+                    self.cluster.hub(self.fault.peer).member().node.clone()
+                } else {
+                    node.clone()
+                };
                 self.log_fault(format!("An operator moves {child} to {to}."));
                 if self.fault.family == Fault::AbortedMove {
                     return self.abort_move(&hub, &child, &to).await;
@@ -413,11 +444,17 @@ impl Injection<'_> {
         let Some(from) = hub.child(child).pid() else { return };
         let doom = |is_doomed| {
             let mut history = lock(&self.cluster.world.history);
-            history.hub_history(hub.id()).is_some_and(|it| it.doom_snapshot(child, is_doomed))
+            history
+                .hub_history(hub.id())
+                .is_some_and(|it| it.doom_snapshot(child, is_doomed))
         };
         doom(true);
         let moved = hub.operator().migrate(child, to, ABORT_POLL_INTERVAL).await;
-        let polls = if matches!(moved, Err(SteerError::Refused(Why::Timeout { .. }))) { ABORT_POLLS } else { 0 };
+        let polls = if matches!(moved, Err(SteerError::Refused(Why::Timeout { .. }))) {
+            ABORT_POLLS
+        } else {
+            0
+        };
         for _ in 0..polls {
             if !doom(false) {
                 if !self.fault.duration.as_millis().is_multiple_of(4) {

@@ -51,7 +51,8 @@ impl Cluster {
                     last = Some(registry);
                 }
                 Err((promise, text)) if waited > WAIT_TIMEOUT => {
-                    self.world.fail(promise, format!("two simulated minutes after the last fault, {text}"));
+                    self.world
+                        .fail(promise, format!("two simulated minutes after the last fault, {text}"));
                 }
                 Err(_) => last = None,
             }

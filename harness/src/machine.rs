@@ -38,7 +38,12 @@ where
 {
     Arc::new(move |node| {
         let opening = open(node);
-        Box::pin(async { opening.await.map(|it| Box::new(it) as Box<dyn Send>).map_err(|error| error.to_string()) })
+        Box::pin(async {
+            opening
+                .await
+                .map(|it| Box::new(it) as Box<dyn Send>)
+                .map_err(|error| error.to_string())
+        })
     })
 }
 
@@ -221,8 +226,11 @@ impl Machine {
             } else {
                 ClusterFault::Resume(self.index)
             });
-            let (kind, text) =
-                if paused { (What::Pause, "the process is paused") } else { (What::Resume, "the process resumes") };
+            let (kind, text) = if paused {
+                (What::Pause, "the process is paused")
+            } else {
+                (What::Resume, "the process resumes")
+            };
             self.world.log(self.index, Event::Process(kind, text));
         }
     }
@@ -241,7 +249,9 @@ impl Machine {
         };
         self.world.log(self.index, Event::Process(What::Boot, "the process starts"));
         let start = self.clone().start(process.clone());
-        self.world.platform.boot(self.index, Box::pin(async move { process.spawn(start) }));
+        self.world
+            .platform
+            .boot(self.index, Box::pin(async move { process.spawn(start) }));
     }
 
     #[expect(clippy::expect_used, reason = "the names and the cookie are valid")]
@@ -249,8 +259,10 @@ impl Machine {
         let (software, release, name) = (&self.software, *lock(&self.release), name(self.index));
         let addr = |machine| format!("{}:{PORT}", ip(machine));
         let mut options = NodeOptions::new(NodeId::new(&name).expect("a name"), addr(self.index));
-        options.join =
-            (0..self.world.founders).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
+        options.join = (0..self.world.founders)
+            .filter(|other| *other != self.index)
+            .map(|other| addr(other).into())
+            .collect();
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
         options.record =
             (software.is_recorded && lock(&self.world.log).keeps_events).then(|| Sink::new(process.clone()));
@@ -260,20 +272,35 @@ impl Machine {
         if release.reconfigured && software.next_settings.is_none() {
             options.weight = 2;
         }
-        let node = self.world.platform.start_node(NodeStart { options, process: process.clone() }).await;
+        let node = self
+            .world
+            .platform
+            .start_node(NodeStart { options, process: process.clone() })
+            .await;
         let node = node.unwrap_or_else(|error| panic!("{name} cannot start: {error}"));
-        let open = software.upgraded_open_hubs.as_ref().filter(|_| release.upgraded).unwrap_or(&software.open_hubs);
-        let _service = open(node.clone()).await.unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
+        let open = software
+            .upgraded_open_hubs
+            .as_ref()
+            .filter(|_| release.upgraded)
+            .unwrap_or(&software.open_hubs);
+        let _service = open(node.clone())
+            .await
+            .unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
         let hubs: Arc<[Hub]> = watcher.end_set_up().iter().filter_map(|id| node.get_hub(id)).collect();
         let first = hubs.first();
         #[cfg(feature = "durable")]
-        let first = hubs.iter().find(|hub| process_hub_durable::simulation::unanswered(hub).is_some()).or(first);
+        let first = hubs
+            .iter()
+            .find(|hub| process_hub_durable::simulation::unanswered(hub).is_some())
+            .or(first);
         let hub = first.unwrap_or_else(|| panic!("the service has opened no hub on {name}: await `HubBuilder::start`"));
         {
             let running = Running { process, node: node.clone(), hub: hub.clone(), hubs: hubs.clone() };
             let mut state = lock(&self.state);
-            state.earlier_panic_count +=
-                state.latest_incarnation.replace(running).map_or(0, |before| before.panic_count());
+            state.earlier_panic_count += state
+                .latest_incarnation
+                .replace(running)
+                .map_or(0, |before| before.panic_count());
         }
         node.closed().await;
         lock(&self.world.history).node_ended(&self.world, self.index, "its node shuts down");

@@ -49,8 +49,10 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
         pending.hit.is_none() && pending.earliest_at <= world.now() && pending.spared_machine != Some(process.machine)
     };
     let mut aims = lock(&world.pending_faults);
-    let Some((cause, pending)) =
-        aims.0.iter_mut().find(|(_, pending)| is_ready(pending) && pending.is_triggered_by(mark, known))
+    let Some((cause, pending)) = aims
+        .0
+        .iter_mut()
+        .find(|(_, pending)| is_ready(pending) && pending.is_triggered_by(mark, known))
     else {
         return;
     };
@@ -77,7 +79,12 @@ impl Cluster {
         lock(&world.pending_faults)
             .0
             .insert(cause, PendingFault { fault, earliest_at: from, spared_machine: spared, waker, hit: None });
-        let is_hit = || lock(&world.pending_faults).0.get(&cause).is_some_and(|pending| pending.hit.is_some());
+        let is_hit = || {
+            lock(&world.pending_faults)
+                .0
+                .get(&cause)
+                .is_some_and(|pending| pending.hit.is_some())
+        };
         poll_fn(|cx| if is_hit() { Poll::Ready(()) } else { due.as_mut().poll(cx) }).await;
         let Some((mark, process)) = lock(&world.pending_faults).0.remove(&cause).and_then(|pending| pending.hit) else {
             return fault;
@@ -85,6 +92,10 @@ impl Cluster {
         process.fault_gate.set(cause, false);
         let machine = process.machine;
         world.log(machine, Event::Fault(format!("{} reaches the mark \"{mark}\".", name(machine))));
-        PlannedFault { machine, peer: if fault.peer == machine { fault.machine } else { fault.peer }, ..fault }
+        PlannedFault {
+            machine,
+            peer: if fault.peer == machine { fault.machine } else { fault.peer },
+            ..fault
+        }
     }
 }

@@ -42,7 +42,14 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(rng: ChaCha8Rng) -> Self {
         let (cut, cut_below, lossy, loss, resets) = Default::default();
-        Self { cut, simulator_cut: cut_below, lossy, base_loss_rate: loss, reset_count: resets, rng: Mutex::new(rng) }
+        Self {
+            cut,
+            simulator_cut: cut_below,
+            lossy,
+            base_loss_rate: loss,
+            reset_count: resets,
+            rng: Mutex::new(rng),
+        }
     }
 
     pub(crate) fn is_cut(&self) -> bool {
@@ -73,7 +80,9 @@ impl<T: Transport> FaultyTransport<T> {
 
     /// The machine at an address. An unknown address maps to this machine, whose link to itself has no faults.
     fn machine_at(&self, addr: Option<IpAddr>) -> usize {
-        (0..self.world.cluster_size).find(|machine| Some(ip(*machine)) == addr).unwrap_or(self.machine)
+        (0..self.world.cluster_size)
+            .find(|machine| Some(ip(*machine)) == addr)
+            .unwrap_or(self.machine)
     }
 
     fn wrap(&self, Connection { stream, peer, channel }: Connection<T::Stream>) -> Connection<Stream<T::Stream>> {

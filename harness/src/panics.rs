@@ -51,16 +51,24 @@ pub(crate) fn install_hook(silent: bool) {
             }
             // madsim refuses a thread through an error code, on which the standard library asserts.
             if noted.0.contains("left: -1")
-                && noted.1.as_ref().is_some_and(|at| at.contains("std/src/sys/") && at.contains("thread"))
+                && noted
+                    .1
+                    .as_ref()
+                    .is_some_and(|at| at.contains("std/src/sys/") && at.contains("thread"))
             {
                 noted.0 = THREAD_HINT.to_owned();
             }
             let is_real_io = noted.0 == REAL_IO_HINT && notes::world().is_some();
             if notes::world().is_some() {
-                let violation =
-                    Violation { promise: Promise::NoPanic, text: noted.0.clone(), source_location: noted.1.clone() };
-                let _ = UNLOGGED
-                    .try_with(|all| all.borrow_mut().push((notes::current_process().map(|it| it.machine), violation)));
+                let violation = Violation {
+                    promise: Promise::NoPanic,
+                    text: noted.0.clone(),
+                    source_location: noted.1.clone(),
+                };
+                let _ = UNLOGGED.try_with(|all| {
+                    all.borrow_mut()
+                        .push((notes::current_process().map(|it| it.machine), violation))
+                });
             }
             // Ignore the result: `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
@@ -76,8 +84,14 @@ pub(crate) fn install_hook(silent: bool) {
 /// Adds the latest panics to the story. A real socket or thread ends the run at once, even if children may panic.
 pub(crate) fn log(world: &World) {
     for (machine, panic) in UNLOGGED.take() {
-        let on = machine.map(|machine| format!(" on {}", world.name(machine))).unwrap_or_default();
-        let at = panic.source_location.as_ref().map(|place| format!(" at {place}")).unwrap_or_default();
+        let on = machine
+            .map(|machine| format!(" on {}", world.name(machine)))
+            .unwrap_or_default();
+        let at = panic
+            .source_location
+            .as_ref()
+            .map(|place| format!(" at {place}"))
+            .unwrap_or_default();
         let does = if panic.text == REAL_IO_HINT {
             format!("uses the real tokio{at}")
         } else {
@@ -133,7 +147,15 @@ pub(crate) fn poll_catching_panic<F: Future>(
 }
 
 fn text(payload: &(dyn Any + Send)) -> String {
-    let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
+    let text = payload
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or_else(|| payload.downcast_ref().copied());
     let text = text.unwrap_or("a panic without a message");
-    if NO_DRIVER_MESSAGES.iter().any(|part| text.contains(part)) { REAL_IO_HINT } else { text }.to_owned()
+    if NO_DRIVER_MESSAGES.iter().any(|part| text.contains(part)) {
+        REAL_IO_HINT
+    } else {
+        text
+    }
+    .to_owned()
 }

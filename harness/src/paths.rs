@@ -23,7 +23,12 @@ impl PathCoverage {
 
     /// A list of the paths that no run has taken, if there are any.
     pub(crate) fn missed(&self) -> Option<String> {
-        let missed: Vec<_> = self.0.iter().filter(|(_, has_run)| !**has_run).map(|(path, _)| path.as_str()).collect();
+        let missed: Vec<_> = self
+            .0
+            .iter()
+            .filter(|(_, has_run)| !**has_run)
+            .map(|(path, _)| path.as_str())
+            .collect();
         match missed.split_at_checked(MAX_LISTED_PATHS) {
             Some((first, more @ [_, ..])) => Some(format!("{}; and {} more", first.join("; "), more.len())),
             _ => (!missed.is_empty()).then(|| missed.join("; ")),

@@ -64,7 +64,12 @@ impl Clock {
 
     pub(crate) fn skew(&mut self, now: Duration, drift_ppm: i32, jump_ms: i64) {
         let wall_offset_ms = self.wall_offset_ms + jump_ms;
-        *self = Self { skewed_at: to_micros(now), reading_at_skew: self.reading(now), drift_ppm, wall_offset_ms };
+        *self = Self {
+            skewed_at: to_micros(now),
+            reading_at_skew: self.reading(now),
+            drift_ppm,
+            wall_offset_ms,
+        };
     }
 }
 

@@ -24,8 +24,18 @@ pub(crate) struct Progress {
 impl Progress {
     /// Prints the failure, and starts the clock for the time limit on shrinking.
     pub(crate) fn begin(case: &Case, violation: &Violation, limit: Duration) -> Self {
-        print(format_args!("seed {} fails: {}. To repeat it: SIM_CASE={case}", case.seed, printable(&violation.text)));
-        Self { began_at: Instant::now(), limit, printed_at: Duration::ZERO, runs: 0, is_out_of_time: false }
+        print(format_args!(
+            "seed {} fails: {}. To repeat it: SIM_CASE={case}",
+            case.seed,
+            printable(&violation.text)
+        ));
+        Self {
+            began_at: Instant::now(),
+            limit,
+            printed_at: Duration::ZERO,
+            runs: 0,
+            is_out_of_time: false,
+        }
     }
 
     /// Whether there is time for another run. Prints `state` now and then, and once when the time is over.

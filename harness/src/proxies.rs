@@ -53,7 +53,14 @@ pub(crate) fn install(world: &World) {
     let turn = rng.random_bool(0.5).then_some(0);
     let avoided = vec![Duration::ZERO; world.cluster_size];
     let has_booted = vec![false; world.cluster_size];
-    let proxies = Proxies { rng, has_balancer, has_sidecars, last_picked: turn, avoided_until: avoided, has_booted };
+    let proxies = Proxies {
+        rng,
+        has_balancer,
+        has_sidecars,
+        last_picked: turn,
+        avoided_until: avoided,
+        has_booted,
+    };
     let _ = world.shared::<InstalledProxies>().0.set(Mutex::new(proxies));
     // Half-working links are no planned act.
     *lock(&world.max_durable_wait) = None;
@@ -62,8 +69,9 @@ pub(crate) fn install(world: &World) {
 impl Proxies {
     /// The machine that gets the balancer's next connection.
     fn pick_machine(&mut self, now: Duration) -> Option<usize> {
-        let pool: Vec<usize> =
-            (0..self.avoided_until.len()).filter(|machine| self.avoided_until[*machine] <= now).collect();
+        let pool: Vec<usize> = (0..self.avoided_until.len())
+            .filter(|machine| self.avoided_until[*machine] <= now)
+            .collect();
         let first = *pool.first()?;
         let Some(last) = &mut self.last_picked else { return Some(pool[self.rng.random_range(0..pool.len())]) };
         *last = pool.iter().copied().find(|machine| *machine > *last).unwrap_or(first);
@@ -232,10 +240,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().inner.as_mut().map_or(Poll::Ready(Ok(())), |inner| Pin::new(inner).poll_flush(cx))
+        self.get_mut()
+            .inner
+            .as_mut()
+            .map_or(Poll::Ready(Ok(())), |inner| Pin::new(inner).poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().inner.as_mut().map_or(Poll::Ready(Ok(())), |inner| Pin::new(inner).poll_shutdown(cx))
+        self.get_mut()
+            .inner
+            .as_mut()
+            .map_or(Poll::Ready(Ok(())), |inner| Pin::new(inner).poll_shutdown(cx))
     }
 }

@@ -84,7 +84,11 @@ impl Relay {
                         _ => {}
                     }
                 }
-                if pumps.iter().all(Option::is_none) { Poll::Ready(false) } else { Poll::Pending }
+                if pumps.iter().all(Option::is_none) {
+                    Poll::Ready(false)
+                } else {
+                    Poll::Pending
+                }
             })
             .await
         };

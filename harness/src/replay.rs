@@ -33,7 +33,11 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         repeat: format!("SIM_CASE={}", failure.case),
         about: format!("{} nodes. {}", runner.cluster_size, failure.size().unwrap_or_default()),
         late_after: 2 * to_micros(runner.latency.end),
-        lanes: (0..runner.machines()).map(name).chain(runner.software.host_names()).map(|name| (name, false)).collect(),
+        lanes: (0..runner.machines())
+            .map(name)
+            .chain(runner.software.host_names())
+            .map(|name| (name, false))
+            .collect(),
         most_steps: About::MOST_STEPS,
     });
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
@@ -64,8 +68,15 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
     recorder.happens(t, 0, What::Other, "The test fails.", None);
     recorder.violation(t, None, &format!("{:?}", failure.promise), None, &failure.outcome());
     story.promise = failure.promise.to_string();
-    failure.story = story.lines.iter().map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text)).collect();
-    let lines: Vec<_> = sorts.into_iter().zip(story.lines.iter().map(|line| line.text.as_str())).collect();
+    failure.story = story
+        .lines
+        .iter()
+        .map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text))
+        .collect();
+    let lines: Vec<_> = sorts
+        .into_iter()
+        .zip(story.lines.iter().map(|line| line.text.as_str()))
+        .collect();
     failure.omitted_lines =
         omitted_lines(&lines, &failure.message, &shown_children.iter().map(|id| id.as_str()).collect());
     failure.page = dir.map(|dir| {
@@ -119,7 +130,8 @@ impl Replay<'_> {
     fn replay_event(&mut self, event: &Event) {
         match event {
             Event::FlightRecord(Piece::Beginning(it)) => {
-                self.nodes.extend(Node::new(it.config.clone(), it.boot, it.seed).map(|node| (self.lane, node)));
+                self.nodes
+                    .extend(Node::new(it.config.clone(), it.boot, it.seed).map(|node| (self.lane, node)));
             }
             Event::FlightRecord(Piece::Gap { .. }) => {
                 if self.nodes.remove(&self.lane).is_some() {
@@ -159,7 +171,8 @@ impl Replay<'_> {
     }
 
     fn push_line(&mut self, text: &str, sort: LineKind) {
-        self.story.push(self.t, self.recorder.next_step(), &printable(text), sort == LineKind::Fault);
+        self.story
+            .push(self.t, self.recorder.next_step(), &printable(text), sort == LineKind::Fault);
         self.line_kinds.push(sort);
     }
 
@@ -170,7 +183,8 @@ impl Replay<'_> {
         if let (Input::Message { from, message }, false) = (&input, keepalive) {
             self.match_with_send(&from.node, message);
         }
-        self.recorder.begin_step(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
+        self.recorder
+            .begin_step(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
         if let Input::Child { hub, sequence, event } = &input {
             self.describe_child_event(hub, *sequence, event);
         }
@@ -208,10 +222,14 @@ impl Replay<'_> {
             Effect::Send { to, lane, message } => {
                 let to = self.recorder.lane(to.node.as_str());
                 let number = self.recorder.add_packet(self.t, self.lane, to, &message);
-                self.in_flight.entry((self.lane, to, lane)).or_default().push_back((number, message));
+                self.in_flight
+                    .entry((self.lane, to, lane))
+                    .or_default()
+                    .push_back((number, message));
             }
             Effect::Start { hub, spec, pid, standby, .. } => {
-                self.instances.insert((self.lane, hub, pid.sequence), Instance { spec, standby, merging: false });
+                self.instances
+                    .insert((self.lane, hub, pid.sequence), Instance { spec, standby, merging: false });
             }
             Effect::Serve { hub, sequence, .. } => {
                 let Some(it) = self.instances.get_mut(&(self.lane, hub, sequence)) else { return };
@@ -269,8 +287,10 @@ impl Replay<'_> {
             ChildEvent::StateTaken { result: Ok(()) } => "takes that state over (`accept_handover`)".to_owned(),
             ChildEvent::StateTaken { result: Err(error) } => format!("rejects that state: {error}"),
             ChildEvent::Replied { call, reply } => {
-                let message =
-                    self.open_call_texts.get(&(hub.clone(), call.clone())).map_or("a message", String::as_str);
+                let message = self
+                    .open_call_texts
+                    .get(&(hub.clone(), call.clone()))
+                    .map_or("a message", String::as_str);
                 match reply {
                     Ok(reply) => format!("answers {message} with {}", format_payload(reply)),
                     Err(error) => format!("cannot answer {message}: {error}"),
@@ -292,7 +312,11 @@ impl Replay<'_> {
     /// durable children) appear only if they fail.
     fn describe_child(&mut self, spec: &ChildSpec, does: &str, sort: LineKind) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
-        let is_shown = if self.log.is_shard(spec) { sort == LineKind::Failure } else { self.is_in_story(spec) };
+        let is_shown = if self.log.is_shard(spec) {
+            sort == LineKind::Failure
+        } else {
+            self.is_in_story(spec)
+        };
         if is_shown {
             self.shown_children.insert(spec.id.clone());
             self.push_line(&text, sort);

@@ -107,7 +107,11 @@ impl Runner {
     fn run_on_this_thread(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
         panics::install_hook(matches!(purpose, Purpose::Shrink | Purpose::Explain));
         self.software.is_recorded = case.is_recorded();
-        let plan = Plan { kept_events: case.kept_events.clone(), timing_seed: case.timing, ..self.plan(case.seed) };
+        let plan = Plan {
+            kept_events: case.kept_events.clone(),
+            timing_seed: case.timing,
+            ..self.plan(case.seed)
+        };
         // A run with faults begins once all nodes are ready. One seed in eight still takes the long way there.
         self.software.starts_quickly = plan.events(false).next().is_some() && case.seed % 8 != 5;
         let simulator = self.simulator;
@@ -128,8 +132,11 @@ impl Runner {
             );
             Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
         });
-        let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main)))
-            .and_then(|()| ended.take().unwrap_or_else(|| Err(Box::new("the simulator ended before the scenario"))));
+        let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main))).and_then(|()| {
+            ended
+                .take()
+                .unwrap_or_else(|| Err(Box::new("the simulator ended before the scenario")))
+        });
         let mut log = std::mem::take(&mut *lock(&log));
         if let Err(panic) = &ended {
             panics::log_fatal(&mut log);
@@ -162,8 +169,9 @@ impl Runner {
                 *lock(&link.base_loss_rate) = self.packet_loss_rate;
             }
         }
-        *lock(&world.max_durable_wait) =
-            plan.max_durable_wait.filter(|_| !self.may_panic && self.packet_loss_rate == 0.0);
+        *lock(&world.max_durable_wait) = plan
+            .max_durable_wait
+            .filter(|_| !self.may_panic && self.packet_loss_rate == 0.0);
         if self.proxies {
             crate::proxies::install(&world);
         }
@@ -205,13 +213,18 @@ impl Runner {
         cluster.complete(self.cluster_size).await;
         let has_faults = cluster.plan.events(cluster.uses_store()).next().is_some();
         if has_faults {
-            cluster.until("all nodes are ready", || cluster.running_nodes().iter().all(Running::is_ready)).await;
+            cluster
+                .until("all nodes are ready", || cluster.running_nodes().iter().all(Running::is_ready))
+                .await;
             cluster.injecting.store(true, Ordering::Relaxed);
         }
         let began = cluster.began_at();
         lock(&cluster.world.log).coverage = Default::default();
         if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps_event(DrawnEvent::Outage)) {
-            cluster.world.store_faults.plan(Outage::Planned(began + at, began + cluster.plan.window.end * 2, choice));
+            cluster
+                .world
+                .store_faults
+                .plan(Outage::Planned(began + at, began + cluster.plan.window.end * 2, choice));
         }
         let mut faults = pin!(inject(cluster));
         let mut scenario = pin!(async {

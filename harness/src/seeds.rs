@@ -42,7 +42,9 @@ fn intended_variable(name: &str) -> Option<&'static str> {
 
 /// The number in an environment variable. Panics if the variable is set to anything else.
 pub(crate) fn env_number<T: FromStr>(name: &str) -> Option<T> {
-    var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} = {text}: it must be a number")))
+    var(name)
+        .ok()
+        .map(|text| text.parse().unwrap_or_else(|_| panic!("{name} = {text}: it must be a number")))
 }
 
 /// The seeds to simulate with: the one in `MADSIM_TEST_SEED`, or else `SIM_SEEDS=A..B`, or else `usual`. `A..` has no

@@ -138,8 +138,9 @@ impl<S: Simulator> Simulation<S> {
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
         let hosts = &mut self.search.runner.software.hosts;
-        let with_port =
-            name.split_once(':').and_then(|(name, port)| Some((name, port.parse().ok().filter(|it| *it > 0)?)));
+        let with_port = name
+            .split_once(':')
+            .and_then(|(name, port)| Some((name, port.parse().ok().filter(|it| *it > 0)?)));
         let (name, port) = with_port.map_or((name, None), |(name, port)| (name, Some(port)));
         let is_valid = name.starts_with(char::is_alphabetic)
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
@@ -147,7 +148,11 @@ impl<S: Simulator> Simulation<S> {
         let is_node = name.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok());
         let is_taken = is_node || ["test", "localhost"].contains(&name) || hosts.iter().any(|other| other.name == name);
         assert!(!is_taken, "the host name {name:?} is taken: choose another");
-        hosts.push(HostSpec { name: name.to_owned(), port, program: Arc::new(move |host| Box::pin(program(host))) });
+        hosts.push(HostSpec {
+            name: name.to_owned(),
+            port,
+            program: Arc::new(move |host| Box::pin(program(host))),
+        });
         self
     }
 
@@ -200,8 +205,10 @@ impl<S: Simulator> Simulation<S> {
 
     /// Runs only the case that a failure report names, as `SIM_CASE` does. A bare number is a seed of this version.
     pub fn case(mut self, case: &str) -> Self {
-        self.search.case =
-            Some(case.parse().map_or_else(|_| case.to_owned(), |seed| Case::with_all_events(seed).to_string()));
+        self.search.case = Some(
+            case.parse()
+                .map_or_else(|_| case.to_owned(), |seed| Case::with_all_events(seed).to_string()),
+        );
         self
     }
 
@@ -315,10 +322,12 @@ impl<S: Simulator> Simulation<S> {
     where
         F: Future<Output = ()> + 'static,
     {
-        self.search.run(Arc::new(move |cluster| Box::pin(scenario(cluster)))).unwrap_or_else(|(failure, panic)| {
-            eprintln!("\n{failure}");
-            std::panic::resume_unwind(panic)
-        })
+        self.search
+            .run(Arc::new(move |cluster| Box::pin(scenario(cluster))))
+            .unwrap_or_else(|(failure, panic)| {
+                eprintln!("\n{failure}");
+                std::panic::resume_unwind(panic)
+            })
     }
 
     /// Like [`Simulation::run`], but returns the failure.
@@ -333,14 +342,19 @@ impl<S: Simulator> Simulation<S> {
     where
         F: Future<Output = ()> + 'static,
     {
-        self.search.run(Arc::new(move |cluster| Box::pin(scenario(cluster)))).map_err(|(failure, _)| failure)
+        self.search
+            .run(Arc::new(move |cluster| Box::pin(scenario(cluster))))
+            .map_err(|(failure, _)| failure)
     }
 }
 
 impl<S> fmt::Debug for Simulation<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Search { runner, seeds, .. } = &self.search;
-        f.debug_struct("Simulation").field("nodes", &runner.cluster_size).field("seeds", seeds).finish_non_exhaustive()
+        f.debug_struct("Simulation")
+            .field("nodes", &runner.cluster_size)
+            .field("seeds", seeds)
+            .finish_non_exhaustive()
     }
 }
 
@@ -386,11 +400,14 @@ impl Search {
         let is_whole = self.case.is_none() && self.shrink_runs > 0;
         let mut progress = Progress::begin(&case, &violation, self.shrink_time);
         let mut failure = self.explain(&scenario, case, &log, violation.clone(), &mut progress);
-        failure.story.extend(difference.into_iter().flat_map(|difference| difference.story));
+        failure
+            .story
+            .extend(difference.into_iter().flat_map(|difference| difference.story));
         let hard_to_read =
             is_whole && failure.events > MAX_READABLE_EVENTS && failure.promise != Promise::Deterministic;
-        let smaller =
-            hard_to_read.then(|| self.find_smaller_failure(&scenario, &failure, &violation, &mut progress)).flatten();
+        let smaller = hard_to_read
+            .then(|| self.find_smaller_failure(&scenario, &failure, &violation, &mut progress))
+            .flatten();
         Err(smaller.unwrap_or((failure, panic)))
     }
 
@@ -414,8 +431,11 @@ impl Search {
 
     /// Runs a case, and some cases twice.
     fn run_case(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<FailedRun>> {
-        let purpose =
-            if case.seed.is_multiple_of(DETERMINISM_CHECK_EVERY) { Purpose::Compare } else { Purpose::Search };
+        let purpose = if case.seed.is_multiple_of(DETERMINISM_CHECK_EVERY) {
+            Purpose::Compare
+        } else {
+            Purpose::Search
+        };
         let mut once = self.runner.run(scenario, &case, purpose);
         let mut difference = None;
         if purpose == Purpose::Compare && once.log.violation.is_none() {
@@ -443,14 +463,18 @@ impl Search {
         found: &Violation,
         progress: &mut Progress,
     ) -> Option<(Box<Failure>, Payload)> {
-        let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::with_all_events).find_map(|case| {
-            let state = format_args!("seed {} is tried for a smaller failure than SIM_CASE={}", case.seed, first.case);
-            progress.allows_run(state).then_some(())?;
-            let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
-            let violation = log.violation.take().filter(|violation| violation.is_same_failure(found))?;
-            let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
-            Some((self.explain(scenario, case, &log, violation, progress), panic))
-        });
+        let next = (first.seed + 1..self.seeds.end)
+            .take(FURTHER_SEEDS)
+            .map(Case::with_all_events)
+            .find_map(|case| {
+                let state =
+                    format_args!("seed {} is tried for a smaller failure than SIM_CASE={}", case.seed, first.case);
+                progress.allows_run(state).then_some(())?;
+                let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
+                let violation = log.violation.take().filter(|violation| violation.is_same_failure(found))?;
+                let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
+                Some((self.explain(scenario, case, &log, violation, progress), panic))
+            });
         next.filter(|(failure, _)| failure.events < first.events)
     }
 
@@ -472,7 +496,10 @@ impl Search {
         let drawn = events.len();
         let repeat = |case: &Case, purpose| {
             let mut log = self.runner.run(scenario, case, purpose).log;
-            log.violation.take().filter(|violation| violation.is_same_failure(&found)).map(|violation| (violation, log))
+            log.violation
+                .take()
+                .filter(|violation| violation.is_same_failure(&found))
+                .map(|violation| (violation, log))
         };
         let (violation, log) = if found.promise == Promise::Deterministic {
             (found, None)
@@ -499,7 +526,10 @@ impl Search {
             match repeat(&case, Purpose::Explain) {
                 Some((violation, log)) => (violation, Some(log)),
                 None => (
-                    Violation { text: format!("{}; this does not repeat: {NONDETERMINISM_HINT}", found.text), ..found },
+                    Violation {
+                        text: format!("{}; this does not repeat: {NONDETERMINISM_HINT}", found.text),
+                        ..found
+                    },
                     None,
                 ),
             }
@@ -512,7 +542,13 @@ impl Search {
             drawn,
             events: case.kept_events.as_ref().map_or(drawn, Vec::len),
             story: Vec::new(),
-            checks: log.as_ref().unwrap_or(failed).exercised_checks.iter().map(|check| check.name()).collect(),
+            checks: log
+                .as_ref()
+                .unwrap_or(failed)
+                .exercised_checks
+                .iter()
+                .map(|check| check.name())
+                .collect(),
             omitted_lines: BTreeSet::new(),
             is_out_of_time: progress.is_out_of_time(),
             case: case.to_string(),

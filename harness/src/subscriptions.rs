@@ -51,12 +51,16 @@ type Handovers = BTreeMap<u64, Position>;
 
 /// The positions up to which an instance has inherited events, newest first.
 fn ancestors(handovers: &Handovers, epoch: u64) -> impl Iterator<Item = Position> {
-    std::iter::successors(handovers.get(&epoch), move |from| handovers.get(&from.epoch)).take(handovers.len()).copied()
+    std::iter::successors(handovers.get(&epoch), move |from| handovers.get(&from.epoch))
+        .take(handovers.len())
+        .copied()
 }
 
 /// The position under which the event before `at` was published, perhaps by an earlier instance.
 fn origin(handovers: &Handovers, at: Position) -> Position {
-    let first = ancestors(handovers, at.epoch).take_while(|from| at.number <= from.number).last();
+    let first = ancestors(handovers, at.epoch)
+        .take_while(|from| at.number <= from.number)
+        .last();
     Position { epoch: first.unwrap_or(at).epoch, ..at }
 }
 
@@ -88,7 +92,10 @@ impl Oracle {
 
     fn publish(&mut self, at: Duration, source: PublisherId, position: Position, event: &Bytes) {
         let published = Published { event: event.clone(), clock: self.tick(), at };
-        self.published.entry(source).or_default().insert((position.epoch, position.number), published);
+        self.published
+            .entry(source)
+            .or_default()
+            .insert((position.epoch, position.number), published);
     }
 
     /// Records a durable child's event once the store has applied the write that contains it. The event's number is
@@ -107,7 +114,10 @@ impl Oracle {
     }
 
     fn count(&self, source: &PublisherId, epoch: u64) -> u64 {
-        let last = self.published.get(source).and_then(|all| all.range((epoch, 0)..=(epoch, u64::MAX)).next_back());
+        let last = self
+            .published
+            .get(source)
+            .and_then(|all| all.range((epoch, 0)..=(epoch, u64::MAX)).next_back());
         last.map(|((_, number), _)| number)
             .or(self.events_before_move.get(&(source.clone(), epoch)))
             .copied()
@@ -150,24 +160,40 @@ impl Subscriber {
         at: Position,
         event: &Bytes,
     ) -> Option<String> {
-        if published.get(&(at.epoch, at.number)).is_none_or(|published| published.event != event) {
-            let act = if matches!(self.source.0, Scope::Kind(_)) { "stored" } else { "published" };
+        if published
+            .get(&(at.epoch, at.number))
+            .is_none_or(|published| published.event != event)
+        {
+            let act = if matches!(self.source.0, Scope::Kind(_)) {
+                "stored"
+            } else {
+                "published"
+            };
             return Some(format!("which was not {act} under that number"));
         }
-        if [at.epoch].iter().chain(&self.event_epoch).any(|epoch| self.last_received.get(epoch) >= Some(&at.number)) {
+        if [at.epoch]
+            .iter()
+            .chain(&self.event_epoch)
+            .any(|epoch| self.last_received.get(epoch) >= Some(&at.number))
+        {
             return Some("twice or out of order".to_owned());
         }
         if self.event_epoch.is_some_and(|epoch| epoch != at.epoch && epoch != previous) {
             return Some("from another numbering, without a gap".to_owned());
         }
-        let (missed, _) = self.undelivered(published, previous).next().filter(|(number, _)| *number < at.number)?;
+        let (missed, _) = self
+            .undelivered(published, previous)
+            .next()
+            .filter(|(number, _)| *number < at.number)?;
         Some(format!("but neither event {missed} nor a gap"))
     }
 
     /// The numbers and publication times of the events in `epoch` that the subscriber has yet to receive.
     fn undelivered(&self, all: &BTreeMap<(u64, u64), Published>, epoch: u64) -> impl Iterator<Item = (u64, Duration)> {
         let unseen = all.range((epoch, self.last_received.get(&epoch).map_or(0, |seen| seen + 1))..=(epoch, u64::MAX));
-        unseen.filter(|(_, it)| it.clock > self.since).map(|((_, number), it)| (*number, it.at))
+        unseen
+            .filter(|(_, it)| it.clock > self.since)
+            .map(|((_, number), it)| (*number, it.at))
     }
 
     fn name(&self) -> String {
@@ -198,13 +224,20 @@ impl Cluster {
                     if let Some((handovers, active)) = handovers.get(&subscriber.source).zip(active) {
                         inherited.extend(ancestors(handovers, active).map(|from| (from.epoch, from.number)));
                     }
-                    active.into_iter().chain(subscriber.event_epoch).chain(inherited.keys().copied()).collect()
+                    active
+                        .into_iter()
+                        .chain(subscriber.event_epoch)
+                        .chain(inherited.keys().copied())
+                        .collect()
                 }
             };
             // After its snapshot, a predecessor of the active instance is such a duplicate.
             let mut owed = epochs.into_iter().filter_map(|epoch| {
                 let last = inherited.get(&epoch).copied().unwrap_or(u64::MAX);
-                subscriber.undelivered(published, epoch).next().filter(|(number, _)| *number <= last)
+                subscriber
+                    .undelivered(published, epoch)
+                    .next()
+                    .filter(|(number, _)| *number <= last)
             });
             if let Some((number, _)) = owed.find(|(_, at)| *at + OVERDUE_AFTER < self.world.now()) {
                 return subscriber.violation(&format!("gets neither event {number} nor a gap"));
@@ -230,7 +263,11 @@ impl Observer for Watcher {
     fn continued(&self, child: &ChildId, from: Position, epoch: u64) {
         let mut oracle = lock(&self.0.world.subscriptions);
         let source = (self.1.clone(), child.clone());
-        oracle.published.entry(source.clone()).or_default().retain(|(of, _), _| *of != epoch);
+        oracle
+            .published
+            .entry(source.clone())
+            .or_default()
+            .retain(|(of, _), _| *of != epoch);
         oracle.handovers.entry(source).or_default().insert(epoch, from);
     }
 
@@ -295,7 +332,9 @@ mod tests {
             let (machine, process, since, event_epoch, last_received, is_waiting) = Default::default();
             oracle.subscribers =
                 vec![Subscriber { source, machine, process, since, event_epoch, last_received, is_waiting }];
-            let verdict = seen.iter().try_for_each(|it| oracle.record_poll(0, Seen::Event(at(*it), &event)));
+            let verdict = seen
+                .iter()
+                .try_for_each(|it| oracle.record_poll(0, Seen::Event(at(*it), &event)));
             assert_eq!(verdict.is_ok(), is_right, "{seen:?}");
         }
     }

@@ -53,7 +53,9 @@ impl Budget {
             for (sender, _) in std::iter::repeat_n(sender, threads).zip(seeds) {
                 scope.spawn(|| work(sender));
             }
-            let failures = results.iter().filter_map(|(seed, result)| Some((seed, result.map(&mut passed).err()?)));
+            let failures = results
+                .iter()
+                .filter_map(|(seed, result)| Some((seed, result.map(&mut passed).err()?)));
             failures.min_by_key(|(seed, _)| *seed).map_or(Ok(()), |(_, error)| Err(error))
         })
     }
@@ -142,7 +144,13 @@ mod tests {
     fn the_lowest_failing_seed_wins_over_a_later_seed_that_runs_beside_it() {
         let both = Barrier::new(2);
         let mut passed = Vec::new();
-        let run = |seed| if seed == 2 || seed == 5 { Err((both.wait(), seed).1) } else { Ok(seed) };
+        let run = |seed| {
+            if seed == 2 || seed == 5 {
+                Err((both.wait(), seed).1)
+            } else {
+                Ok(seed)
+            }
+        };
         let budget = Budget { threads: 2, time: Duration::MAX };
         assert_eq!(budget.sweep(0..u64::MAX, run, |seed| passed.push(seed)), Err(2));
         passed.sort_unstable();

@@ -77,7 +77,9 @@ impl Transcript {
         }
         let [one, other] = texts;
         let sentence = format!("the first has `{}` where the second has `{}`", one.trim_start(), other.trim_start());
-        let equal = self.0[at.saturating_sub(CONTEXT_LINES)..at].iter().map(|line| format!("{line}."));
+        let equal = self.0[at.saturating_sub(CONTEXT_LINES)..at]
+            .iter()
+            .map(|line| format!("{line}."));
         let differing = [format!("{one} in the first run."), format!("{other} in the second run.")];
         Some(Difference { sentence, story: equal.chain(differing).collect() })
     }
@@ -87,7 +89,9 @@ impl World {
     /// Adds a line, if this run keeps a transcript.
     pub(crate) fn transcribe(&self, act: fmt::Arguments<'_>, content: impl FnOnce() -> Content) {
         if let Some(transcript) = &mut lock(&self.log).transcript {
-            transcript.0.push(Line { at: self.now(), act: act.to_string(), content: content() });
+            transcript
+                .0
+                .push(Line { at: self.now(), act: act.to_string(), content: content() });
         }
     }
 }
@@ -97,7 +101,11 @@ mod tests {
     use super::*;
 
     fn replies(values: &[&[u8]]) -> Transcript {
-        let line = |value| Line { at: Duration::ZERO, act: "c replies".to_owned(), content: Content::of_value(value) };
+        let line = |value| Line {
+            at: Duration::ZERO,
+            act: "c replies".to_owned(),
+            content: Content::of_value(value),
+        };
         Transcript(values.iter().map(line).collect())
     }
 
@@ -110,6 +118,10 @@ mod tests {
             "the first has `0.000 s  c replies [2]` where the second has `0.000 s  c replies [4]`"
         );
         assert!(sentence(&[&[1]], &[]).unwrap().ends_with("the second has `no further message`"));
-        assert!(sentence(&[&[0; 9]], &[&[0, 0, 0, 0, 0, 0, 0, 0, 1]]).unwrap().contains("with the checksum"));
+        assert!(
+            sentence(&[&[0; 9]], &[&[0, 0, 0, 0, 0, 0, 0, 0, 1]])
+                .unwrap()
+                .contains("with the checksum")
+        );
     }
 }

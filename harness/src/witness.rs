@@ -73,8 +73,11 @@ impl Witness for Watcher {
                 opened.push(id.clone());
             }
             lock(&self.world.history).watch_hub(id);
-            hub =
-                machine.software.resources.iter().fold(hub.resource(machine.database()), |hub, add| add(hub, &machine));
+            hub = machine
+                .software
+                .resources
+                .iter()
+                .fold(hub.resource(machine.database()), |hub, add| add(hub, &machine));
             #[cfg(feature = "durable")]
             {
                 hub = crate::durable::attach(hub, self, self.release.uses_new_store);

@@ -70,7 +70,9 @@ impl World {
         hosts: Vec<String>,
         log: Arc<Mutex<Log>>,
     ) -> Arc<Self> {
-        let links = (0..size * size).map(|link| Link::new(rng_stream(seed, &format!("link {link}")))).collect();
+        let links = (0..size * size)
+            .map(|link| Link::new(rng_stream(seed, &format!("link {link}"))))
+            .collect();
         let (aims, answers, subscriptions, rows, shared) = Default::default();
         Arc::new(Self {
             platform,
@@ -95,7 +97,9 @@ impl World {
 
     /// The name of a node or a host.
     pub(crate) fn name(&self, machine: usize) -> String {
-        machine.checked_sub(self.cluster_size).map_or_else(|| name(machine), |host| self.host_names[host].clone())
+        machine
+            .checked_sub(self.cluster_size)
+            .map_or_else(|| name(machine), |host| self.host_names[host].clone())
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -130,7 +134,10 @@ impl World {
     }
 
     pub(crate) fn shared<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
-        let value = lock(&self.shared).entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default())).clone();
+        let value = lock(&self.shared)
+            .entry(TypeId::of::<T>())
+            .or_insert_with(|| Arc::new(T::default()))
+            .clone();
         value.downcast().unwrap_or_else(|_| unreachable!("the key is the value's type"))
     }
 }

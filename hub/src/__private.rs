@@ -198,7 +198,9 @@ impl<C: Default> StartsByDefault for C {
 }
 
 pub fn unknown_alarm(kind: &str, name: &str) -> Result<(), ChildError> {
-    Err(text(format_args!("kind `{kind}` has set the alarm `{name}`: add a method of that name, marked `#[alarm]`")))
+    Err(text(format_args!(
+        "kind `{kind}` has set the alarm `{name}`: add a method of that name, marked `#[alarm]`"
+    )))
 }
 
 fn text(error: impl Display) -> ChildError {

@@ -16,7 +16,9 @@ fn items(file: &str) -> Vec<Item> {
 #[test]
 fn every_optional_item_of_the_traits_can_be_overridden() {
     for (sort, file) in [(MacroKind::Child, "driver/src/child.rs"), (MacroKind::Durable, "durable/src/kind.rs")] {
-        let members = items(file).into_iter().flat_map(|it| if let Item::Trait(it) = it { it.items } else { vec![] });
+        let members = items(file)
+            .into_iter()
+            .flat_map(|it| if let Item::Trait(it) = it { it.items } else { vec![] });
         let optional = members.filter_map(|member| match member {
             TraitItem::Const(constant) => constant.default.map(|_| constant.ident.to_string()),
             TraitItem::Fn(function) => function.default.map(|_| function.sig.ident.to_string()),
@@ -152,13 +154,29 @@ fn a_wrong_method_gets_one_error() {
         (Durable, "#[query] fn count(&self, ctx: &mut Turn<Self>) {}", "a query has no turn"),
         (Durable, "#[result(public)] fn done(&mut self, a: A, b: B) {}", "unknown option"),
         (Durable, "#[result] fn done(&mut self, result: B) {}", "must take the activity"),
-        (Durable, "#[call(untagged)] fn a(&self) {} #[call(untagged)] fn b(&self) {}", "remove one `untagged`"),
+        (
+            Durable,
+            "#[call(untagged)] fn a(&self) {} #[call(untagged)] fn b(&self) {}",
+            "remove one `untagged`",
+        ),
         (Durable, "#[alarm] fn a(&self, a: &str) {} #[alarm] fn b(&self, b: &str) {}", "only one method"),
         (Durable, "#[alarm] fn a(&self) {} fn alarm(&self) {}", "mark this method too"),
-        (Durable, "#[call] fn a(&self) {} #[cfg(unix)] #[call(name = \"a\")] fn b(&self) {}", "change one `name`"),
+        (
+            Durable,
+            "#[call] fn a(&self) {} #[cfg(unix)] #[call(name = \"a\")] fn b(&self) {}",
+            "change one `name`",
+        ),
         (Durable, "#[call(untagged)] fn a(&self, a: String) {} #[call] fn b(&self) {}", "`fields` to `b`"),
-        (Durable, "#[query] fn a(&self) {} #[query(untagged)] fn b(&self, b: Option<String>) {}", "`fields` to `a`"),
-        (Child, "#[call(untagged)] fn a(&self, a: HashMap<K, V>) {} #[call] fn b(&self, b: B) {}", "remove `untagged`"),
+        (
+            Durable,
+            "#[query] fn a(&self) {} #[query(untagged)] fn b(&self, b: Option<String>) {}",
+            "`fields` to `a`",
+        ),
+        (
+            Child,
+            "#[call(untagged)] fn a(&self, a: HashMap<K, V>) {} #[call] fn b(&self, b: B) {}",
+            "remove `untagged`",
+        ),
         (Durable, "#[cfg(unix)] fn rolls_back(reply: &R) -> bool {}", "would undo no turn"),
         (Child, "fn start(&mut self) {}", "takes no `self`"),
         (Child, "fn start(#[serde(default)] score: u8) -> Self {}", "take a struct"),

@@ -261,7 +261,11 @@ impl RunArgs {
                 "warning: `--nodes` has no effect on the profile `chain`, which has three nodes: use `long-chain`"
             );
         }
-        for strategy in self.with.iter().filter(|strategy| !options.wanted.contains(&Some(strategy.as_str()))) {
+        for strategy in self
+            .with
+            .iter()
+            .filter(|strategy| !options.wanted.contains(&Some(strategy.as_str())))
+        {
             eprintln!(
                 "warning: `--with {strategy}` has no effect, because a later `--with` names a strategy of its kind"
             );
@@ -274,7 +278,11 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     let wrong = || format!("`{text}` is no range: write A..B, such as 0..1000");
     let (from, to) = text.split_once("..").ok_or_else(wrong)?;
     let range = from.parse().map_err(|_| wrong())?..to.parse().map_err(|_| wrong())?;
-    if range.is_empty() { Err(format!("`{text}` is empty: the end is not part of the range")) } else { Ok(range) }
+    if range.is_empty() {
+        Err(format!("`{text}` is empty: the end is not part of the range"))
+    } else {
+        Ok(range)
+    }
 }
 
 fn part_of_chains(text: &str) -> Result<Range<u64>, String> {
@@ -452,7 +460,9 @@ fn write_history(
 ) -> Result<(), String> {
     if view.beside && !history.violations.is_empty() {
         let other = beside(&decisions(), &history, view.history_steps)?;
-        let line = other.as_ref().map(|it| format!("beside it: the same run without {}", it.without.join(", ")));
+        let line = other
+            .as_ref()
+            .map(|it| format!("beside it: the same run without {}", it.without.join(", ")));
         if !quiet {
             println!("{}", line.as_deref().unwrap_or("beside it: no run was found that violates nothing"));
         }
@@ -536,7 +546,11 @@ fn print_report(report: &Report) {
 fn commit() -> Option<String> {
     let of_tree = || {
         let args = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"];
-        let output = process::Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+        let output = process::Command::new("git")
+            .args(args)
+            .output()
+            .ok()
+            .filter(|output| output.status.success())?;
         String::from_utf8(output.stdout).ok()
     };
     COMMIT.map(str::to_owned).or_else(of_tree)
@@ -549,7 +563,11 @@ fn print_commit(commit: Option<&str>) {
 }
 
 fn pairs(counts: &std::collections::BTreeMap<&'static str, impl Display>) -> String {
-    counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
+    counts
+        .iter()
+        .map(|(name, count)| format!("{name} {count}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn run_sweep(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -> u64 {

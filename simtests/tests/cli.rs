@@ -7,7 +7,10 @@ use std::process::Command;
 
 /// Runs the simulator. Returns its exit status, stdout and stderr.
 fn sim(args: &str) -> (i32, String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_process-hub-sim")).args(args.split_whitespace()).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_process-hub-sim"))
+        .args(args.split_whitespace())
+        .output()
+        .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
@@ -63,7 +66,10 @@ fn seed_ranges_exclude_their_end() {
 fn a_sweep_fails_when_something_never_happened() {
     let (status, stdout, _) = sim("sweep --seeds 0..600 --nodes 1 --seconds 1");
     let violations: u64 = last(&stdout).strip_prefix("violations: ").unwrap().parse().unwrap();
-    let never = stdout.lines().find(|line| line.starts_with("VIOLATION never checked, or never happened: ")).unwrap();
+    let never = stdout
+        .lines()
+        .find(|line| line.starts_with("VIOLATION never checked, or never happened: "))
+        .unwrap();
     assert!(status == 1 && violations > 5 && never.contains("relayed_frame"), "{never}");
 }
 
@@ -96,7 +102,10 @@ fn printed_command_reproduces_the_failure() {
     let (status, stdout, _) = sim("sweep --seeds 0..30 --seconds 5 --with cold-swap --sabotage IgnoreClaims");
     assert!(status == 1 && last(&stdout) != "violations: 0", "{stdout}");
     let failed = stdout.lines().find(|line| line.contains(": VIOLATION ")).unwrap();
-    let line = stdout.lines().find_map(|line| line.trim().strip_prefix("repeat: process-hub-sim ")).unwrap();
+    let line = stdout
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("repeat: process-hub-sim "))
+        .unwrap();
     let (status, again, _) = sim(line);
     assert_eq!(status, 1);
     let violation = failed.split_once("VIOLATION ").unwrap().1;

@@ -249,7 +249,9 @@ fn table_covers_all_defects_and_oracles() {
     });
     let shown: BTreeSet<&str> = certain.flatten().chain(MAIL_DEFECTS.map(|(.., check)| check)).collect();
     let is_shown = |oracle: &str| {
-        let is_by_hand = [&PRECEDED[..], &WITHOUT_DEFECT, &process_hub_simtests::STEPS].concat().contains(&oracle);
+        let is_by_hand = [&PRECEDED[..], &WITHOUT_DEFECT, &process_hub_simtests::STEPS]
+            .concat()
+            .contains(&oracle);
         shown.contains(oracle) || OF_RELEASE.contains(&oracle) || is_by_hand
     };
     let missing: Vec<_> = oracles().into_iter().filter(|oracle| !is_shown(oracle)).collect();

@@ -31,6 +31,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     };
 
-    let (_, run) = programs.find(|(name, _)| *name == wanted).expect("PROGRAM must be one of the listed names");
+    let (_, run) = programs
+        .find(|(name, _)| *name == wanted)
+        .expect("PROGRAM must be one of the listed names");
     run().report()
 }

@@ -103,7 +103,9 @@ mod simulated {
     /// the end.
     pub(crate) async fn carts_are_filled_while_they_move<const FORGETS: bool>(cluster: Arc<Cluster>) {
         let names = ["red", "green", "blue"].map(|name| ChildId::new(name).unwrap());
-        let carts = names.iter().map(|name| ChildSpec::of::<Cart<FORGETS>>(name.as_str(), ()).unwrap());
+        let carts = names
+            .iter()
+            .map(|name| ChildSpec::of::<Cart<FORGETS>>(name.as_str(), ()).unwrap());
         cluster.hub(0).start_children(carts).await.unwrap();
 
         let operator = cluster.hub(thread_rng().gen_range(0..3));
@@ -115,7 +117,14 @@ mod simulated {
         let mut taken = BTreeSet::new();
         for item in 0..60 {
             let cart = &names[thread_rng().gen_range(0..names.len())];
-            if cluster.hub(0).child(cart).typed::<Cart<FORGETS>>().call(Ask::Put(item)).await.is_ok() {
+            if cluster
+                .hub(0)
+                .child(cart)
+                .typed::<Cart<FORGETS>>()
+                .call(Ask::Put(item))
+                .await
+                .is_ok()
+            {
                 taken.insert(item);
             }
             sleep(Duration::from_millis(thread_rng().gen_range(0..60))).await;
@@ -124,7 +133,15 @@ mod simulated {
 
         let mut held = BTreeSet::new();
         for cart in &names {
-            held.extend(cluster.hub(0).child(cart).typed::<Cart<FORGETS>>().call(Ask::Show).await.unwrap());
+            held.extend(
+                cluster
+                    .hub(0)
+                    .child(cart)
+                    .typed::<Cart<FORGETS>>()
+                    .call(Ask::Show)
+                    .await
+                    .unwrap(),
+            );
         }
         let lost: Vec<_> = taken.difference(&held).collect();
         assert!(lost.is_empty(), "a cart has taken {lost:?}, and does not hold them any more");

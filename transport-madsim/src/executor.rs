@@ -14,7 +14,9 @@ pub(crate) fn with_runtime<T>(seed: u64, run: impl FnOnce(&Runtime) -> T) -> T {
     let mut runtime = Runtime::with_seed_and_config(seed, Default::default());
     // madsim begins at a random time in 2022.
     let skipped = runtime.block_on(async {
-        let gap = (UNIX_EPOCH + WALL_CLOCK_START).duration_since(SystemTime::now()).unwrap_or_default();
+        let gap = (UNIX_EPOCH + WALL_CLOCK_START)
+            .duration_since(SystemTime::now())
+            .unwrap_or_default();
         madsim::time::advance(gap);
         gap
     });
@@ -56,7 +58,10 @@ pub(crate) fn run_past_panics(seed: u64, main: impl Future<Output = ()> + 'stati
                 end.closed().await;
             };
             let Err(panic) = catch_unwind(AssertUnwindSafe(|| runtime.block_on(wait))) else { return };
-            let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or_else(|| panic.downcast_ref().copied());
             if text.is_some_and(|text| FATAL_MESSAGES.iter().any(|fatal| text.starts_with(fatal))) {
                 resume_unwind(panic);
             }

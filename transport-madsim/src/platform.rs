@@ -82,7 +82,11 @@ impl Platform for Machines {
 
     fn pause(&self, machine: usize, paused: bool) {
         let id = self.ids[machine];
-        if paused { Handle::current().pause(id) } else { Handle::current().resume(id) }
+        if paused {
+            Handle::current().pause(id)
+        } else {
+            Handle::current().resume(id)
+        }
     }
 
     fn cut(&self, from: usize, to: usize, cut: bool) -> bool {

@@ -42,7 +42,9 @@ impl Listener for MadsimListener {
 
     fn local_addr(&self) -> Addr {
         // A bound listener always has an address, so the default is never used.
-        self.0.local_addr().map_or_else(|_| Addr::default(), |addr| Addr::new(addr.to_string()))
+        self.0
+            .local_addr()
+            .map_or_else(|_| Addr::default(), |addr| Addr::new(addr.to_string()))
     }
 }
 

@@ -9,7 +9,10 @@ use process_hub_madsim::{Madsim, MadsimTcp, simulate};
 fn madsim_conforms() {
     for seed in 0..3 {
         let outcome = simulate(seed, || async {
-            let machine = madsim::runtime::Handle::current().create_node().ip([10, 0, 0, 1].into()).build();
+            let machine = madsim::runtime::Handle::current()
+                .create_node()
+                .ip([10, 0, 0, 1].into())
+                .build();
             // Not port 0: madsim gives such a listener the port that it also gives to the next dial. Once the listener is
             // gone, that dial connects to itself.
             let node = |name| (MadsimTcp, if name == "n1" { "10.0.0.1:7401" } else { "10.0.0.1:7402" });

@@ -25,7 +25,11 @@ fn a_backup_is_one_moment_under_all_faults() {
 
 #[test]
 fn a_move_during_partitions_loses_nothing() {
-    let faults = || Faults::only([Fault::Partition, Fault::Backup, Fault::Move]).at_most(3).between(SECOND..5 * SECOND);
+    let faults = || {
+        Faults::only([Fault::Partition, Fault::Backup, Fault::Move])
+            .at_most(3)
+            .between(SECOND..5 * SECOND)
+    };
     accounts().faults(faults()).seeds(1..3).run(busy_day);
     depots().faults(faults()).seeds(1..2).run(|cluster| async move {
         cluster.sleep(SECOND * 9 / 10).await;

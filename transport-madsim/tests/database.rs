@@ -74,39 +74,51 @@ mod simulated {
     /// state. No acknowledged write may be lost if the old node crashes before the handover.
     #[test]
     fn acknowledged_writes_survive_crash_before_handover() {
-        let seeds = std::env::var("DATABASE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(150);
+        let seeds = std::env::var("DATABASE_SEEDS")
+            .ok()
+            .and_then(|seeds| seeds.parse().ok())
+            .unwrap_or(150);
         let hot = |config: &mut HubConfig| config.migration = Migration::hot_swap().with_handover();
-        Simulation::of(|hub| hub.child::<Account>()).hub(hot).seeds(0..seeds).run(|cluster| async move {
-            let anna = ChildId::new("anna").unwrap();
-            let spec = ChildSpec::of::<Account>("anna", ()).unwrap();
-            cluster.hub(0).start_child(spec).await.unwrap().unwrap();
-            let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
-            // Ignore the result: the move fails if the child is already on that node.
-            let _ = cluster.hub(0).operator().migrate(&anna, &second, Duration::from_secs(10)).await;
-            let hub = cluster.hub(0);
-            let child = anna.clone();
-            madsim::task::spawn(async move { hub.operator().migrate(&child, &third, Duration::from_secs(10)).await });
-            let nodes = cluster.clone();
-            let dies = thread_rng().gen_range(0..80);
-            madsim::task::spawn(async move {
-                sleep(Duration::from_millis(dies)).await;
-                nodes.kill(1);
-            });
-            let pay = async |payment| {
+        Simulation::of(|hub| hub.child::<Account>())
+            .hub(hot)
+            .seeds(0..seeds)
+            .run(|cluster| async move {
+                let anna = ChildId::new("anna").unwrap();
+                let spec = ChildSpec::of::<Account>("anna", ()).unwrap();
+                cluster.hub(0).start_child(spec).await.unwrap().unwrap();
+                let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
+                // Ignore the result: the move fails if the child is already on that node.
+                let _ = cluster.hub(0).operator().migrate(&anna, &second, Duration::from_secs(10)).await;
                 let hub = cluster.hub(0);
-                let timeout = Duration::from_millis(250);
-                loop {
-                    if let Ok(balance) =
-                        hub.child(&anna).typed::<Account>().with_timeout(timeout).call(Pay(payment)).await
-                    {
-                        return balance;
+                let child = anna.clone();
+                madsim::task::spawn(
+                    async move { hub.operator().migrate(&child, &third, Duration::from_secs(10)).await },
+                );
+                let nodes = cluster.clone();
+                let dies = thread_rng().gen_range(0..80);
+                madsim::task::spawn(async move {
+                    sleep(Duration::from_millis(dies)).await;
+                    nodes.kill(1);
+                });
+                let pay = async |payment| {
+                    let hub = cluster.hub(0);
+                    let timeout = Duration::from_millis(250);
+                    loop {
+                        if let Ok(balance) = hub
+                            .child(&anna)
+                            .typed::<Account>()
+                            .with_timeout(timeout)
+                            .call(Pay(payment))
+                            .await
+                        {
+                            return balance;
+                        }
                     }
+                };
+                for payment in 0..30 {
+                    pay(payment).await;
                 }
-            };
-            for payment in 0..30 {
-                pay(payment).await;
-            }
-            assert_eq!(pay(0).await, 30, "an acknowledged payment was lost");
-        });
+                assert_eq!(pay(0).await, 30, "an acknowledged payment was lost");
+            });
     }
 }

@@ -45,11 +45,16 @@ impl Child for Counter {
 }
 
 fn specs() -> Vec<ChildSpec> {
-    (0..CHILDREN).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap()).collect()
+    (0..CHILDREN)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n as i64).unwrap())
+        .collect()
 }
 
 fn running(cluster: &Cluster, machines: &[usize]) -> usize {
-    machines.iter().map(|index| cluster.hub(*index).children().local().running().len()).sum()
+    machines
+        .iter()
+        .map(|index| cluster.hub(*index).children().local().running().len())
+        .sum()
 }
 
 fn agree(cluster: &Cluster, machines: &[usize]) -> bool {
@@ -65,7 +70,10 @@ fn listen(cluster: &Cluster, index: usize, trace: &Trace) {
     madsim::task::spawn(async move {
         while let Some(event) = events.next().await {
             assert!(!matches!(event, HubEvent::Lagged(_)));
-            trace.lock().unwrap().push(format!("{:?} n{} {event:?}", began.elapsed(), index + 1));
+            trace
+                .lock()
+                .unwrap()
+                .push(format!("{:?} n{} {event:?}", began.elapsed(), index + 1));
         }
     });
 }
@@ -85,7 +93,13 @@ async fn story() -> Vec<String> {
     for index in 0..3 {
         for n in 0..CHILDREN {
             let child = ChildId::new(format!("c{n}")).unwrap();
-            let value = cluster.hub(index).child(&child).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
+            let value = cluster
+                .hub(index)
+                .child(&child)
+                .typed::<Counter>()
+                .call(Ask::Add(1))
+                .await
+                .unwrap();
             assert_eq!(value % 1_000_000, n as i64 + index as i64 + 1);
             assert!(value >= 1_000_000, "its timer has run");
         }
@@ -136,8 +150,10 @@ fn isolated_node_rejoins_without_stopped_children() {
         for (from, to) in all {
             cluster.cut(from, to);
         }
-        until("each side runs all", || running(&cluster, &[0, 1]) == CHILDREN && running(&cluster, &[2]) == CHILDREN)
-            .await;
+        until("each side runs all", || {
+            running(&cluster, &[0, 1]) == CHILDREN && running(&cluster, &[2]) == CHILDREN
+        })
+        .await;
         let stopped = ChildId::new("c7").unwrap();
         cluster.hub(0).stop_child(stopped.clone()).await.unwrap().unwrap();
         for (from, to) in all {

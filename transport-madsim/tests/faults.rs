@@ -33,8 +33,9 @@ impl Child for Idle {
 fn survives(fault: impl AsyncFn(&Cluster) + Copy + Send + 'static) {
     simulate(seed(), move || async move {
         let cluster = cluster(MACHINES, |hub| hub.child::<Idle>()).await;
-        let specs: Vec<ChildSpec> =
-            (0..CHILDREN).map(|n| ChildSpec::of::<Idle>(format!("c{n}"), ()).unwrap()).collect();
+        let specs: Vec<ChildSpec> = (0..CHILDREN)
+            .map(|n| ChildSpec::of::<Idle>(format!("c{n}"), ()).unwrap())
+            .collect();
         assert_eq!(cluster.hub(0).start_children(specs).await.unwrap().errors(), []);
         fault(&cluster).await;
         cluster.complete(MACHINES).await;

@@ -33,5 +33,8 @@ fn a_second_instance_fails_the_run_only_under_a_quorum() {
     simulation.clone().run(stall_in_secret);
     let with_quorum = simulation.hub(|config| config.set("partition", "majority:3").unwrap());
     let failure = with_quorum.try_run(stall_in_secret).unwrap_err();
-    assert!(failure.promise == Promise::Guarantees && failure.message.starts_with("COLD: child job"), "{failure}");
+    assert!(
+        failure.promise == Promise::Guarantees && failure.message.starts_with("COLD: child job"),
+        "{failure}"
+    );
 }

@@ -64,7 +64,9 @@ mod simulated {
     /// Customers pay at four tills while a machine crashes and restarts. Every acknowledged payment must be saved.
     async fn a_busy_day<const EVERY: u64>(cluster: Arc<Cluster>) {
         let names: Vec<String> = (0..4).map(|number| format!("till{number}")).collect();
-        let tills = names.iter().map(|name| ChildSpec::of::<Till<EVERY>>(name, name.clone()).unwrap());
+        let tills = names
+            .iter()
+            .map(|name| ChildSpec::of::<Till<EVERY>>(name, name.clone()).unwrap());
         cluster.hub(0).start_children(tills).await.unwrap().format().unwrap();
         let dies = thread_rng().gen_range(5..30);
         let victim = thread_rng().gen_range(1..3);
@@ -76,7 +78,14 @@ mod simulated {
             }
             let name = &names[thread_rng().gen_range(0..names.len())];
             // After an error, the payment may or may not have been applied.
-            if cluster.hub(0).child_ref::<Till<EVERY>>(name).unwrap().call(Pay(1)).await.is_ok() {
+            if cluster
+                .hub(0)
+                .child_ref::<Till<EVERY>>(name)
+                .unwrap()
+                .call(Pay(1))
+                .await
+                .is_ok()
+            {
                 *acknowledged.entry(name).or_default() += 1;
             }
             sleep(Duration::from_millis(thread_rng().gen_range(0..200))).await;
@@ -90,12 +99,16 @@ mod simulated {
 
     fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
         let text = panic.downcast_ref::<String>().cloned();
-        text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
+        text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+            .unwrap_or_default()
     }
 
     #[test]
     fn saving_before_replying_loses_nothing() {
-        let ran = Simulation::of(|hub| hub.child::<Till<1>>()).seeds(0..16).packet_loss(0.02).run(a_busy_day::<1>);
+        let ran = Simulation::of(|hub| hub.child::<Till<1>>())
+            .seeds(0..16)
+            .packet_loss(0.02)
+            .run(a_busy_day::<1>);
         assert!(ran.seeds > 0);
     }
 
@@ -128,7 +141,15 @@ mod simulated {
         let scenario = |cluster: Arc<Cluster>| async move {
             let child = ChildSpec::of::<Fragile>("c", ()).unwrap();
             cluster.hub(0).start_child(child).await.unwrap().unwrap();
-            assert!(cluster.hub(0).child(&ChildId::new("c").unwrap()).typed::<Fragile>().call(()).await.is_err());
+            assert!(
+                cluster
+                    .hub(0)
+                    .child(&ChildId::new("c").unwrap())
+                    .typed::<Fragile>()
+                    .call(())
+                    .await
+                    .is_err()
+            );
             // Restart every node: panics of earlier incarnations must count too.
             for index in 0..cluster.size() {
                 cluster.kill(index);
@@ -158,14 +179,17 @@ mod simulated {
 
     #[test]
     fn split_cluster_merges_after_heal() {
-        Simulation::of(|hub| hub.child::<Till<1>>()).nodes(5).seeds(0..3).run(|cluster| async move {
-            cluster.isolate(&[3, 4]);
-            process_hub_madsim::until("both sides have noticed", || {
-                cluster.hub(0).members().len() == 3 && cluster.hub(4).members().len() == 2
-            })
-            .await;
-            cluster.rejoin(&[3, 4]);
-            cluster.complete(5).await;
-        });
+        Simulation::of(|hub| hub.child::<Till<1>>())
+            .nodes(5)
+            .seeds(0..3)
+            .run(|cluster| async move {
+                cluster.isolate(&[3, 4]);
+                process_hub_madsim::until("both sides have noticed", || {
+                    cluster.hub(0).members().len() == 3 && cluster.hub(4).members().len() == 2
+                })
+                .await;
+                cluster.rejoin(&[3, 4]);
+                cluster.complete(5).await;
+            });
     }
 }

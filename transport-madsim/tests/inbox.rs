@@ -24,12 +24,16 @@ async fn orders(cluster: Arc<Cluster>) {
         match cluster.pick(("operation", number), &[0, 0, 0, 1, 2, 3, 4]) {
             0 => {
                 for part in 1..4 {
-                    cluster.send_durable::<Account<false>>(id, None, Ask::Deposit(part * 1_000 + number)).await;
+                    cluster
+                        .send_durable::<Account<false>>(id, None, Ask::Deposit(part * 1_000 + number))
+                        .await;
                 }
             }
             1 => {
                 for _ in 0..2 {
-                    cluster.send_durable::<Account<true>>(id, Some(&key), Ask::Deposit(number)).await;
+                    cluster
+                        .send_durable::<Account<true>>(id, Some(&key), Ask::Deposit(number))
+                        .await;
                 }
             }
             2 => cluster.send_durable::<Account<true>>(id, None, Ask::Close).await,
@@ -62,7 +66,9 @@ fn committed_messages_take_effect_once_and_in_order_under_all_faults() {
 
 #[test]
 fn a_move_takes_the_inbox_along() {
-    let faults = Faults::only([Fault::Partition, Fault::Backup, Fault::Move]).at_most(3).between(SECOND..5 * SECOND);
+    let faults = Faults::only([Fault::Partition, Fault::Backup, Fault::Move])
+        .at_most(3)
+        .between(SECOND..5 * SECOND);
     accounts().faults(faults).seeds(1..3).run(orders);
 }
 
@@ -89,6 +95,9 @@ fn a_message_that_commits_late_is_taken() {
 #[test]
 fn a_copy_includes_the_messages_that_wait() {
     for fault in [Fault::Backup, Fault::Move] {
-        accounts().faults(Faults::only([fault]).between(4 * SECOND..6 * SECOND)).seeds(0..1).run(poisoned);
+        accounts()
+            .faults(Faults::only([fault]).between(4 * SECOND..6 * SECOND))
+            .seeds(0..1)
+            .run(poisoned);
     }
 }

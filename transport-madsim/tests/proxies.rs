@@ -39,7 +39,9 @@ async fn start(cluster: &Cluster) {
 /// knows the children only if it has found that cluster.
 fn with_restarts() -> Simulation {
     let faults = Faults::only([Fault::Crash, Fault::Restart, Fault::Upgrade]).at_most(6);
-    behind_proxies().faults(faults.between(Duration::from_secs(2)..Duration::from_secs(8))).disks(false)
+    behind_proxies()
+        .faults(faults.between(Duration::from_secs(2)..Duration::from_secs(8)))
+        .disks(false)
 }
 
 /// Polls every node's readiness, as a rolling restart does, until the faults and the half-working links have ended.
@@ -63,8 +65,13 @@ fn the_invariants_hold_and_no_node_is_ready_alone() {
 /// With `first_start`, a node founds a cluster whatever it has met.
 #[test]
 fn a_node_that_is_ready_alone_is_caught() {
-    let simulation = with_restarts().hub(|config| config.first_start = true).seeds(0..64).shrink_runs(0);
-    let failure = simulation.try_run(no_node_is_ready_alone).expect_err("a node restarts with half-working links");
+    let simulation = with_restarts()
+        .hub(|config| config.first_start = true)
+        .seeds(0..64)
+        .shrink_runs(0);
+    let failure = simulation
+        .try_run(no_node_is_ready_alone)
+        .expect_err("a node restarts with half-working links");
     assert_eq!(failure.promise, Promise::Assertion, "{failure}");
     assert!(failure.message.contains("is ready without the children"), "{failure}");
 }

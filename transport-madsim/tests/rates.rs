@@ -85,7 +85,13 @@ async fn replace(cluster: &Cluster, index: usize) {
 async fn scenario(cluster: Arc<Cluster>) {
     let server = cluster.shared::<Server>();
     let count = |from: Instant, span: Duration| {
-        server.attempts.lock().unwrap().iter().filter(|(at, _)| (from..from + span).contains(at)).count()
+        server
+            .attempts
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|(at, _)| (from..from + span).contains(at))
+            .count()
     };
     for number in 0..150 {
         cluster.call_durable::<Sender>(&format!("s{number}"), true).await.unwrap();
@@ -97,10 +103,14 @@ async fn scenario(cluster: Arc<Cluster>) {
 
     replace(&cluster, 2).await;
     cluster.sleep(10 * SECOND).await;
-    let starts =
-        (0..).map(|second: u32| began + second * SECOND).take_while(|from| *from + 5 * SECOND <= Instant::now());
+    let starts = (0..)
+        .map(|second: u32| began + second * SECOND)
+        .take_while(|from| *from + 5 * SECOND <= Instant::now());
     let counts: Vec<_> = starts.map(|from| count(from, 5 * SECOND)).collect();
-    assert!(counts.iter().all(|count| (200..=300).contains(count)), "attempts in 5 s, from each second: {counts:?}");
+    assert!(
+        counts.iter().all(|count| (200..=300).contains(count)),
+        "attempts in 5 s, from each second: {counts:?}"
+    );
 
     change(&cluster, |limits| limits.is_paused = true).await;
     let paused = Instant::now();
@@ -135,5 +145,8 @@ async fn scenario(cluster: Arc<Cluster>) {
 #[test]
 fn three_nodes_hold_a_rate_through_a_replacement_and_obey_the_operator() {
     let simulation = Simulation::of(|hub| hub.durable::<Sender>());
-    simulation.resources(|hub, machine| hub.resource(machine.shared::<Server>())).seeds(1..2).run(scenario);
+    simulation
+        .resources(|hub, machine| hub.resource(machine.shared::<Server>()))
+        .seeds(1..2)
+        .run(scenario);
 }

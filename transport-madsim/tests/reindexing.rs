@@ -32,15 +32,25 @@ impl<const RELEASE: u32> Durable for Card<RELEASE> {
 
 /// How many children the first release has indexed last.
 async fn indexed_by_first(cluster: &Cluster) -> usize {
-    cluster.hub(0).durables().search("card", &Search::equal("release", 1).partial()).await.unwrap().hits.len()
+    cluster
+        .hub(0)
+        .durables()
+        .search("card", &Search::equal("release", 1).partial())
+        .await
+        .unwrap()
+        .hits
+        .len()
 }
 
 #[test]
 fn no_side_reindexes_while_the_other_has_another_release() {
-    let simulation = Simulation::of(|hub| hub).nodes(2).seeds(1..3).resources(|hub, machine| match machine.index() {
-        0 => hub.durable::<Card<1>>(),
-        _ => hub.durable::<Card<2>>(),
-    });
+    let simulation = Simulation::of(|hub| hub)
+        .nodes(2)
+        .seeds(1..3)
+        .resources(|hub, machine| match machine.index() {
+            0 => hub.durable::<Card<1>>(),
+            _ => hub.durable::<Card<2>>(),
+        });
     simulation.run(|cluster| async move {
         cluster.sleep(5 * SECOND).await;
         cluster.isolate(&[1]);

@@ -22,7 +22,10 @@ fn names(count: usize) -> impl Iterator<Item = String> {
 }
 
 async fn remind<const SLEEPY: bool>(cluster: &Cluster, name: &str, millis: u64) {
-    cluster.call_durable::<Account<SLEEPY>>(name, Ask::Remind("once".to_owned(), millis)).await.unwrap();
+    cluster
+        .call_durable::<Account<SLEEPY>>(name, Ask::Remind("once".to_owned(), millis))
+        .await
+        .unwrap();
 }
 
 /// One side of a partition sets alarms and crashes. The other side has the same children in memory without those
@@ -69,7 +72,11 @@ fn a_scan_goes_past_damaged_records() {
 async fn an_operator_stops_all_shards(cluster: Arc<Cluster>) {
     remind::<true>(&cluster, "a", 0).await;
     cluster.sleep(Duration::from_secs(3)).await;
-    cluster.hub(0).stop_children(cluster.hub(0).children().lookups().into_keys()).await.unwrap();
+    cluster
+        .hub(0)
+        .stop_children(cluster.hub(0).children().lookups().into_keys())
+        .await
+        .unwrap();
     remind::<true>(&cluster, "a", 0).await;
 }
 

@@ -30,12 +30,20 @@ impl<const IDLES: bool> Child for Session<IDLES> {
 
 async fn visits(cluster: Arc<Cluster>) {
     let room = ChildId::new("room").unwrap();
-    cluster.hub(0).start_children(ChildSpec::of::<Session<false>>("room", ())).await.unwrap();
+    cluster
+        .hub(0)
+        .start_children(ChildSpec::of::<Session<false>>("room", ()))
+        .await
+        .unwrap();
     let visit = async |number: u64| {
         let guest = cluster.pick(number, &["ann", "bob", "eve"]);
         cluster.call_or_start::<Session<true>>(guest, (), number).await;
         let hub = cluster.hub(cluster.pick(("node", number), &[0, 1, 2]));
-        let watched = if number.is_multiple_of(4) { room.clone() } else { guest.parse().unwrap() };
+        let watched = if number.is_multiple_of(4) {
+            room.clone()
+        } else {
+            guest.parse().unwrap()
+        };
         let monitor = timeout(SECOND, hub.monitor(&watched)).await.ok().and_then(Result::ok);
         let change = MetadataChange::new().set(guest, &number.to_string());
         let _ = timeout(SECOND, hub.child(&room).change_metadata(change)).await;
@@ -44,8 +52,15 @@ async fn visits(cluster: Arc<Cluster>) {
     let mut monitors = vec![cluster.hub(0).monitor(&room).await.ok()];
     monitors.extend(cluster.workload(30, visit).await);
     cluster.quiet().await;
-    cluster.until("the idle guests are removed", || cluster.hub(0).children().count() == 1).await;
-    cluster.hub(1).child(&room).change_metadata(MetadataChange::new().set("ann", "gone")).await.unwrap();
+    cluster
+        .until("the idle guests are removed", || cluster.hub(0).children().count() == 1)
+        .await;
+    cluster
+        .hub(1)
+        .child(&room)
+        .change_metadata(MetadataChange::new().set("ann", "gone"))
+        .await
+        .unwrap();
     cluster.quiet().await;
     let hubs = [0, 1, 2].map(|index| cluster.hub(index));
     for hub in &hubs {
@@ -63,5 +78,7 @@ async fn visits(cluster: Arc<Cluster>) {
 fn ends_are_reported_and_metadata_converges_while_idle_children_come_and_go() {
     let simulation = Simulation::of(|hub| hub.child::<Session<true>>().child::<Session<false>>()).faults(Faults::any());
     simulation.clone().run(visits);
-    simulation.hub(|config| config.migration = Migration::hot_swap().with_handover()).run(visits);
+    simulation
+        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .run(visits);
 }

@@ -32,7 +32,11 @@ impl Provider for Bank {
                 charge.card
             ));
             answer(key).await?;
-            if is_accepted { Ok(()) } else { Err(ActivityError::rejected("declined")) }
+            if is_accepted {
+                Ok(())
+            } else {
+                Err(ActivityError::rejected("declined"))
+            }
         })
     }
 
@@ -46,7 +50,11 @@ impl Provider for Bank {
 async fn answer(key: &str) -> Result<(), ActivityError> {
     let luck: u64 = madsim::rand::random();
     madsim::time::sleep(Duration::from_millis(luck % 1_500)).await;
-    if luck >> 62 == 0 { Err(ActivityError::unknown(format!("no answer for {key}"))) } else { Ok(()) }
+    if luck >> 62 == 0 {
+        Err(ActivityError::unknown(format!("no answer for {key}")))
+    } else {
+        Ok(())
+    }
 }
 
 async fn orders(cluster: Arc<Cluster>) {
@@ -66,7 +74,9 @@ async fn orders(cluster: Arc<Cluster>) {
     let mut paid = Vec::new();
     for id in &ids {
         let order = async || cluster.query_durable::<Order>(id, ()).await.unwrap().unwrap();
-        cluster.until_async(&format!("order {id} ends"), async || !order().await.is_open()).await;
+        cluster
+            .until_async(&format!("order {id} ends"), async || !order().await.is_open())
+            .await;
         let status = order().await.status;
         let taken = cluster.shared::<Bank>().taken(id);
         assert!(taken == if status == Status::Paid { 250 } else { 0 }, "{id} is {status:?}, and has paid {taken}");
@@ -80,8 +90,16 @@ async fn orders(cluster: Arc<Cluster>) {
     };
     cluster.until_async("the stock of \"tea\" and the ledger add up", adds_up).await;
     // A node that has restarted without its store opens it a moment after the last fault. Searches are not retried.
-    let search = async || cluster.hub(0).durables().search("order", &Search::equal("status", "paid")).await;
-    cluster.until_async("a search is answered", async || search().await.is_ok()).await;
+    let search = async || {
+        cluster
+            .hub(0)
+            .durables()
+            .search("order", &Search::equal("status", "paid"))
+            .await
+    };
+    cluster
+        .until_async("a search is answered", async || search().await.is_ok())
+        .await;
     let found = search().await.unwrap();
     paid.sort_unstable();
     assert_eq!(found.hits.iter().map(|hit| hit.id.as_str()).collect::<Vec<_>>(), paid);

@@ -44,7 +44,13 @@ async fn lock_out(cluster: &Cluster, nodes: &[usize]) {
 }
 
 async fn ask(cluster: &Cluster, node: usize, name: impl ToString, ask: Ask) -> Result<(Vec<u64>, u64), DurableError> {
-    cluster.hub(node).durable_ref::<Account<false>>(name.to_string()).unwrap().with_timeout(5 * SECOND).call(ask).await
+    cluster
+        .hub(node)
+        .durable_ref::<Account<false>>(name.to_string())
+        .unwrap()
+        .with_timeout(5 * SECOND)
+        .call(ask)
+        .await
 }
 
 /// Calls enough children to meet every shard.
@@ -69,7 +75,10 @@ fn calls_do_not_wait_for_the_lease_of_a_dead_node() {
 fn a_locked_hub_serves_calls_messages_and_alarms() {
     assert_passes(under_quorum(accounts()), |cluster| async move {
         // Only a scan finds this alarm.
-        cluster.call_durable::<Account<true>>("b", Ask::Remind("once".to_owned(), 25_000)).await.unwrap();
+        cluster
+            .call_durable::<Account<true>>("b", Ask::Remind("once".to_owned(), 25_000))
+            .await
+            .unwrap();
         lock_out(&cluster, &[0, 1, 2]).await;
         cluster.sleep(12 * SECOND).await;
         let sleepy = cluster.hub(0).durable_ref::<Account<true>>("b").unwrap();
@@ -167,7 +176,13 @@ fn a_stand_in_lets_the_alarm_of_another_node_finish() {
         for (locked, bakings) in [(&[2][..], 8), (&[0, 1], 16)] {
             lock_out(&cluster, locked).await;
             for oven in 0..8 {
-                cluster.hub(0).durable_ref::<Oven>(oven.to_string()).unwrap().call(()).await.unwrap();
+                cluster
+                    .hub(0)
+                    .durable_ref::<Oven>(oven.to_string())
+                    .unwrap()
+                    .call(())
+                    .await
+                    .unwrap();
             }
             cluster.sleep(40 * SECOND).await;
             assert_eq!(BAKINGS.get(), bakings);

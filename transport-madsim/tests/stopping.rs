@@ -90,7 +90,9 @@ fn sticky_workers() -> Simulation {
 /// The ids within the first shard, or the others. In a simulation that shard has the numbers below 32.
 fn ids(stay: bool) -> impl Iterator<Item = String> {
     let shard = |id: &str| simulation::key("sim", Worker::KIND, id.parse().unwrap()).shard();
-    (0..1_000).map(|number| format!("w{number}")).filter(move |id| (shard(id) < 32) == stay)
+    (0..1_000)
+        .map(|number| format!("w{number}"))
+        .filter(move |id| (shard(id) < 32) == stay)
 }
 
 async fn run(cluster: &Cluster, id: &str, seconds: u32) {

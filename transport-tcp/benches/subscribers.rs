@@ -87,7 +87,9 @@ async fn of_broadcast(burst: usize) -> f64 {
             }
         });
     }
-    let rate = arrivals.rate(burst, async || (0..burst).for_each(|_| _ = sender.send(Arc::new(line())).unwrap())).await;
+    let rate = arrivals
+        .rate(burst, async || (0..burst).for_each(|_| _ = sender.send(Arc::new(line())).unwrap()))
+        .await;
     tasks.shutdown().await;
     rate
 }
@@ -138,7 +140,12 @@ async fn main() {
     for n in 1..=3 {
         let node = Node::builder(format!("n{n}")).join(first.clone()).start().await.unwrap();
         first.get_or_insert_with(|| node.listens_at().to_string());
-        let hub = node.hub(HubConfig::new(HubId::new("bench").unwrap())).child::<Room>().start().await.unwrap();
+        let hub = node
+            .hub(HubConfig::new(HubId::new("bench").unwrap()))
+            .child::<Room>()
+            .start()
+            .await
+            .unwrap();
         hub.ready().await.unwrap();
         hubs.push((node, hub));
     }

@@ -55,7 +55,12 @@ impl Distribute for EachInAnotherZone {
         ranked.sort_by_key(|member| stable_hash(format!("{}@{}", child.id, member.node).as_bytes()));
         let mut zones = BTreeSet::new();
         let (first, rest): (Vec<_>, Vec<_>) = ranked.into_iter().partition(|member| zones.insert(Self::zone(member)));
-        first.into_iter().chain(rest).take(copies).map(|member| member.node.clone()).collect()
+        first
+            .into_iter()
+            .chain(rest)
+            .take(copies)
+            .map(|member| member.node.clone())
+            .collect()
     }
 }
 
@@ -71,7 +76,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut hubs = Vec::new();
     let mut first: Option<String> = None;
     for (name, zone) in [("a1", "a"), ("a2", "a"), ("b1", "b"), ("b2", "b"), ("c1", "c")] {
-        let node = Node::builder(name).labels([format!("zone={zone}")]).join(first.clone()).start().await?;
+        let node = Node::builder(name)
+            .labels([format!("zone={zone}")])
+            .join(first.clone())
+            .start()
+            .await?;
         first.get_or_insert(node.listens_at().to_string());
         let mut config = HubConfig::new(HubId::new("demo")?);
         config.redundancy = Redundancy::Custom(Arc::new(ThreeCopies));
@@ -82,7 +91,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for hub in &hubs {
         until(hub, |hub| hub.members().len() == 5).await;
     }
-    let specs = (1..=6).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
+    let specs = (1..=6)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
+        .collect::<Result<Vec<_>, _>>()?;
     for (id, pids) in hubs[0].start_children(specs).await?.started {
         let zones: BTreeSet<&str> = pids.iter().map(|pid| &pid.node.as_str()[..1]).collect();
         println!("{id} runs in zones {zones:?}");

@@ -54,9 +54,16 @@ async fn settled(hub: &Hub, id: &ChildId) -> Result<NodeId, Box<dyn std::error::
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let first = Node::builder("first").start().await?;
     let here = first.hub(config()?).child::<Counter>().start().await?;
-    let ids = |kind: &str| (1..=10).map(|n| ChildId::new(format!("{kind}-{n}"))).collect::<Result<Vec<_>, _>>();
+    let ids = |kind: &str| {
+        (1..=10)
+            .map(|n| ChildId::new(format!("{kind}-{n}")))
+            .collect::<Result<Vec<_>, _>>()
+    };
     let ids = [ids("ledger")?, ids("cache")?].concat();
-    let specs = ids.iter().map(|id| ChildSpec::of::<Counter>(id.as_str(), None)).collect::<Result<Vec<_>, _>>()?;
+    let specs = ids
+        .iter()
+        .map(|id| ChildSpec::of::<Counter>(id.as_str(), None))
+        .collect::<Result<Vec<_>, _>>()?;
     here.start_children(specs).await?;
     for id in &ids {
         here.child(id).typed::<Counter>().call(CounterMessage::Add(7)).await?;

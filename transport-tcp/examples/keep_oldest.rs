@@ -57,7 +57,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let there = young.hub(config()?).child::<Counter>().start().await?;
     until(&there, |hub| hub.members().len() == 2).await;
     until(&here, |hub| hub.members().len() == 2).await;
-    let specs = (1..=5).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
+    let specs = (1..=5)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
+        .collect::<Result<Vec<_>, _>>()?;
     here.start_children(specs).await?;
 
     // The older node shuts down without leaving the hub, so the younger node locks.

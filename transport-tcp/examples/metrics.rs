@@ -36,7 +36,9 @@ impl Child for Till {
 async fn main() -> Result<(), Box<dyn Error>> {
     // Install the recorder before the node starts. Set buckets, because otherwise durations are exported as summaries,
     // which cannot be aggregated across nodes.
-    let recorder = PrometheusBuilder::new().set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?.install_recorder()?;
+    let recorder = PrometheusBuilder::new()
+        .set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?
+        .install_recorder()?;
     let upkeep = recorder.clone();
     tokio::spawn(async move {
         loop {
@@ -63,10 +65,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut scraper = TcpStream::connect(address).await?;
     let mut page = String::new();
-    scraper.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await?;
+    scraper
+        .write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .await?;
     scraper.read_to_string(&mut page).await?;
     for name in ["shop_cents_total", "process_hub_declared_children"] {
-        println!("{}", page.lines().find(|line| line.starts_with(name)).ok_or(format!("{name} is missing"))?);
+        println!(
+            "{}",
+            page.lines()
+                .find(|line| line.starts_with(name))
+                .ok_or(format!("{name} is missing"))?
+        );
     }
     Ok(())
 }

@@ -54,7 +54,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut first: Option<String> = None;
     for (name, zone) in [("a1", "east"), ("a2", "east"), ("a3", "east"), ("b1", "west"), ("b2", "west"), ("b3", "west")]
     {
-        let node = Node::builder(name).labels([format!("zone={zone}")]).join(first.clone()).start().await?;
+        let node = Node::builder(name)
+            .labels([format!("zone={zone}")])
+            .join(first.clone())
+            .start()
+            .await?;
         first.get_or_insert(node.listens_at().to_string());
         let mut config = HubConfig::new(HubId::new("demo")?);
         config.synchronization = Synchronization::Custom(Arc::new(ByZone));
@@ -64,11 +68,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for hub in &hubs {
         until(hub, |hub| hub.members().len() == 6).await;
     }
-    let specs = (1..=60).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
+    let specs = (1..=60)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
+        .collect::<Result<Vec<_>, _>>()?;
     hubs[0].start_children(specs).await?;
     for hub in &hubs {
-        until(hub, |hub| hub.children().count() == 60 && hub.children().copies_by_node().values().sum::<usize>() == 60)
-            .await;
+        until(hub, |hub| {
+            hub.children().count() == 60 && hub.children().copies_by_node().values().sum::<usize>() == 60
+        })
+        .await;
         println!("{} knows where all 60 run", hub.member().node);
     }
     for node in nodes {

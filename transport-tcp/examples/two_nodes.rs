@@ -46,12 +46,22 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Both nodes run in one process here. Without a cookie (the cluster's secret), they can only use loopback.
     let n1 = Node::builder("n1").start().await?;
     let n2 = Node::builder("n2").join([n1.listens_at().as_str()]).start().await?;
-    let here = n1.hub(HubConfig::new(HubId::new("counters")?)).child::<Counter>().start().await?;
-    let there = n2.hub(HubConfig::new(HubId::new("counters")?)).child::<Counter>().start().await?;
+    let here = n1
+        .hub(HubConfig::new(HubId::new("counters")?))
+        .child::<Counter>()
+        .start()
+        .await?;
+    let there = n2
+        .hub(HubConfig::new(HubId::new("counters")?))
+        .child::<Counter>()
+        .start()
+        .await?;
     until(&here, |hub| hub.members().len() == 2).await;
 
     // Start ten children. The hub picks a node for each, and every node can find them.
-    let specs = (1..=10).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0)).collect::<Result<Vec<_>, _>>()?;
+    let specs = (1..=10)
+        .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0))
+        .collect::<Result<Vec<_>, _>>()?;
     let started = here.start_children(specs).await?;
     for (id, pids) in &started.started {
         println!("{id:<4} runs on {}", pids[0].node);

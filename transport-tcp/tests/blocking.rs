@@ -79,7 +79,12 @@ impl Child for Blocker {
 async fn start(name: &str, seed: Option<&NodeHandle>) -> Result<(NodeHandle, Hub), Box<dyn Error>> {
     let seed = seed.map(|seed| seed.listens_at().to_string());
     let node = Node::builder(name).join(seed.as_deref()).start().await?;
-    let hub = node.hub(HubConfig::new(HubId::new("hub")?)).child::<Blocker>().child::<Probe>().start().await?;
+    let hub = node
+        .hub(HubConfig::new(HubId::new("hub")?))
+        .child::<Blocker>()
+        .child::<Probe>()
+        .start()
+        .await?;
     Ok((node, hub))
 }
 
@@ -88,7 +93,10 @@ async fn start(name: &str, seed: Option<&NodeHandle>) -> Result<(NodeHandle, Hub
 #[ignore = "long"]
 fn blocking_handler_causes_no_takeover() -> Result<(), Box<dyn Error>> {
     let tries: u32 = std::env::var("BLOCKING_TRIES").map_or(Ok(3), |tries| tries.parse())?;
-    for (threads, attempt) in [2, 8].into_iter().flat_map(|threads| (0..tries).map(move |attempt| (threads, attempt))) {
+    for (threads, attempt) in [2, 8]
+        .into_iter()
+        .flat_map(|threads| (0..tries).map(move |attempt| (threads, attempt)))
+    {
         let runtime = || Builder::new_multi_thread().worker_threads(threads).enable_all().build();
         let runtimes = [runtime()?, runtime()?, runtime()?];
         let (n1, first) = runtimes[0].block_on(start("n1", None))?;
@@ -136,11 +144,17 @@ impl Child for Sleeper {
 #[ignore = "long"]
 async fn log_names_the_callback_that_has_blocked_the_only_thread() -> Result<(), Box<dyn Error>> {
     let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("blocking.log");
-    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(std::fs::File::create(&path)?);
+    let log = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(std::fs::File::create(&path)?);
     tracing::subscriber::set_global_default(log.finish())?;
     let node = Node::builder("n1").start().await?;
     let hub = node.hub(HubConfig::new(HubId::new("hub")?)).child::<Sleeper>().start().await?;
-    hub.get_or_start::<Sleeper>("s1", ()).await?.with_timeout(BLOCK * 10).call(()).await?;
+    hub.get_or_start::<Sleeper>("s1", ())
+        .await?
+        .with_timeout(BLOCK * 10)
+        .call(())
+        .await?;
     let log = std::fs::read_to_string(path)?;
     assert!(log.contains(r#"id=s1 kind="sleeper" callback=Handle"#), "{log}");
     Ok(())

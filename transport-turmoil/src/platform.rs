@@ -40,7 +40,10 @@ impl Simulator for Turmoil {
             .tcp_capacity(TCP_CAPACITY)
             .enable_random_order()
             .build();
-        let ips = (0..setup.machines).map(ip).chain(setup.hosts.iter().map(|name| sim.lookup(name.as_str()))).collect();
+        let ips = (0..setup.machines)
+            .map(ip)
+            .chain(setup.hosts.iter().map(|name| sim.lookup(name.as_str())))
+            .collect();
         let hosts = Arc::new(Hosts { ips, restarts: Mutex::default() });
         for (machine, ip) in hosts.ips.iter().enumerate() {
             let hosts = hosts.clone();
@@ -59,7 +62,10 @@ impl Simulator for Turmoil {
             main(platform).await;
             Ok(())
         });
-        while !sim.step().unwrap_or_else(|error| panic!("the simulation cannot continue: {error}")) {
+        while !sim
+            .step()
+            .unwrap_or_else(|error| panic!("the simulation cannot continue: {error}"))
+        {
             let restarts: Vec<_> = hosts.restarts().keys().copied().collect();
             for machine in restarts {
                 sim.bounce(hosts.ips[machine]);
@@ -94,7 +100,11 @@ impl Platform for Hosts {
     fn hold(&self, node: usize, host: usize, is_held: bool) {
         let node = self.ips[node];
         let host = self.ips[host];
-        if is_held { turmoil::hold(node, host) } else { turmoil::release(node, host) }
+        if is_held {
+            turmoil::hold(node, host)
+        } else {
+            turmoil::release(node, host)
+        }
     }
 
     fn start_relay(&self, relay: Relay) -> Task {

@@ -8,7 +8,10 @@ use process_hub_turmoil::{Turmoil, TurmoilTcp};
 #[test]
 fn turmoil_conforms() -> turmoil::Result {
     for seed in 0..3 {
-        let mut sim = turmoil::Builder::new().rng_seed(seed).simulation_duration(Duration::from_secs(3_600)).build();
+        let mut sim = turmoil::Builder::new()
+            .rng_seed(seed)
+            .simulation_duration(Duration::from_secs(3_600))
+            .build();
         sim.client("host", async move {
             Ok(conformance::run(Turmoil::seeded(seed), tokio::time::sleep, |_| (TurmoilTcp, "host:0")).await?)
         });

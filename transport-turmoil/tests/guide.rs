@@ -52,7 +52,11 @@ fn guide_snippets_match_this_file() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     let page = include_str!("../../docs/core/simulate-your-cluster.md");
     let code = bare(include_str!("guide.rs"));
-    let blocks: Vec<_> = page.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let blocks: Vec<_> = page
+        .split("```rust,ignore")
+        .skip(1)
+        .filter_map(|rest| rest.split("```").next())
+        .collect();
     assert_eq!(blocks.len(), 3);
     assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());
     for block in blocks[1..].iter() {

@@ -25,7 +25,9 @@ impl Child for Coin {
 
     async fn handle(&mut self, tosses: bool, _: &mut Context<Self>) -> Self::Reply {
         let side = u8::from(tosses && RandomState::new().hash_one(0).is_multiple_of(2));
-        [("a", 0), ("b", 0), ("side", side)].map(|(name, value)| (name.to_owned(), value)).into()
+        [("a", 0), ("b", 0), ("side", side)]
+            .map(|(name, value)| (name.to_owned(), value))
+            .into()
     }
 }
 
@@ -34,7 +36,12 @@ fn coins() -> Simulation {
 }
 
 async fn toss(cluster: Arc<Cluster>, tosses: bool) {
-    cluster.hub(0).start_child(ChildSpec::of::<Coin>("c", ()).unwrap()).await.unwrap().unwrap();
+    cluster
+        .hub(0)
+        .start_child(ChildSpec::of::<Coin>("c", ()).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
     for _ in 0..64 {
         cluster.hub(0).child_ref::<Coin>("c").unwrap().call(tosses).await.unwrap();
     }
@@ -46,7 +53,12 @@ fn replies_that_differ_between_two_runs_are_shown() {
     println!("{failure}");
     assert_eq!(failure.promise, Promise::Deterministic);
     for side in [0, 1] {
-        assert!(failure.message.contains(&format!("c on n1 replies {{ a: 0, b: 0, side: {side} }}")), "{failure}");
+        assert!(
+            failure
+                .message
+                .contains(&format!("c on n1 replies {{ a: 0, b: 0, side: {side} }}")),
+            "{failure}"
+        );
     }
 }
 
@@ -88,13 +100,19 @@ fn failure_with(settings: fn(&mut HubConfig)) -> Box<Failure> {
 
 #[test]
 fn a_pure_strategy_passes() {
-    coins().hub(|config| config.distribution = picks(|| 1)).run(|cluster| toss(cluster, false));
+    coins()
+        .hub(|config| config.distribution = picks(|| 1))
+        .run(|cluster| toss(cluster, false));
 }
 
 #[test]
 fn a_strategy_that_panics_is_named() {
     let failure = failure_with(|config| config.distribution = picks(|| panic!("no idea")));
-    assert!(failure.message.starts_with(r#"`owners` of the strategy "picks" v1 for c panics on n"#));
+    assert!(
+        failure
+            .message
+            .starts_with(r#"`owners` of the strategy "picks" v1 for c panics on n"#)
+    );
     assert!(failure.message.ends_with(r#""no idea""#) && failure.place.unwrap().contains("impure.rs"));
 }
 
@@ -110,6 +128,10 @@ fn a_strategy_that_differs_by_call_or_by_node_is_named() {
         config.distribution = picks(move || index);
     };
     for settings in [by_call, by_node] {
-        assert!(failure_with(settings).message.starts_with(r#"`owners` of the strategy "picks" v1 for c is impure"#));
+        assert!(
+            failure_with(settings)
+                .message
+                .starts_with(r#"`owners` of the strategy "picks" v1 for c is impure"#)
+        );
     }
 }

@@ -54,16 +54,23 @@ impl Child for Fetcher {
 #[test]
 fn tokio_tasks_end_with_their_machine() {
     let simulation = Simulation::of(|hub| hub.child::<Fetcher>()).nodes(1).seeds(0..1);
-    simulation.resources(|hub, machine| hub.resource(machine.shared::<AtomicU64>())).run(|cluster| async move {
-        let server = TcpListener::bind("0.0.0.0:80").await.unwrap();
-        tokio::spawn(async move { server.accept().await.unwrap().0.write_u8(42).await.unwrap() });
-        cluster.hub(0).start_child(ChildSpec::of::<Fetcher>("f", ()).unwrap()).await.unwrap().unwrap();
-        assert_eq!(cluster.call::<Fetcher>("f", ()).await, 42);
-        sleep(Duration::from_millis(3_500)).await;
-        cluster.kill(0);
-        sleep(Duration::from_secs(3)).await;
-        assert_eq!(cluster.shared::<AtomicU64>().load(Ordering::Relaxed), 3);
-    });
+    simulation
+        .resources(|hub, machine| hub.resource(machine.shared::<AtomicU64>()))
+        .run(|cluster| async move {
+            let server = TcpListener::bind("0.0.0.0:80").await.unwrap();
+            tokio::spawn(async move { server.accept().await.unwrap().0.write_u8(42).await.unwrap() });
+            cluster
+                .hub(0)
+                .start_child(ChildSpec::of::<Fetcher>("f", ()).unwrap())
+                .await
+                .unwrap()
+                .unwrap();
+            assert_eq!(cluster.call::<Fetcher>("f", ()).await, 42);
+            sleep(Duration::from_millis(3_500)).await;
+            cluster.kill(0);
+            sleep(Duration::from_secs(3)).await;
+            assert_eq!(cluster.shared::<AtomicU64>().load(Ordering::Relaxed), 3);
+        });
 }
 
 /// Spawns a task that panics.
@@ -87,34 +94,46 @@ impl Child for Careless {
 fn a_panic_in_a_spawned_task_fails_the_run() {
     let simulation = || Simulation::of(|hub| hub.child::<Careless>()).nodes(1).seeds(0..1);
     let scenario = |cluster: Arc<sim::Cluster>| async move {
-        cluster.hub(0).start_child(ChildSpec::of::<Careless>("c", ()).unwrap()).await.unwrap().unwrap();
+        cluster
+            .hub(0)
+            .start_child(ChildSpec::of::<Careless>("c", ()).unwrap())
+            .await
+            .unwrap()
+            .unwrap();
     };
     let failure = simulation().try_run(scenario).unwrap_err();
     assert_eq!(failure.promise, sim::Promise::NoPanic);
     assert!(failure.to_string().contains("in the background"), "{failure}");
-    let tolerated =
-        simulation().may_panic().try_run(scenario).map(drop).map_err(|it| it.message.contains("`ctx.spawn`"));
+    let tolerated = simulation()
+        .may_panic()
+        .try_run(scenario)
+        .map(drop)
+        .map_err(|it| it.message.contains("`ctx.spawn`"));
     assert_eq!(tolerated, if cfg!(tokio_unstable) { Err(true) } else { Ok(()) });
 }
 
 #[test]
 fn waiters_wake_in_a_fixed_order() {
-    Simulation::of(|hub| hub).nodes(1).seeds(0..1).invariants(false).run(|cluster| async move {
-        let (woken, mut order) = tokio::sync::mpsc::unbounded_channel();
-        for waiter in 0..20 {
-            let hub = cluster.hub(0);
-            let woken = woken.clone();
-            tokio::spawn(async move {
-                let _ = hub.readiness_when(|now| now == Err(process_hub::NotReady::Leaving)).await;
-                woken.send(waiter).unwrap();
-            });
-        }
-        sleep(Duration::from_secs(1)).await;
-        let _ = cluster.hub(0).leave(Duration::from_secs(1)).await;
-        for waiter in 0..20 {
-            assert_eq!(order.recv().await, Some(waiter));
-        }
-    });
+    Simulation::of(|hub| hub)
+        .nodes(1)
+        .seeds(0..1)
+        .invariants(false)
+        .run(|cluster| async move {
+            let (woken, mut order) = tokio::sync::mpsc::unbounded_channel();
+            for waiter in 0..20 {
+                let hub = cluster.hub(0);
+                let woken = woken.clone();
+                tokio::spawn(async move {
+                    let _ = hub.readiness_when(|now| now == Err(process_hub::NotReady::Leaving)).await;
+                    woken.send(waiter).unwrap();
+                });
+            }
+            sleep(Duration::from_secs(1)).await;
+            let _ = cluster.hub(0).leave(Duration::from_secs(1)).await;
+            for waiter in 0..20 {
+                assert_eq!(order.recv().await, Some(waiter));
+            }
+        });
 }
 
 #[test]

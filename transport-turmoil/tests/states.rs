@@ -18,7 +18,9 @@ fn shows() -> Simulation {
 async fn open(cluster: &Cluster) -> [usize; 3] {
     cluster.call_or_start::<Show>("carmen", (), ShowMessage::Book(1)).await;
     cluster.quiet().await;
-    let host = (0..3).find(|index| cluster.hub(*index).children().local().running().len() == 1).unwrap();
+    let host = (0..3)
+        .find(|index| cluster.hub(*index).children().local().running().len() == 1)
+        .unwrap();
     [host, (host + 1) % 3, (host + 2) % 3]
 }
 
@@ -47,7 +49,9 @@ async fn leave_without_taker(cluster: &Cluster, meanwhile: impl AsyncFn([usize; 
 #[test]
 fn planned_acts_keep_states_under_cold_swap_and_under_a_quorum() {
     let planned = || shows().faults(Faults::planned()).seeds(1..4);
-    planned().hub(|config| config.migration = Migration::cold_swap().with_handover()).run(sell);
+    planned()
+        .hub(|config| config.migration = Migration::cold_swap().with_handover())
+        .run(sell);
     let majority = |config: &mut HubConfig| {
         config.migration = Migration::hot_swap().with_handover();
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
@@ -97,7 +101,11 @@ fn the_story_names_a_state_that_no_node_takes() {
     };
     let failure = shows().try_run(scenario).unwrap_err();
     assert_eq!(failure.message, "the leave takes 10 s");
-    let dropped: Vec<_> = failure.story.iter().filter(|line| line.contains("The state of carmen on")).collect();
+    let dropped: Vec<_> = failure
+        .story
+        .iter()
+        .filter(|line| line.contains("The state of carmen on"))
+        .collect();
     let cause = "is dropped: no other node can take the child (";
     assert!(matches!(dropped[..], [line] if line.contains(cause) && line.contains("is cordoned")), "{failure}");
 }
@@ -130,8 +138,10 @@ fn two_nodes_that_leave_together_keep_their_states() {
 #[test]
 fn a_move_that_loses_its_target_goes_on_at_once() {
     for millis in [10, 20, 30, 40] {
-        shows().latency(Duration::from_millis(10)..Duration::from_millis(10)).invariants(false).run(
-            move |cluster| async move {
+        shows()
+            .latency(Duration::from_millis(10)..Duration::from_millis(10))
+            .invariants(false)
+            .run(move |cluster| async move {
                 let [host, one, other] = open(&cluster).await;
                 let node = cluster.node(host);
                 let began = tokio::time::Instant::now();
@@ -140,13 +150,16 @@ fn a_move_that_loses_its_target_goes_on_at_once() {
                 let drain = async {
                     cluster.sleep(Duration::from_millis(millis)).await;
                     let owners = cluster.hub(one).operator().explain(&id).await.unwrap().owners;
-                    let target = if owners.contains(&cluster.node(one).member().node) { one } else { other };
+                    let target = if owners.contains(&cluster.node(one).member().node) {
+                        one
+                    } else {
+                        other
+                    };
                     cluster.hub(target).operator().drain(LEAVE).await.unwrap();
                 };
                 let (took, ()) = tokio::join!(leave, drain);
                 assert!(took < Duration::from_millis(500), "a drain after {millis} ms makes the leave take {took:?}");
                 assert_state_is_kept(&cluster).await;
-            },
-        );
+            });
     }
 }

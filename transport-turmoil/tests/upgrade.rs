@@ -49,23 +49,33 @@ fn an_upgrade_and_its_rollback_lose_no_delivery() {
     let new: fn(_) -> _ = hooks::register;
     for (from, to) in [(old, new), (new, old)] {
         let faults = Faults::only([Fault::Upgrade]).at_most(2);
-        Simulation::of(from).upgrade(to).faults(faults).seeds(1..3).run(|cluster| async move {
-            let deliver = async |number| {
-                let step = deployed::Step::Deliver { number };
-                cluster.call_durable::<deployed::Endpoint>("e1", step).await.map(|_| number).unwrap()
-            };
-            let acknowledged = cluster.workload(40, deliver).await;
-            cluster.quiet().await;
-            let delivered = cluster.query_durable::<deployed::Endpoint>("e1", ()).await.unwrap();
-            cluster.assert_applied_once(acknowledged, delivered);
-        });
+        Simulation::of(from)
+            .upgrade(to)
+            .faults(faults)
+            .seeds(1..3)
+            .run(|cluster| async move {
+                let deliver = async |number| {
+                    let step = deployed::Step::Deliver { number };
+                    cluster
+                        .call_durable::<deployed::Endpoint>("e1", step)
+                        .await
+                        .map(|_| number)
+                        .unwrap()
+                };
+                let acknowledged = cluster.workload(40, deliver).await;
+                cluster.quiet().await;
+                let delivered = cluster.query_durable::<deployed::Endpoint>("e1", ()).await.unwrap();
+                cluster.assert_applied_once(acknowledged, delivered);
+            });
     }
 }
 
 #[test]
 fn the_manual_shows_this_test() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
-    let (_, section) = include_str!("../../docs/durable/recipe-release.md").split_once("## In a simulation").unwrap();
+    let (_, section) = include_str!("../../docs/durable/recipe-release.md")
+        .split_once("## In a simulation")
+        .unwrap();
     let (block, _) = section.split_once("```rust,ignore").unwrap().1.split_once("```").unwrap();
     assert!(block.contains("#[test]") && bare(include_str!("upgrade.rs")).contains(&bare(block)), "{block}");
 }

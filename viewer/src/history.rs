@@ -371,14 +371,23 @@ impl History {
     #[must_use]
     pub fn parts_from(&self, other: &History) -> u64 {
         let first = self.first_step.max(other.first_step);
-        let same = self.steps_from(first).zip(other.steps_from(first)).take_while(|(one, two)| one == two).count();
-        let sent = self.messages_from_step(first).zip(other.messages_from_step(first)).find(|(one, two)| one != two);
+        let same = self
+            .steps_from(first)
+            .zip(other.steps_from(first))
+            .take_while(|(one, two)| one == two)
+            .count();
+        let sent = self
+            .messages_from_step(first)
+            .zip(other.messages_from_step(first))
+            .find(|(one, two)| one != two);
         let sent = sent.map_or(u64::MAX, |((one, ..), (two, ..))| one.min(two));
         sent.min(first + same as u64)
     }
 
     fn steps_from(&self, first: u64) -> impl Iterator<Item = &Step> {
-        self.steps.iter().skip(usize::try_from(first.saturating_sub(self.first_step)).unwrap_or(usize::MAX))
+        self.steps
+            .iter()
+            .skip(usize::try_from(first.saturating_sub(self.first_step)).unwrap_or(usize::MAX))
     }
 
     /// The messages sent from step `first` on, as (step, receiver, type, text).

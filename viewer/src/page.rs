@@ -33,7 +33,10 @@ impl History {
     pub fn page_with(&self, story: &Story) -> Result<String, HistoryError> {
         // Escape `<`, so that no string can close the enclosing `<script>` element or open another.
         let data = self.json()?.replace('<', "\\u003c");
-        let story = serde_json::to_string(story)?.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
+        let story = serde_json::to_string(story)?
+            .replace('&', "&amp;")
+            .replace('<', "&lt;")
+            .replace('"', "&quot;");
         let title = self.title.replace('&', "&amp;").replace('<', "&lt;");
         Ok(fill(&[
             ("title", &title),

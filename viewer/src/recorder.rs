@@ -146,7 +146,11 @@ impl Recorder {
     pub fn cut(&mut self, t: u64, from: u32, to: u32, on: bool) {
         let kind = if on { What::Cut } else { What::Heal };
         let name = &self.history.lanes[to as usize].name;
-        let text = if on { format!("frames to {name} are held") } else { format!("frames to {name} flow") };
+        let text = if on {
+            format!("frames to {name} are held")
+        } else {
+            format!("frames to {name} flow")
+        };
         let peer = Some(to);
         let state = Changes::new();
         self.push(Step {
@@ -208,7 +212,10 @@ impl Recorder {
     /// Begins a step in which a node handles `input`.
     pub fn begin_step(&mut self, t: u64, lane: u32, input: &Input) {
         let (kind, text) = words::describe_input(input);
-        let message = self.arriving_message.take().and_then(|number| self.record_arrival(t, number, lane, input));
+        let message = self
+            .arriving_message
+            .take()
+            .and_then(|number| self.record_arrival(t, number, lane, input));
         let first = &mut self.first_hubs[lane as usize];
         if let Input::Request { request: Request::OpenHub(config, _), .. } = input
             && first.is_empty()
@@ -220,7 +227,18 @@ impl Recorder {
             _ => (String::new(), None),
         };
         let state = Changes::new();
-        let step = Step { t, lane, what: kind, text, message, peer: None, hub, seq, acts: Vec::new(), state };
+        let step = Step {
+            t,
+            lane,
+            what: kind,
+            text,
+            message,
+            peer: None,
+            hub,
+            seq,
+            acts: Vec::new(),
+            state,
+        };
         self.open_step =
             Some(OpenStep { step, touched: TouchedState::default(), sent: false, deferred_steps: Vec::new() });
     }
@@ -351,7 +369,12 @@ impl Recorder {
                 || sent.step.is_some_and(|step| step >= first)
                 || sent.fate == Fate::UnderWay
         };
-        let gone = self.history.messages.iter().position(kept).unwrap_or(self.history.messages.len());
+        let gone = self
+            .history
+            .messages
+            .iter()
+            .position(kept)
+            .unwrap_or(self.history.messages.len());
         self.history.messages.drain(..gone);
         self.history.first_message += gone as u64;
         for sent in &mut self.history.messages {
@@ -393,7 +416,8 @@ impl Recorder {
         for act in step.acts {
             match act {
                 Act::Start { hub, child, seq, role, token } => {
-                    lane.instances.push(Instance { hub, seq, child, role, token, since: step.t, up: false });
+                    lane.instances
+                        .push(Instance { hub, seq, child, role, token, since: step.t, up: false });
                 }
                 Act::Role { hub, seq, role, token, .. } => {
                     for it in lane.instances.iter_mut().filter(|it| it.seq == seq && it.hub == hub) {

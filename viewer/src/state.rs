@@ -59,7 +59,9 @@ pub(crate) fn update(values: &mut DisplayedValues, node: &Node, touched: Touched
     set("node".to_owned(), Some(node.member().to_string()));
     if touched.members || renamed {
         let members = node.members();
-        let members = members.iter().map(|info| format!("{} {:?}", info.member, info.state).to_lowercase());
+        let members = members
+            .iter()
+            .map(|info| format!("{} {:?}", info.member, info.state).to_lowercase());
         set("members".to_owned(), Some(members.collect::<Vec<_>>().join(", ")));
     }
     for hub in node.hubs() {

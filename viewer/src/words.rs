@@ -48,7 +48,11 @@ fn describe_debug(value: &dyn std::fmt::Debug) -> String {
         } else {
             // Lowercase only `None` and a name that is the whole `Debug` output. Other words may be names of children
             // or nodes, so leave them unchanged.
-            words += &if name == "None" || name == debugged { lowercase_name(name) } else { name.to_owned() };
+            words += &if name == "None" || name == debugged {
+                lowercase_name(name)
+            } else {
+                name.to_owned()
+            };
             after
         };
     }
@@ -256,9 +260,9 @@ pub(crate) fn describe_effect(effect: &Effect) -> Option<Act> {
         Effect::Hangup { member, reason } => {
             Act::Other { text: format!("close the link to {}: {reason}", member.node) }
         }
-        Effect::GiveState { id, sequence, state, .. } => {
-            Act::Other { text: format!("give {} bytes of state to {id}, instance {sequence}", state.len()) }
-        }
+        Effect::GiveState { id, sequence, state, .. } => Act::Other {
+            text: format!("give {} bytes of state to {id}, instance {sequence}", state.len()),
+        },
         other => Act::Other { text: describe_debug(other) },
     })
 }

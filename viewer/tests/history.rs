@@ -94,7 +94,11 @@ fn last_state(history: &History, lane: u32) -> BTreeMap<String, String> {
 fn example_history_round_trips() {
     let history = History::read(EXAMPLE).unwrap();
     assert_eq!(History::read(&history.json().unwrap()).unwrap(), history);
-    let fates = history.messages.iter().map(|message| message.fate).collect::<std::collections::BTreeSet<_>>();
+    let fates = history
+        .messages
+        .iter()
+        .map(|message| message.fate)
+        .collect::<std::collections::BTreeSet<_>>();
     assert_eq!(fates.len(), 5, "the browser test needs every fate that a simulator reports");
 }
 
@@ -171,14 +175,23 @@ fn steps_record_effects_and_state_changes() {
     let mut watched = Watched::new(100);
     watched.start(1);
     let history = watched.recorder.finish(9_000);
-    let starts: Vec<_> =
-        history.steps.iter().flat_map(|step| &step.acts).filter(|act| matches!(act, Act::Start { .. })).collect();
+    let starts: Vec<_> = history
+        .steps
+        .iter()
+        .flat_map(|step| &step.acts)
+        .filter(|act| matches!(act, Act::Start { .. }))
+        .collect();
     let [Act::Start { child, role, .. }] = starts[..] else { panic!("{starts:?}") };
     assert_eq!((child.as_str(), role.as_str()), ("c1", "active"));
     let state = last_state(&history, 0);
     assert_eq!(state["phase"], "ready");
     assert!(state["child c1"].starts_with("runs n1/7/1 active"), "{state:?}");
-    assert!(history.steps.iter().any(|step| step.what == What::Started && step.seq == Some(1)));
+    assert!(
+        history
+            .steps
+            .iter()
+            .any(|step| step.what == What::Started && step.seq == Some(1))
+    );
 }
 
 /// When a second hub opens, the names in the first hub's state must get that hub's id as a prefix. The two hubs'
@@ -225,7 +238,12 @@ fn each_message_fate_is_recorded() {
         [Fate::Arrived, Fate::Late, Fate::Lost, Fate::Unknown]
     );
     assert_eq!(history.messages.iter().filter(|message| message.fate == Fate::Copy).count(), 1);
-    assert!(history.messages.iter().all(|message| message.sort == "keepalive" && message.chatter));
+    assert!(
+        history
+            .messages
+            .iter()
+            .all(|message| message.sort == "keepalive" && message.chatter)
+    );
     History::read(&history.json().unwrap()).unwrap();
 }
 

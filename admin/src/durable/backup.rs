@@ -53,7 +53,10 @@ async fn finish_attempts(State(node): State<NodeHandle>, path: HubPath, _: Limit
 }
 
 async fn begin(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<BeginBody>) -> Answer<PauseRow> {
-    let pause = durables(&node, &path?.0)?.begin_maintenance(body.0.purpose.into()).await.map_err(failed)?;
+    let pause = durables(&node, &path?.0)?
+        .begin_maintenance(body.0.purpose.into())
+        .await
+        .map_err(failed)?;
     Ok(Json(PauseRow {
         token: pause.token,
         kinds: pause.kinds,
@@ -64,11 +67,19 @@ async fn begin(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<
 }
 
 async fn hold(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<HoldBody>) -> Answer<Value> {
-    durables(&node, &path?.0)?.hold_maintenance(body.0.token, body.0.reason.into()).await.map(ok).map_err(failed)
+    durables(&node, &path?.0)?
+        .hold_maintenance(body.0.token, body.0.reason.into())
+        .await
+        .map(ok)
+        .map_err(failed)
 }
 
 async fn end(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<EndBody>) -> Answer<Value> {
-    durables(&node, &path?.0)?.end_maintenance(body.0.token).await.map(ok).map_err(failed)
+    durables(&node, &path?.0)?
+        .end_maintenance(body.0.token)
+        .await
+        .map(ok)
+        .map_err(failed)
 }
 
 #[derive(Deserialize)]
@@ -88,9 +99,17 @@ async fn export(
     let Query(page) = page?;
     let malformed =
         |_| ApiError::bad_request("malformed_request", "`after` is no place in an export", "give a page's `next`");
-    let after = page.after.map(|after| BASE64URL_NOPAD.decode(after.as_bytes())).transpose().map_err(malformed)?;
+    let after = page
+        .after
+        .map(|after| BASE64URL_NOPAD.decode(after.as_bytes()))
+        .transpose()
+        .map_err(malformed)?;
     let archive = archive(&node, &name).map(|it| if page.events { it.with_events() } else { it })?;
-    archive.export(&kind, after.as_deref()).await.map(|page| Json(export_row(&page))).map_err(failed)
+    archive
+        .export(&kind, after.as_deref())
+        .await
+        .map(|page| Json(export_row(&page)))
+        .map_err(failed)
 }
 
 async fn kinds(State(node): State<NodeHandle>, path: HubPath) -> Answer<ArchiveRow> {
@@ -115,7 +134,11 @@ async fn versions(
 ) -> Answer<VersionsRow> {
     let Path((name, kind)) = path?;
     let after = page?.after.as_deref().map(child_id).transpose()?;
-    archive(&node, &name)?.versions(&kind, after.as_ref()).await.map(|page| Json(page.into())).map_err(failed)
+    archive(&node, &name)?
+        .versions(&kind, after.as_ref())
+        .await
+        .map(|page| Json(page.into()))
+        .map_err(failed)
 }
 
 #[derive(Deserialize)]

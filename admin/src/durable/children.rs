@@ -46,7 +46,9 @@ pub(crate) fn routes() -> Router<NodeHandle> {
 }
 
 async fn kinds(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<KindsRow> {
-    Ok(Json(KindsRow { kinds: durables(&node, &path?.0)?.kinds().iter().map(ToString::to_string).collect() }))
+    Ok(Json(KindsRow {
+        kinds: durables(&node, &path?.0)?.kinds().iter().map(ToString::to_string).collect(),
+    }))
 }
 
 #[derive(Deserialize)]
@@ -88,7 +90,10 @@ async fn list(
     }
     let limit = page.limit.unwrap_or(DEFAULT_PAGE).min(LONGEST_PAGE);
     if page.states {
-        let (lines, next) = durables.states(&kind, &page.prefix, after.as_ref(), limit).await.map_err(bad_prefix)?;
+        let (lines, next) = durables
+            .states(&kind, &page.prefix, after.as_ref(), limit)
+            .await
+            .map_err(bad_prefix)?;
         return Ok(Json(LinesRow { lines, next: next.map(|id| id.to_string()) }).into_response());
     }
     let ids = ids_starting_with(&durables, &kind, &page.prefix, after, limit).await?;
@@ -108,7 +113,9 @@ pub(crate) async fn starting_with(
 ) -> Result<Vec<(ChildId, ChildId)>, ApiError> {
     let durables = durables(node, hub)?;
     let ids = ids_starting_with(&durables, kind, prefix, after, limit).await?;
-    ids.into_iter().map(|id| durables.shard(kind, &id).map(|shard| (id, shard)).map_err(failed)).collect()
+    ids.into_iter()
+        .map(|id| durables.shard(kind, &id).map(|shard| (id, shard)).map_err(failed))
+        .collect()
 }
 
 async fn ids_starting_with(
@@ -130,8 +137,17 @@ async fn ids_starting_with(
         };
         ids.extend(prefix_id.clone().filter(|_| exists));
     }
-    ids.extend(durables.list(kind, prefix_id.max(after).as_ref(), limit).await.map_err(failed)?);
-    Ok(ids.into_iter().take_while(|id| id.as_str().starts_with(prefix)).take(limit).collect())
+    ids.extend(
+        durables
+            .list(kind, prefix_id.max(after).as_ref(), limit)
+            .await
+            .map_err(failed)?,
+    );
+    Ok(ids
+        .into_iter()
+        .take_while(|id| id.as_str().starts_with(prefix))
+        .take(limit)
+        .collect())
 }
 
 #[derive(Deserialize)]
@@ -153,7 +169,11 @@ async fn import(
     let Query(options) = options?;
     let archive = for_import(&node, &name, options.any_kind)?;
     let records = records(&body.0)?;
-    archive.import(&kind, &records, options.replace).await.map(|imported| Json(imported.into())).map_err(failed)
+    archive
+        .import(&kind, &records, options.replace)
+        .await
+        .map(|imported| Json(imported.into()))
+        .map_err(failed)
 }
 
 async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredRow> {
@@ -234,7 +254,11 @@ async fn call(
         Some(key) => Some(key.name_at(&durables, &kind, &id).await.map_err(failed)?),
         None => None,
     };
-    durables.call_json_strict(&kind, &id, key.as_deref(), &message.0, timeout).await.map(Json).map_err(failed)
+    durables
+        .call_json_strict(&kind, &id, key.as_deref(), &message.0, timeout)
+        .await
+        .map(Json)
+        .map_err(failed)
 }
 
 async fn query(
@@ -245,7 +269,11 @@ async fn query(
 ) -> Answer<Value> {
     let Path((name, kind, id)) = path?;
     let timeout = wait?.timeout();
-    durables(&node, &name)?.query_json(&kind, &id, &query.0, timeout).await.map(Json).map_err(failed)
+    durables(&node, &name)?
+        .query_json(&kind, &id, &query.0, timeout)
+        .await
+        .map(Json)
+        .map_err(failed)
 }
 
 async fn adopt_store(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<AdoptedRow> {

@@ -46,7 +46,10 @@ async fn rows(
     let invalid =
         |_| ApiError::bad_request("malformed_request", "`after` is invalid", "give the `next` of the previous page");
     let from = HEXLOWER.decode(choice.after.unwrap_or_default().as_bytes()).map_err(invalid)?;
-    let page = durables(&node, &name)?.rows(&kind, &id, choice.name.as_deref(), &from).await.map_err(failed)?;
+    let page = durables(&node, &name)?
+        .rows(&kind, &id, choice.name.as_deref(), &from)
+        .await
+        .map_err(failed)?;
     // Error `no_record` (404): the durable child was never stored
     let absent = || ApiError::not_found("no_record", format!("{kind} `{id}` has no record"), "correct the id");
     let (lines, next) = page.ok_or_else(absent)?;
@@ -95,11 +98,17 @@ async fn change_each(node: NodeHandle, path: KindPath, each: Each, message: Opti
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message, "send fewer; nothing was done"));
     }
     let timeout = timeout_ms.map(|asked| wait_of(Some(asked), Duration::ZERO));
-    let lines = durables(&node, &name)?.change_each(&kind, &ids, &key, message.as_ref(), timeout).await;
+    let lines = durables(&node, &name)?
+        .change_each(&kind, &ids, &key, message.as_ref(), timeout)
+        .await;
     Ok(Json(LinesRow { lines: lines.map_err(failed)?, next: None }))
 }
 
 async fn erase(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<Erasure>) -> Answer<ErasurePage> {
     let Path((name, kind)) = path?;
-    durables(&node, &name)?.erase(&kind, &body.0).await.map(Json).map_err(bad_prefix)
+    durables(&node, &name)?
+        .erase(&kind, &body.0)
+        .await
+        .map(Json)
+        .map_err(bad_prefix)
 }

@@ -45,7 +45,10 @@ async fn messages(
 ) -> Answer<InboxPageRow> {
     let Path((name, kind)) = path?;
     let Query(page) = page?;
-    let messages = durables(&node, &name)?.inbox_messages(&kind, page.parked, page.after).await.map_err(failed)?;
+    let messages = durables(&node, &name)?
+        .inbox_messages(&kind, page.parked, page.after)
+        .await
+        .map_err(failed)?;
     Ok(Json(InboxPageRow { messages }))
 }
 
@@ -54,7 +57,10 @@ async fn retry(
     path: HubPath,
     body: LimitedJson<NumbersBody>,
 ) -> Answer<InboxChangedRow> {
-    let changed = durables(&node, &path?.0)?.retry_inbox_messages(&body.0.numbers).await.map_err(failed)?;
+    let changed = durables(&node, &path?.0)?
+        .retry_inbox_messages(&body.0.numbers)
+        .await
+        .map_err(failed)?;
     Ok(Json(InboxChangedRow { changed }))
 }
 
@@ -63,6 +69,9 @@ async fn remove(
     path: HubPath,
     body: LimitedJson<NumbersBody>,
 ) -> Answer<InboxChangedRow> {
-    let changed = durables(&node, &path?.0)?.drop_inbox_messages(&body.0.numbers).await.map_err(failed)?;
+    let changed = durables(&node, &path?.0)?
+        .drop_inbox_messages(&body.0.numbers)
+        .await
+        .map_err(failed)?;
     Ok(Json(InboxChangedRow { changed }))
 }

@@ -40,12 +40,17 @@ async fn senders(
     let Path((name, kind)) = path?;
     let Query(page) = page?;
     let due = |text: String| {
-        let due = text.split_once(':').and_then(|(at, id)| Some(Due(at.parse::<u64>().ok()?, id.parse().ok()?)));
+        let due = text
+            .split_once(':')
+            .and_then(|(at, id)| Some(Due(at.parse::<u64>().ok()?, id.parse().ok()?)));
         due.filter(|due| i64::try_from(due.0).is_ok()).ok_or_else(|| {
             ApiError::bad_request("malformed_request", "`after` is no place in the list", "give a page's `next`")
         })
     };
-    let page = durables(&node, &name)?.senders(&kind, page.after.map(due).transpose()?).await.map_err(failed)?;
+    let page = durables(&node, &name)?
+        .senders(&kind, page.after.map(due).transpose()?)
+        .await
+        .map_err(failed)?;
     let row = |(id, it): (ChildId, RecordInfo)| SenderRow { id: id.to_string(), unsent: it.unsent, parked: it.parked };
     let next = page.next.map(|Due(at_ms, id)| format!("{at_ms}:{id}"));
     Ok(Json(SendersRow { senders: page.senders.into_iter().map(row).collect(), next }))
@@ -90,5 +95,7 @@ async fn drop_message(State(node): State<NodeHandle>, path: MessagePath) -> Answ
 
 fn found(is_found: bool, problem: String) -> Answer<Value> {
     // Error `no_message` (404): the durable child has no such message
-    is_found.then(|| ok(())).ok_or_else(|| ApiError::not_found("no_message", problem, "list its messages again"))
+    is_found
+        .then(|| ok(()))
+        .ok_or_else(|| ApiError::not_found("no_message", problem, "list its messages again"))
 }

@@ -48,9 +48,14 @@ async fn end(State(node): State<NodeHandle>, path: RequestPath, fails: bool) -> 
 
 async fn retry(State(node): State<NodeHandle>, path: RequestPath) -> Answer<Value> {
     let Path((name, kind, id, request)) = path?;
-    let is_found = durables(&node, &name)?.retry_request(&kind, &id, &request).await.map_err(failed)?;
+    let is_found = durables(&node, &name)?
+        .retry_request(&kind, &id, &request)
+        .await
+        .map_err(failed)?;
     let problem = format!("{kind} `{id}` has no request {request} that waits for a retry");
-    is_found.then(|| ok(())).ok_or_else(|| ApiError::not_found("no_request", problem, "show the child again"))
+    is_found
+        .then(|| ok(()))
+        .ok_or_else(|| ApiError::not_found("no_request", problem, "show the child again"))
 }
 
 async fn fire(State(node): State<NodeHandle>, path: RequestPath) -> Answer<Value> {
@@ -58,5 +63,7 @@ async fn fire(State(node): State<NodeHandle>, path: RequestPath) -> Answer<Value
     let is_found = durables(&node, &name)?.fire_alarm(&kind, &id, &alarm).await.map_err(failed)?;
     let problem = format!("{kind} `{id}` has no alarm `{alarm}`");
     // Error `no_alarm` (404): the durable child has no such alarm
-    is_found.then(|| ok(())).ok_or_else(|| ApiError::not_found("no_alarm", problem, "show the child again"))
+    is_found
+        .then(|| ok(()))
+        .ok_or_else(|| ApiError::not_found("no_alarm", problem, "show the child again"))
 }

@@ -42,5 +42,9 @@ struct Step {
 async fn reindex(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<Step>) -> Answer<Reindexed> {
     let Path((name, kind)) = path?;
     let after = body.0.after.as_deref().map(child_id).transpose()?;
-    durables(&node, &name)?.reindex(&kind, after.as_ref()).await.map(Json).map_err(refused)
+    durables(&node, &name)?
+        .reindex(&kind, after.as_ref())
+        .await
+        .map(Json)
+        .map_err(refused)
 }

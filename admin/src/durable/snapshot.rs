@@ -46,7 +46,9 @@ pub(crate) async fn snapshot(
         send_pages(snapshot, &events).await;
         drop(permit);
     });
-    streams.serve_events(client, stream::poll_fn(move |context| received.poll_recv(context))).await
+    streams
+        .serve_events(client, stream::poll_fn(move |context| received.poll_recv(context)))
+        .await
 }
 
 /// Returns `None` if the client has gone.

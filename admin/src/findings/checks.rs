@@ -65,9 +65,14 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
 }
 
 fn check_coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], about: &mut ScopedFindings<'_>) {
-    let up = nodes.iter().flat_map(|node| &node.members).filter(|member| member.state == MemberState::Up);
+    let up = nodes
+        .iter()
+        .flat_map(|node| &node.members)
+        .filter(|member| member.state == MemberState::Up);
     let up = up.filter(|member| silent.iter().all(|it| it.name != member.name));
-    let unasked = up.map(|member| &member.name).filter(|name| nodes.iter().all(|node| node.health.node != **name));
+    let unasked = up
+        .map(|member| &member.name)
+        .filter(|name| nodes.iter().all(|node| node.health.node != **name));
     let (embedded, unchecked): (BTreeSet<_>, BTreeSet<_>) = unasked.partition(|name| without_admin.contains(name));
     if !embedded.is_empty() {
         let (have, were) = if embedded.len() == 1 { ("has", "was") } else { ("have", "were") };
@@ -117,7 +122,10 @@ fn check_identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
         // Finding `other_cluster` (error): if the nodes have different cluster names
         about.add(Error, "other_cluster", message, "give all the same --cluster, or check each cluster by itself");
     }
-    for (name, all) in grouped(nodes, |node| Some(&node.health.node)).into_iter().filter(|(_, all)| all.len() > 1) {
+    for (name, all) in grouped(nodes, |node| Some(&node.health.node))
+        .into_iter()
+        .filter(|(_, all)| all.len() > 1)
+    {
         // Finding `same_name` (error): if several processes have one node name
         about.add(
             Error,
@@ -147,8 +155,10 @@ fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     }
     let Some(highest) = nodes.iter().filter_map(|node| Some(node.checkup.as_ref()?.protocol)).max() else { return };
     let members = nodes.iter().flat_map(|node| &node.members);
-    let older: BTreeSet<&String> =
-        members.filter(|member| member.protocol.is_some_and(|it| it < highest)).map(|member| &member.name).collect();
+    let older: BTreeSet<&String> = members
+        .filter(|member| member.protocol.is_some_and(|it| it < highest))
+        .map(|member| &member.name)
+        .collect();
     if !older.is_empty() {
         // Finding `old_protocol` (note): while a member's older protocol keeps newer features off
         about.add(
@@ -162,7 +172,10 @@ fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 
 /// Compares each option among the nodes that report it. A node reports no options for a kind that it lacks.
 fn check_options(nodes: &[Report], findings: &mut Findings) {
-    let hubs = nodes.iter().filter_map(|node| node.checkup.as_ref()).flat_map(|checkup| &checkup.hubs);
+    let hubs = nodes
+        .iter()
+        .filter_map(|node| node.checkup.as_ref())
+        .flat_map(|checkup| &checkup.hubs);
     for (hub, name) in BTreeSet::from_iter(hubs.flat_map(|(hub, own)| own.options.keys().map(move |it| (hub, it)))) {
         let values = grouped(nodes, |node| Some(node.checkup.as_ref()?.hubs.get(hub)?.options.get(name)?));
         if values.len() > 1 {
@@ -180,7 +193,11 @@ fn check_options(nodes: &[Report], findings: &mut Findings) {
 }
 
 fn check_clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
-    let bounds = || nodes.iter().filter_map(|node| Some((node.ahead_ms?.map(i128::from), &node.health.node)));
+    let bounds = || {
+        nodes
+            .iter()
+            .filter_map(|node| Some((node.ahead_ms?.map(i128::from), &node.health.node)))
+    };
     let ahead = bounds().map(|([least, _], name)| (least, name)).max();
     let behind = bounds().map(|([_, most], name)| (most, name)).min();
     if let Some(((least, ahead), (most, behind))) = ahead.zip(behind)
@@ -197,7 +214,14 @@ fn check_clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 }
 
 fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
-    let with = |state| list(node.members.iter().filter(|member| member.state == state).map(|member| &member.name));
+    let with = |state| {
+        list(
+            node.members
+                .iter()
+                .filter(|member| member.state == state)
+                .map(|member| &member.name),
+        )
+    };
     let down = with(MemberState::Down);
     let suspect = with(MemberState::Suspect);
     if !down.is_empty() {
@@ -269,7 +293,10 @@ fn check_process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings
         );
     }
     // A member that is down has a finding of its own.
-    let is_alone = node.members.iter().all(|it| it.name == node.health.node || it.state == MemberState::Left);
+    let is_alone = node
+        .members
+        .iter()
+        .all(|it| it.name == node.health.node || it.state == MemberState::Left);
     if let Some(addr) = checkup.silent_address.as_ref().filter(|_| is_alone) {
         // Finding `silent_address` (warning): while a node is alone, and an address accepts its connections but sends
         //   nothing

@@ -32,13 +32,21 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     if why_not_ready(node, row) != Some("backing_off") {
         quorum(row, about);
     }
-    if let Some(partition) = partition.as_ref().filter(|it| !(is_all_durable && matches!(it, Partition::Divergence))) {
+    if let Some(partition) = partition
+        .as_ref()
+        .filter(|it| !(is_all_durable && matches!(it, Partition::Divergence)))
+    {
         partition_strategy(partition, node, row, about);
     }
     // Programs have no state to hand over, and cannot start under hot swap.
-    let mut labels = steering.iter().flat_map(|steering| steering.nodes.values()).flat_map(|node| &node.labels);
+    let mut labels = steering
+        .iter()
+        .flat_map(|steering| steering.nodes.values())
+        .flat_map(|node| &node.labels);
     let has_programs = labels.any(|label| label.starts_with("program:"));
-    if effective("migration").and_then(|text| text.parse::<Migration>().ok()).is_some_and(|it| !it.hands_over())
+    if effective("migration")
+        .and_then(|text| text.parse::<Migration>().ok())
+        .is_some_and(|it| !it.hands_over())
         && effective("redundancy").is_some_and(|it| it == "singularity")
         && row.nodes.len() > 1
         && !has_programs
@@ -73,9 +81,10 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     }
     if !checkup.data_dir {
         let (level, message) = match partition {
-            Some(partition) if partition.is_leased() => {
-                (Warning, "no data directory: if most nodes restart together, the hub stays locked until all are back")
-            }
+            Some(partition) if partition.is_leased() => (
+                Warning,
+                "no data directory: if most nodes restart together, the hub stays locked until all are back",
+            ),
             _ => (Note, "no data directory: if all nodes stop, the children and operators' decisions are lost"),
         };
         if level == Warning || !is_all_durable {
@@ -99,9 +108,14 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<
     // A node enters the view once it has joined, which may take a quorum, and quits the view before it stops.
     let is_passing = |node: &Report| {
         matches!(why_not_ready(node, row), Some("joining" | "awaits_disk" | "backing_off" | "leaving"))
-            || row.quorum.as_ref().is_some_and(|quorum| quorum.waiting.contains(&node.health.node))
+            || row
+                .quorum
+                .as_ref()
+                .is_some_and(|quorum| quorum.waiting.contains(&node.health.node))
     };
-    let names = in_hub.filter(|other| !is_passing(node) && !is_passing(other)).map(|other| &other.health.node);
+    let names = in_hub
+        .filter(|other| !is_passing(node) && !is_passing(other))
+        .map(|other| &other.health.node);
     // The nodes of a locked hub may be linked, and still wait to enter each other's views.
     let waits = |name: &str| row.locked && node.members.iter().any(|it| it.name == name && it.state == MemberState::Up);
     let names = names.filter(|name| !waits(name.as_str()));
@@ -152,7 +166,11 @@ fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about:
     let nodes = row.nodes.len();
     let has_disk = node.checkup.as_ref().is_some_and(|it| it.data_dir);
     // The advised size must still fit when the missing nodes are back.
-    let down = node.members.iter().filter(|member| member.state == MemberState::Down).map(|member| &member.name);
+    let down = node
+        .members
+        .iter()
+        .filter(|member| member.state == MemberState::Down)
+        .map(|member| &member.name);
     let absent = row.quorum.iter().flat_map(|quorum| &quorum.absent);
     let size = BTreeSet::from_iter(row.nodes.iter().chain(down).chain(absent)).len().max(3);
     let majority = format!("give all nodes --partition majority:{size}, and restart them node by node");
@@ -241,9 +259,16 @@ fn check_steering(steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
 
 fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     // Skip a locked hub and mismatched settings here, because separate checks report them.
-    if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
-        let level =
-            if ["joining", "comparing", "trying_states", "leaving"].contains(&&*why.code) { Warning } else { Error };
+    if let Some(why) = own
+        .not_ready
+        .as_ref()
+        .filter(|why| !["locked", "config_mismatch"].contains(&&*why.code))
+    {
+        let level = if ["joining", "comparing", "trying_states", "leaving"].contains(&&*why.code) {
+            Warning
+        } else {
+            Error
+        };
         // Finding `not_ready` (error or warning): while a node is not ready, unless `locked` or `other_settings` covers
         //   the reason; a warning while the node joins, compares, tries its first states or leaves
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);
@@ -272,7 +297,9 @@ fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
         about.add(Error, "not_saved", message, "free or repair the disk of the data directory; the log has the error");
     }
     if let Some(crowded) = &own.crowded {
-        let (message, remedy) = crowded.split_once(": ").unwrap_or((crowded, "`forget` the nodes that are gone"));
+        let (message, remedy) = crowded
+            .split_once(": ")
+            .unwrap_or((crowded, "`forget` the nodes that are gone"));
         // Finding `many_names` (warning): while the hub remembers many nodes
         about.add(Warning, "many_names", format!("the hub remembers many nodes: {message}"), remedy);
     }
@@ -296,7 +323,12 @@ fn check_history(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
             "lost states",
             "the log lines `children have lost their states` name the causes",
         ),
-        ("duplicates", own.duplicates, "children that ran twice", "check their effects; a quorum prevents that"),
+        (
+            "duplicates",
+            own.duplicates,
+            "children that ran twice",
+            "check their effects; a quorum prevents that",
+        ),
     ] {
         if count > 0 {
             about.add(Note, check, format!("{text} since the node started: {count}"), remedy);

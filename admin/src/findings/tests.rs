@@ -81,7 +81,10 @@ fn nodes_are_checked() {
         (json!({"health.cluster": "other"}), "error other_cluster"),
         (json!({"health.node": "n2"}), "error same_name, warning unchecked"),
         (json!({"checkup.version": "1.1.0"}), "warning mixed_versions"),
-        (json!({"checkup": null, "settings": null, "steering": null}), "warning mixed_versions, warning old_release"),
+        (
+            json!({"checkup": null, "settings": null, "steering": null}),
+            "warning mixed_versions, warning old_release",
+        ),
         (json!({"ahead": [6_000, 6_010]}), "warning clocks_differ"),
         (json!({"ahead": [-6_010, -6_000]}), "warning clocks_differ"),
         (json!({"ahead": [0, 9_000]}), ""),
@@ -184,7 +187,10 @@ fn strategies_are_checked() {
         (partition("dynamic:51"), "note weak_quorum"),
         (partition("custom Zones"), "note unchecked_strategy"),
         (json!({"settings.effective.migration": "cold"}), "note no_handover"),
-        (json!({"settings.effective.migration": "cold", "settings.effective.redundancy": "replication:2"}), ""),
+        (
+            json!({"settings.effective.migration": "cold", "settings.effective.redundancy": "replication:2"}),
+            "",
+        ),
         (json!({"checkup.data_dir": false}), "warning no_data_dir"),
         (
             json!({"checkup.data_dir": false, "settings.effective.partition": "divergence"}),
@@ -223,7 +229,10 @@ fn hubs_are_checked() {
         (json!({"checkup.hubs.h.store_failure": "it is full"}), "error store_down"),
         (json!({"checkup.hubs.h.overdue_ms": 60_000}), ""),
         (json!({"checkup.hubs.h.overdue_ms": 121_000}), "error alarms_overdue"),
-        (json!({"checkup.hubs.h": {"overdue_ms": 121_000, "oldest_unsent_ms": 121_000}}), "error messages_unsent"),
+        (
+            json!({"checkup.hubs.h": {"overdue_ms": 121_000, "oldest_unsent_ms": 121_000}}),
+            "error messages_unsent",
+        ),
         (json!({"checkup.hubs.h.lost_writes": "it has gone back"}), "error store_rewound"),
         (json!({"checkup.hubs.h.parked_messages": 2}), "warning messages_parked"),
         (json!({"checkup.hubs.h.maintenance": "backup"}), "note maintenance"),
@@ -266,7 +275,10 @@ fn real_work_is_checked() {
     assert_rows(&[
         (symptoms(&[("store_failing", "locked")]), "error store_failing"),
         (symptoms(&[("store_failing", "locked"), ("store_down", "locked")]), "error store_down"),
-        (symptoms(&[("store_failing", "locked"), ("store_down", "full")]), "error store_down, error store_failing"),
+        (
+            symptoms(&[("store_failing", "locked"), ("store_down", "full")]),
+            "error store_down, error store_failing",
+        ),
         (symptoms(&[("alarms_failing", "cart")]), "warning alarms_failing"),
         (symptoms(&[("of_a_later_release", "")]), "warning of_a_later_release"),
         (json!({"steering.nodes.n4": unreported}), "error store_failing"),
@@ -295,7 +307,10 @@ fn background_work_is_checked() {
         (json!({"checkup.hubs.h.work": work("turns", 11)}), "warning turns_failing"),
         (json!({"checkup.hubs.h": {"work": work("turns", 11), "calls": calls}}), "error calls_failing"),
         (json!({"checkup.hubs.h.work": work("alarms", 11)}), "warning alarms_failing"),
-        (json!({"checkup.hubs.h": {"work": work("alarms", 11), "symptoms": symptoms}}), "warning alarms_failing"),
+        (
+            json!({"checkup.hubs.h": {"work": work("alarms", 11), "symptoms": symptoms}}),
+            "warning alarms_failing",
+        ),
         (queue(600_000, false), ""),
         (queue(600_001, false), "warning activities_waiting"),
         (queue(600_001, true), "warning activity_paused"),

@@ -56,9 +56,16 @@ fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>)
 /// The remedy for an unreadable record while a member speaks an older protocol. Such a member refuses sound records, and
 /// its own remedy offers to delete them. The reports lack the store's mark, so this assumes the highest known protocol.
 fn upgrade_first(all: &[Report]) -> Option<String> {
-    let protocols = || all.iter().flat_map(|node| &node.members).filter_map(|it| Some((&it.name, it.protocol?)));
+    let protocols = || {
+        all.iter()
+            .flat_map(|node| &node.members)
+            .filter_map(|it| Some((&it.name, it.protocol?)))
+    };
     let highest = protocols().map(|(_, protocol)| protocol).fold(DURABLE_RECORDS_SINCE, u16::max);
-    let older: BTreeSet<_> = protocols().filter(|(_, protocol)| *protocol < highest).map(|(name, _)| name).collect();
+    let older: BTreeSet<_> = protocols()
+        .filter(|(_, protocol)| *protocol < highest)
+        .map(|(name, _)| name)
+        .collect();
     if older.is_empty() {
         return None;
     }

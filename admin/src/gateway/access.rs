@@ -87,17 +87,23 @@ impl Grant {
     /// [`Verb::Call`] covers every exposed call of the kind, and [`Verb::Query`] every query. If some of them are not
     /// for this principal, use [`Grant::allow_calls`] and [`Grant::allow_queries`] instead.
     pub fn allow(self, kind: &str, id_prefix: &str, verbs: &[Verb]) -> Self {
-        verbs.iter().fold(self, |grant, verb| grant.with(kind, Ids::Prefix(id_prefix), *verb, None))
+        verbs
+            .iter()
+            .fold(self, |grant, verb| grant.with(kind, Ids::Prefix(id_prefix), *verb, None))
     }
 
     /// Like [`Grant::allow`], for the calls that are exposed under these names.
     pub fn allow_calls(self, kind: &str, id_prefix: &str, names: &[&str]) -> Self {
-        names.iter().fold(self, |grant, name| grant.with(kind, Ids::Prefix(id_prefix), Verb::Call, Some(name)))
+        names
+            .iter()
+            .fold(self, |grant, name| grant.with(kind, Ids::Prefix(id_prefix), Verb::Call, Some(name)))
     }
 
     /// Like [`Grant::allow`], for the queries that are exposed under these names.
     pub fn allow_queries(self, kind: &str, id_prefix: &str, names: &[&str]) -> Self {
-        names.iter().fold(self, |grant, name| grant.with(kind, Ids::Prefix(id_prefix), Verb::Query, Some(name)))
+        names
+            .iter()
+            .fold(self, |grant, name| grant.with(kind, Ids::Prefix(id_prefix), Verb::Query, Some(name)))
     }
 
     /// Like [`Grant::allow`], for the one child that has this id. A search covers a prefix, so [`Verb::Search`] allows
@@ -109,12 +115,16 @@ impl Grant {
 
     /// Like [`Grant::allow_id`], for the calls that are exposed under these names.
     pub fn allow_id_calls(self, kind: &str, id: &str, names: &[&str]) -> Self {
-        names.iter().fold(self, |grant, name| grant.with(kind, Ids::One(id), Verb::Call, Some(name)))
+        names
+            .iter()
+            .fold(self, |grant, name| grant.with(kind, Ids::One(id), Verb::Call, Some(name)))
     }
 
     /// Like [`Grant::allow_id`], for the queries that are exposed under these names.
     pub fn allow_id_queries(self, kind: &str, id: &str, names: &[&str]) -> Self {
-        names.iter().fold(self, |grant, name| grant.with(kind, Ids::One(id), Verb::Query, Some(name)))
+        names
+            .iter()
+            .fold(self, |grant, name| grant.with(kind, Ids::One(id), Verb::Query, Some(name)))
     }
 
     fn with(mut self, kind: &str, ids: Ids<&str>, verb: Verb, name: Option<&str>) -> Self {
@@ -124,11 +134,16 @@ impl Grant {
             Ids::One(id) => (Selector::Id(id), Ids::One(id.to_owned())),
         };
         // Only a warning, because `order` is a correct prefix for ids such as `order17`.
-        let problem = selector.first().err().or_else(|| selector.slip()).or_else(|| selector.open_end());
+        let problem = selector
+            .first()
+            .err()
+            .or_else(|| selector.slip())
+            .or_else(|| selector.open_end());
         if let Some(problem) = problem.filter(|_| WARNINGS.is_due()) {
             tracing::warn!(principal = &*self.principal, kind, problem, "a grant may cover the wrong children");
         }
-        self.allowed.push(Permission { kind: kind.to_owned(), ids, verb, name: name.map(str::to_owned) });
+        self.allowed
+            .push(Permission { kind: kind.to_owned(), ids, verb, name: name.map(str::to_owned) });
         self
     }
 
@@ -141,7 +156,8 @@ impl Grant {
     }
 
     pub(super) fn has_all_calls_on_some_ids(&self, kind: &str) -> bool {
-        self.allowed_ids(kind, Verb::Call, None).any(|ids| !matches!(ids, Ids::Prefix(prefix) if prefix.is_empty()))
+        self.allowed_ids(kind, Verb::Call, None)
+            .any(|ids| !matches!(ids, Ids::Prefix(prefix) if prefix.is_empty()))
     }
 
     pub(super) fn prefixes(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &str> {
@@ -246,7 +262,11 @@ impl Tokens {
     }
 
     fn get(&self, token: &str) -> Option<watch::Receiver<Arc<Grant>>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&hash(token)).map(watch::Sender::subscribe)
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&hash(token))
+            .map(watch::Sender::subscribe)
     }
 }
 
@@ -285,7 +305,9 @@ impl Access {
     pub(super) async fn grant(&self, token: Option<&str>) -> Result<(Arc<Grant>, GrantSource), ApiError> {
         let hint = "send `authorization: Bearer TOKEN` with a valid token";
         let refusal = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
-        let token = token.filter(|token| !token.is_empty()).ok_or_else(|| refusal("the request has no token"))?;
+        let token = token
+            .filter(|token| !token.is_empty())
+            .ok_or_else(|| refusal("the request has no token"))?;
         if let Some(listed) = self.tokens.get(token) {
             let grant = listed.borrow().clone();
             return Ok((grant, GrantSource::Listed(listed)));

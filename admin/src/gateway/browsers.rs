@@ -33,7 +33,9 @@ pub(super) fn cors(origins: &[String]) -> Result<Option<CorsLayer>, GatewayError
 #[doc(hidden)]
 pub fn origin(text: &str) -> Result<HeaderValue, GatewayError> {
     let invalid = || GatewayError(format!("{text:?} is no origin: write it like `https://shop.example`, in ASCII"));
-    normalize_origin(&text.to_ascii_lowercase()).and_then(|origin| origin.parse().ok()).ok_or_else(invalid)
+    normalize_origin(&text.to_ascii_lowercase())
+        .and_then(|origin| origin.parse().ok())
+        .ok_or_else(invalid)
 }
 
 fn normalize_origin(origin: &str) -> Option<String> {

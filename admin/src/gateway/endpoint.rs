@@ -86,7 +86,11 @@ impl<D: Durable, B: DeserializeOwned, R: 'static> Endpoint<D, B, R> {
         input: impl Fn(&str, B) -> Input<D> + Send + Sync + 'static,
         unwrap: fn(D::Reply) -> Option<R>,
     ) -> Self {
-        let signature = Signature { name: name.to_owned(), needs_body: parse::<B>(b"").is_err(), ..Default::default() };
+        let signature = Signature {
+            name: name.to_owned(),
+            needs_body: parse::<B>(b"").is_err(),
+            ..Default::default()
+        };
         let build: BuildInput<D> = Box::new(move |principal, body| Ok(input(principal, parse(body)?)));
         let split: SplitReply<D::Reply, R, ()> = Box::new(move |reply| unwrap(reply).map(Ok));
         Self { verb, signature, build, split, body: PhantomData }
@@ -164,7 +168,10 @@ impl<D: Durable, B: JsonSchema, R: JsonSchema, E: JsonSchema> Endpoint<D, B, R, 
 
 impl<D: Durable, B, R, E> fmt::Debug for Endpoint<D, B, R, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Endpoint").field("kind", &D::KIND).field("name", &self.signature.name).finish_non_exhaustive()
+        f.debug_struct("Endpoint")
+            .field("kind", &D::KIND)
+            .field("name", &self.signature.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -181,7 +188,12 @@ pub struct Field<T> {
 impl<T> Field<T> {
     /// A member that each body has.
     pub fn required(name: &str) -> Self {
-        Self { name: Some(name.to_owned()), is_required: true, schema: Schema::default(), value: PhantomData }
+        Self {
+            name: Some(name.to_owned()),
+            is_required: true,
+            schema: Schema::default(),
+            value: PhantomData,
+        }
     }
 
     /// A member that a body may omit.

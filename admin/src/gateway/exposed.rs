@@ -37,7 +37,11 @@ pub(super) enum Work {
 
 impl Route {
     pub(super) fn signature(&self) -> Option<&Signature> {
-        if let Work::Request(operation) = &self.work { Some(&operation.signature) } else { None }
+        if let Work::Request(operation) = &self.work {
+            Some(&operation.signature)
+        } else {
+            None
+        }
     }
 
     pub(super) fn name(&self) -> Option<&str> {
@@ -149,7 +153,9 @@ impl<D: Durable> Exposed<D> {
     {
         let follow: Follow = |durables, id, after| {
             Box::pin(async move {
-                durable_events::<D::Event>(&durables, D::KIND, id.as_str(), after).await.map(StreamExt::boxed)
+                durable_events::<D::Event>(&durables, D::KIND, id.as_str(), after)
+                    .await
+                    .map(StreamExt::boxed)
             })
         };
         self.with(Verb::Subscribe, Work::Events(follow))

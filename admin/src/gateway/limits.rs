@@ -79,7 +79,9 @@ impl WarningThrottle {
 
     pub(super) fn is_due(&self) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        last.is_none_or(|at| at.elapsed() >= WARN_EVERY).then(|| *last = Some(Instant::now())).is_some()
+        last.is_none_or(|at| at.elapsed() >= WARN_EVERY)
+            .then(|| *last = Some(Instant::now()))
+            .is_some()
     }
 }
 
@@ -102,7 +104,13 @@ pub(super) struct Permit(Arc<Mutex<Used>>, Arc<str>);
 
 impl Quota {
     pub(super) fn new(name: &'static str, most: usize, per_principal: usize) -> Self {
-        Self { name, max_total: most, per_principal, used: Arc::default(), warnings: WarningThrottle::new() }
+        Self {
+            name,
+            max_total: most,
+            per_principal,
+            used: Arc::default(),
+            warnings: WarningThrottle::new(),
+        }
     }
 
     pub(super) fn used(&self) -> usize {

@@ -72,7 +72,17 @@ impl Gateway {
     /// Creates a gateway to this hub.
     pub fn new(hub: Hub) -> Self {
         let (routes, access, origins, limits, probes, stop) = Default::default();
-        Self { hub, routes, access, origins, limits, tls: None, accepts_plaintext: false, probes, stop }
+        Self {
+            hub,
+            routes,
+            access,
+            origins,
+            limits,
+            tls: None,
+            accepts_plaintext: false,
+            probes,
+            stop,
+        }
     }
 
     /// Adds the routes of one kind.
@@ -153,8 +163,11 @@ impl Gateway {
         }
         self.check_routes()?;
         let handshake = self.tls.take().map(Tls::handshake);
-        let protocol =
-            Protocol { handshake, max_head_bytes: Some(MAX_HEAD_BYTES), idle: self.limits.idle.min(MAX_IDLE_TIMEOUT) };
+        let protocol = Protocol {
+            handshake,
+            max_head_bytes: Some(MAX_HEAD_BYTES),
+            idle: self.limits.idle.min(MAX_IDLE_TIMEOUT),
+        };
         let stop = self.stop.clone();
         let lobby = Lobby::new(self.limits.new_connections(), 0);
         let cors = browsers::cors(&self.origins)?;
@@ -174,7 +187,10 @@ impl Gateway {
         let mut paths = BTreeSet::new();
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         for route in &self.routes {
-            let statuses = route.signature().and_then(|signature| signature.error_statuses).unwrap_or_default();
+            let statuses = route
+                .signature()
+                .and_then(|signature| signature.error_statuses)
+                .unwrap_or_default();
             let problem = if !durables.kinds().contains(&route.kind) {
                 "the hub lacks its kind: register that with `durable`"
             } else if route.name().is_some_and(|name| name.is_empty() || !name.bytes().all(is_plain)) {
@@ -194,6 +210,9 @@ impl Gateway {
 
 impl fmt::Debug for Gateway {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gateway").field("hub", self.hub.id()).field("routes", &self.routes).finish_non_exhaustive()
+        f.debug_struct("Gateway")
+            .field("hub", self.hub.id())
+            .field("routes", &self.routes)
+            .finish_non_exhaustive()
     }
 }

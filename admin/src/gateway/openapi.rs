@@ -59,8 +59,10 @@ fn body_schema(signature: &Signature, components: &mut Components) -> Value {
     if signature.fields.is_empty() {
         return signature.body.add_to(components);
     }
-    let required =
-        signature.fields.iter().filter_map(|(name, is_required, _)| name.as_deref().filter(|_| *is_required));
+    let required = signature
+        .fields
+        .iter()
+        .filter_map(|(name, is_required, _)| name.as_deref().filter(|_| *is_required));
     let mut body = object(&Vec::from_iter(required), json!({}));
     let mut flattened = Vec::new();
     for (name, _, schema) in &signature.fields {
@@ -78,7 +80,9 @@ fn body_schema(signature: &Signature, components: &mut Components) -> Value {
 
 /// The schema of a value whose members stand beside the others of `body`. Each reference is followed at most once.
 fn flatten(schema: &Value, unvisited: &mut Components, body: &mut Value) -> Value {
-    let target = schema["$ref"].as_str().and_then(|it| unvisited.remove(it.strip_prefix(COMPONENTS)?));
+    let target = schema["$ref"]
+        .as_str()
+        .and_then(|it| unvisited.remove(it.strip_prefix(COMPONENTS)?));
     let Value::Object(mut schema) = target.unwrap_or_else(|| schema.clone()) else { return json!({}) };
     // Serde reads an `Option` as `None` if its members are absent.
     if schema.get("type").is_some_and(|it| it == "null") {
@@ -234,7 +238,12 @@ pub(super) async fn as_mounted(document: &Value, parts: &mut Parts) -> Value {
     let mut document = document.clone();
     let Some(nested) = parts.extensions.get::<NestedPath>() else { return document };
     let mut url = nested.as_str().trim_end_matches('/').to_owned();
-    for (name, value) in parts.extract::<Path<Vec<(String, String)>>>().await.map(|path| path.0).unwrap_or_default() {
+    for (name, value) in parts
+        .extract::<Path<Vec<(String, String)>>>()
+        .await
+        .map(|path| path.0)
+        .unwrap_or_default()
+    {
         url = url.replace(&format!("{{{name}}}"), &utf8_percent_encode(&value, RESERVED).to_string());
     }
     document["servers"] = json!([{"url": url}]);

@@ -27,7 +27,12 @@ fn is_allowed(character: char) -> bool {
 
 /// Points all references to the schema `old` at `new`.
 fn rename_references(value: &mut Value, old: &str, new: &str) {
-    let decoded = |name: &str| percent_decode_str(name).decode_utf8_lossy().replace("~1", "/").replace("~0", "~");
+    let decoded = |name: &str| {
+        percent_decode_str(name)
+            .decode_utf8_lossy()
+            .replace("~1", "/")
+            .replace("~0", "~")
+    };
     match value {
         Value::Array(items) => {
             for item in items.iter_mut() {
@@ -35,7 +40,10 @@ fn rename_references(value: &mut Value, old: &str, new: &str) {
             }
         }
         Value::Object(members) => {
-            let target = members.get("$ref").and_then(Value::as_str).and_then(|it| it.strip_prefix(COMPONENTS));
+            let target = members
+                .get("$ref")
+                .and_then(Value::as_str)
+                .and_then(|it| it.strip_prefix(COMPONENTS));
             if target.is_some_and(|name| decoded(name) == old) {
                 members.insert("$ref".to_owned(), format!("{COMPONENTS}{new}").into());
             }
@@ -50,7 +58,9 @@ fn rename_references(value: &mut Value, old: &str, new: &str) {
 /// A definition whose name is invalid or belongs to another schema, and the name that it gets instead.
 fn next_renaming(definitions: &Map<String, Value>, components: &Map<String, Value>) -> Option<(String, String)> {
     let fits = |name: &str, schema: &Value| components.get(name).is_none_or(|taken| taken == schema);
-    let (old, schema) = definitions.iter().find(|(name, it)| !name.chars().all(is_allowed) || !fits(name, it))?;
+    let (old, schema) = definitions
+        .iter()
+        .find(|(name, it)| !name.chars().all(is_allowed) || !fits(name, it))?;
     let stem = old.replace(|character| !is_allowed(character), "_");
     let mut names = std::iter::once(stem.clone()).chain((2..=u32::MAX).map(|number| format!("{stem}{number}")));
     Some((old.clone(), names.find(|name| !definitions.contains_key(name) && fits(name, schema))?))
@@ -96,7 +106,11 @@ impl Schema {
         bounds.transform(&mut root);
         // Some generators of clients do not read the schemas `true` and `false`.
         root.ensure_object();
-        Self { root: root.to_value(), definitions: generator.take_definitions(true), type_without_schema: None }
+        Self {
+            root: root.to_value(),
+            definitions: generator.take_definitions(true),
+            type_without_schema: None,
+        }
     }
 
     /// Adds the definitions to the document's `components`, and returns the schema. Equal definitions of one name are

@@ -69,7 +69,11 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
         requests: quota("requests", limits.requests),
         streams: quota("streams", limits.streams),
         events: Streams::unlimited(stop),
-        calls: routes.iter().filter(|route| route.verb == Verb::Call).map(|route| route.kind).collect(),
+        calls: routes
+            .iter()
+            .filter(|route| route.verb == Verb::Call)
+            .map(|route| route.kind)
+            .collect(),
     });
     let mut router = Router::new();
     for route in routes {
@@ -77,14 +81,20 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
         let verb = route.verb;
         let shared = Arc::new((service.clone(), route));
         let serve = |request: Request| async move { shared.0.serve(&shared.1, request).await };
-        let methods = if verb == Verb::Subscribe { get(serve) } else { post(serve).layer(from_fn(continue_trace)) };
+        let methods = if verb == Verb::Subscribe {
+            get(serve)
+        } else {
+            post(serve).layer(from_fn(continue_trace))
+        };
         router = router.route(&path, methods);
     }
     let describe = |mut parts: Parts| async move {
         service.admit(&parts, None).await?;
         Ok::<_, ApiError>(Json(openapi::as_mounted(&document, &mut parts).await))
     };
-    router.route("/openapi.json", get(describe)).method_not_allowed_fallback(wrong_method)
+    router
+        .route("/openapi.json", get(describe))
+        .method_not_allowed_fallback(wrong_method)
 }
 
 pub(super) async fn no_such_route(uri: Uri) -> ApiError {
@@ -117,7 +127,10 @@ impl Following {
 
 /// Keeps the request's connection from giving way to a new one.
 fn busy_guard(parts: &Parts) -> Option<Arc<()>> {
-    parts.extensions.get::<Arc<OpenConnection>>().map(|visitor| visitor.busy_guard())
+    parts
+        .extensions
+        .get::<Arc<OpenConnection>>()
+        .map(|visitor| visitor.busy_guard())
 }
 
 impl Service {
@@ -144,7 +157,9 @@ impl Service {
     /// Checks the token, and lets the connection stay open.
     async fn admit(&self, parts: &Parts, in_url: Option<&str>) -> Result<(Arc<Grant>, GrantSource), ApiError> {
         let header = single_header(&parts.headers, AUTHORIZATION.as_str())?.and_then(|header| header.split_once(' '));
-        let token = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
+        let token = header
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+            .map(|(_, token)| token.trim());
         let granted = self.access.grant(token.or(in_url)).await;
         let visitor = parts.extensions.get::<Arc<OpenConnection>>();
         // A revoked token must not keep connections open. One request may lack a token, as a preflight does.
@@ -185,7 +200,10 @@ impl Service {
         }
         // Error `unreadable_body` (400): the body is incomplete, or has arrived too slowly
         let slow = |_| ApiError::bad_request("unreadable_body", "the body has not arrived in time", "send it at once");
-        tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, most)).await.map_err(slow)?.map_err(|_| too_large())
+        tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, most))
+            .await
+            .map_err(slow)?
+            .map_err(|_| too_large())
     }
 
     async fn request(
@@ -203,7 +221,11 @@ impl Service {
             let permit = self.requests.take(&grant.principal)?;
             let body = self.read(body).await?;
             let key = match key {
-                Some(key) => Some(key.name_at(&self.hub.durables(), route.kind, id.as_str()).await.map_err(failed)?),
+                Some(key) => Some(
+                    key.name_at(&self.hub.durables(), route.kind, id.as_str())
+                        .await
+                        .map_err(failed)?,
+                ),
                 None => None,
             };
             let admitted = AdmittedRequest { id: id.as_str(), principal: &grant.principal, key, body: &body };
@@ -226,10 +248,15 @@ impl Service {
             let message = format!("{kind} cannot be searched by {name:?}");
             return Err(ApiError::bad_request("bad_search", message, format!("use one of {names:?}")));
         }
-        let mut page = self.hub.durables().search(kind, &search).await.map_err(|error| match error.kind() {
-            ErrorKind::Invalid => crate::durable::search::refused(error),
-            _ => failed(error),
-        })?;
+        let mut page = self
+            .hub
+            .durables()
+            .search(kind, &search)
+            .await
+            .map_err(|error| match error.kind() {
+                ErrorKind::Invalid => crate::durable::search::refused(error),
+                _ => failed(error),
+            })?;
         for hit in page.hits.iter_mut() {
             hit.values.retain(|name, _| names.contains(name));
         }
@@ -248,6 +275,9 @@ impl Service {
             let _held = held;
             source.revoked(grant, recheck).await;
         });
-        self.events.clone().serve_events(parts.extensions.remove().map(Extension), events).await
+        self.events
+            .clone()
+            .serve_events(parts.extensions.remove().map(Extension), events)
+            .await
     }
 }

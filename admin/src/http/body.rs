@@ -42,7 +42,10 @@ impl<T: DeserializeOwned, S: Send + Sync, const BYTES: usize, const PARSED: usiz
 async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Result<Bytes, ApiError> {
     DefaultBodyLimit::max(most_bytes).apply(&mut request);
     let (parts, body) = request.into_parts();
-    let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    let length = parts
+        .headers
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
     if let Some(length) = length.filter(|length| *length > most_bytes) {
         // Error `unreadable_body` (413): the body is over its limit

@@ -30,7 +30,14 @@ pub struct ApiError {
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
-        Self { status, code, message: message.to_string(), hint: hint.to_string(), child: None, handled: None }
+        Self {
+            status,
+            code,
+            message: message.to_string(),
+            hint: hint.to_string(),
+            child: None,
+            handled: None,
+        }
     }
 
     /// 400: the request is invalid.
@@ -111,7 +118,9 @@ impl IntoResponse for ApiError {
         }
         if self.status == StatusCode::UNAUTHORIZED {
             // Some clients send their token only after this challenge.
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"process-hub\""));
+            response
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"process-hub\""));
         }
         response
     }

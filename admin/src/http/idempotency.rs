@@ -42,9 +42,14 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Key>, ApiErr
     };
     let mut values = headers.get_all("idempotency-key").iter();
     let Some(value) = values.next() else { return Ok(None) };
-    let text = str::from_utf8(value.as_bytes()).ok().filter(|_| values.next().is_none()).ok_or_else(bad)?;
+    let text = str::from_utf8(value.as_bytes())
+        .ok()
+        .filter(|_| values.next().is_none())
+        .ok_or_else(bad)?;
     let literal = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
-    let name = structured_string(text).filter(|key| !key.is_empty()).unwrap_or_else(|| literal.to_owned());
+    let name = structured_string(text)
+        .filter(|key| !key.is_empty())
+        .unwrap_or_else(|| literal.to_owned());
     let fits = |key: &str| (1..=256).contains(&key.len());
     let older = (name != literal && fits(literal)).then(|| literal.to_owned());
     if fits(&name) { Ok(Some(Key { name, older })) } else { Err(bad()) }

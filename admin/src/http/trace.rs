@@ -22,6 +22,10 @@ pub(crate) async fn continue_trace(request: Request, next: Next) -> Response {
 fn context(headers: &HeaderMap) -> Option<TraceContext> {
     let mut parents = headers.get_all("traceparent").iter();
     let parent = parents.next().filter(|_| parents.next().is_none())?.to_str().ok()?;
-    let state: Vec<_> = headers.get_all("tracestate").iter().filter_map(|value| value.to_str().ok()).collect();
+    let state: Vec<_> = headers
+        .get_all("tracestate")
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .collect();
     TraceContext::parse(parent, &state.join(","))
 }

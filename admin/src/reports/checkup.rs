@@ -31,7 +31,13 @@ pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
     let checkup = checkup_row(node).await?;
     let members = rows::member_rows(node);
     let hubs = node.hubs().iter().map(hub).collect();
-    Ok(Report { health: rows::health_row(node), members, hubs, checkup: Some(checkup), ahead_ms: Some([0, 0]) })
+    Ok(Report {
+        health: rows::health_row(node),
+        members,
+        hubs,
+        checkup: Some(checkup),
+        ahead_ms: Some([0, 0]),
+    })
 }
 
 pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiError> {
@@ -103,8 +109,11 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     // In this order, a message never looks more overdue than it is old.
     let overdue = durables.overdue();
     let backlog = durables.backlog();
-    let rows_held_by =
-        checkup.nodes_below(DURABLE_ROWS_SINCE).filter(|_| durables.is_held_back()).map(ToString::to_string).collect();
+    let rows_held_by = checkup
+        .nodes_below(DURABLE_ROWS_SINCE)
+        .filter(|_| durables.is_held_back())
+        .map(ToString::to_string)
+        .collect();
     let layer = Layer::of(hub);
     let store_failure = durables.store_failure();
     let mut symptoms = layer.vitals().symptoms(layer.now());
@@ -136,7 +145,12 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         maintenance: durables.maintenance().map(Into::into),
         rows_held_by,
         symptoms,
-        calls: layer.vitals().traffic(layer.now()).into_iter().map(|(kind, it)| (kind, recent_calls(it))).collect(),
+        calls: layer
+            .vitals()
+            .traffic(layer.now())
+            .into_iter()
+            .map(|(kind, it)| (kind, recent_calls(it)))
+            .collect(),
         work: durables.workloads().into_iter().map(recent_work).collect(),
     }
 }

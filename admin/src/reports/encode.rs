@@ -73,7 +73,9 @@ pub(crate) fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
     let entry = |value: &MetaValue| match value {
         MetaValue::Text(text) => Value::from(text.as_str()),
         MetaValue::Json(text) => {
-            let json = serde_json::from_str::<Value>(text).ok().filter(|json| fits_depth(json, MAX_DEPTH));
+            let json = serde_json::from_str::<Value>(text)
+                .ok()
+                .filter(|json| fits_depth(json, MAX_DEPTH));
             json.unwrap_or_else(|| Value::from(text.as_str()))
         }
     };

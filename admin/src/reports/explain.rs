@@ -41,7 +41,10 @@ async fn handover_failed_elsewhere(hub: &Hub, why: &Explanation) -> Option<Obsta
 /// This node's answer to [`handover_failed_elsewhere`].
 pub(crate) async fn handover_failed_here(hub: &Hub, id: &[u8]) -> Option<ObstacleRow> {
     let why = hub.operator().explain(&str::from_utf8(id).ok()?.parse().ok()?).await.ok()?;
-    why.obstacles.iter().find(|it| matches!(it, Obstacle::HandoverFailed { .. })).map(|it| obstacle(hub, it))
+    why.obstacles
+        .iter()
+        .find(|it| matches!(it, Obstacle::HandoverFailed { .. }))
+        .map(|it| obstacle(hub, it))
 }
 
 fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
@@ -52,9 +55,14 @@ fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
         role: copy.role,
         serves: copy.serves,
     });
-    let avoided = if let Rule::Avoiding { avoided, .. } = &why.rule { &avoided[..] } else { &[] };
-    let avoided =
-        avoided.iter().map(|(node, reason)| AvoidedRow { node: node.to_string(), reason: reason.to_string() });
+    let avoided = if let Rule::Avoiding { avoided, .. } = &why.rule {
+        &avoided[..]
+    } else {
+        &[]
+    };
+    let avoided = avoided
+        .iter()
+        .map(|(node, reason)| AvoidedRow { node: node.to_string(), reason: reason.to_string() });
     ExplanationRow {
         avoided: avoided.collect(),
         served_by: None,
@@ -63,7 +71,11 @@ fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
         id: why.id.to_string(),
         rule: rule(&why.rule),
         owners: names(&why.owners),
-        requires: spec.iter().flat_map(|spec| spec.requires.iter()).map(ToString::to_string).collect(),
+        requires: spec
+            .iter()
+            .flat_map(|spec| spec.requires.iter())
+            .map(ToString::to_string)
+            .collect(),
         copies: copies.collect(),
         obstacles: why.obstacles.iter().map(|it| obstacle(hub, it)).collect(),
     }
@@ -115,5 +127,8 @@ fn takeover_ms(hub: &Hub) -> Option<u64> {
         // Only a custom strategy has no text form, and this node's configuration has that strategy already.
         let _ = config.set(name, value);
     }
-    config.partition.is_leased().then(|| (config.lease + config.stop_timeout + config.pause_bound).as_millis() as u64)
+    config
+        .partition
+        .is_leased()
+        .then(|| (config.lease + config.stop_timeout + config.pause_bound).as_millis() as u64)
 }

@@ -39,7 +39,11 @@ pub(crate) async fn ask_about<T: DeserializeOwned>(
     service: &'static str,
     child: &ChildId,
 ) -> Result<T, NoAnswer> {
-    read(Layer::of(hub).call_node(node, service, child.to_string().into(), DETAIL_TIMEOUT).await)
+    read(
+        Layer::of(hub)
+            .call_node(node, service, child.to_string().into(), DETAIL_TIMEOUT)
+            .await,
+    )
 }
 
 fn read<T: DeserializeOwned>(reply: Result<Bytes, CallError>) -> Result<T, NoAnswer> {

@@ -28,8 +28,10 @@ pub(crate) fn quorum_row(margin: &Margin) -> QuorumRow {
 /// Refuses a cluster size that would lock a serving hub, and so stop all its children.
 pub(crate) fn check_size(hub: &Hub, size: u32) -> Result<(), ApiError> {
     let settings = hub.operator().settings();
-    let is_majority =
-        settings.effective.iter().any(|(name, value)| name == "partition" && value.starts_with("majority"));
+    let is_majority = settings
+        .effective
+        .iter()
+        .any(|(name, value)| name == "partition" && value.starts_with("majority"));
     let up = hub.members().len();
     // The core refuses a size beyond the limit.
     if hub.is_locked() || !is_majority || !(2 * up..=limits::MEMBERS).contains(&(size as usize)) {
@@ -59,7 +61,11 @@ pub(crate) fn not_ready(node: &NodeHandle, is_leaving: bool, is_trusted: bool) -
     node.hubs().iter().find_map(|hub| match hub.readiness().err()? {
         NotReady::Locked if is_trusted && !is_leaving => locked(hub),
         why @ NotReady::NeededForQuorum => {
-            let place = if is_trusted { format!("in hub `{}`, ", hub.id()) } else { String::new() };
+            let place = if is_trusted {
+                format!("in hub `{}`, ", hub.id())
+            } else {
+                String::new()
+            };
             let hint = "start another node, stop all nodes, or force the leave with a second signal";
             Some(ApiError::unavailable(why.code(), format!("{place}{why}"), hint))
         }

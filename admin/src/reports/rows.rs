@@ -45,8 +45,11 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
 }
 
 pub(crate) fn member_rows(node: &NodeHandle) -> Vec<MemberRow> {
-    let hubs: Vec<(String, _)> =
-        node.hubs().iter().map(|hub| (hub.id().to_string(), hub.operator().mismatches())).collect();
+    let hubs: Vec<(String, _)> = node
+        .hubs()
+        .iter()
+        .map(|hub| (hub.id().to_string(), hub.operator().mismatches()))
+        .collect();
     let protocols: Vec<_> = node.hubs().iter().map(|hub| hub.operator().protocols()).collect();
     let members = node.members();
     let row = |info: &process_hub_core::MemberInfo| {
@@ -73,7 +76,12 @@ pub(crate) fn hub_row(hub: &Hub) -> HubRow {
         locked: hub.is_locked(),
         lock: quorum::lock_row(hub),
         quorum: hub.operator().margin().as_ref().map(quorum::quorum_row),
-        running: hub.children().copies_by_node().iter().map(|(node, count)| (node.to_string(), *count)).collect(),
+        running: hub
+            .children()
+            .copies_by_node()
+            .iter()
+            .map(|(node, count)| (node.to_string(), *count))
+            .collect(),
         other_settings: {
             let mismatches = hub.operator().mismatches();
             let row = |mismatch: &Mismatch| (mismatch.member.node.to_string(), encode::differences(&mismatch.fields));
@@ -86,12 +94,21 @@ pub(crate) fn steering_row(hub: &Hub) -> SteeringRow {
     let steering = hub.operator().steering();
     let nodes = steering.nodes.iter().map(|(name, steering)| {
         let labels = steering.labels.iter().map(ToString::to_string).collect();
-        let row = NodeRow { weight: steering.weight, labels, cordoned: steering.cordoned, draining: steering.draining };
+        let row = NodeRow {
+            weight: steering.weight,
+            labels,
+            cordoned: steering.cordoned,
+            draining: steering.draining,
+        };
         (name.to_string(), row)
     });
     let concurrent_moves = hub.config().concurrent_moves;
-    let guided =
-        hub.operator().settings().effective.iter().any(|(name, value)| name == "distribution" && value == "guided");
+    let guided = hub
+        .operator()
+        .settings()
+        .effective
+        .iter()
+        .any(|(name, value)| name == "distribution" && value == "guided");
     SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }
 }
 
@@ -101,17 +118,28 @@ pub(crate) fn settings_row(hub: &Hub) -> SettingsRow {
         |fields: &[Difference]| fields.iter().map(|(name, _, to)| (name.to_string(), to.to_string())).collect();
     SettingsRow {
         effective: by_name(&settings.effective),
-        waiting: settings.waiting.iter().map(|(node, fields)| (node.to_string(), wished(fields))).collect(),
+        waiting: settings
+            .waiting
+            .iter()
+            .map(|(node, fields)| (node.to_string(), wished(fields)))
+            .collect(),
         hindrance: settings.hindrance.as_ref().map(ToString::to_string),
         behind: names(&settings.behind),
         ordered: settings.ordered.iter().map(ToString::to_string).collect(),
-        overridden: settings.overridden.iter().map(|(node, fields)| (node.to_string(), by_name(fields))).collect(),
+        overridden: settings
+            .overridden
+            .iter()
+            .map(|(node, fields)| (node.to_string(), by_name(fields)))
+            .collect(),
         saved: settings.is_saved,
     }
 }
 
 fn by_name(fields: &[(impl ToString, impl ToString)]) -> std::collections::BTreeMap<String, String> {
-    fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+    fields
+        .iter()
+        .map(|(name, value)| (name.to_string(), value.to_string()))
+        .collect()
 }
 
 pub(super) fn names(nodes: &[NodeId]) -> Vec<String> {

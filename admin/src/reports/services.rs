@@ -33,7 +33,11 @@ pub fn answer_peers(node: &NodeHandle) {
         layer.serve(REPORT, |layer, _, responder| {
             let node = layer.node();
             layer.spawn(async move {
-                match checkup::report(&node).await.ok().and_then(|report| serde_json::to_vec(&report).ok()) {
+                match checkup::report(&node)
+                    .await
+                    .ok()
+                    .and_then(|report| serde_json::to_vec(&report).ok())
+                {
                     Some(json) => responder.send(json.into()),
                     None => responder.fail(ChildError::new(STOPPING)),
                 }

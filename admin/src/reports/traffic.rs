@@ -30,14 +30,19 @@ pub(crate) fn add_up(kind: &str, durable: bool, nodes: &[Traffic]) -> KindTraffi
     let point = |age, len| Sum::from_iter(nodes.iter().flat_map(|it| it.periods.iter().skip(age).take(len))).point(len);
     let mut children = BTreeMap::<_, u64>::new();
     for (id, calls) in nodes.iter().flat_map(|node| &node.busiest) {
-        children.entry(id).and_modify(|sum| *sum = sum.saturating_add(*calls)).or_insert(*calls);
+        children
+            .entry(id)
+            .and_modify(|sum| *sum = sum.saturating_add(*calls))
+            .or_insert(*calls);
     }
     let mut children = Vec::from_iter(children);
     children.sort_by_key(|(_, calls)| Reverse(*calls));
-    let busiest =
-        children.iter().map(|(id, calls)| BusyChild { id: id.to_string(), calls: rate(*calls, Traffic::RECENT) });
-    let errors =
-        nodes.iter().filter_map(|it| it.periods.iter().position(|it| it.errors > 0).zip(it.last_error.as_ref()));
+    let busiest = children
+        .iter()
+        .map(|(id, calls)| BusyChild { id: id.to_string(), calls: rate(*calls, Traffic::RECENT) });
+    let errors = nodes
+        .iter()
+        .filter_map(|it| it.periods.iter().position(|it| it.errors > 0).zip(it.last_error.as_ref()));
     KindTraffic {
         kind: kind.to_owned(),
         durable,
@@ -84,7 +89,12 @@ impl Sum {
                 (slower <= self.calls / one_in).then(|| f64::from(*micros) / 1e3)
             })
         });
-        Point { calls: rate(self.calls, periods), errors: rate(self.errors, periods), p50_ms, p99_ms }
+        Point {
+            calls: rate(self.calls, periods),
+            errors: rate(self.errors, periods),
+            p50_ms,
+            p99_ms,
+        }
     }
 }
 

@@ -115,13 +115,17 @@ pub(crate) async fn call(
         let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
         let kind = kind_of(&hub, &id, timeout).await?;
         // Error `bad_message` (400): the value is too large, or does not fit the kind's type on the node that you ask
-        let payload =
-            hub.json().encode_message(&kind, &message).map_err(|error| json_refused("bad_message", &error))?;
+        let payload = hub
+            .json()
+            .encode_message(&kind, &message)
+            .map_err(|error| json_refused("bad_message", &error))?;
         Ok::<_, ApiError>((hub.child(&id).raw().with_timeout(timeout), hub, kind, payload))
     };
     let (child, hub, kind, payload) = prepared.await.map_err(|error| error.with_handled(false))?;
-    let reply =
-        child.call(payload).await.map_err(|error| call_failed(&error).with_handled(error.may_have_been_handled()))?;
+    let reply = child
+        .call(payload)
+        .await
+        .map_err(|error| call_failed(&error).with_handled(error.may_have_been_handled()))?;
     hub.json().decode_reply(&kind, &reply).map(Json).map_err(|error| {
         let hint = "the child's node and this one know different versions of its kind; it has handled the message";
         // Error `bad_reply` (502): the child has handled the message, but this node cannot decode the reply
@@ -186,15 +190,24 @@ fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
     let kind = Kind::new(&child.kind)
         .map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_kind", &error).with_context("kind"))?;
     let args = args(hub, &kind, child)?;
-    let restart = child.restart.or_else(|| hub.operator().default_restart(&kind)).unwrap_or_default();
-    let spec = ChildSpec::new(id, kind, args).restart(restart).metadata(encode::metadata_in(&child.metadata));
+    let restart = child
+        .restart
+        .or_else(|| hub.operator().default_restart(&kind))
+        .unwrap_or_default();
+    let spec = ChildSpec::new(id, kind, args)
+        .restart(restart)
+        .metadata(encode::metadata_in(&child.metadata));
     Ok(spec.requires(&child.requires))
 }
 
 fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
     let Some(hex) = &child.args_hex else {
         return hub.json().encode_args(kind, &child.args).map(Vec::from).map_err(|error| {
-            let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
+            let field = if matches!(error, JsonError::UnknownKind { .. }) {
+                "kind"
+            } else {
+                "args"
+            };
             // Error `bad_args` (400): the value is too large, or does not fit the kind's type on the node that you ask
             json_refused("bad_args", &error).with_context(field)
         });

@@ -81,7 +81,9 @@ fn fields(event: &HookEvent) -> Value {
         E::ConfigMismatch { node, fields } => json!({"node": node.node, "differs": encode::differences(fields)}),
         E::ChildMetadataChanged { id, metadata, .. } => json!({"id": id, "metadata": encode::metadata_out(metadata)}),
         E::SettingsChanged { fields } => {
-            let changed = fields.iter().map(|(name, from, to)| json!({"setting": name, "from": from, "to": to}));
+            let changed = fields
+                .iter()
+                .map(|(name, from, to)| json!({"setting": name, "from": from, "to": to}));
             json!({"changed": changed.collect::<Value>()})
         }
         E::QuorumLost { members, needed } => json!({"members": members, "needed": needed}),

@@ -26,8 +26,14 @@ pub(crate) async fn reports(State(node): State<NodeHandle>) -> Result<Json<Repor
     answer_peers(&node);
     // A hub's view would lack the nodes that wait for its first quorum.
     let members = node.members();
-    let alive = members.iter().filter(|info| matches!(info.state, MemberState::Up | MemberState::Suspect));
-    let others = Vec::from_iter(alive.map(|info| info.member.node.clone()).filter(|name| *name != node.member().node));
+    let alive = members
+        .iter()
+        .filter(|info| matches!(info.state, MemberState::Up | MemberState::Suspect));
+    let others = Vec::from_iter(
+        alive
+            .map(|info| info.member.node.clone())
+            .filter(|name| *name != node.member().node),
+    );
     let answers = join_all(others.iter().map(|name| report_of(&node, name))).await;
     let mut all = Reports { reports: vec![checkup::report(&node).await?], ..Reports::default() };
     for (name, answer) in others.iter().zip(answers) {
@@ -62,7 +68,11 @@ async fn report_of(node: &NodeHandle, other: &NodeId) -> Result<Report, NoAnswer
 pub(crate) async fn findings(node: State<NodeHandle>) -> Result<Json<Value>, ApiError> {
     let Json(Reports { reports, silent, without_admin }) = reports(node).await?;
     let findings = check(&reports, &Vec::from_iter(silent.into_iter().map(Silence::of_member)), &without_admin);
-    let status = if findings.iter().all(|finding| finding.level == Level::Note) { "ok" } else { "error" };
+    let status = if findings.iter().all(|finding| finding.level == Level::Note) {
+        "ok"
+    } else {
+        "error"
+    };
     let nodes = BTreeSet::from_iter(reports.iter().map(|report| &report.health.node));
     Ok(Json(json!({"status": status, "nodes": nodes, "findings": findings})))
 }

@@ -82,7 +82,11 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
 async fn expects_target(hub: &Hub) -> bool {
     let node = Layer::of(hub).node();
     let has_peer = hub.operator().steering().nodes.len() > 1;
-    has_peer && node.last_copies().await.is_ok_and(|last| last.iter().all(|it| it.hub != *hub.id()))
+    has_peer
+        && node
+            .last_copies()
+            .await
+            .is_ok_and(|last| last.iter().all(|it| it.hub != *hub.id()))
 }
 
 async fn attempts_end_by(hub: &Hub, deadline: Instant) -> bool {

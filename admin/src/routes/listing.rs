@@ -90,7 +90,12 @@ pub(crate) async fn children(
         let copies = hub.child(&shard).lookup().as_ref().map(copies).unwrap_or_default();
         Brief { id, kind: Some(kind.clone()), copies, shard: Some(shard) }
     };
-    Ok(Json(Listing { children: found.into_iter().map(brief).collect(), next, before: None, total: None }))
+    Ok(Json(Listing {
+        children: found.into_iter().map(brief).collect(),
+        next,
+        before: None,
+        total: None,
+    }))
 }
 
 async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usize) -> Result<Listing, ApiError> {
@@ -112,16 +117,28 @@ async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usi
     };
     let RegistryPage { children, before, total, .. } =
         scan(hub, move |layer| layer.page(after.as_ref(), limit, filter)).await?;
-    let next = children.last().filter(|_| before + children.len() < total).map(|(id, _)| id.clone());
+    let next = children
+        .last()
+        .filter(|_| before + children.len() < total)
+        .map(|(id, _)| id.clone());
     let brief = |(id, child): (ChildId, ChildLookup)| {
         let kind = child.spec.as_ref().map(|spec| spec.kind.to_string());
         Brief { id, kind, copies: copies(&child), shard: None }
     };
-    Ok(Listing { children: children.into_iter().map(brief).collect(), next, before: Some(before), total: Some(total) })
+    Ok(Listing {
+        children: children.into_iter().map(brief).collect(),
+        next,
+        before: Some(before),
+        total: Some(total),
+    })
 }
 
 fn copies(child: &ChildLookup) -> Vec<BriefCopy> {
-    child.placements.iter().map(|copy| BriefCopy { node: copy.pid.node.clone(), role: copy.role }).collect()
+    child
+        .placements
+        .iter()
+        .map(|copy| BriefCopy { node: copy.pid.node.clone(), role: copy.role })
+        .collect()
 }
 
 pub(crate) async fn counts(
@@ -131,7 +148,11 @@ pub(crate) async fn counts(
     let count = |layer: Layer| {
         let mut counts = Counts::default();
         let _ = layer.page(None, 0, |row| {
-            let count = if row.spec().is_some_and(is_shard) { &mut counts.shards } else { &mut counts.children };
+            let count = if row.spec().is_some_and(is_shard) {
+                &mut counts.shards
+            } else {
+                &mut counts.children
+            };
             count.total += 1;
             count.running += usize::from(row.nodes().next().is_some());
             let nodes = count.nodes.get_or_insert_default();

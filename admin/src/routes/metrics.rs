@@ -45,5 +45,8 @@ fn without_forgotten(metrics: &str, node: &NodeHandle) -> String {
         let (_, on) = labels.rsplit_once("on=\"")?;
         Some(members.iter().all(|info| info.member.node.as_str() != on))
     };
-    metrics.split_inclusive('\n').filter(|line| is_forgotten(line) != Some(true)).collect()
+    metrics
+        .split_inclusive('\n')
+        .filter(|line| is_forgotten(line) != Some(true))
+        .collect()
 }

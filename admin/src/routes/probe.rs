@@ -57,7 +57,9 @@ impl Probes {
         if self.record_and_check_leaving() || !node.is_alive() {
             return Some((String::new(), NotReady::Leaving));
         }
-        node.hubs().iter().find_map(|hub| Some((format!("in hub `{}`, ", hub.id()), hub.readiness().err()?)))
+        node.hubs()
+            .iter()
+            .find_map(|hub| Some((format!("in hub `{}`, ", hub.id()), hub.readiness().err()?)))
     }
 }
 
@@ -94,7 +96,11 @@ async fn ready(
     if let Some(error) = crate::reports::quorum::not_ready(&node, why == NotReady::Leaving, is_trusted) {
         return Err(error);
     }
-    let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
+    let place = if marks.get::<Unauthenticated>().is_some() {
+        String::new()
+    } else {
+        place
+    };
     if is_trusted
         && why == NotReady::UndecodableStates
         && let Some(error) = undecodable_states(&node, &place)
@@ -110,7 +116,11 @@ fn undecodable_states(node: &NodeHandle, place: &str) -> Option<ApiError> {
     let why = NotReady::UndecodableStates;
     let hubs = node.hubs();
     let layer = Layer::of(hubs.iter().find(|hub| hub.readiness() == Err(why))?);
-    let symptoms = layer.vitals().symptoms(layer.now()).into_iter().filter(|it| it.check == why.code());
+    let symptoms = layer
+        .vitals()
+        .symptoms(layer.now())
+        .into_iter()
+        .filter(|it| it.check == why.code());
     let details = symptoms.map(|it| it.message).reduce(|all, next| format!("{all}; {next}"))?;
     Some(ApiError::unavailable(why.code(), format!("{place}{details}"), hint(why)))
 }
@@ -138,7 +148,11 @@ async fn durable(
 pub(crate) fn unserved_code(error: &DurableError) -> &'static str {
     // Error `unserved` (503): a shard of durable children has
     //   [neither a host nor a stand-in](../durable/availability.md#the-probe)
-    if error.kind() == ErrorKind::Timeout { "unserved" } else { failed(error.clone()).code() }
+    if error.kind() == ErrorKind::Timeout {
+        "unserved"
+    } else {
+        failed(error.clone()).code()
+    }
 }
 
 pub(crate) fn leaving() -> ApiError {

@@ -42,7 +42,11 @@ pub(crate) async fn check_boot(
     next: Next,
 ) -> Result<Response, ApiError> {
     let member = node.member();
-    if request.headers().get("process-hub-boot").is_some_and(|boot| *boot != member.boot.to_string()) {
+    if request
+        .headers()
+        .get("process-hub-boot")
+        .is_some_and(|boot| *boot != member.boot.to_string())
+    {
         let message = format!("the request reached node `{}`, and was meant for another node or boot", member.node);
         let hint = "use the node's own address, not a load balancer's; nothing was done";
         // Error `other_node` (409): the request was meant for another node or incarnation
@@ -177,7 +181,9 @@ pub(crate) async fn leave(
         hub.leave(limit).await?
     } else {
         // In a task, so that a client that disconnects leaves no drain behind.
-        tokio::spawn(crate::routes::leave_hub::leave_when_empty(hub.clone(), limit)).await.map_err(|_| closed())??
+        tokio::spawn(crate::routes::leave_hub::leave_when_empty(hub.clone(), limit))
+            .await
+            .map_err(|_| closed())??
     };
     Ok(drained(&hub, left))
 }
@@ -198,7 +204,10 @@ pub(crate) async fn migrate(
     let id = child_id(&id)?;
     let to = node_id(&body.to)?;
     wait_until_registered(&hub, std::slice::from_ref(&id)).await;
-    let pid = hub.operator().migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT)).await?;
+    let pid = hub
+        .operator()
+        .migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT))
+        .await?;
     let node = pid.node.to_string();
     Ok(Json(MigratedRow { status: Status::Ok, id: id.to_string(), node, pid: pid.to_string() }))
 }
@@ -220,9 +229,11 @@ pub(crate) async fn plan(
     let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
     let change = match body {
-        PlanBody::Join { node, weight, labels } => {
-            Change::Join { node: node_id(&node)?, weight, labels: labels.into_iter().map(Into::into).collect() }
-        }
+        PlanBody::Join { node, weight, labels } => Change::Join {
+            node: node_id(&node)?,
+            weight,
+            labels: labels.into_iter().map(Into::into).collect(),
+        },
         PlanBody::Leave { node } => Change::Leave(node_id(&node)?),
         PlanBody::Weight { node, weight } => Change::Weight { node: node_id(&node)?, weight },
     };

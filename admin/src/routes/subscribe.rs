@@ -43,7 +43,9 @@ async fn subscribe_to_child(
     // Check that the child exists, because a mistyped id would otherwise give a stream that stays empty.
     kind_of(&hub, &id, DEFAULT_CALL_TIMEOUT).await?;
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
-    streams.serve(client, stream::iter([Update::Gap]).chain(subscription).map(as_json::<AnyJson>)).await
+    streams
+        .serve(client, stream::iter([Update::Gap]).chain(subscription).map(as_json::<AnyJson>))
+        .await
 }
 
 #[derive(Deserialize)]
@@ -63,7 +65,9 @@ async fn of_durable(
     let Query(resume) = resume?;
     let after = resumes_after(&headers, resume.after.as_deref())?;
     let durables = durables(&node, &name)?;
-    streams.serve_events(client, durable_events::<AnyJson>(&durables, &kind, &id, after).await.map_err(failed)?).await
+    streams
+        .serve_events(client, durable_events::<AnyJson>(&durables, &kind, &id, after).await.map_err(failed)?)
+        .await
 }
 
 /// The event after which a stream resumes.
@@ -88,7 +92,10 @@ pub(crate) async fn durable_events<E: Serialize + DeserializeOwned + Send + Sync
     };
     let event = |update, subscription: &Subscription<E>| {
         let event = Event::default().data(as_json::<E>(update).to_string());
-        subscription.last_event_id().into_iter().fold(event, |event, id| event.id(id.to_string()))
+        subscription
+            .last_event_id()
+            .into_iter()
+            .fold(event, |event, id| event.id(id.to_string()))
     };
     let first = after.is_none().then(|| event(Update::Gap, &subscription));
     let later = stream::unfold(subscription, move |mut subscription| async move {

@@ -25,14 +25,32 @@ pub(crate) async fn traffic(
     let hub = hub(&node, &path?.0)?;
     let layer = Layer::of(&hub);
     let durables = hub.durables();
-    let others = Vec::from_iter(hub.members().iter().map(|it| it.node.clone()).filter(|it| *it != hub.member().node));
-    let answers =
-        join_all(others.iter().map(|name| peers::ask::<BTreeMap<String, Traffic>>(&hub, name, peers::TRAFFIC)));
+    let others = Vec::from_iter(
+        hub.members()
+            .iter()
+            .map(|it| it.node.clone())
+            .filter(|it| *it != hub.member().node),
+    );
+    let answers = join_all(
+        others
+            .iter()
+            .map(|name| peers::ask::<BTreeMap<String, Traffic>>(&hub, name, peers::TRAFFIC)),
+    );
     let workloads = join_all(others.iter().map(|name| peers::ask::<Vec<Workload>>(&hub, name, peers::WORK)));
     let (answers, workloads) = join(answers, workloads).await;
-    let missing = others.iter().zip(&answers).filter(|(_, it)| it.is_err()).map(|(name, _)| name.to_string()).collect();
+    let missing = others
+        .iter()
+        .zip(&answers)
+        .filter(|(_, it)| it.is_err())
+        .map(|(name, _)| name.to_string())
+        .collect();
     let mut kinds = BTreeMap::from_iter(durables.kinds().iter().map(|kind| (kind.to_string(), Vec::new())));
-    for (kind, traffic) in answers.into_iter().flatten().chain([layer.vitals().traffic(layer.now())]).flatten() {
+    for (kind, traffic) in answers
+        .into_iter()
+        .flatten()
+        .chain([layer.vitals().traffic(layer.now())])
+        .flatten()
+    {
         kinds.entry(kind).or_default().push(traffic);
     }
     let mut work = BTreeMap::<String, Vec<Workload>>::new();

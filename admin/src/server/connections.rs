@@ -136,7 +136,9 @@ async fn serve_connection(
     let mut http = http1::Builder::new();
     // Allow half-closed connections: a client may close its sending side after its request and still wait for the
     // answer.
-    http.timer(TokioTimer::new()).header_read_timeout(protocol.idle).half_close(true);
+    http.timer(TokioTimer::new())
+        .header_read_timeout(protocol.idle)
+        .half_close(true);
     if let Some(bytes) = protocol.max_head_bytes {
         http.max_buf_size(bytes);
     }
@@ -171,7 +173,9 @@ async fn reject_for_unset_clock(mut client: impl AsyncRead + AsyncWrite + Unpin)
     let body = serde_json::to_string(&ErrorBody { error })?;
     let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-type: application/json";
     let _ = client.read(&mut [0; 16 << 10]).await?;
-    client.write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
+    client
+        .write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes())
+        .await?;
     client.shutdown().await
 }
 
@@ -218,7 +222,9 @@ mod tests {
     async fn start_server(router: Router) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let router = router.route("/hi", get(|| async { "hi" })).route("/v1/health", get(|| async { "ok" }));
+        let router = router
+            .route("/hi", get(|| async { "hi" }))
+            .route("/v1/health", get(|| async { "ok" }));
         tokio::spawn(serve(
             listener,
             router.layer(from_fn(acquire_slot)),
@@ -232,7 +238,10 @@ mod tests {
     /// Connects and sends a request for `path`.
     async fn send_request(addr: SocketAddr, path: &str) -> TcpStream {
         let mut client = TcpStream::connect(addr).await.unwrap();
-        client.write_all(REQUEST.replace("GET /hi", &format!("GET {path}")).as_bytes()).await.unwrap();
+        client
+            .write_all(REQUEST.replace("GET /hi", &format!("GET {path}")).as_bytes())
+            .await
+            .unwrap();
         client
     }
 
@@ -299,7 +308,10 @@ mod tests {
         let addr = start_server(Router::new().route("/{seconds}", get(slow))).await;
         for path in ["/0", "/2", "/600"] {
             let mut client = send_request(addr, path).await;
-            client.write_all(REQUEST.replace("GET /hi", "GET /20").as_bytes()).await.unwrap();
+            client
+                .write_all(REQUEST.replace("GET /hi", "GET /20").as_bytes())
+                .await
+                .unwrap();
             client.shutdown().await.unwrap();
             let mut response = String::new();
             client.read_to_string(&mut response).await.unwrap();
@@ -341,7 +353,12 @@ mod tests {
         let mut idle = send_request(addr, "/all").await;
         idle.read_u8().await.unwrap();
         let once = REQUEST.replace("here", "here\r\nconnection: close");
-        assert!(timeout(3 * CLIENT_TIMEOUT, exchange(addr, &once)).await.unwrap().ends_with("hi"));
+        assert!(
+            timeout(3 * CLIENT_TIMEOUT, exchange(addr, &once))
+                .await
+                .unwrap()
+                .ends_with("hi")
+        );
         drop(idle);
     }
 
@@ -349,7 +366,9 @@ mod tests {
     /// connection slot forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_request_bodies_time_out() {
-        let router = Router::new().route("/echo", post(|body: String| async { body })).layer(from_fn(limit_body_time));
+        let router = Router::new()
+            .route("/echo", post(|body: String| async { body }))
+            .layer(from_fn(limit_body_time));
         let addr = start_server(router).await;
         let head = "POST /echo HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
         assert!(exchange(addr, head).await.starts_with("HTTP/1.1 4"));

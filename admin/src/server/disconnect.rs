@@ -72,14 +72,22 @@ impl Client {
 
     /// Completes when the client has gone. The task that writes to the [`Socket`] must poll this.
     pub(crate) async fn disconnected(&self) {
-        while self.input.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
+        while self
+            .input
+            .ready(Interest::READABLE)
+            .await
+            .is_ok_and(|ready| !ready.is_read_closed())
+        {
             sleep(CLIENT_CLOSE_POLL_INTERVAL).await;
         }
         self.input_ended.notify_one();
         // Send one byte at a time, over several rounds: the client may disconnect later, and a TCP proxy notices a
         // disconnected client only when it writes to that client.
         for round in 0..RESPONSE_PREFIX.len() {
-            if timeout(INPUT_END_GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
+            if timeout(INPUT_END_GRACE * (1 << round), self.input.ready(Interest::ERROR))
+                .await
+                .is_ok()
+            {
                 return;
             }
             if self.send_early().is_err_and(|error| error.kind() != ErrorKind::WouldBlock) {
@@ -91,8 +99,9 @@ impl Client {
 
     fn send_early(&self) -> io::Result<()> {
         let mut answer = self.answer();
-        if let Some(byte) =
-            RESPONSE_PREFIX.get(answer.bytes_sent_early).filter(|_| answer.is_due && !answer.is_unflushed)
+        if let Some(byte) = RESPONSE_PREFIX
+            .get(answer.bytes_sent_early)
+            .filter(|_| answer.is_due && !answer.is_unflushed)
         {
             answer.bytes_sent_early += self.input.as_ref().try_write(&[*byte])?;
         }

@@ -175,11 +175,18 @@ pub(crate) async fn guard(
         request.headers_mut().insert(HOST, host);
     }
     let headers = request.headers();
-    let checked = if page::is_requested(&request) { guard.check_site(headers) } else { guard.check(headers) };
+    let checked = if page::is_requested(&request) {
+        guard.check_site(headers)
+    } else {
+        guard.check(headers)
+    };
     if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
         probe_requests::admit(&mut request, refused)?;
     }
-    let shown = single_header(request.headers(), AUTHORIZATION.as_str()).ok().flatten().map(str::to_owned);
+    let shown = single_header(request.headers(), AUTHORIZATION.as_str())
+        .ok()
+        .flatten()
+        .map(str::to_owned);
     let response = next.run(request).await;
     if guard.token_source.is_none() || response.headers().get(CONTENT_TYPE).is_none_or(|it| it != "text/event-stream") {
         return Ok(response);

@@ -16,8 +16,16 @@ const MAX_INLINE_BYTES: u64 = 256 << 10;
 
 /// Middleware that runs a request through [`run_blocking`] if its body is large or of unknown size.
 pub(crate) async fn offload_large_requests(request: Request, next: Next) -> Response {
-    let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= MAX_INLINE_BYTES);
-    if is_small { next.run(request).await } else { run_blocking(next.run(request)).await }
+    let is_small = request
+        .body()
+        .size_hint()
+        .upper()
+        .is_some_and(|bytes| bytes <= MAX_INLINE_BYTES);
+    if is_small {
+        next.run(request).await
+    } else {
+        run_blocking(next.run(request)).await
+    }
 }
 
 /// Polls a CPU-heavy future in `block_in_place`, so that another thread takes over this worker's tasks and sockets. On

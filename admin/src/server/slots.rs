@@ -77,8 +77,16 @@ enum SlotState {
 impl Lobby {
     pub(crate) fn new(seats: usize, places: usize) -> Self {
         let remote = Mutex::new(RemoteClients { by_network: HashMap::new(), max_total: places.div_ceil(2) });
-        let places = Slots { free: Arc::new(Semaphore::new(places)), queue: Semaphore::new(seats * 3 / 4), remote };
-        Self { lobby_slots: Arc::new(Semaphore::new(seats)), unauthenticated: Vec::new(), slots: Arc::new(places) }
+        let places = Slots {
+            free: Arc::new(Semaphore::new(places)),
+            queue: Semaphore::new(seats * 3 / 4),
+            remote,
+        };
+        Self {
+            lobby_slots: Arc::new(Semaphore::new(seats)),
+            unauthenticated: Vec::new(),
+            slots: Arc::new(places),
+        }
     }
 
     /// Gives a new connection a slot in the lobby, closing another connection if the lobby is full. Waits for at most
@@ -114,8 +122,12 @@ impl Lobby {
     /// Closes the oldest connection of the network with the most entries in `unauthenticated`. Connections younger than
     /// `EVICTION_GRACE` are skipped, unless their network is remote and has more than `MAX_PER_NETWORK` entries.
     fn evict_one(&self) {
-        let strangers =
-            Vec::from_iter(self.unauthenticated.iter().filter_map(Weak::upgrade).filter(|it| it.is_unauthenticated()));
+        let strangers = Vec::from_iter(
+            self.unauthenticated
+                .iter()
+                .filter_map(Weak::upgrade)
+                .filter(|it| it.is_unauthenticated()),
+        );
         let mut crowds = HashMap::<_, usize>::new();
         for connection in strangers.iter() {
             *crowds.entry(Peer::network(connection.from.ip())).or_default() += 1;
@@ -125,7 +137,11 @@ impl Lobby {
         let is_due = |it: &&Arc<OpenConnection>| {
             it.opened_at.elapsed() >= EVICTION_GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK
         };
-        if let Some(connection) = strangers.iter().filter(is_due).min_by_key(|connection| Reverse(crowd(connection))) {
+        if let Some(connection) = strangers
+            .iter()
+            .filter(is_due)
+            .min_by_key(|connection| Reverse(crowd(connection)))
+        {
             let mut state = locked(&connection.state);
             if matches!(*state, SlotState::Unauthenticated(_)) {
                 *state = SlotState::Evicted;

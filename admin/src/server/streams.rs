@@ -50,7 +50,8 @@ impl Streams {
         client: Option<Extension<Arc<Client>>>,
         values: impl Stream<Item = Value> + Send + 'static,
     ) -> Result<Response, ApiError> {
-        self.serve_events(client, values.map(|value| Event::default().data(value.to_string()))).await
+        self.serve_events(client, values.map(|value| Event::default().data(value.to_string())))
+            .await
     }
 
     pub(crate) async fn serve_events(
@@ -58,10 +59,12 @@ impl Streams {
         client: Option<Extension<Arc<Client>>>,
         values: impl Stream<Item = Event> + Send + 'static,
     ) -> Result<Response, ApiError> {
-        let permit = tokio::time::timeout(PERMIT_TIMEOUT, self.permits.acquire_owned()).await.map_err(|_| {
-            let message = format!("this node already serves {MAX_STREAMS} event streams");
-            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
-        })?;
+        let permit = tokio::time::timeout(PERMIT_TIMEOUT, self.permits.acquire_owned())
+            .await
+            .map_err(|_| {
+                let message = format!("this node already serves {MAX_STREAMS} event streams");
+                ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
+            })?;
         let state = (Box::pin(values), self.stop, permit, client);
         let events = stream::unfold(state, |(mut values, stop, permit, client)| async move {
             let event = tokio::select! {

@@ -29,7 +29,9 @@ fn numbers(json: &str) -> impl Iterator<Item = (usize, &str)> {
             let Some(text) = rest.strip_prefix('"') else { break };
             rest = skip_string(text)?;
         }
-        let end = rest.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c)).unwrap_or(rest.len());
+        let end = rest
+            .find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c))
+            .unwrap_or(rest.len());
         let at = json.len() - rest.len();
         let (number, after) = rest.split_at_checked(end)?;
         rest = after;

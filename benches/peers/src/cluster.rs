@@ -132,7 +132,10 @@ pub async fn visible() -> Result<()> {
         let id: ChildId = format!("c{n}").parse()?;
         let mut events = hubs[2].events();
         let began = Instant::now();
-        hubs[0].start_children([ChildSpec::of::<Echo>(id.clone(), ())?]).initiate().await?;
+        hubs[0]
+            .start_children([ChildSpec::of::<Echo>(id.clone(), ())?])
+            .initiate()
+            .await?;
         while let Some(event) = events.next().await {
             if matches!(event, HubEvent::Hook(HookEvent::ChildRegistered { id: of, .. }) if of == id) {
                 break;

@@ -32,7 +32,9 @@ fn main() -> ExitCode {
         ["measure", measurement @ ..] => measure(measurement),
         options => turns::run(options),
     };
-    result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    result
+        .inspect_err(|error| eprintln!("{error}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Runs one measurement, or one of the processes that a measurement starts.

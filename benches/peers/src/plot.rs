@@ -20,10 +20,17 @@ pub fn draw(rows: &[Row], file: &str) -> Result<()> {
     let area = SVGBackend::new(file, (860, 70 + 24 * count.unsigned_abs())).into_drawing_area();
     area.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&area);
-    let mut chart =
-        chart.margin(10).x_label_area_size(45).y_label_area_size(340).build_cartesian_2d(0.0..most, -1..count)?;
-    let label =
-        |at: &i32| usize::try_from(*at).ok().and_then(|at| bars.get(at)).map_or(String::new(), |bar| bar.0.clone());
+    let mut chart = chart
+        .margin(10)
+        .x_label_area_size(45)
+        .y_label_area_size(340)
+        .build_cartesian_2d(0.0..most, -1..count)?;
+    let label = |at: &i32| {
+        usize::try_from(*at)
+            .ok()
+            .and_then(|at| bars.get(at))
+            .map_or(String::new(), |bar| bar.0.clone())
+    };
     chart
         .configure_mesh()
         .light_line_style(TRANSPARENT)
@@ -34,7 +41,10 @@ pub fn draw(rows: &[Row], file: &str) -> Result<()> {
         .draw()?;
     chart.draw_series(LineSeries::new([(1.0, -1), (1.0, count)], BLACK))?;
     let style = RGBColor(0, 90, 170).filled().stroke_width(2);
-    chart
-        .draw_series((0..).zip(&bars).map(|(at, (_, [a, b, c]))| ErrorBar::new_horizontal(at, *a, *b, *c, style, 9)))?;
+    chart.draw_series(
+        (0..)
+            .zip(&bars)
+            .map(|(at, (_, [a, b, c]))| ErrorBar::new_horizontal(at, *a, *b, *c, style, 9)),
+    )?;
     Ok(area.present()?)
 }

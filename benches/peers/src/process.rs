@@ -29,8 +29,12 @@ pub struct Process {
 impl Process {
     pub fn spawn(measurement: &[&str]) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        let mut child =
-            command.arg("measure").args(measurement).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut child = command
+            .arg("measure")
+            .args(measurement)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
         let answers = BufReader::new(child.stdout.take().ok_or("no pipe")?);
         Ok(Self { child, answers })
     }
@@ -80,7 +84,11 @@ pub async fn open(node: &NodeHandle) -> Result<Hub> {
 }
 
 pub async fn node(name: &str, join: &[&str]) -> Result<NodeHandle> {
-    Ok(Node::builder(name).listen("127.0.0.1:0").join(join.iter().copied()).start().await?)
+    Ok(Node::builder(name)
+        .listen("127.0.0.1:0")
+        .join(join.iter().copied())
+        .start()
+        .await?)
 }
 
 /// Answers each command with a number until standard input ends.

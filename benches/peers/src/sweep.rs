@@ -14,8 +14,12 @@ pub fn seeds() -> Result<()> {
     let output = simulator.args(["sweep", "--seeds", &format!("0..{SEEDS}")]).output()?;
     let took = began.elapsed().as_secs_f64();
     let summary = String::from_utf8(output.stdout)?;
-    let inputs = summary.split(", ").find_map(|part| part.strip_suffix(" inputs")?.parse::<f64>().ok());
-    let inputs = inputs.filter(|_| output.status.success()).ok_or(format!("the sweep has failed: {summary}"))?;
+    let inputs = summary
+        .split(", ")
+        .find_map(|part| part.strip_suffix(" inputs")?.parse::<f64>().ok());
+    let inputs = inputs
+        .filter(|_| output.status.success())
+        .ok_or(format!("the sweep has failed: {summary}"))?;
     report("sweep-seeds", f64::from(SEEDS) / took);
     report("sweep-inputs", inputs / took / 1e3);
     Ok(())

@@ -23,7 +23,12 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("one of four is killed", "kill", "s", Beside::Before),
     ("memory a child, on each node", "memory", "bytes", Beside::Before),
     ("a start is visible on another node", "visible", "µs", Beside::Before),
-    ("a start is visible on another node", "visible", "µs", Beside::Figure("floor-cold", "a cold round trip")),
+    (
+        "a start is visible on another node",
+        "visible",
+        "µs",
+        Beside::Figure("floor-cold", "a cold round trip"),
+    ),
     ("the same, 99th percentile", "visible-p99", "µs", Beside::Before),
     ("local calls, one caller", "local-1", "k/s", Beside::Before),
     ("local calls, one caller", "local-1", "k/s", Beside::Figure("kameo-1", "kameo")),
@@ -36,7 +41,12 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("remote calls, 64 callers", "remote-64", "k/s", Beside::Before),
     ("remote calls, 64 callers", "remote-64", "k/s", Beside::Figure("floor-64", "bare tokio")),
     ("a remote call beside large ones", "beside-large", "µs", Beside::Before),
-    ("a remote call beside large ones", "beside-large", "µs", Beside::Figure("floor-beside-large", "bare tokio")),
+    (
+        "a remote call beside large ones",
+        "beside-large",
+        "µs",
+        Beside::Figure("floor-beside-large", "bare tokio"),
+    ),
     ("those large calls", "large", "/s", Beside::Before),
     ("those large calls", "large", "/s", Beside::Figure("floor-large", "bare tokio")),
     ("a remote call in the caller's driver", "caller-driver", "µs", Beside::Before),
@@ -108,9 +118,11 @@ pub fn print(rows: &[Row]) {
     let is_compared = |label: &str| rows.iter().any(|row| row.label == label && row.comparison.is_some());
     let shown = rows.iter().filter(|row| row.comparison.is_some() || !is_compared(row.label));
     for Row { label, unit, value, comparison } in shown {
-        let beside = comparison.as_ref().map_or("| |".to_owned(), |Comparison { label, value, ratios, .. }| {
-            format!("{label}: {} {unit} | {:.2} | {:.2} to {:.2}", rounded(*value), ratios[1], ratios[0], ratios[2])
-        });
+        let beside = comparison
+            .as_ref()
+            .map_or("| |".to_owned(), |Comparison { label, value, ratios, .. }| {
+                format!("{label}: {} {unit} | {:.2} | {:.2} to {:.2}", rounded(*value), ratios[1], ratios[0], ratios[2])
+            });
         println!("| {label} | {} {unit} | {beside} |", rounded(*value));
     }
 }

@@ -61,7 +61,11 @@ pub fn run(mut options: &[&str]) -> Result<()> {
         for (_, measurement, sides) in MEASUREMENTS.iter().filter(|(name, ..)| chosen.contains(name)) {
             // Alternate the order, so that neither build always runs on a machine that the other has warmed.
             for side in sides.iter().cycle().skip(turn).take(sides.len()) {
-                let program = if *side == Side::Now { Some(&*now) } else { before.map(|(_, program)| program) };
+                let program = if *side == Side::Now {
+                    Some(&*now)
+                } else {
+                    before.map(|(_, program)| program)
+                };
                 for (name, value) in program.map_or(Ok(Vec::new()), |program| measure(program, measurement))? {
                     figures.entry((*side, name)).or_default().push(value);
                 }
@@ -75,12 +79,18 @@ pub fn run(mut options: &[&str]) -> Result<()> {
 }
 
 fn measure(program: &Path, measurement: &str) -> Result<Vec<(String, f64)>> {
-    let output = Command::new(program).arg("measure").args(measurement.split(' ')).stderr(Stdio::inherit()).output()?;
+    let output = Command::new(program)
+        .arg("measure")
+        .args(measurement.split(' '))
+        .stderr(Stdio::inherit())
+        .output()?;
     if !output.status.success() {
         return Err(format!("`{} measure {measurement}` has failed", program.display()).into());
     }
-    let figure =
-        |line: &str| line.split_once(' ').and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)));
+    let figure = |line: &str| {
+        line.split_once(' ')
+            .and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)))
+    };
     Ok(String::from_utf8(output.stdout)?.lines().filter_map(figure).collect())
 }
 

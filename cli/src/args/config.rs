@@ -44,7 +44,10 @@ pub(crate) struct File {
 
 /// Reads the file that `line` names, if any, and adds its flags to `line`.
 pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
-    let Some(name) = ["node", "run"].into_iter().find(|name| line.get(1).is_some_and(|word| word == name)) else {
+    let Some(name) = ["node", "run"]
+        .into_iter()
+        .find(|name| line.get(1).is_some_and(|word| word == name))
+    else {
         return Ok(File::default());
     };
     // A required flag may be in the file. The caller's own parse reports mistakes on the command line.
@@ -56,7 +59,9 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
     let name = input::display_name(path);
     let text = input::read(path).map_err(|problem| refused(format!("cannot read {name}: {problem}")))?;
     let source = Source { path, text: &text, command: &command, given_args: &given };
-    source.add_to(line).map_err(|problem| refused(file_type::explain_parse_error(Type::Config, &text, problem)))
+    source
+        .add_to(line)
+        .map_err(|problem| refused(file_type::explain_parse_error(Type::Config, &text, problem)))
 }
 
 /// Logs the warnings about the file, and about its flags that can have no effect. Those are no errors, since several
@@ -69,7 +74,11 @@ pub(crate) fn log_warnings(args: &NodeArgs) {
         args.store.is_some() || args.store_file.is_some() || std::env::var_os(store::URL_VARIABLE).is_some();
     for (flags, is_used, lack) in [
         (&["record-mb"][..], args.record.is_some(), "without `record`"),
-        (&["join-timeout"][..], args.children.is_some() && !args.join.is_empty(), "without both `children` and `join`"),
+        (
+            &["join-timeout"][..],
+            args.children.is_some() && !args.join.is_empty(),
+            "without both `children` and `join`",
+        ),
         (&["awake-children", "awake-mb"][..], has_store, "without a store"),
         (&["admin-host", "admin-token-file"][..], args.admin != "off", "while `admin` is off"),
         (&["forget-leavers"][..], false, "any more"),
@@ -113,7 +122,11 @@ impl Source<'_> {
                 Some(Err(problem)) => return Err(format!("{name}: {problem}")),
                 _ => {}
             }
-            line.splice(2..2, file.flag_arguments(arg, value, self.given_args).map_err(|problem| wrong(&problem))?);
+            line.splice(
+                2..2,
+                file.flag_arguments(arg, value, self.given_args)
+                    .map_err(|problem| wrong(&problem))?,
+            );
             self.command
                 .clone()
                 .try_get_matches_from(&line[1..])
@@ -127,7 +140,9 @@ impl Source<'_> {
         let name = input::display_name(self.path);
         let text = self.text;
         let invalid = |error: toml::de::Error| {
-            let line = error.span().map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
+            let line = error
+                .span()
+                .map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
             // The usual description quotes the line.
             if text.lines().nth(line - 1).is_some_and(secret::may_have_password) {
                 return format!(
@@ -147,7 +162,11 @@ impl Source<'_> {
         if flags.is_empty() && hub.is_empty() && hubs.is_empty() && membership.is_empty() && programs.is_empty() {
             // It may be a mistake, such as a template that had no values to fill in.
             warnings.push(format!("the configuration file {name} sets no option: all keep their defaults"));
-        } else if as_written.get("store").and_then(Value::as_str).is_some_and(secret::may_have_password) {
+        } else if as_written
+            .get("store")
+            .and_then(Value::as_str)
+            .is_some_and(secret::may_have_password)
+        {
             warnings.extend(secret::exposed(self.path));
         }
         Ok((file, flags))
@@ -170,7 +189,11 @@ impl Source<'_> {
 
     /// `None` for a flag that the command line replaces, so that its variables need not be set.
     fn role_of(&self, arg: &Arg) -> Option<Role> {
-        let is_path = arg.get_value_names().unwrap_or_default().iter().any(|name| name == "FILE" || name == "DIR");
+        let is_path = arg
+            .get_value_names()
+            .unwrap_or_default()
+            .iter()
+            .any(|name| name == "FILE" || name == "DIR");
         match arg.get_long().unwrap_or_default() {
             "env" => Some(Role::Data),
             flag if ["set", "sync"].contains(&flag) || HubConfig::SETTINGS.contains(&flag) => Some(Role::Setting),
@@ -188,7 +211,12 @@ fn is_given(arg: &Arg, given: &ArgMatches) -> bool {
 
 /// Whether the argument at this position follows a flag such as the `-c` of a shell, which expands it itself.
 fn is_shell_script(file: &Table, program: &str, at: &str) -> bool {
-    let before = || file.get("programs")?.get(program)?.get("command")?.get(at.parse::<usize>().ok()?.checked_sub(1)?);
+    let before = || {
+        file.get("programs")?
+            .get(program)?
+            .get("command")?
+            .get(at.parse::<usize>().ok()?.checked_sub(1)?)
+    };
     let flag = before().and_then(Value::as_str).and_then(|word| word.strip_prefix('-'));
     flag.is_some_and(|letters| letters.ends_with('c') && letters.bytes().all(|byte| byte.is_ascii_lowercase()))
 }
@@ -239,8 +267,14 @@ impl File {
     }
 
     fn set(&mut self, field: &str, value: Value) -> Result<(), String> {
-        let table = if MembershipConfig::SETTINGS.contains(&field) { &mut self.membership } else { &mut self.hub };
-        table.insert(field.to_owned(), value).map_or(Ok(()), |_| Err(format!("{field} is set twice: remove one")))
+        let table = if MembershipConfig::SETTINGS.contains(&field) {
+            &mut self.membership
+        } else {
+            &mut self.hub
+        };
+        table
+            .insert(field.to_owned(), value)
+            .map_or(Ok(()), |_| Err(format!("{field} is set twice: remove one")))
     }
 }
 
@@ -253,9 +287,10 @@ fn values(arg: &Arg, value: Value) -> Result<Vec<String>, String> {
     let text = |value: Value| Scalar::try_from(value).map(|Scalar(text)| text);
     match value {
         Value::Array(list) if matches!(arg.get_action(), ArgAction::Append) => list.into_iter().map(text).collect(),
-        Value::Table(pairs) if takes_pairs(arg) => {
-            pairs.into_iter().map(|(name, value)| Ok(format!("{name}={}", text(value)?))).collect()
-        }
+        Value::Table(pairs) if takes_pairs(arg) => pairs
+            .into_iter()
+            .map(|(name, value)| Ok(format!("{name}={}", text(value)?)))
+            .collect(),
         // Otherwise `record = false` would name a directory.
         Value::Boolean(_) => {
             Err(format!("it is not a switch: give a value, as for --{}", arg.get_long().unwrap_or_default()))

@@ -25,7 +25,8 @@ pub(super) fn seconds(text: &str) -> Result<Duration, String> {
 
 /// Returns milliseconds, rounded up. A bare number counts them.
 pub(super) fn millis(text: &str) -> Result<u64, String> {
-    text.parse().or_else(|_| Ok(with_unit(text)?.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)))
+    text.parse()
+        .or_else(|_| Ok(with_unit(text)?.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)))
 }
 
 /// Returns the days of a certificate's validity. A bare number counts them.

@@ -33,7 +33,13 @@ pub(super) const DURABLE: Groups = &[
 pub(super) fn grouped(command: Command, groups: Groups) -> Command {
     let mut template = "{about}\n\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in groups {
-        let about = |name| command.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
+        let about = |name| {
+            command
+                .find_subcommand(name)
+                .and_then(Command::get_about)
+                .cloned()
+                .unwrap_or_default()
+        };
         // Let clap style and wrap the group, as the help of a command that has nothing else.
         let mut group = Command::new("group")
             .subcommands(names.iter().map(|name| Command::new(name).about(about(name))))

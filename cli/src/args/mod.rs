@@ -40,7 +40,10 @@ pub(crate) use run::RunArgs;
 pub(crate) fn parse() -> Outcome<Command> {
     let mut line = std::env::args_os().collect();
     let file = config::expand(&mut line)?;
-    match command().try_get_matches_from(&line).and_then(|matches| Cli::from_arg_matches(&matches)) {
+    match command()
+        .try_get_matches_from(&line)
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+    {
         Ok(Cli { mut command }) => {
             if let Command::Node(node) | Command::Run(RunArgs { node, .. }) = &mut command {
                 node.file = file;
@@ -78,7 +81,11 @@ fn accept_negatives_and_tilde(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| {
         let takes_value = arg.get_action().takes_values();
         let is_path = arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
-        let arg = if is_path { arg.value_parser(PathBufValueParser::new().map(expand_tilde)) } else { arg };
+        let arg = if is_path {
+            arg.value_parser(PathBufValueParser::new().map(expand_tilde))
+        } else {
+            arg
+        };
         if takes_value { arg.allow_negative_numbers(true) } else { arg }
     });
     command.mut_subcommands(accept_negatives_and_tilde)
@@ -86,7 +93,10 @@ fn accept_negatives_and_tilde(command: clap::Command) -> clap::Command {
 
 /// A path that exists as written stays, since an earlier build may have left its data there.
 fn expand_tilde(path: PathBuf) -> PathBuf {
-    let expanded = path.strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
+    let expanded = path
+        .strip_prefix("~")
+        .ok()
+        .and_then(|rest| Some(std::env::home_dir()?.join(rest)));
     expanded.filter(|_| !path.exists()).unwrap_or(path)
 }
 

@@ -17,8 +17,16 @@ fn row(arg: &Arg) -> String {
         [value] if takes_value && !value.is_empty() => format!("`{}`", value.display()),
         _ => described.trim_end_matches(']').to_owned(),
     };
-    let choices: Vec<_> = arg.get_possible_values().iter().map(|value| format!("`{}`", value.get_name())).collect();
-    let choices = if choices.is_empty() { String::new() } else { format!(". Values: {}", choices.join(", ")) };
+    let choices: Vec<_> = arg
+        .get_possible_values()
+        .iter()
+        .map(|value| format!("`{}`", value.get_name()))
+        .collect();
+    let choices = if choices.is_empty() {
+        String::new()
+    } else {
+        format!(". Values: {}", choices.join(", "))
+    };
     let cells = [format!("`{arg}`"), default, format!("{help}{choices}")];
     format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "))
 }
@@ -37,7 +45,10 @@ fn tables(command: &Command, shown: &str) -> String {
             None => tables.push((heading, row)),
         }
     }
-    tables.iter().map(|(heading, rows)| format!("\n| {heading} | Default | Meaning |\n|---|---|---|\n{rows}")).collect()
+    tables
+        .iter()
+        .map(|(heading, rows)| format!("\n| {heading} | Default | Meaning |\n|---|---|---|\n{rows}"))
+        .collect()
 }
 
 fn section(name: &str, command: &Command, shown: &str) -> String {

@@ -18,7 +18,9 @@ pub(super) fn client_tls_config(file: Option<&Path>) -> Outcome<TlsConfig> {
     };
     #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
     let provider = Arc::new(crypto::ring::default_provider());
-    let config = TlsConfig::builder().provider(TlsProvider::Rustls).root_certs(RootCerts::new_with_certs(&roots));
+    let config = TlsConfig::builder()
+        .provider(TlsProvider::Rustls)
+        .root_certs(RootCerts::new_with_certs(&roots));
     Ok(config.unversioned_rustls_crypto_provider(provider).build())
 }
 
@@ -36,7 +38,11 @@ fn from_file(path: &Path) -> Outcome<Vec<Certificate<'static>>> {
             found.push(certificate);
         }
     }
-    if found.is_empty() { Err(unusable(&"it holds no certificate")) } else { Ok(found) }
+    if found.is_empty() {
+        Err(unusable(&"it holds no certificate"))
+    } else {
+        Ok(found)
+    }
 }
 
 fn from_system() -> Outcome<Vec<Certificate<'static>>> {
@@ -48,5 +54,9 @@ fn from_system() -> Outcome<Vec<Certificate<'static>>> {
         )
         .hint("name one with --admin-ca FILE"));
     }
-    Ok(found.certs.iter().map(|certificate| Certificate::from_der(certificate).to_owned()).collect())
+    Ok(found
+        .certs
+        .iter()
+        .map(|certificate| Certificate::from_der(certificate).to_owned())
+        .collect())
 }

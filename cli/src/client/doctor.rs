@@ -33,7 +33,9 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
     if nodes.is_empty() {
         return Err(failures.swap_remove(0).1);
     }
-    let alive = named.iter().find(|client| failures.iter().all(|(address, _)| address != client.base_url()));
+    let alive = named
+        .iter()
+        .find(|client| failures.iter().all(|(address, _)| address != client.base_url()));
     let (mut silent, without_admin) = add_peer_reports(alive.unwrap_or(&first), &mut nodes)?;
     if args.all {
         fetch_all_reports(
@@ -47,7 +49,10 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
     let asked: Vec<&str> = nodes.iter().map(|node| node.health.node.as_str()).collect();
     silent.retain(|name| !asked.contains(&name.as_str()));
     let unanswered = failures.into_iter().map(|(name, failure)| {
-        let remedy = failure.remedy().unwrap_or("name the node's admin API: process-hub doctor HOST:PORT").to_owned();
+        let remedy = failure
+            .remedy()
+            .unwrap_or("name the node's admin API: process-hub doctor HOST:PORT")
+            .to_owned();
         Silence { name, problem: failure.message().to_owned(), remedy }
     });
     let silent = Vec::from_iter(unanswered.chain(silent.into_iter().map(Silence::of_member)));
@@ -61,11 +66,16 @@ fn add_peer_reports(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<St
     let Reports { reports, silent, without_admin } =
         none_if_unknown_route(client.get("/v1/checkup/all"))?.unwrap_or_default();
     // Behind a load balancer, another node may have answered, whose clock only this request bounds.
-    let collector = reports.first().and_then(|first| nodes.iter().find(|node| node.health.node == first.health.node));
+    let collector = reports
+        .first()
+        .and_then(|first| nodes.iter().find(|node| node.health.node == first.health.node));
     let offset = collector.and_then(|node| node.ahead_ms);
     let offset = offset.or_else(|| Some(reports.first()?.checkup.as_ref()?.ahead_ms(asked)));
     nodes.extend(reports.into_iter().map(|report| {
-        let ahead_ms = report.ahead_ms.zip(offset).map(|(own, by)| [0, 1].map(|at| own[at].saturating_add(by[at])));
+        let ahead_ms = report
+            .ahead_ms
+            .zip(offset)
+            .map(|(own, by)| [0, 1].map(|at| own[at].saturating_add(by[at])));
         Report { ahead_ms, ..report }
     }));
     Ok((silent, without_admin))
@@ -74,7 +84,10 @@ fn add_peer_reports(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<St
 fn fetch_all_reports(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut Failures) {
     for clients in clients.chunks(MAX_CONCURRENT_REQUESTS) {
         thread::scope(|scope| {
-            let asked: Vec<_> = clients.iter().map(|client| (client, scope.spawn(|| fetch_report(client)))).collect();
+            let asked: Vec<_> = clients
+                .iter()
+                .map(|client| (client, scope.spawn(|| fetch_report(client))))
+                .collect();
             for (client, answer) in asked {
                 match answer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
                     Ok(node) => nodes.push(node),
@@ -93,9 +106,17 @@ fn fetch_report(client: &Client) -> Outcome<Report> {
     let hub = |row: HubRow| {
         let path = format!("/v1/hubs/{}", encode_segment(&row.name));
         let settings = none_if_unknown_route(client.get(&format!("{path}/settings")))?;
-        Ok(HubReport { row, settings, steering: none_if_unknown_route(client.get(&format!("{path}/steering")))? })
+        Ok(HubReport {
+            row,
+            settings,
+            steering: none_if_unknown_route(client.get(&format!("{path}/steering")))?,
+        })
     };
-    let hubs = client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().map(hub).collect::<Outcome<_>>()?;
+    let hubs = client
+        .get::<Vec<HubRow>>("/v1/hubs")?
+        .into_iter()
+        .map(hub)
+        .collect::<Outcome<_>>()?;
     Ok(Report { health, members: client.get("/v1/members")?, hubs, checkup, ahead_ms })
 }
 
@@ -107,10 +128,14 @@ fn unanswered_member_clients(
     without_admin: &[String],
     failures: &mut Failures,
 ) -> Vec<Client> {
-    let known = nodes.iter().filter_map(|node| node.checkup.as_ref()).flat_map(|checkup| &checkup.addresses);
+    let known = nodes
+        .iter()
+        .filter_map(|node| node.checkup.as_ref())
+        .flat_map(|checkup| &checkup.addresses);
     let known = known.filter(|(name, _)| !without_admin.contains(name));
-    let wanted: BTreeMap<_, _> =
-        known.filter(|(name, _)| nodes.iter().all(|node| node.health.node != **name)).collect();
+    let wanted: BTreeMap<_, _> = known
+        .filter(|(name, _)| nodes.iter().all(|node| node.health.node != **name))
+        .collect();
     let uri = first.base_url().parse::<Uri>().unwrap_or_default();
     let is_tls = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
@@ -120,7 +145,10 @@ fn unanswered_member_clients(
             return first.for_peer(&format!("https://{host}:{port}"));
         }
         // Resolve the host here: a node accepts any IP address, but a host name only with `--admin-host`.
-        let found = format!("{host}:{port}").to_socket_addrs().ok().and_then(|mut found| found.next());
+        let found = format!("{host}:{port}")
+            .to_socket_addrs()
+            .ok()
+            .and_then(|mut found| found.next());
         let found = found.ok_or_else(|| Failure::unreachable(format!("the host {host} cannot be looked up")))?;
         first.for_peer(&found.to_string())
     };
@@ -144,11 +172,19 @@ fn report(asked: &[&str], findings: &[Finding], is_json: bool) -> Outcome {
         for Finding { level, check, hub, nodes, message, remedy, .. } in findings {
             let hub = hub.iter().map(|hub| format!("hub {hub}"));
             let place: Vec<String> = hub.chain((!nodes.is_empty()).then(|| list(nodes))).collect();
-            let place = if place.is_empty() { String::new() } else { format!(" ({})", place.join("; ")) };
+            let place = if place.is_empty() {
+                String::new()
+            } else {
+                format!(" ({})", place.join("; "))
+            };
             line(format_args!("{} {check}{place}: {message}", super::table::variant_name(level)));
             line(format_args!("  remedy: {remedy}"));
         }
         line(format_args!("checked {}; errors: {errors}, warnings: {warnings}, notes: {notes}", list(asked)));
     }
-    if is_well { Ok(()) } else { Err(Failure::failed("the cluster needs attention")) }
+    if is_well {
+        Ok(())
+    } else {
+        Err(Failure::failed("the cluster needs attention"))
+    }
 }

@@ -134,7 +134,11 @@ fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) ->
         true => (hub.post(&format!("{path}/fail"), &json!({}), WAIT)?, "has failed"),
         false => (hub.delete(&path, &json!({}), WAIT)?, "is dropped"),
     };
-    line(if child.at.client.json { answer.to_string() } else { format!("request {request} {verb}") });
+    line(if child.at.client.json {
+        answer.to_string()
+    } else {
+        format!("request {request} {verb}")
+    });
     Ok(())
 }
 
@@ -159,7 +163,11 @@ fn show(child: &DurableId) -> Outcome {
         } else {
             format!("in {} s", (at - now).as_secs())
         };
-        let attempts = if alarm.attempts > 0 { format!(", after {} attempts", alarm.attempts) } else { String::new() };
+        let attempts = if alarm.attempts > 0 {
+            format!(", after {} attempts", alarm.attempts)
+        } else {
+            String::new()
+        };
         line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
     }
     for count in row.unlisted_alarms.iter() {
@@ -218,7 +226,11 @@ fn list(args: &DurableList) -> Outcome {
             return Ok(());
         }
         page.ids.iter().for_each(print);
-        left = if page.next.is_some() { left.saturating_sub(page.ids.len()) } else { 0 };
+        left = if page.next.is_some() {
+            left.saturating_sub(page.ids.len())
+        } else {
+            0
+        };
         after = page.next;
     }
     Ok(())

@@ -35,7 +35,11 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
     while !is_closed() {
         let page: InboxPageRow =
             hub.get(&format!("/inbox/{}?parked={}&after={after}", encode_segment(kind), args.parked))?;
-        let chosen: Vec<_> = page.messages.iter().filter(|it| args.number.is_none_or(|n| it.number == n)).collect();
+        let chosen: Vec<_> = page
+            .messages
+            .iter()
+            .filter(|it| args.number.is_none_or(|n| it.number == n))
+            .collect();
         let Some(last) = chosen.last() else { break };
         after = last.number;
         found = found + chosen.len();

@@ -58,7 +58,9 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
         (true, true) => "parked, may have taken effect",
         (true, false) => "parked, has not taken effect",
     };
-    let age = row.sent_ms.map(|ms| format!(", sent {} s ago", now.saturating_sub(Duration::from_millis(ms)).as_secs()));
+    let age = row
+        .sent_ms
+        .map(|ms| format!(", sent {} s ago", now.saturating_sub(Duration::from_millis(ms)).as_secs()));
     let sort = if row.ask { "an ask, " } else { "" };
     line(format_args!("{prefix}{number} to {kind} {id} ({sort}{fate}{}): {message}", age.unwrap_or_default()));
     for error in row.error.iter() {
@@ -86,7 +88,11 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
         Ok(())
     })?;
     if let Some(number) = doubtful.filter(|_| !choice.force) {
-        let risk = if redelivers { "a redelivery could apply it twice" } else { "dropping it does not undo that" };
+        let risk = if redelivers {
+            "a redelivery could apply it twice"
+        } else {
+            "dropping it does not undo that"
+        };
         return Err(Failure::failed(format!("message {number} may have taken effect, and {risk}"))
             .hint("check its receiver, then add --force; nothing was changed"));
     }
@@ -96,8 +102,13 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
             true => hub.post::<Value>(&format!("{path}/{number}/redeliver"), &json!({}), WAIT),
             false => hub.delete(&format!("{path}/{number}"), &json!({}), WAIT),
         };
-        answer
-            .map_err(|failure| if done > 0 { failure.with_context(format_args!("{done} {verb}")) } else { failure })?;
+        answer.map_err(|failure| {
+            if done > 0 {
+                failure.with_context(format_args!("{done} {verb}"))
+            } else {
+                failure
+            }
+        })?;
     }
     line(if choice.child.at.client.json {
         json!({ verb: numbers }).to_string()

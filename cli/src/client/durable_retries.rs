@@ -15,8 +15,12 @@ use crate::output::{line, warn};
 pub(super) fn limit(args: &DurableLimit) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let paused = (args.pause || args.resume).then_some(args.pause);
-    let body =
-        LimitsBody { per_hour: args.rate.map(Rate::hourly), concurrency: args.concurrency, paused, reset: args.reset };
+    let body = LimitsBody {
+        per_hour: args.rate.map(Rate::hourly),
+        concurrency: args.concurrency,
+        paused,
+        reset: args.reset,
+    };
     let changed = args.activity.as_ref().filter(|_| body != LimitsBody::default());
     let mut all: ActivitiesRow = match changed {
         Some(name) => hub.post(&format!("/activities/{}", encode_segment(name)), &body, WAIT)?,
@@ -53,7 +57,11 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
 pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
     let path = format!("{}/alarms/{}/fire", path(child), encode_segment(alarm));
     let answer: Value = resolve_hub(&child.at)?.post(&path, &json!({}), WAIT)?;
-    line(if child.at.client.json { answer.to_string() } else { format!("alarm {alarm} fires now") });
+    line(if child.at.client.json {
+        answer.to_string()
+    } else {
+        format!("alarm {alarm} fires now")
+    });
     Ok(())
 }
 
@@ -61,7 +69,9 @@ pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
 fn unlisted(row: &StoredRow) -> Option<String> {
     let listed = row.pending.len();
     let count = row.unlisted_pending?;
-    Some(format!("{count} further requests keep their back-offs: repeat the command once these {listed} have ended"))
+    Some(format!(
+        "{count} further requests keep their back-offs: repeat the command once these {listed} have ended"
+    ))
 }
 
 /// Retries one request, or all listed ones that wait for a retry.
@@ -86,7 +96,11 @@ pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
         }
     }
     let text = format!("{} retried", retried.len());
-    line(if child.at.client.json { json!({ "retried": retried }).to_string() } else { text });
+    line(if child.at.client.json {
+        json!({ "retried": retried }).to_string()
+    } else {
+        text
+    });
     Ok(())
 }
 

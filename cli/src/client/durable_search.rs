@@ -42,7 +42,11 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
                 false => line(format_args!("{}  {}", hit.id, json!(hit.values))),
             }
         }
-        left = if page.next.is_some() { left.saturating_sub(page.hits.len()) } else { 0 };
+        left = if page.next.is_some() {
+            left.saturating_sub(page.hits.len())
+        } else {
+            0
+        };
         after = page.next;
     }
     Ok(())
@@ -61,8 +65,11 @@ fn explain_no_hit(hub: &HubClient, path: &str, args: &DurableSearch) -> Outcome 
         let prefixes = args.prefix.iter().chain(&args.id_prefix);
         prefixes.filter_map(|prefix| Selector::Prefix(prefix).slip()).for_each(warn);
     } else if has_values(!is_text)? {
-        let (sort, remedy) =
-            if is_text { ("integers", "give a whole number") } else { ("texts", "write digits as '\"17\"'") };
+        let (sort, remedy) = if is_text {
+            ("integers", "give a whole number")
+        } else {
+            ("texts", "write digits as '\"17\"'")
+        };
         return Err(Failure::failed(format!("the index of {kind} has only {sort} under `{name}`")).hint(remedy));
     } else {
         warn(format_args!("no {kind} has an indexed value `{name}`: check the name"));
@@ -77,8 +84,9 @@ pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
     let mut written = 0;
     let mut failed = 0;
     while let Some(body) = next {
-        let step: Reindexed =
-            hub.post(&path, &body, WAIT).map_err(|failure| failure.with_context(format_args!("{written} indexed")))?;
+        let step: Reindexed = hub
+            .post(&path, &body, WAIT)
+            .map_err(|failure| failure.with_context(format_args!("{written} indexed")))?;
         for (id, error) in &step.failed {
             match args.client.json {
                 true => line(json!({"id": id, "error": error})),
@@ -89,7 +97,11 @@ pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
         failed = failed + step.failed.len();
         next = step.next.map(|after| json!({"after": after}));
     }
-    line(if args.client.json { json!({"written": written}).to_string() } else { format!("{written} indexed") });
+    line(if args.client.json {
+        json!({"written": written}).to_string()
+    } else {
+        format!("{written} indexed")
+    });
     if failed > 0 {
         return Err(Failure::failed(format!("{failed} could not be indexed"))
             .hint("mend the cause that is listed for each child, then run this command again"));

@@ -19,7 +19,8 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let id = encode_segment(&args.id);
     let of_durable = |kind: String| {
-        hub.get(&format!("/durable/{}/{id}/explain", encode_segment(&kind))).map(|why| (why, Some(kind)))
+        hub.get(&format!("/durable/{}/{id}/explain", encode_segment(&kind)))
+            .map(|why| (why, Some(kind)))
     };
     let (why, kind): (ExplanationRow, _) = match args.kind.clone() {
         Some(kind) => of_durable(kind)?,
@@ -39,7 +40,11 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     if let Some(node) = &why.served_by {
         line(format_args!("for now {node} takes its calls, in place of the shard"));
     }
-    let owners = if why.owners.is_empty() { "no node".to_owned() } else { why.owners.join(", ") };
+    let owners = if why.owners.is_empty() {
+        "no node".to_owned()
+    } else {
+        why.owners.join(", ")
+    };
     line(format_args!("{} belongs to {owners}: {}", why.id, describe_rule(&why.rule)));
     if !why.requires.is_empty() {
         line(format_args!("it requires a node with these labels: {}", why.requires.join(", ")));
@@ -77,13 +82,21 @@ pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &
     let reports = LazyCell::new(|| hub.client.get::<Reports>("/v1/checkup/all").unwrap_or_default().reports);
     let missing = |node: &str, program: &str| {
         let checkup = reports.iter().find(|report| report.health.node == node)?.checkup.as_ref()?;
-        checkup.hubs.get(&hub.name)?.symptoms.iter().find(|it| it.check == programs::MISSING && it.cause == program)
+        checkup
+            .hubs
+            .get(&hub.name)?
+            .symptoms
+            .iter()
+            .find(|it| it.check == programs::MISSING && it.cause == program)
     };
     let explained = |error: &FailureRow| {
         let child = children.iter().find(|child| child.id == error.id)?;
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", encode_segment(&child.id))).ok()?;
         let obstacle = why.obstacles.first()?;
-        let lacking = why.owners.iter().find_map(|node| Some((node, missing(node, programs::name_of(child)?)?)));
+        let lacking = why
+            .owners
+            .iter()
+            .find_map(|node| Some((node, missing(node, programs::name_of(child)?)?)));
         let cause = lacking
             .map_or_else(|| describe_obstacle(&why, obstacle), |(node, it)| format!("on {node}, {}", it.message));
         let mut text = format!("{} stays declared, and waits: {cause}", child.id);
@@ -95,7 +108,13 @@ pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &
         }
         Some(escaped(&text).into_owned())
     };
-    errors.iter().filter(|error| error.reason == "timeout").take(5).filter_map(explained).collect::<Vec<_>>().join("\n")
+    errors
+        .iter()
+        .filter(|error| error.reason == "timeout")
+        .take(5)
+        .filter_map(explained)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// The durable kind that has a record with this id.
@@ -139,11 +158,19 @@ fn describe_instance(instance: &InstanceCheckup) -> String {
 }
 
 fn describe_obstacle(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
-    let is_starting = |node| why.instances.get(node).is_some_and(|it| it.starting && it.callback_seconds.is_some());
+    let is_starting = |node| {
+        why.instances
+            .get(node)
+            .is_some_and(|it| it.starting && it.callback_seconds.is_some())
+    };
     match obstacle {
         ObstacleRow::NoOwner => "no eligible node is up and has its required labels".to_owned(),
         ObstacleRow::ViewIncomplete { nodes, takeover_ms } => {
-            let nodes = if nodes.is_empty() { "its members".to_owned() } else { nodes.join(", ") };
+            let nodes = if nodes.is_empty() {
+                "its members".to_owned()
+            } else {
+                nodes.join(", ")
+            };
             let lease = takeover_ms.map(|ms| {
                 let seconds = ms.div_ceil(1_000);
                 format!(

@@ -170,7 +170,9 @@ fn show(args: &WatchArgs, id: &str, state: &str, places: &[PlacementRow]) {
     if args.at.client.json {
         return line(json!({"id": id, "state": state, "placements": places}));
     }
-    let places: String =
-        places.iter().map(|place| format!(" {} ({})", place.pid, table::variant_name(&place.role))).collect();
+    let places: String = places
+        .iter()
+        .map(|place| format!(" {} ({})", place.pid, table::variant_name(&place.role)))
+        .collect();
     line(format_args!("{id} {state}{places}"));
 }

@@ -58,7 +58,10 @@ impl Client {
             None => from_outside().map_err(|_| Failure::usage("PROCESS_HUB_ADMIN is not UTF-8"))?,
         };
         let target = address::parse_target(admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
-        let token_file = args.token_file.clone().or_else(|| env_value("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
+        let token_file = args
+            .token_file
+            .clone()
+            .or_else(|| env_value("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
         let token = token_file.as_deref().map(secret::token).transpose()?;
         if target.port_is_guessed {
             let text = format!("--admin {} names no port, which stands for port 80", admin.unwrap_or_default());
@@ -151,9 +154,17 @@ impl Client {
 
     /// Opens an event stream and returns its body. The stream has no overall deadline.
     pub(crate) fn stream(&self, path: &str) -> Outcome<ureq::BodyReader<'static>> {
-        let request = self.request("GET", path, "text/event-stream").body(()).map_err(ureq::Error::Http);
+        let request = self
+            .request("GET", path, "text/event-stream")
+            .body(())
+            .map_err(ureq::Error::Http);
         let answer = request.and_then(|request| {
-            self.agent.run(self.agent.configure_request(request).timeout_per_read(Some(STREAM_READ_TIMEOUT)).build())
+            self.agent.run(
+                self.agent
+                    .configure_request(request)
+                    .timeout_per_read(Some(STREAM_READ_TIMEOUT))
+                    .build(),
+            )
         });
         let answer = answer.map_err(|error| self.transport_failure(&error, 0))?;
         if answer.status().is_success() && answer.body().mime_type() == Some("text/event-stream") {
@@ -186,13 +197,19 @@ impl Client {
         let body = body.map(serde_json::to_vec).transpose().map_err(Failure::failed)?;
         let size = body.as_ref().map_or(0, Vec::len);
         let sent = match body {
-            None => request.body(()).map_err(ureq::Error::Http).and_then(|request| self.run(request, wait)),
+            None => request
+                .body(())
+                .map_err(ureq::Error::Http)
+                .and_then(|request| self.run(request, wait)),
             Some(body) => {
                 request = request.header("content-type", "application/json");
                 if size > EXPECT_CONTINUE_BYTES {
                     request = request.header("expect", "100-continue");
                 }
-                request.body(body).map_err(ureq::Error::Http).and_then(|request| self.run(request, wait))
+                request
+                    .body(body)
+                    .map_err(ureq::Error::Http)
+                    .and_then(|request| self.run(request, wait))
             }
         };
         let answer = sent.map_err(|error| self.transport_failure(&error, size))?;
@@ -204,7 +221,11 @@ impl Client {
         request: ureq::http::Request<S>,
         wait: Duration,
     ) -> Result<Response<ureq::Body>, ureq::Error> {
-        let request = self.agent.configure_request(request).timeout_global(Some(wait)).allow_non_standard_methods(true);
+        let request = self
+            .agent
+            .configure_request(request)
+            .timeout_global(Some(wait))
+            .allow_non_standard_methods(true);
         self.agent.run(request.build())
     }
 

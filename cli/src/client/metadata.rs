@@ -21,7 +21,9 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
         body.set.insert(key.to_owned(), value.into());
     }
     for (key, value) in args.remove.iter().filter_map(|key| key.split_once('=')) {
-        warn(format_args!("--remove takes all of `{key}={value}` as the key: to remove `{key}`, write --remove {key}"));
+        warn(format_args!(
+            "--remove takes all of `{key}={value}` as the key: to remove `{key}`, write --remove {key}"
+        ));
     }
     let path = format!("/children/{}/metadata", encode_segment(&args.id));
     let row: ChildRow = none_if_unknown_route(resolve_hub(&args.at)?.post(&path, &body, WAIT))?
@@ -38,6 +40,8 @@ pub(super) fn warn_of_spaces(key: &str, value: &str) {
     let bare_key = key.trim();
     let bare_value = value.trim();
     if (bare_key, bare_value) != (key, value) {
-        warn(format_args!("the key `{key}` and its value `{value}` keep their spaces: write {bare_key}={bare_value}"));
+        warn(format_args!(
+            "the key `{key}` and its value `{value}` keep their spaces: write {bare_key}={bare_value}"
+        ));
     }
 }

@@ -100,7 +100,10 @@ impl HubClient {
 
     /// Prints a note that the node's data may be out of date.
     fn print_stale_note(&self) {
-        line(format_args!("stale: hub {} is locked on this node, and what it knows may be out of date", self.name));
+        line(format_args!(
+            "stale: hub {} is locked on this node, and what it knows may be out of date",
+            self.name
+        ));
     }
 }
 
@@ -113,7 +116,11 @@ pub(crate) fn members(args: &ClientArgs) -> Outcome {
     table::print(&table::members(&rows));
     for row in &rows {
         for (hub, differs) in &row.other_settings {
-            line(format_args!("{} does not share hub {hub} with this node: {}", row.name, table::differences(differs)));
+            line(format_args!(
+                "{} does not share hub {hub} with this node: {}",
+                row.name,
+                table::differences(differs)
+            ));
         }
     }
     Ok(())
@@ -124,7 +131,10 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let mut rows: RegistryRows = hub.get("/registry")?;
     let durable = BTreeSet::from_iter(
-        rows.values().filter(|row| row.is_shard).flat_map(|row| &row.spec).map(|it| it.kind.clone()),
+        rows.values()
+            .filter(|row| row.is_shard)
+            .flat_map(|row| &row.spec)
+            .map(|it| it.kind.clone()),
     );
     let shows_shards = args.shards || args.kind.as_ref().is_some_and(|kind| durable.contains(kind));
     rows.retain(|_, row| row.is_shard == shows_shards || args.at.client.json && !args.shards);
@@ -132,11 +142,20 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
     let stale = rows.values().any(|row| row.stale);
     let wanted = |row: &ChildRow| {
         args.tag.as_ref().is_none_or(|tag| has_tag(row, tag))
-            && args.kind.as_ref().is_none_or(|kind| row.spec.as_ref().is_some_and(|spec| spec.kind == *kind))
+            && args
+                .kind
+                .as_ref()
+                .is_none_or(|kind| row.spec.as_ref().is_some_and(|spec| spec.kind == *kind))
             && (!args.not_running || row.placements.is_empty())
-            && args.node.as_ref().is_none_or(|node| row.placements.iter().any(|place| place.node == *node))
+            && args
+                .node
+                .as_ref()
+                .is_none_or(|node| row.placements.iter().any(|place| place.node == *node))
     };
-    let rows = rows.into_iter().filter(|(_, row)| wanted(row)).take(args.limit.unwrap_or(usize::MAX));
+    let rows = rows
+        .into_iter()
+        .filter(|(_, row)| wanted(row))
+        .take(args.limit.unwrap_or(usize::MAX));
     let rows: RegistryRows = rows.collect();
     if args.at.client.json {
         return print_json(&rows);
@@ -177,7 +196,11 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
     line(format_args!("id        {}", args.id));
     match &row.spec {
         Some(spec) => {
-            let shard = if row.is_shard { " (a shard, which hosts durable children of this kind)" } else { "" };
+            let shard = if row.is_shard {
+                " (a shard, which hosts durable children of this kind)"
+            } else {
+                ""
+            };
             line(format_args!("kind      {}{shard}", spec.kind));
             line(format_args!("args      {}", spec.args));
             line(format_args!("restart   {}", table::variant_name(&spec.restart)));
@@ -235,7 +258,11 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
     }
     let result: StopResultRow = from_json(answer)?;
     for child in &result.stopped {
-        let nodes = if child.nodes.is_empty() { "nowhere".to_owned() } else { child.nodes.join(", ") };
+        let nodes = if child.nodes.is_empty() {
+            "nowhere".to_owned()
+        } else {
+            child.nodes.join(", ")
+        };
         print_unless_json(args.at.client.json, &format!("{} stopped (it ran on {nodes})", child.id));
     }
     batch_outcome(result.status, &result.errors, "stop")

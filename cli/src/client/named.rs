@@ -38,7 +38,10 @@ fn wrong_node_error(client: &Client, asked: &str, name: &str, act: &str) -> Fail
         return Failure::usage(format!("{asked} knows no node `{name}`"))
             .hint(format!("the nodes are {}", members.join(", ")));
     }
-    if client.get::<Reports>("/v1/checkup/all").is_ok_and(|all| all.without_admin.iter().any(|node| node == name)) {
+    if client
+        .get::<Reports>("/v1/checkup/all")
+        .is_ok_and(|all| all.without_admin.iter().any(|node| node == name))
+    {
         return Failure::usage(format!(
             "{name} has no admin service, so only its own program can steer it: nothing was done"
         ))

@@ -39,16 +39,25 @@ pub(super) fn report_absent(kind: &str, id: &str) -> Outcome {
 }
 
 fn check_id(args: &HubArgs, kind: &str, id: &str) -> Outcome {
-    if lacks_record(&resolve_hub(args)?, kind, id) { report_absent(kind, id) } else { Ok(()) }
+    if lacks_record(&resolve_hub(args)?, kind, id) {
+        report_absent(kind, id)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_kind(args: &HubArgs, kind: &str) -> Outcome {
     let hub = resolve_hub(args)?;
     if let Ok(KindsRow { kinds }) = hub.get("/archive")
         && !kinds.iter().any(|known| known == kind)
-        && !hub.get::<InboxRow>("/inbox").is_ok_and(|inbox| inbox.kinds.iter().any(|it| it.kind == kind))
+        && !hub
+            .get::<InboxRow>("/inbox")
+            .is_ok_and(|inbox| inbox.kinds.iter().any(|it| it.kind == kind))
     {
-        warn(format_args!("neither a node nor the store has the kind `{kind}`: the kinds are {}", kinds.join(", ")));
+        warn(format_args!(
+            "neither a node nor the store has the kind `{kind}`: the kinds are {}",
+            kinds.join(", ")
+        ));
     }
     Ok(())
 }

@@ -54,7 +54,11 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
             .hint("process-hub settings shows why they wait"));
     }
     if !args.at.client.json {
-        line(if unset.is_some() { "all nodes follow their flags" } else { "changed on all nodes" });
+        line(if unset.is_some() {
+            "all nodes follow their flags"
+        } else {
+            "changed on all nodes"
+        });
     }
     Ok(())
 }
@@ -70,7 +74,11 @@ fn set(hub: &HubClient, change: &str) -> Outcome<SettingsRow> {
             confirm_risk("this value turns `handover` off, so children will lose their states whenever they move")?;
         }
     }
-    hub.post("/settings", &SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() }, Duration::ZERO)
+    hub.post(
+        "/settings",
+        &SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() },
+        Duration::ZERO,
+    )
 }
 
 /// Polls the settings until a change is complete or the timeout expires.
@@ -90,7 +98,11 @@ fn wait_until_applied(
 
 /// Whether the effective value of a setting is the one in every node's flags.
 fn matches_node_flags(settings: &SettingsRow, name: &str) -> bool {
-    !settings.waiting.values().chain(settings.overridden.values()).any(|values| values.contains_key(name))
+    !settings
+        .waiting
+        .values()
+        .chain(settings.overridden.values())
+        .any(|values| values.contains_key(name))
 }
 
 fn print(settings: &SettingsRow) {
@@ -118,5 +130,9 @@ fn describe_node_values(of_nodes: &BTreeMap<String, BTreeMap<String, String>>, n
     for (node, value) in of_nodes.iter().filter_map(|(node, values)| Some((node, values.get(name)?))) {
         nodes.entry(value).or_default().push(node);
     }
-    nodes.iter().map(|(value, nodes)| format!("{value} {word} {}", nodes.join(", "))).collect::<Vec<_>>().join("; ")
+    nodes
+        .iter()
+        .map(|(value, nodes)| format!("{value} {word} {}", nodes.join(", ")))
+        .collect::<Vec<_>>()
+        .join("; ")
 }

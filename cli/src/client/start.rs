@@ -51,7 +51,11 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
         }
         table::print(&table);
     }
-    let outcome_text = if result.rollback { "started and stopped again: the batch was rolled back" } else { "started" };
+    let outcome_text = if result.rollback {
+        "started and stopped again: the batch was rolled back"
+    } else {
+        "started"
+    };
     print_unless_json(args.at.client.json, &format!("{} {outcome_text}", result.started.len()));
     batch_outcome(result.status, &result.errors, "start")
         .map_err(|failure| failure.hint(explain_timeouts(&hub, &manifest.children, &result.errors)))
@@ -165,11 +169,21 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
         warn_of_spaces(key, value);
         metadata.insert(key.to_owned(), Value::from(value));
     }
-    let given = args.args.as_deref().map_or(Ok(Value::Null), |text| parse_json_argument("--args", text))?;
+    let given = args
+        .args
+        .as_deref()
+        .map_or(Ok(Value::Null), |text| parse_json_argument("--args", text))?;
     let requires = args.requires.clone();
     let mapping = BTreeMap::from([(id.to_owned(), args.on.clone())]);
-    let child =
-        NewChild { id: id.to_owned(), kind: kind.to_owned(), args: given, args_hex: None, restart, metadata, requires };
+    let child = NewChild {
+        id: id.to_owned(),
+        kind: kind.to_owned(),
+        args: given,
+        args_hex: None,
+        restart,
+        metadata,
+        requires,
+    };
     Ok(Manifest::from_child(child, (!args.on.is_empty()).then_some(mapping)))
 }
 
@@ -186,7 +200,11 @@ mod tests {
             .collect::<Result<_, _>>()
             .unwrap();
         let sizes = |most| {
-            batches(&children, None, [most, usize::MAX]).unwrap().iter().map(|batch| batch.len()).collect::<Vec<_>>()
+            batches(&children, None, [most, usize::MAX])
+                .unwrap()
+                .iter()
+                .map(|batch| batch.len())
+                .collect::<Vec<_>>()
         };
         assert_eq!(sizes(100_000), [10]);
         assert_eq!(sizes(5_000), [4, 4, 2]);
@@ -202,8 +220,10 @@ mod tests {
             let batches = batches(&children, Some(&mapping), room).unwrap();
             assert_eq!(batches.concat(), children);
             for batch in batches {
-                let body =
-                    StartBody { child_mapping: Some(mapping_of(batch, &mapping)), ..StartBody::of(batch.to_vec()) };
+                let body = StartBody {
+                    child_mapping: Some(mapping_of(batch, &mapping)),
+                    ..StartBody::of(batch.to_vec())
+                };
                 let body = serde_json::to_string(&body).unwrap();
                 assert!(body.len().saturating_sub(LARGEST_BODY - MAX_BATCH_BYTES[0]) <= room[0]);
                 assert!(size::in_memory(&body).saturating_sub(LARGEST_PARSED - MAX_BATCH_BYTES[1]) <= room[1]);

@@ -86,8 +86,14 @@ fn describe_quorum(quorum: &QuorumRow) -> String {
 fn nodes(hub: &HubRow, steering: &SteeringRow, counts: Option<&Counts>) -> comfy_table::Table {
     let mut rows = table::borderless(["NODE", "RUNS", "WEIGHT", "GIVEN", "LABELS"]);
     for (name, node) in &steering.nodes {
-        let here =
-            |count: &Count| count.nodes.iter().flatten().find(|(on, _)| on.as_str() == name).map_or(0, |it| *it.1);
+        let here = |count: &Count| {
+            count
+                .nodes
+                .iter()
+                .flatten()
+                .find(|(on, _)| on.as_str() == name)
+                .map_or(0, |it| *it.1)
+        };
         let runs = match counts {
             Some(counts) => format!("{} + {} shards", here(&counts.children), here(&counts.shards)),
             None => hub.running.get(name).copied().unwrap_or(0).to_string(),
@@ -137,7 +143,11 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
         table::print(&rows);
     }
     let listed = plan.moves.len() as u64;
-    let part = if listed < plan.total { format!("; the table counts the first {listed}") } else { String::new() };
+    let part = if listed < plan.total {
+        format!("; the table counts the first {listed}")
+    } else {
+        String::new()
+    };
     line(format_args!("if {description}, {} {children} would belong elsewhere{part}", plan.total));
     if let Some((margin, quorum)) = margin.zip(quorum) {
         line(describe_quorum(&quorum));
@@ -151,7 +161,11 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
 
 /// The word for all that a hub places on its nodes.
 fn children_noun(hub: &HubClient) -> &'static str {
-    if super::durable::kinds(hub).is_ok() { "children and shards" } else { "children" }
+    if super::durable::kinds(hub).is_ok() {
+        "children and shards"
+    } else {
+        "children"
+    }
 }
 
 fn joined(nodes: &[process_hub_core::id::NodeId]) -> String {
@@ -271,14 +285,21 @@ pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
     let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "set-labels")?;
     confirm_lost_labels(&hub, &args.labels)?;
     let body = to_json(&LabelsBody { labels: args.labels.clone() })?;
-    let has = if args.labels.is_empty() { "no labels".to_owned() } else { args.labels.join(" ") };
+    let has = if args.labels.is_empty() {
+        "no labels".to_owned()
+    } else {
+        args.labels.join(" ")
+    };
     post_and_print(&args.at, &hub, "labels", &body, |node| format!("{node} has {has}"))
 }
 
 /// Asks before the node drops a label that a child requires, if no other node has all labels of that child.
 fn confirm_lost_labels(hub: &HubClient, kept: &[String]) -> Outcome {
     let mut others = hub.get::<SteeringRow>("/steering")?.nodes;
-    let mut lost = others.remove(&hub.client.health()?.node).map(|row| row.labels).unwrap_or_default();
+    let mut lost = others
+        .remove(&hub.client.health()?.node)
+        .map(|row| row.labels)
+        .unwrap_or_default();
     // The node offers these labels by itself, and keeps them.
     lost.retain(|label| !kept.contains(label) && !label.starts_with("store:") && !label.starts_with("program:"));
     if lost.is_empty() {
@@ -287,12 +308,17 @@ fn confirm_lost_labels(hub: &HubClient, kept: &[String]) -> Outcome {
     let specs = hub.get::<RegistryRows>("/registry")?.into_values().filter_map(|row| row.spec);
     let mut stranded = specs.filter(|spec| {
         spec.requires.iter().any(|label| lost.contains(label))
-            && !others.values().any(|node| spec.requires.iter().all(|label| node.labels.contains(label)))
+            && !others
+                .values()
+                .any(|node| spec.requires.iter().all(|label| node.labels.contains(label)))
     });
     let Some(first) = stranded.next() else { return Ok(()) };
     let count = 1 + stranded.count();
     let lost = lost.join(" ");
-    confirm_risk(&format!("without {lost}, {count} children have no node and lose their states, such as {}", first.id))
+    confirm_risk(&format!(
+        "without {lost}, {count} children have no node and lose their states, such as {}",
+        first.id
+    ))
 }
 
 /// Runs `process-hub forget`: removes a node that is gone for good from the hub.
@@ -326,7 +352,11 @@ pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
 }
 
 fn row_of(hub: &HubClient) -> Outcome<Option<HubRow>> {
-    Ok(hub.client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().find(|row| row.name == hub.name))
+    Ok(hub
+        .client
+        .get::<Vec<HubRow>>("/v1/hubs")?
+        .into_iter()
+        .find(|row| row.name == hub.name))
 }
 
 fn post_and_print(args: &HubArgs, hub: &HubClient, act: &str, body: &Value, words: impl Fn(&str) -> String) -> Outcome {

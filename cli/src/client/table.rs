@@ -21,9 +21,14 @@ pub(crate) fn lines(table: &Table) -> Vec<String> {
     // escaping afterwards would change the column's width.
     let cells = |row: &Row| Vec::from_iter(row.cell_iter().map(|cell| output::escaped(&cell.content()).into_owned()));
     let mut escaped = Table::new();
-    escaped.load_style(NOTHING).set_header(table.header().map(cells).unwrap_or_default());
+    escaped
+        .load_style(NOTHING)
+        .set_header(table.header().map(cells).unwrap_or_default());
     escaped.add_rows(table.row_iter().map(cells));
-    escaped.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned()).collect()
+    escaped
+        .lines()
+        .map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned())
+        .collect()
 }
 
 /// Prints a table.

@@ -11,7 +11,9 @@ const BARS: [char; 9] = ['.', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '
 pub(crate) fn top(args: &TopArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let mut traffic: TrafficRow = hub.get("/traffic")?;
-    traffic.kinds.retain(|it| args.kind.as_ref().is_none_or(|kind| it.kind == *kind));
+    traffic
+        .kinds
+        .retain(|it| args.kind.as_ref().is_none_or(|kind| it.kind == *kind));
     if args.at.client.json {
         return print_json(&traffic);
     }
@@ -47,7 +49,9 @@ pub(crate) fn top(args: &TopArgs) -> Outcome {
 
 /// Such as `turns`, or `attempts:charge`.
 fn name(work: &WorkTraffic) -> String {
-    work.activity.as_ref().map_or_else(|| work.sort.clone(), |activity| format!("{}:{activity}", work.sort))
+    work.activity
+        .as_ref()
+        .map_or_else(|| work.sort.clone(), |activity| format!("{}:{activity}", work.sort))
 }
 
 fn print_work(kinds: &[KindTraffic]) {
@@ -68,7 +72,9 @@ fn details(kind: &KindTraffic) {
     let mut charts = table::borderless(["SERIES", "THE LAST FIVE MINUTES", "PEAK"]);
     let mut chart = |name: &str, history: &[Point], value: fn(&Point) -> f64| {
         let peak = history.iter().map(value).fold(0.0, f64::max);
-        let bars = history.iter().map(|point| BARS[((value(point) / peak * 8.0).ceil() as usize).min(8)]);
+        let bars = history
+            .iter()
+            .map(|point| BARS[((value(point) / peak * 8.0).ceil() as usize).min(8)]);
         charts.add_row([name.to_owned(), bars.collect(), format_number(peak)]);
     };
     chart("calls/s", &kind.history, |point| point.calls);

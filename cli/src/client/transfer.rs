@@ -63,9 +63,21 @@ fn fetch_declared_children(hub: &HubClient) -> Outcome<Vec<NewChild>> {
         let SpecRow { id, kind, args, restart, requires } = row.spec?;
         let args_hex = hex_args(&args).map(str::to_owned);
         let args = if args_hex.is_some() { Value::Null } else { args };
-        Some(NewChild { id, kind, args, args_hex, restart: Some(restart), metadata: row.metadata, requires })
+        Some(NewChild {
+            id,
+            kind,
+            args,
+            args_hex,
+            restart: Some(restart),
+            metadata: row.metadata,
+            requires,
+        })
     };
-    Ok(hub.get::<RegistryRows>("/registry?exact=true")?.into_values().filter_map(child).collect())
+    Ok(hub
+        .get::<RegistryRows>("/registry?exact=true")?
+        .into_values()
+        .filter_map(child)
+        .collect())
 }
 
 /// Fetches the nodes assigned to each child, whether or not they are up, if the hub is guided (callers choose each
@@ -75,11 +87,12 @@ fn fetch_guided_mapping(hub: &HubClient, children: &[NewChild]) -> Outcome<Mappi
     let mut mapping = Mapping::new();
     for child in children {
         let why: ExplanationRow =
-            hub.get(&format!("/children/{}/explain", encode_segment(&child.id))).map_err(|failure| {
-                failure
-                    .with_context("nothing was exported")
-                    .hint("run the export again; a child may have been stopped meanwhile")
-            })?;
+            hub.get(&format!("/children/{}/explain", encode_segment(&child.id)))
+                .map_err(|failure| {
+                    failure
+                        .with_context("nothing was exported")
+                        .hint("run the export again; a child may have been stopped meanwhile")
+                })?;
         // Older nodes do not report `guided`; a `Mapping` rule is their only sign of a guided hub.
         is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
         match why.rule {
@@ -100,7 +113,10 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
     let existing = fetch_declared_children(&hub)?;
     let mut missing = Vec::new();
     for child in &manifest.children {
-        match existing.binary_search_by(|other| other.id.cmp(&child.id)).map(|at| &existing[at]) {
+        match existing
+            .binary_search_by(|other| other.id.cmp(&child.id))
+            .map(|at| &existing[at])
+        {
             Ok(same) if same == child => {}
             Ok(_) => warn(format_args!("child `{}` exists with another spec, which it keeps", child.id)),
             Err(_) => missing.push(child.clone()),
@@ -108,8 +124,9 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
     }
     let mut imported = 0;
     let mut errors = Vec::new();
-    for children in
-        batches(&missing, manifest.mapping.as_ref(), MAX_BATCH_BYTES)?.into_iter().filter(|batch| !batch.is_empty())
+    for children in batches(&missing, manifest.mapping.as_ref(), MAX_BATCH_BYTES)?
+        .into_iter()
+        .filter(|batch| !batch.is_empty())
     {
         let body = StartBody {
             check_existing: false,
@@ -118,11 +135,12 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
             ..StartBody::of(children.to_vec())
         };
         let result: StartResultRow =
-            hub.post("/children", &body, Duration::from_millis(args.timeout)).map_err(|failure| {
-                manifest
-                    .locate_failure(failure)
-                    .with_context(format_args!("the import stopped after {imported} children"))
-            })?;
+            hub.post("/children", &body, Duration::from_millis(args.timeout))
+                .map_err(|failure| {
+                    manifest
+                        .locate_failure(failure)
+                        .with_context(format_args!("the import stopped after {imported} children"))
+                })?;
         imported += result.started.len();
         errors.extend(result.errors);
     }

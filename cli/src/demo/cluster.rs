@@ -49,8 +49,9 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Placements> {
     let answered = began.elapsed();
     let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, count))?;
     let share = |name: &str| format!("{:.0} %", 100.0 * count_on(&places, name) as f64 / count as f64);
-    let rows =
-        nodes.iter().map(|node| [node.name.clone(), count_on(&places, &node.name).to_string(), share(&node.name)]);
+    let rows = nodes
+        .iter()
+        .map(|node| [node.name.clone(), count_on(&places, &node.name).to_string(), share(&node.name)]);
     story.table(&node_count_table(["NODE", "CHILDREN", "SHARE"], rows));
     let all = all_run(&result, count);
     story.check(all, &format!("all {count} run; the answer took {}", format_duration(answered)))?;
@@ -111,7 +112,11 @@ fn a_node_joins(
         all_see_each_other(nodes)?;
         let places = balanced_placements(nodes, count)?;
         let owned = count_on(&places, "n4");
-        if owned * 8 > count { Ok(places) } else { Err(format!("n4 has {owned} children")) }
+        if owned * 8 > count {
+            Ok(places)
+        } else {
+            Err(format!("n4 has {owned} children"))
+        }
     })?;
     let took = format_duration(began.elapsed());
     let moved = |id: &&String| after[*id].0 != before[*id].0;

@@ -49,7 +49,10 @@ impl NodeProcesses {
         let interrupted = Arc::new(AtomicBool::new(false));
         let theirs = running.clone();
         let interrupt_flag = interrupted.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(Failure::failed)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()
+            .map_err(Failure::failed)?;
         thread::spawn(move || {
             let why = runtime.block_on(async { process_hub_admin::Signals::new().next().await });
             interrupt_flag.store(true, Ordering::SeqCst);
@@ -96,7 +99,9 @@ impl NodeProcesses {
             command.args(["--advertise", addr]);
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| Failure::failed(format!("cannot start a process: {error}")))?;
+        let mut child = command
+            .spawn()
+            .map_err(|error| Failure::failed(format!("cannot start a process: {error}")))?;
         let os_pid = child.id();
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
@@ -107,11 +112,20 @@ impl NodeProcesses {
             let echo = self.verbose.then(|| name.to_owned());
             thread::spawn(move || keep_log(stderr, &log, echo.as_deref()));
         }
-        let ready = stdout.and_then(ready_line).ok_or_else(|| Failure::failed(format!("{name} did not start")))?;
+        let ready = stdout
+            .and_then(ready_line)
+            .ok_or_else(|| Failure::failed(format!("{name} did not start")))?;
         let [listen, admin] = ["listen", "admin"].map(|key| field(&ready, key));
         let client = Client::new(&admin, None)?;
         let reached_at = advertise.unwrap_or(&listen).to_owned();
-        Ok(Node { name: name.to_owned(), os_pid, listen, advertised_addr: reached_at, admin, client })
+        Ok(Node {
+            name: name.to_owned(),
+            os_pid,
+            listen,
+            advertised_addr: reached_at,
+            admin,
+            client,
+        })
     }
 
     /// Blocks forever if a signal is terminating the process, so that failures caused by the killed nodes go
@@ -137,7 +151,11 @@ impl NodeProcesses {
         }
         let status = self.wait_for(name, Instant::now() + WAIT_LIMIT)?;
         locked(&self.running).remove(name);
-        if status.success() { Ok(()) } else { Err(Failure::failed(format!("{name} ended with {status}"))) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(Failure::failed(format!("{name} ended with {status}")))
+        }
     }
 
     /// Makes all nodes leave by closing their standard input, and waits for them to exit.
@@ -226,5 +244,9 @@ fn ready_line(stdout: impl Read + Send + 'static) -> Option<String> {
 /// The value of `key=value` in a line of such pairs.
 fn field(line: &str, key: &str) -> String {
     let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
-    pairs.filter(|(name, _)| *name == key).map(|(_, value)| value.to_owned()).next().unwrap_or_default()
+    pairs
+        .filter(|(name, _)| *name == key)
+        .map(|(_, value)| value.to_owned())
+        .next()
+        .unwrap_or_default()
 }

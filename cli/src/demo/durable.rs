@@ -42,8 +42,9 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
         Ok(())
     };
     thread::scope(|scope| {
-        let callers: Vec<_> =
-            (0..CALLERS).map(|first| scope.spawn(move || (first..CALLS).step_by(CALLERS).try_for_each(send))).collect();
+        let callers: Vec<_> = (0..CALLERS)
+            .map(|first| scope.spawn(move || (first..CALLS).step_by(CALLERS).try_for_each(send)))
+            .collect();
         for share in [CALLS / 4, CALLS / 2] {
             let count = || answered.load(Ordering::Relaxed);
             until("calls are answered", WAIT_LIMIT, || {
@@ -77,7 +78,11 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
             .client
             .get::<Value>("/v1/hubs/demo/durable/tally/reminder")
             .map_err(|failure| failure.to_string())?;
-        if stored["state"]["value"] == 1 { Ok(()) } else { Err(stored.to_string()) }
+        if stored["state"]["value"] == 1 {
+            Ok(())
+        } else {
+            Err(stored.to_string())
+        }
     })?;
     story.check(
         true,

@@ -129,7 +129,10 @@ fn assigned_node_dies(
         waiting == LAMP_COUNT / 3,
         &format!("its {waiting} lamps are declared and run nowhere, {took} after the kill"),
     )?;
-    let still = before.iter().filter(|(_, places)| places[0].node != "n2").all(|(id, places)| after[id] == *places);
+    let still = before
+        .iter()
+        .filter(|(_, places)| places[0].node != "n2")
+        .all(|(id, places)| after[id] == *places);
     story.check(still, "the others were not touched: same node, same pid")?;
     let (why, _) = until("it can be explained", WAIT_LIMIT, || explain(&survivors[0], "lamp-2"))?;
     let no_owner = why.obstacles.iter().any(|obstacle| matches!(obstacle, ObstacleRow::NoOwner));
@@ -155,7 +158,10 @@ fn assigned_node_returns(
     let took = format_duration(began.elapsed());
     story.table(&counts(&nodes, &after));
     story.check(true, &format!("its {} lamps are back with it, {took} after it was started", LAMP_COUNT / 3))?;
-    let still = before.iter().filter(|(_, places)| !places.is_empty()).all(|(id, places)| after[id] == *places);
+    let still = before
+        .iter()
+        .filter(|(_, places)| !places.is_empty())
+        .all(|(id, places)| after[id] == *places);
     story.check(still, "the others were not touched")?;
     let burns = read_counter(&nodes[0], "lamp-2")? == 2;
     story.check(burns, "lamp-2 answers, with the argument of its start")?;

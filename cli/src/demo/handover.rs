@@ -167,7 +167,11 @@ fn placements_with_share(nodes: &[Node], name: &str, least: usize) -> Result<Pla
     all_see_each_other(nodes)?;
     let places = balanced_placements(nodes, CHILD_COUNT)?;
     let own = count_on(&places, name);
-    if (least == 0 && own == 0) || (least > 0 && own > least) { Ok(places) } else { Err(format!("{name} has {own}")) }
+    if (least == 0 && own == 0) || (least > 0 && own > least) {
+        Ok(places)
+    } else {
+        Err(format!("{name} has {own}"))
+    }
 }
 
 /// Statistics on the calls that incremented one counter.

@@ -65,7 +65,9 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     for turn in 1..=CHECKED_COUNTERS {
         add_to_counter(&nodes[turn % nodes.len()], &order_id(turn), 100 + turn)?;
     }
-    let rows = nodes.iter().map(|node| [node.name.clone(), count_on(&copies, &node.name).to_string()]);
+    let rows = nodes
+        .iter()
+        .map(|node| [node.name.clone(), count_on(&copies, &node.name).to_string()]);
     story.table(&node_count_table(["NODE", "CHILDREN"], rows));
     story.check(
         all_run(&result, CHILD_COUNT),
@@ -83,10 +85,16 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
     let runs = |node: &Node| copies(node).map(|copies| count_on(&copies, &node.name));
     let (_, took) = until("the minority runs nothing", WAIT_LIMIT, || {
         let still = minority.iter().map(runs).sum::<Result<usize, String>>()?;
-        if still == 0 { Ok(()) } else { Err(format!("{still} children run on n4 and n5")) }
+        if still == 0 {
+            Ok(())
+        } else {
+            Err(format!("{still} children run on n4 and n5"))
+        }
     })?;
     story.check(true, &format!("not one child runs there any more, {} later", format_duration(took)))?;
-    let refused = start_counters(&minority[0], "minority", 1).err().map(|failure| failure.to_string());
+    let refused = start_counters(&minority[0], "minority", 1)
+        .err()
+        .map(|failure| failure.to_string());
     story.print(&format!(
         "n4, asked to start a child: {}",
         refused.as_deref().unwrap_or("it starts").replace("\n  ", "; ")
@@ -114,7 +122,11 @@ fn majority_takes_over(
     let took = format_duration(cut_at.elapsed());
     let orphan = |id: &&String| before[*id].iter().any(|place| MINORITY.contains(&place.node.as_str()));
     let rows = majority.iter().map(|node| {
-        let got = before.keys().filter(orphan).filter(|id| after[*id][0].node == node.name).count();
+        let got = before
+            .keys()
+            .filter(orphan)
+            .filter(|id| after[*id][0].node == node.name)
+            .count();
         let counts = [count_on(before, &node.name), got, count_on(&after, &node.name)].map(|count| count.to_string());
         let [had, got, has] = counts;
         [node.name.clone(), had, got, has]
@@ -127,10 +139,15 @@ fn majority_takes_over(
     }
     let text = format!("in {} looks at both sides, no child ran on both", watch.samples);
     story.check(watch.duplicates.is_empty(), &text)?;
-    let newer =
-        before.keys().filter(orphan).all(|id| token_rank(&after[id][0].token) > token_rank(&before[id][0].token));
+    let newer = before
+        .keys()
+        .filter(orphan)
+        .all(|id| token_rank(&after[id][0].token) > token_rank(&before[id][0].token));
     story.check(newer, "each has a newer token than before: a resource that checks it is safe from the old one")?;
-    let still = before.keys().filter(|id| !orphan(id)).all(|id| before[id][0].pid == after[id][0].pid);
+    let still = before
+        .keys()
+        .filter(|id| !orphan(id))
+        .all(|id| before[id][0].pid == after[id][0].pid);
     story.check(still, &format!("the other {} were not touched", CHILD_COUNT - orphans))?;
     Ok(after)
 }
@@ -138,7 +155,9 @@ fn majority_takes_over(
 fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
     story.step("The majority keeps serving: a child is stopped, another one is started, a counter is raised");
     let stopped: StopResultRow =
-        majority[1].client.delete(&format!("{CHILDREN_PATH}/{}", order_id(CHILD_COUNT)), &Value::Null, WAIT_LIMIT)?;
+        majority[1]
+            .client
+            .delete(&format!("{CHILDREN_PATH}/{}", order_id(CHILD_COUNT)), &Value::Null, WAIT_LIMIT)?;
     story.check(
         stopped.errors.is_empty() && stopped.stopped.len() == 1,
         &format!("{} is stopped", order_id(CHILD_COUNT)),
@@ -168,7 +187,10 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
         [node.name.clone(), count_on(before, &node.name).to_string(), count_on(&after, &node.name).to_string()]
     });
     story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], rows));
-    let unlocked = nodes.iter().map(|node| hub(node).map(|hub| !hub.locked)).collect::<Result<Vec<_>, _>>();
+    let unlocked = nodes
+        .iter()
+        .map(|node| hub(node).map(|hub| !hub.locked))
+        .collect::<Result<Vec<_>, _>>();
     story.check(
         unlocked.is_ok_and(|all| all.iter().all(|open| *open)),
         &format!("all five serve, {} after the heal", format_duration(took)),
@@ -212,7 +234,9 @@ impl DuplicateDetector {
         let here = copies(witness)?;
         for node in minority {
             let there = copies(node)?;
-            let own = there.iter().filter(|(_, places)| places.iter().any(|place| place.node == node.name));
+            let own = there
+                .iter()
+                .filter(|(_, places)| places.iter().any(|place| place.node == node.name));
             let taken = |id: &&String| {
                 let served = here.get(*id).into_iter().flatten();
                 served.into_iter().any(|place| MAJORITY.contains(&place.node.as_str()))
@@ -225,11 +249,18 @@ impl DuplicateDetector {
 }
 
 fn is_locked(node: &Node) -> Result<(), String> {
-    if hub(node)?.locked { Ok(()) } else { Err(format!("{} is not locked", node.name)) }
+    if hub(node)?.locked {
+        Ok(())
+    } else {
+        Err(format!("{} is not locked", node.name))
+    }
 }
 
 fn count_on(copies: &Copies, name: &str) -> usize {
-    copies.values().filter(|places| places.iter().any(|place| place.node == name)).count()
+    copies
+        .values()
+        .filter(|places| places.iter().any(|place| place.node == name))
+        .count()
 }
 
 /// Extracts the first two numbers of a fencing token (`LINEAGE.COUNTER.NODE.BOOT`). They determine the order of tokens,

@@ -80,8 +80,11 @@ fn active_copies_die(
     let began = Instant::now();
     crew.kill("n2")?;
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n2").cloned().collect();
-    let orphans: Vec<&String> =
-        before.iter().filter(|(_, places)| is_on(places, Role::Active, "n2")).map(|(id, _)| id).collect();
+    let orphans: Vec<&String> = before
+        .iter()
+        .filter(|(_, places)| is_on(places, Role::Active, "n2"))
+        .map(|(id, _)| id)
+        .collect();
     let (_, promoted_after) =
         until("each child is served again", WAIT_LIMIT, || check_all_served(&survivors, &orphans))?;
     let (after, _) = until("each has two copies again", WAIT_LIMIT, || {
@@ -90,7 +93,10 @@ fn active_copies_die(
     })?;
     let took = format_duration(began.elapsed());
     let rows = survivors.iter().map(|node| {
-        let promoted = orphans.iter().filter(|id| is_on(&after[**id], Role::Active, &node.name)).count();
+        let promoted = orphans
+            .iter()
+            .filter(|id| is_on(&after[**id], Role::Active, &node.name))
+            .count();
         let counts = [
             count(before, &node.name, Role::Active),
             promoted,
@@ -158,7 +164,11 @@ fn the_node_returns(
         all_see_each_other(&nodes)?;
         let copies = settled_copies(&nodes)?;
         let own = count(&copies, "n2", Role::Active) + count(&copies, "n2", Role::Passive);
-        if own * 6 > CHILD_COUNT { Ok(copies) } else { Err(format!("n2 has {own} copies")) }
+        if own * 6 > CHILD_COUNT {
+            Ok(copies)
+        } else {
+            Err(format!("n2 has {own} copies"))
+        }
     })?;
     let took = format_duration(began.elapsed());
     let rows = nodes.iter().map(|node| {
@@ -177,7 +187,10 @@ fn the_node_returns(
 /// Returns the registry if all `nodes` agree on it and each child has two copies, exactly one of them active.
 fn settled_copies(nodes: &[Node]) -> Result<Copies, String> {
     let copies = agreed_copies(nodes, CHILD_COUNT, 2)?;
-    match copies.iter().find(|(_, places)| places.iter().filter(|place| place.role == Role::Active).count() != 1) {
+    match copies
+        .iter()
+        .find(|(_, places)| places.iter().filter(|place| place.role == Role::Active).count() != 1)
+    {
         None => Ok(copies),
         Some((id, places)) => Err(format!("{id} has {places:?}")),
     }

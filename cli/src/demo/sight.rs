@@ -50,7 +50,10 @@ pub(crate) type Copies = BTreeMap<String, Vec<PlacementRow>>;
 
 /// The copies of every declared or running child, as `node` reports them.
 pub(crate) fn copies(node: &Node) -> Result<Copies, String> {
-    let rows: RegistryRows = node.client.get("/v1/hubs/demo/registry").map_err(|failure| failure.to_string())?;
+    let rows: RegistryRows = node
+        .client
+        .get("/v1/hubs/demo/registry")
+        .map_err(|failure| failure.to_string())?;
     let sorted = |mut placements: Vec<PlacementRow>| {
         placements.sort_by(|a, b| a.node.cmp(&b.node));
         placements
@@ -93,7 +96,9 @@ pub(crate) fn agreed_placements(nodes: &[Node], count: usize) -> Result<Placemen
 
 /// Why the child `id` runs where it does, as `node` reports it.
 pub(crate) fn explain(node: &Node, id: &str) -> Result<ExplanationRow, String> {
-    node.client.get(&format!("/v1/hubs/demo/children/{id}/explain")).map_err(|failure| failure.to_string())
+    node.client
+        .get(&format!("/v1/hubs/demo/children/{id}/explain"))
+        .map_err(|failure| failure.to_string())
 }
 
 /// Like [`agreed_placements`], but every child must also run on its owner. Registries may agree between two moves.

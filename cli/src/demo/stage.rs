@@ -95,7 +95,9 @@ pub(super) fn read_counter(node: &Node, id: &str) -> Outcome<i64> {
 }
 
 fn number(id: &str, answer: &Value) -> Outcome<i64> {
-    answer["value"].as_i64().ok_or_else(|| Failure::failed(format!("{id} answers {answer}")))
+    answer["value"]
+        .as_i64()
+        .ok_or_else(|| Failure::failed(format!("{id} answers {answer}")))
 }
 
 /// Makes all nodes leave, and checks that every process exits with status 0.

@@ -59,7 +59,11 @@ impl Story {
         self.check_count += 1;
         let (style, word) = if holds { (GREEN, "ok") } else { (RED, "FAILED") };
         self.paint(style, &format!("     {word}"), &format!("  {text}"));
-        if holds { Ok(()) } else { Err(Failure::failed(format!("this does not hold: {text}"))) }
+        if holds {
+            Ok(())
+        } else {
+            Err(Failure::failed(format!("this does not hold: {text}")))
+        }
     }
 
     pub(crate) fn end(&self) {
@@ -69,7 +73,11 @@ impl Story {
     }
 
     fn paint(&self, style: u8, painted: &str, rest: &str) {
-        if self.uses_colours { painted_line(style, painted, rest) } else { line(format_args!("{painted}{rest}")) }
+        if self.uses_colours {
+            painted_line(style, painted, rest)
+        } else {
+            line(format_args!("{painted}{rest}"))
+        }
     }
 }
 

@@ -114,7 +114,11 @@ fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'
         ("metadata", declared.metadata == wanted.metadata),
         ("requires", declared.requires == wanted.requires),
     ];
-    fields.into_iter().filter(|(_, is_same)| !is_same).map(|(name, _)| name).collect()
+    fields
+        .into_iter()
+        .filter(|(_, is_same)| !is_same)
+        .map(|(name, _)| name)
+        .collect()
 }
 
 /// Warns whenever the manifest of a running node is edited. The node does not apply edits, since it would then start

@@ -47,7 +47,10 @@ const COMMENTS: [(&str, &str); 3] = [("//", "\n"), ("#", "\n"), ("/*", "*/")];
 /// Skips leading comments and white space.
 pub(super) fn skip_comments(text: &str) -> &str {
     let mut text = text.trim_start();
-    while let Some((_, rest)) = COMMENTS.iter().find_map(|&(begin, end)| text.strip_prefix(begin)?.split_once(end)) {
+    while let Some((_, rest)) = COMMENTS
+        .iter()
+        .find_map(|&(begin, end)| text.strip_prefix(begin)?.split_once(end))
+    {
         text = rest.trim_start();
     }
     text

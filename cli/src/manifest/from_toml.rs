@@ -42,7 +42,10 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
 fn entry(written: Written, lines: &LineIndex) -> Result<Entry, String> {
     let id = at(written.id, lines);
     let wrong = |field: &str, error: String| format!("line {}: {field}: {error}", id.line);
-    let args = written.args.map_or(Ok(Value::Null), json).map_err(|error| wrong("args", error))?;
+    let args = written
+        .args
+        .map_or(Ok(Value::Null), json)
+        .map_err(|error| wrong("args", error))?;
     let metadata = table(written.metadata).map_err(|error| wrong("metadata", error))?;
     Ok(Entry {
         kind: at(written.kind, lines),

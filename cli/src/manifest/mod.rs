@@ -125,7 +125,8 @@ fn unusable_manifest_error(name: &str, problem: &str) -> Failure {
 fn check(child: &NewChild) -> Result<(), String> {
     fn check_args_for<C: Child>(args: &Value) -> Result<(), String> {
         let read = serde_json::from_value::<C::Args>(args.clone());
-        read.map(drop).map_err(|error| format!("kind `{}` does not take these args: {error}", C::KIND))
+        read.map(drop)
+            .map_err(|error| format!("kind `{}` does not take these args: {error}", C::KIND))
     }
     match child.kind.as_str() {
         Counter::KIND => check_args_for::<Counter>(&child.args),
@@ -138,12 +139,19 @@ fn check(child: &NewChild) -> Result<(), String> {
 impl Manifest {
     /// A manifest with a single child and no source file.
     pub(crate) fn from_child(child: NewChild, mapping: Option<Mapping>) -> Self {
-        Self { children: vec![programs::require_program_label(child)], mapping, ..Self::default() }
+        Self {
+            children: vec![programs::require_program_label(child)],
+            mapping,
+            ..Self::default()
+        }
     }
 
     /// If the failure refers to a child of this manifest, prefixes it with that child's file name and line.
     pub(crate) fn locate_failure(&self, failure: Failure) -> Failure {
-        let found = failure.child.as_ref().and_then(|id| self.children.iter().position(|child| child.id == *id));
+        let found = failure
+            .child
+            .as_ref()
+            .and_then(|id| self.children.iter().position(|child| child.id == *id));
         match (&self.name, found.and_then(|at| self.entry_lines.get(at))) {
             (Some(name), Some(line)) => failure.with_context(format_args!("{name}, line {line}")),
             _ => failure,
@@ -153,7 +161,11 @@ impl Manifest {
 
 /// Parses a manifest in TOML or JSON.
 pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
-    let mut entries = if is_json(text) { from_json::entries(text)? } else { from_toml::entries(text)? };
+    let mut entries = if is_json(text) {
+        from_json::entries(text)?
+    } else {
+        from_toml::entries(text)?
+    };
     let mut values = ValueResolver::default();
     entries.iter_mut().try_for_each(|entry| values::resolve(entry, &mut values))?;
     of_entries(entries, values)
@@ -162,7 +174,11 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
 /// An export has the ids and arguments of real children, so none of its values is interpreted.
 fn parse_export(text: &str) -> Result<Manifest, String> {
     if !is_json(text) {
-        return if text.trim().is_empty() { Ok(Manifest::default()) } else { parse(text) };
+        return if text.trim().is_empty() {
+            Ok(Manifest::default())
+        } else {
+            parse(text)
+        };
     }
     let mut values = ValueResolver::default();
     if text.contains("${") {
@@ -253,7 +269,10 @@ fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
     let kind_at = entry.kind.line;
     Kind::new(&entry.kind.value).map_err(|error| format!("line {kind_at}: {error}"))?;
     let id = |n: usize| {
-        entry.count.as_ref().map_or_else(|| entry.id.value.clone(), |_| entry.id.value.replace("{n}", &n.to_string()))
+        entry
+            .count
+            .as_ref()
+            .map_or_else(|| entry.id.value.clone(), |_| entry.id.value.replace("{n}", &n.to_string()))
     };
     (1..=entry.count.as_ref().map_or(1, |count| count.value))
         .map(id)
@@ -346,7 +365,10 @@ mod tests {
             (entry("a", &format!(",\"metadata\":{{\"a\":\"{large}\"}}")), "line 1: the counts"),
             (entry("a", &format!(",\"nodes\":[\"{large}\"]")), "line 1: the counts"),
             (entry(&large, ""), "line 1: the counts"),
-            (entry("a", &format!(",\"args\":[{}0]", "{\"\":0},".repeat(200_000))), "line 1: this entry is far larger"),
+            (
+                entry("a", &format!(",\"args\":[{}0]", "{\"\":0},".repeat(200_000))),
+                "line 1: this entry is far larger",
+            ),
         ] {
             let problem = parse(&text).unwrap_err();
             assert!(problem.starts_with(words), "{problem}");
@@ -406,7 +428,9 @@ mod tests {
 
     #[test]
     fn long_manifests_keep_their_line_numbers() {
-        let text: String = (0..50_000).map(|n| format!("[[child]]\nid = \"c{n}\"\nkind = \"echo\"\n")).collect();
+        let text: String = (0..50_000)
+            .map(|n| format!("[[child]]\nid = \"c{n}\"\nkind = \"echo\"\n"))
+            .collect();
         let manifest = parse(&text).unwrap();
         assert_eq!((manifest.children.len(), manifest.entry_lines.last()), (50_000, Some(&149_999)));
     }

@@ -88,7 +88,10 @@ impl TryFrom<String> for StopSignal {
 
     fn try_from(text: String) -> Result<Self, String> {
         Self::from_str(&text, true).map_err(|_| {
-            let names: Vec<_> = Self::value_variants().iter().map(|it| format!("`{it:?}`").to_uppercase()).collect();
+            let names: Vec<_> = Self::value_variants()
+                .iter()
+                .map(|it| format!("`{it:?}`").to_uppercase())
+                .collect();
             format!("`{text}` is not a stop signal: expected one of {}", names.join(", "))
         })
     }
@@ -134,7 +137,13 @@ impl Allowed {
             return Err("the command is empty: name the program's file first, then its arguments".to_owned());
         }
         let values = self.env.values().map(|Scalar(value)| value);
-        if self.command.iter().chain(&self.directory).chain(values).any(|text| text.contains('\0')) {
+        if self
+            .command
+            .iter()
+            .chain(&self.directory)
+            .chain(values)
+            .any(|text| text.contains('\0'))
+        {
             return Err("the command, the directory or a variable has a NUL character: remove it".to_owned());
         }
         for variable in self.env.keys().chain(&self.inherit) {
@@ -182,7 +191,9 @@ impl Allowed {
     /// [`NODE_SET_VARIABLES`] are added later.
     pub(super) fn environment(&self, node: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<OsString, OsString> {
         let inherited = node.filter(|(name, _)| self.inherits(&name.to_string_lossy()));
-        inherited.chain(self.env.iter().map(|(name, Scalar(value))| (name.into(), value.into()))).collect()
+        inherited
+            .chain(self.env.iter().map(|(name, Scalar(value))| (name.into(), value.into())))
+            .collect()
     }
 
     fn inherits(&self, name: &str) -> bool {
@@ -225,7 +236,9 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     if is_plain && (1..=MAX_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }
-    Err(format!("`{name}` is not a program's name: use 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`"))
+    Err(format!(
+        "`{name}` is not a program's name: use 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`"
+    ))
 }
 
 fn longest_grace(hub: &HubConfig) -> Duration {

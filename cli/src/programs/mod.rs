@@ -78,7 +78,9 @@ fn check_system(system: &str) -> Result<(), String> {
     if system == "linux" {
         return Ok(());
     }
-    Err(format!("programs run as children only on Linux, and this is {system}: use a Linux machine or container"))
+    Err(format!(
+        "programs run as children only on Linux, and this is {system}: use a Linux machine or container"
+    ))
 }
 
 #[cfg(test)]

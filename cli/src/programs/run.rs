@@ -40,7 +40,9 @@ pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
         messages,
         mut node,
     } = args;
-    super::check_system(std::env::consts::OS).and_then(|()| allowed::check_name(&name)).map_err(Failure::usage)?;
+    super::check_system(std::env::consts::OS)
+        .and_then(|()| allowed::check_name(&name))
+        .map_err(Failure::usage)?;
     if node.name.is_empty() {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
         let unknown = |error| Failure::usage(format!("cannot read the host's name: {error}")).hint("give --name NAME");
@@ -184,7 +186,10 @@ impl Job {
             Obstacle::NoOwner => Some("no node that takes children allows it".to_owned()),
             _ => None,
         };
-        Err(obstacles.iter().find_map(reason).unwrap_or_else(|| format!("see `process-hub explain {}`", self.id)))
+        Err(obstacles
+            .iter()
+            .find_map(reason)
+            .unwrap_or_else(|| format!("see `process-hub explain {}`", self.id)))
     }
 }
 

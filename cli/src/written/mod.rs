@@ -28,7 +28,11 @@ pub(crate) struct ValueResolver {
 
 fn variable(name: &str) -> Option<String> {
     // A service often has no variable HOME, and neither has Windows.
-    let value = if name == "HOME" { env::home_dir().map(Into::into) } else { env::var_os(name) };
+    let value = if name == "HOME" {
+        env::home_dir().map(Into::into)
+    } else {
+        env::var_os(name)
+    };
     value?.into_string().ok()
 }
 
@@ -86,7 +90,9 @@ impl ValueResolver {
         if ["", "-"].contains(&path) || Path::new(path).has_root() || Path::new(path).exists() || !file.is_file() {
             return Ok(());
         }
-        let beside = std::path::absolute(file).ok().and_then(|file| file.parent()?.canonicalize().ok());
+        let beside = std::path::absolute(file)
+            .ok()
+            .and_then(|file| file.parent()?.canonicalize().ok());
         let here = env::current_dir().and_then(|dir| dir.canonicalize()).ok();
         let Some((beside, here)) = beside.zip(here).filter(|(beside, here)| beside != here) else { return Ok(()) };
         let problem = format!("{place}: a relative path starts at the working directory, {}", here.display());
@@ -126,7 +132,9 @@ impl Walk<'_, '_> {
     fn table(&mut self, keys: &[&str], table: &mut DeTable<'_>) -> Result<(), String> {
         for (key, mut value) in std::mem::take(table) {
             let line = self.lines.line_number_at(key.span().start);
-            let name = self.values.resolve(format_args!("line {line}: a key"), key.get_ref(), Role::Setting)?;
+            let name = self
+                .values
+                .resolve(format_args!("line {line}: a key"), key.get_ref(), Role::Setting)?;
             self.value(keys, &name, &mut value)?;
             if table.insert(Spanned::new(key.span(), name.into()), value).is_some() {
                 return Err(format!("line {line}: this key stands for the same name as another: remove one"));
@@ -161,5 +169,8 @@ impl Walk<'_, '_> {
 
 /// The file in the URL of an SQLite store.
 pub(crate) fn sqlite_file(url: &str) -> Option<&str> {
-    url.strip_prefix("sqlite://").or_else(|| url.strip_prefix("sqlite:"))?.split('?').next()
+    url.strip_prefix("sqlite://")
+        .or_else(|| url.strip_prefix("sqlite:"))?
+        .split('?')
+        .next()
 }

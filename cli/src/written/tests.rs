@@ -86,14 +86,18 @@ fn other_placeholders_are_refused_with_the_escape() {
         (Secret, "${MISSING}", "the variable MISSING is unset"),
     ] {
         let problem = resolve(text, role).unwrap_err();
-        assert!(problem.contains(words) && problem.contains("`literal:`") && !problem.contains("hidden"), "{problem}");
+        assert!(
+            problem.contains(words) && problem.contains("`literal:`") && !problem.contains("hidden"),
+            "{problem}"
+        );
     }
 }
 
 #[test]
 fn random_values_keep_the_rules() {
-    let pieces: Vec<_> =
-        "$|{|}|${A}|AB|%|(|)|~|/|é| |'|\\|:|@|&|<|>|password=|sqlite:|postgres://".split('|').collect();
+    let pieces: Vec<_> = "$|{|}|${A}|AB|%|(|)|~|/|é| |'|\\|:|@|&|<|>|password=|sqlite:|postgres://"
+        .split('|')
+        .collect();
     let mut random = ChaCha8Rng::seed_from_u64(1);
     for len in (0..12).cycle().take(3_000) {
         let text: String = (0..len).map(|_| pieces[random.random_range(0..pieces.len())]).collect();

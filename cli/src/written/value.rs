@@ -91,8 +91,9 @@ impl Reader<'_> {
             } else if let Some((form, _)) = leading_placeholder(rest) {
                 return Err(not_expanded(form));
             } else {
-                self.has_suspect_placeholder |=
-                    rest.strip_prefix('$').is_some_and(|rest| !leading_variable_name(rest).is_empty());
+                self.has_suspect_placeholder |= rest
+                    .strip_prefix('$')
+                    .is_some_and(|rest| !leading_variable_name(rest).is_empty());
             }
         }
         expanded.push_str(&text[copied..]);
@@ -161,8 +162,14 @@ fn placeholder_candidates(text: &str) -> impl Iterator<Item = &str> {
 
 /// The name of a variable with which `text` begins. It may be empty.
 fn leading_variable_name(text: &str) -> &str {
-    let len = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
-    if text.starts_with(|c: char| c.is_ascii_digit()) { "" } else { &text[..len] }
+    let len = text
+        .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+        .unwrap_or(text.len());
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        ""
+    } else {
+        &text[..len]
+    }
 }
 
 /// The name in the `${NAME}` with which `text` begins, and the text after it.
@@ -196,16 +203,24 @@ fn leading_placeholder(text: &str) -> Option<(&'static str, bool)> {
     }
     let after = after.strip_prefix('%')?;
     // A URL has bytes such as `%C3%A9`.
-    let is_byte = |text: &str| text.get(..2).is_some_and(|two| two.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let is_byte = |text: &str| {
+        text.get(..2)
+            .is_some_and(|two| two.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    };
     (name.len() > 1 && !(is_byte(name) && is_byte(after))).then_some(("`%NAME%`", after.is_empty()))
 }
 
 /// The form of a value that is a command in backticks, or a blank to fill in.
 fn bracketed_form(text: &str) -> Option<&'static str> {
     let is_words = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || " -_./".contains(c));
-    let is_between =
-        |open: char, close: char| text.strip_prefix(open).and_then(|it| it.strip_suffix(close)).is_some_and(is_words);
-    is_between('`', '`').then_some("a command in backticks").or(is_between('<', '>').then_some("the blank `<…>`"))
+    let is_between = |open: char, close: char| {
+        text.strip_prefix(open)
+            .and_then(|it| it.strip_suffix(close))
+            .is_some_and(is_words)
+    };
+    is_between('`', '`')
+        .then_some("a command in backticks")
+        .or(is_between('<', '>').then_some("the blank `<…>`"))
 }
 
 /// The place of the password in a URL, or in the pairs of a connection string.
@@ -219,7 +234,9 @@ fn locate_password(text: &str, is_url: bool) -> Option<Range<usize>> {
         return Some(start + user.len() + 1..start + login.len());
     }
     let mut keys = text.match_indices("password");
-    let rest = keys.find_map(|(at, key)| text[at + key.len()..].trim_start().strip_prefix('='))?.trim_start();
+    let rest = keys
+        .find_map(|(at, key)| text[at + key.len()..].trim_start().strip_prefix('='))?
+        .trim_start();
     let (rest, ends) = match rest.strip_prefix('\'') {
         _ if is_url => (rest, "&"),
         Some(rest) => (rest, "'"),

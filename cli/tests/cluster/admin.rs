@@ -33,7 +33,10 @@ fn response_formats_match_the_manual() {
     assert_eq!((status, &health), (200, &wanted));
     let member = json!({"name": "n1", "boot": boot, "state": "up", "protocol": process_hub_core::wire::PROTOCOL});
     assert_eq!(node.get("/v1/members"), (200, json!([member])));
-    assert_eq!(node.get("/v1/hubs"), (200, json!([{"name": "demo", "nodes": ["n1"], "children": 0, "running": {}}])));
+    assert_eq!(
+        node.get("/v1/hubs"),
+        (200, json!([{"name": "demo", "nodes": ["n1"], "children": 0, "running": {}}]))
+    );
 
     let child =
         json!({"id": "c1", "kind": "counter", "args": 5, "restart": "transient", "metadata": {"tag": "x", "n": [1]}});
@@ -42,7 +45,10 @@ fn response_formats_match_the_manual() {
     let pid = result["started"][0]["placements"][0]["pid"].as_str().unwrap();
     assert!(pid.starts_with(&format!("n1/{boot}/")), "{pid}");
     let started = json!([{"id": "c1", "placements": [{"node": "n1", "pid": pid}]}]);
-    assert_eq!((status, &result), (200, &json!({"status": "ok", "started": started, "errors": [], "rollback": false})));
+    assert_eq!(
+        (status, &result),
+        (200, &json!({"status": "ok", "started": started, "errors": [], "rollback": false}))
+    );
 
     let (status, row) = node.get(&format!("{CHILDREN}/c1"));
     let token = row["placements"][0]["token"].as_str().unwrap();
@@ -173,7 +179,10 @@ fn missing_token_gets_a_bearer_challenge() {
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     let response = answer(&node, "GET /v1/members HTTP/1.1\r\nhost: localhost\r\n\r\n");
-    assert!(response.starts_with("HTTP/1.1 401") && response.contains("\r\nwww-authenticate: Bearer"), "{response}");
+    assert!(
+        response.starts_with("HTTP/1.1 401") && response.contains("\r\nwww-authenticate: Bearer"),
+        "{response}"
+    );
 }
 
 #[test]

@@ -72,7 +72,9 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
     reaches(&node, "later", 0);
 
     // The receiver remembers the numbers since the backup if only the sender goes back.
-    let text = std::fs::read_to_string(&file).unwrap().replace("\"records\":2", "\"records\":1");
+    let text = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace("\"records\":2", "\"records\":1");
     std::fs::write(&file, String::from_iter(text.split_inclusive('\n').filter(|line| !line.contains(r#""z""#))))
         .unwrap();
     assert_prints(&node, &["durable", "import", &file, "--replace"], "1 imported");
@@ -94,7 +96,11 @@ fn a_move_loses_nothing_while_alarms_pay() {
     }
     fails(&n1, &["move", "--store", &old], 1, "uses that store");
     assert_prints(&n1, &["durable", "move", "--store", &new], "2 children have moved");
-    refused(&n2.post(&format!("{HUB}/durable/tally/z/call?timeout_ms=300"), &json!({"add": 1})), 503, "maintenance");
+    refused(
+        &n2.post(&format!("{HUB}/durable/tally/z/call?timeout_ms=300"), &json!({"add": 1})),
+        503,
+        "maintenance",
+    );
     assert!(client(&n1, &["doctor"]).1.contains("error maintenance"));
 
     let n2 = n2.restart(&["--store", &new, "--join", &n1.listen]);
@@ -186,7 +192,13 @@ fn an_unfinished_restore_lasts_until_it_is_repeated() {
     let copy = dir.path().join("copy").display().to_string();
     let fixture = std::fs::read_to_string(FIXTURE).unwrap();
     for (text, status, words) in [
-        (fixture.replace(r#""backup_of":"demo","#, "").replace(r#","backup_of":"demo""#, ""), 2, "not one backup"),
+        (
+            fixture
+                .replace(r#""backup_of":"demo","#, "")
+                .replace(r#","backup_of":"demo""#, ""),
+            2,
+            "not one backup",
+        ),
         (fixture.repeat(2), 2, "not one backup"),
         (fixture.replace("\"demo\"", "\"shop\""), 2, "a backup of hub shop"),
         (fixture.replacen("\"tally\"", "\"cart\"", 1), 1, "no durable kind `cart`"),
@@ -196,7 +208,11 @@ fn an_unfinished_restore_lasts_until_it_is_repeated() {
         fails(&node, &["restore", &copy], status, words);
     }
     let token = node.post(&format!("{HUB}/maintenance"), &json!({"purpose": "restore"})).1["token"].take();
-    assert_eq!(node.post(&format!("{HUB}/maintenance/hold"), &json!({"token": token, "reason": "restore"})).0, 200);
+    assert_eq!(
+        node.post(&format!("{HUB}/maintenance/hold"), &json!({"token": token, "reason": "restore"}))
+            .0,
+        200
+    );
     node.kill();
     let node = alone(dir.path());
     assert_prints(&node, &["durable", "maintenance"], "until a restore has finished");

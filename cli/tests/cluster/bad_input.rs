@@ -44,9 +44,21 @@ fn a_batch_with_something_wrong_starts_nothing() {
     );
     refused(&node, with(json!({"id": "good", "kind": "echo"})), 400, "duplicate_id", &["`good` occurs twice"]);
     refused(&node, with(json!({"id": "y".repeat(257), "kind": "echo"})), 400, "bad_id", &["at most 256 bytes"]);
-    refused(&node, with(json!({"id": "", "kind": "echo"})), 400, "bad_id", &["children[1].id", "must not be empty"]);
+    refused(
+        &node,
+        with(json!({"id": "", "kind": "echo"})),
+        400,
+        "bad_id",
+        &["children[1].id", "must not be empty"],
+    );
     refused(&node, with(json!({"id": "a\nb", "kind": "echo"})), 400, "bad_id", &["control characters"]);
-    refused(&node, with(json!({"id": "x", "kind": ""})), 400, "bad_kind", &["child `x`: kind: ", "must not be empty"]);
+    refused(
+        &node,
+        with(json!({"id": "x", "kind": ""})),
+        400,
+        "bad_kind",
+        &["child `x`: kind: ", "must not be empty"],
+    );
     refused(
         &node,
         with(json!({"id": "x", "kind": "counter", "args": "ten"})),
@@ -55,7 +67,13 @@ fn a_batch_with_something_wrong_starts_nothing() {
         &["child `x`: args: ", "counter", "ten", "\"child\":\"x\""],
     );
     refused(&node, with(json!({"id": "x", "kind": "echo", "args": {"a": 1}})), 400, "bad_args", &["echo"]);
-    refused(&node, with(json!({"id": "x", "kind": "echo", "restart": "never"})), 400, "malformed_request", &["never"]);
+    refused(
+        &node,
+        with(json!({"id": "x", "kind": "echo", "restart": "never"})),
+        400,
+        "malformed_request",
+        &["never"],
+    );
     let large = json!({"text": "m".repeat(20_000)});
     refused(
         &node,
@@ -64,7 +82,13 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "too_large",
         &["metadata", "16384"],
     );
-    refused(&node, with(json!({"id": "c1", "kind": "echo"})), 409, "already_started", &["`c1`", "check_existing"]);
+    refused(
+        &node,
+        with(json!({"id": "c1", "kind": "echo"})),
+        409,
+        "already_started",
+        &["`c1`", "check_existing"],
+    );
     let (status, body) = node.post("/v1/hubs/other/children", &json!({"children": [good]}));
     assert_eq!((status, &body["error"]["code"]), (404, &json!("unknown_hub")), "{body}");
     assert!(body["error"]["hint"].as_str().unwrap().contains("demo"), "{body}");
@@ -78,7 +102,11 @@ fn port_in_use_is_reported() {
     let admin = node.admin.strip_prefix("http://").unwrap();
     let listen = node.listen.as_str();
     let free = "127.0.0.1:0";
-    fails(&["node", "--name", "n2", "--listen", listen, "--admin", free], 1, &[listen, "in use", "another port"]);
+    fails(
+        &["node", "--name", "n2", "--listen", listen, "--admin", free],
+        1,
+        &[listen, "in use", "another port"],
+    );
     fails(&["node", "--name", "n2", "--listen", free, "--admin", admin], 1, &[admin, "in use", "--admin off"]);
     assert_eq!(node.get("/v1/health").0, 200);
 }
@@ -111,7 +139,11 @@ fn invalid_addresses_prevent_startup() {
     let listen = |addr| args.iter().copied().chain([addr]).collect::<Vec<&str>>();
     fails(&listen("0.0.0.0:0"), 2, &["other machines", "plaintext", "--tls DIR"]);
     fails(&listen("nonsense"), 2, &["`nonsense`", "HOST:PORT"]);
-    fails(&[&listen("0.0.0.0:0")[..], &["--accept-plaintext"]].concat(), 2, &["no cookie", "secret", "--cookie-file"]);
+    fails(
+        &[&listen("0.0.0.0:0")[..], &["--accept-plaintext"]].concat(),
+        2,
+        &["no cookie", "secret", "--cookie-file"],
+    );
     fails(&["node", "--name", "", "--admin", "off", "--listen", "127.0.0.1:0"], 2, &["must not be empty"]);
     fails(&["node", "--name", "n1", "--admin", "banana"], 2, &["--admin banana", "HOST:PORT"]);
     let admin = ["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "0.0.0.0:0"];
@@ -126,7 +158,11 @@ fn invalid_addresses_prevent_startup() {
 fn dns_failure_is_not_a_usage_error() {
     // A DNS label this long is invalid, so the lookup fails without querying a name server.
     let unresolvable = format!("{}.invalid:7401", "x".repeat(70));
-    fails(&["node", "--name", "n1", "--admin", "off", "--listen", &unresolvable], 1, &[&unresolvable, "name server"]);
+    fails(
+        &["node", "--name", "n1", "--admin", "off", "--listen", &unresolvable],
+        1,
+        &[&unresolvable, "name server"],
+    );
     fails(
         &["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", &unresolvable],
         1,
@@ -172,7 +208,11 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
         ("[[children]]\nid = \"x\"\n", vec!["children"]),
     ] {
         std::fs::write(&path, format!("{good}{bad}")).unwrap();
-        fails(&["node", "--name", "n2", "--listen", "127.0.0.1:0", "--admin", "off", "--children", file], 2, &words);
+        fails(
+            &["node", "--name", "n2", "--listen", "127.0.0.1:0", "--admin", "off", "--children", file],
+            2,
+            &words,
+        );
         fails(&["start", "--file", file, "--admin", &running.admin], 2, &words);
     }
     // Only a node knows the registered kinds, so the client cannot detect these errors by itself.
@@ -180,7 +220,11 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
         std::fs::write(&path, format!("{good}[[child]]\nid = \"x\"\n{bad}\n")).unwrap();
         let words = ["line 6", "`x`", "counter", words];
         fails(&["start", "--file", file, "--admin", &running.admin], 1, &words);
-        fails(&["node", "--name", "n2", "--listen", "127.0.0.1:0", "--admin", "off", "--children", file], 2, &words);
+        fails(
+            &["node", "--name", "n2", "--listen", "127.0.0.1:0", "--admin", "off", "--children", file],
+            2,
+            &words,
+        );
     }
     agreed(&[&running], 0);
 }
@@ -216,7 +260,10 @@ fn invalid_strategies_prevent_startup() {
         ("[hub\n", &["is invalid"][..]),
         ("[hob]\n", &["unknown field `hob`"]),
         ("[hub]\nstop_timeout = \"5\"\n", &["[hub] stop_timeout", "write it as 10s"]),
-        ("[hubs.x]\npartition = { strategy = \"static\", size = 3 }\n", &["[hubs.x] partition", "no option `size`"]),
+        (
+            "[hubs.x]\npartition = { strategy = \"static\", size = 3 }\n",
+            &["[hubs.x] partition", "no option `size`"],
+        ),
     ] {
         std::fs::write(path, text).unwrap();
         fails(&[&["node", "--name", "n1", "--admin", "off", "--config"][..], &[path]].concat(), 2, words);

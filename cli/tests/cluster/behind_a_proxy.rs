@@ -19,7 +19,11 @@ fn proxy(node: &Node) -> (String, String) {
     #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
     let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
         .with_safe_default_protocol_versions();
-    let config = config.unwrap().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key).unwrap();
+    let config = config
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.cert.der().clone()], key)
+        .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let behind = node.admin.replace("http://", "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

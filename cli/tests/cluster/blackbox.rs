@@ -93,7 +93,13 @@ impl Callers {
         let known = self.known();
         let is_new = |addition: &Addition| addition.asked >= now && addition.value.is_some();
         until("every counter answers", || {
-            let count = self.additions.lock().unwrap().values().filter(|all| all.iter().any(is_new)).count();
+            let count = self
+                .additions
+                .lock()
+                .unwrap()
+                .values()
+                .filter(|all| all.iter().any(is_new))
+                .count();
             when(count == COUNTERS as usize, count)
         });
         until("starts succeed", || when(self.known() > known + 2, ()));
@@ -143,7 +149,11 @@ impl Callers {
             let mut ask = |method, body| {
                 let url = format!("{}{CHILDREN}", self.some_admin(&mut dice));
                 let (status, answer) = http::ask_within(CALL, method, &url, &body);
-                if status == 200 && answer["status"] == "ok" { Outcome::Succeeded } else { Outcome::Unknown }
+                if status == 200 && answer["status"] == "ok" {
+                    Outcome::Succeeded
+                } else {
+                    Outcome::Unknown
+                }
             };
             record(Event::Start { start: 0 });
             let mut outcome = ask("POST", json!({"children": [{"id": id, "kind": "echo"}], "timeout_ms": 1500}));
@@ -153,7 +163,8 @@ impl Callers {
                 outcome = ask("DELETE", json!({"ids": [id], "timeout_ms": 1500}));
                 record(Event::Stopped { node, request: number, outcome });
             }
-            self.known.fetch_add(usize::from(outcome == Outcome::Succeeded), Ordering::Relaxed);
+            self.known
+                .fetch_add(usize::from(outcome == Outcome::Succeeded), Ordering::Relaxed);
             thread::sleep(Duration::from_millis(50));
         }
     }
@@ -238,7 +249,10 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
             }
             3 => {
                 faults.links_cut += 1;
-                *faults.ways.entry(cluster.cut(&[NAMES[one]], &[NAMES[other]], dice)).or_default() += 1;
+                *faults
+                    .ways
+                    .entry(cluster.cut(&[NAMES[one]], &[NAMES[other]], dice))
+                    .or_default() += 1;
                 wait(dice, 500..3_000);
                 cluster.heal();
             }

@@ -36,10 +36,15 @@ impl Cluster {
             }
             _ => {
                 let mut shell = Command::new("/bin/sh");
-                shell.args(["-c", command]).current_dir(&self.dir).env("PATH", Path::new(PROGRAM).parent().unwrap());
+                shell
+                    .args(["-c", command])
+                    .current_dir(&self.dir)
+                    .env("PATH", Path::new(PROGRAM).parent().unwrap());
                 let admin = self.named(name).map_or("off", |node| &node.admin);
-                let output =
-                    shell.envs([("NAME", name), ("OLD_NAME", "n3"), ("PROCESS_HUB_ADMIN", admin)]).output().unwrap();
+                let output = shell
+                    .envs([("NAME", name), ("OLD_NAME", "n3"), ("PROCESS_HUB_ADMIN", admin)])
+                    .output()
+                    .unwrap();
                 assert!(output.status.success(), "{name}: {command}: {output:?}");
             }
         }
@@ -89,7 +94,10 @@ fn documented_upgrade_commands_work() {
     cluster.counts(COUNT, 2);
 
     cluster.run_all("n2", &settings);
-    assert_eq!(cluster.named("n4").unwrap().get("/v1/hubs/demo/settings").1["effective"]["migration"], "hot:handover");
+    assert_eq!(
+        cluster.named("n4").unwrap().get("/v1/hubs/demo/settings").1["effective"]["migration"],
+        "hot:handover"
+    );
     cluster.counts(COUNT, 3);
 
     let [export, import] = transfer[..] else { panic!("{transfer:?}") };

@@ -53,11 +53,20 @@ fn listings_print_tables_and_json() {
     assert_eq!(printed.lines().filter(|line| line.contains(" up ")).count(), 2, "{printed}");
     assert_eq!(json_of(&client(&n2, &["members", "--json"]).1).as_array().unwrap().len(), 2);
     let (_, printed) = client(&n1, &["ls"]);
-    assert!(printed.lines().next().unwrap().starts_with("ID") && printed.contains("12 of 12 children"), "{printed}");
+    assert!(
+        printed.lines().next().unwrap().starts_with("ID") && printed.contains("12 of 12 children"),
+        "{printed}"
+    );
     let (_, printed) = client(&n1, &["ls", "--json", "--node", "n2"]);
     let on_n2 = places.values().filter(|(node, _)| node == "n2").count();
     assert_eq!(json_of(&printed).as_object().unwrap().len(), on_n2);
-    assert_eq!(json_of(&client(&n1, &["ls", "--json", "--limit", "5"]).1).as_object().unwrap().len(), 5);
+    assert_eq!(
+        json_of(&client(&n1, &["ls", "--json", "--limit", "5"]).1)
+            .as_object()
+            .unwrap()
+            .len(),
+        5
+    );
     assert_eq!(json_of(&client(&n1, &["ls", "--json", "--tag", "none"]).1), json!({}));
 }
 
@@ -207,7 +216,10 @@ fn errors_name_flags_and_support_json() {
     assert!(error["code"] == json!("unreachable") && error["message"].as_str().unwrap().contains("127.0.0.1:1"));
     assert_eq!(as_json(&["call", "c0", "{", "--admin", &node.admin], 2)["code"], json!("usage"));
     let error = as_json(&["ls", "--colour", "red"], 2);
-    assert!(error["code"] == json!("usage") && error["message"].as_str().unwrap().contains("--colour"), "{error}");
+    assert!(
+        error["code"] == json!("usage") && error["message"].as_str().unwrap().contains("--colour"),
+        "{error}"
+    );
 }
 
 /// A listing truncated by a full disk must not exit with status 0, or scripts would treat it as complete.
@@ -222,7 +234,11 @@ fn output_that_cannot_be_written_is_an_error() {
     for format in [&["--json"][..], &[]] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let mut command = Command::new(PROGRAM);
-        command.args(["members", "--admin", &node.admin]).args(format).stdin(Stdio::null()).stdout(full);
+        command
+            .args(["members", "--admin", &node.admin])
+            .args(format)
+            .stdin(Stdio::null())
+            .stdout(full);
         let output = command.stderr(Stdio::piped()).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{printed}");

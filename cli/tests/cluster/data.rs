@@ -41,7 +41,12 @@ fn a_job_skips_strangers_and_repeats_no_effect() {
     let list = list.to_str().unwrap();
     let each = |text: &[u8], status: i32, words: &str| {
         fs::write(list, text).unwrap();
-        fails(&node, &["call-each", "tally", ADD, "--key", "fix", "--ids-from", list, "--at-once", "2"], status, words);
+        fails(
+            &node,
+            &["call-each", "tally", ADD, "--key", "fix", "--ids-from", list, "--at-once", "2"],
+            status,
+            words,
+        );
     };
     each(b"\"t:a\"\n\"t:b\"\n\"t:\\nc\"\n", 2, "ids, line 3: a child id must not hold control characters");
     reaches(&node, "t:a", 1);
@@ -76,7 +81,13 @@ fn a_closed_pipe_ends_a_listing_quietly_and_lets_a_job_finish() {
     for args in [&["list", "tally", "--state"][..], &job[..]] {
         let (_, writer) = std::io::pipe().unwrap();
         let mut command = Command::new(PROGRAM);
-        let output = command.arg("durable").args(args).args(["--admin", &node.admin]).stdout(writer).output().unwrap();
+        let output = command
+            .arg("durable")
+            .args(args)
+            .args(["--admin", &node.admin])
+            .stdout(writer)
+            .output()
+            .unwrap();
         assert!(output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("error"), "{output:?}");
     }
     reaches(&node, "b", 2);
@@ -95,13 +106,23 @@ fn an_erasure_shows_its_children_first_and_spares_their_neighbours() {
 
     fails(&node, &["erase", "--prefix", "", "--force", "--yes"], 1, "empty prefix");
     fails(&node, &["erase", "--prefix", "a", "--yes"], 1, "--force");
-    fails(&node, &["erase", "--prefix", "a", "--force"], 2, "tally: 2 children and 0 deleted ones, from a to a2;");
+    fails(
+        &node,
+        &["erase", "--prefix", "a", "--force"],
+        2,
+        "tally: 2 children and 0 deleted ones, from a to a2;",
+    );
     assert_prints(&node, &["durable", "erase", "--id", "a", "--yes"], "1 erased");
     assert_prints(&node, &["durable", "erase", "--id", "s", "--yes"], "parked: 2");
     assert_prints(&node, &["durable", "erase", "--id", "s"], "0 erased");
     assert_eq!(json_lines(&node, &["list", "tally", "--json"]), [json!("a2"), json!("z")]);
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-    assert_eq!(database.query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get::<_, i64>(0)).unwrap(), 0);
+    assert_eq!(
+        database
+            .query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get::<_, i64>(0))
+            .unwrap(),
+        0
+    );
 }
 
 /// A command's time, and the peak memory of the command and of the node in MB. Only Linux reports the memory.
@@ -126,10 +147,17 @@ fn measure(node: &Node, args: &[&str], output: &Path) -> Cost {
     let mut command = program();
     let began = Instant::now();
     let mut peak = 0;
-    command.arg("durable").args(args).args(["--admin", &node.admin]).stdin(Stdio::null());
+    command
+        .arg("durable")
+        .args(args)
+        .args(["--admin", &node.admin])
+        .stdin(Stdio::null());
     let errors = output.with_extension("errors");
-    let mut child =
-        command.stdout(File::create(output).unwrap()).stderr(File::create(&errors).unwrap()).spawn().unwrap();
+    let mut child = command
+        .stdout(File::create(output).unwrap())
+        .stderr(File::create(&errors).unwrap())
+        .spawn()
+        .unwrap();
     while child.try_wait().unwrap().is_none() {
         peak = peak_mb(child.id()).unwrap_or(peak);
         std::thread::sleep(Duration::from_millis(10));
@@ -143,9 +171,16 @@ fn list_repair_and_erase(count: usize) -> [Cost; 3] {
     let dir = tempfile::tempdir().unwrap();
     let [export, states, printed] = ["export", "states", "printed"].map(|name| dir.path().join(name));
     // The fixture's child `z` holds 10.
-    let z = fs::read_to_string(FIXTURE).unwrap().lines().find(|line| line.contains(r#""id":"z""#)).unwrap().to_owned();
+    let z = fs::read_to_string(FIXTURE)
+        .unwrap()
+        .lines()
+        .find(|line| line.contains(r#""id":"z""#))
+        .unwrap()
+        .to_owned();
     let ids = (0..count).map(|number| format!("acme:{number}")).chain(["acme2:0".to_owned()]);
-    let records: String = ids.map(|id| z.replace(r#""id":"z""#, &format!(r#""id":"{id}""#)) + "\n").collect();
+    let records: String = ids
+        .map(|id| z.replace(r#""id":"z""#, &format!(r#""id":"{id}""#)) + "\n")
+        .collect();
     fs::write(&export, format!("{{\"durable_export\":2}}\n{records}{{\"records\":{}}}\n", count + 1)).unwrap();
     let start = || {
         let node =

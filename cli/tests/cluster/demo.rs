@@ -29,7 +29,12 @@ fn guided_demo_scenario_passes() {
 
 #[test]
 fn interrupted_demo_leaves_no_processes() {
-    let mut demo = Command::new(PROGRAM).args(["demo"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut demo = Command::new(PROGRAM)
+        .args(["demo"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
     lines.find(|line| line.contains("PROCESS")).unwrap();
     let pids: Vec<Pid> = lines

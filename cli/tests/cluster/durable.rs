@@ -12,15 +12,21 @@ const TALLY: &str = "/v1/hubs/demo/durable/tally";
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/durable-export-1.jsonl");
 
 fn on(dir: &Path) -> Node {
-    Node::start("n1", &["--store", &format!("sqlite:{}", dir.join("store.db").display()), "--set", "first_start=true"])
+    Node::start(
+        "n1",
+        &["--store", &format!("sqlite:{}", dir.join("store.db").display()), "--set", "first_start=true"],
+    )
 }
 
 #[test]
 fn a_key_makes_a_call_take_effect_once_across_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let call = |node: &Node, keys: &[&str], body: &str| {
-        let headers: Vec<_> =
-            keys.iter().map(|key| ("idempotency-key", *key)).chain([("content-type", "application/json")]).collect();
+        let headers: Vec<_> = keys
+            .iter()
+            .map(|key| ("idempotency-key", *key))
+            .chain([("content-type", "application/json")])
+            .collect();
         http::raw("POST", &format!("{}{TALLY}/a%2Fb/call", node.admin), &headers, Some(body))
     };
     let node = on(dir.path());
@@ -33,7 +39,11 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
     assert_prints(&node, &["durable", "query", "tally", "a/b", r#"{"get":null}"#], r#"{"value":7}"#);
     refused(&call(&node, &["k"], r#"{"add":500}"#), 422, "key_reused");
     assert_prints(&node, &["durable", "keep-keys", "tally", "10m"], "tally keeps keys for 600 s");
-    assert!(client(&node, &["durable", "keep-keys", "tally", "2d"]).1.contains("cannot be kept"));
+    assert!(
+        client(&node, &["durable", "keep-keys", "tally", "2d"])
+            .1
+            .contains("cannot be kept")
+    );
     assert_prints(&node, &["export"], "omits the durable children (tally)");
     refused(&call(&node, &["k", "l"], r#"{"add":3}"#), 400, "bad_key");
     refused(&call(&node, &[], r#"{"subtract":3}"#), 400, "bad_message");
@@ -42,10 +52,17 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
     until("the metrics show the child", || {
         let metrics = http::text(&format!("{}/metrics", node.admin));
         let has = |name: &str, value: &str| {
-            metrics.lines().any(|line| line.starts_with(name) && line.ends_with(&format!("kind=\"tally\"}} {value}")))
+            metrics
+                .lines()
+                .any(|line| line.starts_with(name) && line.ends_with(&format!("kind=\"tally\"}} {value}")))
         };
         let names = [("awake", "1"), ("wakes_total", "1"), ("conflicts_total", "0"), ("overdue_seconds", "0")];
-        when(names.iter().all(|(name, value)| has(&format!("process_hub_durable_{name}{{"), value)), metrics.len())
+        when(
+            names
+                .iter()
+                .all(|(name, value)| has(&format!("process_hub_durable_{name}{{"), value)),
+            metrics.len(),
+        )
     });
     assert!(!client(&node, &["export"]).1.contains("shard"), "nodes declare shards themselves");
     node.signal(rustix::process::Signal::TERM);
@@ -124,7 +141,10 @@ fn an_export_of_format_1_is_imported_whole() {
 fn assert_refused(url: &str, reason: &str) {
     let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--store", url]);
     let printed = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && printed.contains(reason) && !printed.contains("secret"), "{printed}");
+    assert!(
+        output.status.code() == Some(2) && printed.contains(reason) && !printed.contains("secret"),
+        "{printed}"
+    );
 }
 
 #[test]

@@ -50,7 +50,12 @@ impl Child for Cart {
 /// Starts a node with the hub `shop`. Returns the node, a listener for its admin API, and the listener's URL.
 async fn shop() -> (NodeHandle, TcpListener, String) {
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
-    let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Cart>().start().await.unwrap();
+    let hub = node
+        .hub(HubConfig::new("shop".parse().unwrap()))
+        .child::<Cart>()
+        .start()
+        .await
+        .unwrap();
     let spec = ChildSpec::of::<Cart>("endless", Cart { limit: Some(f64::INFINITY) }).unwrap();
     hub.start_child(spec).await.unwrap().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -69,7 +74,10 @@ fn assert_prints(command: &str, more: &[&str], words: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_work_against_a_users_listener() {
     let (node, listener, url) = shop().await;
-    let server = Admin::new(node.clone()).metrics(|| "carts 1\n".to_owned()).serve(listener).unwrap();
+    let server = Admin::new(node.clone())
+        .metrics(|| "carts 1\n".to_owned())
+        .serve(listener)
+        .unwrap();
     let at = ["--admin", &url];
     for (command, words) in [
         ("ready --wait", "ready"),
@@ -119,7 +127,9 @@ async fn token_guards_only_the_admin_routes() {
     assert!(!format!("{guarded:?}").contains(token));
     let probes = guarded.probes();
     let app = Router::new().route("/metrics", get(async || "1")).fallback(async || "2");
-    let app = app.merge(guarded.router().unwrap()).nest("/open", admin().without_token().router().unwrap());
+    let app = app
+        .merge(guarded.router().unwrap())
+        .nest("/open", admin().without_token().router().unwrap());
     tokio::spawn(axum::serve(listener, app).into_future());
 
     let ask = |path: &str| raw("GET", &format!("{url}{path}"), &[], None);
@@ -179,7 +189,9 @@ impl Durable for Invoice {
 async fn commands_name_a_failing_activity_a_nearly_full_child_and_abandoned_calls() {
     let dir = tempfile::tempdir().unwrap();
     let (node, listener, url) = shop().await;
-    let hub = node.hub(HubConfig::new("bills".parse().unwrap())).state_store(Sqlite::open(dir.path().join("db")));
+    let hub = node
+        .hub(HubConfig::new("bills".parse().unwrap()))
+        .state_store(Sqlite::open(dir.path().join("db")));
     let hub = hub.durable::<Invoice>().start().await.unwrap();
     Admin::new(node).serve(listener).unwrap();
     let at = ["--admin", &url, "--hub", "bills"];

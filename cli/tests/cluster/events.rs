@@ -18,7 +18,11 @@ pub(crate) struct Follower(Child, Arc<Mutex<Vec<String>>>);
 impl Follower {
     pub(crate) fn start(node: &Node, args: &[&str]) -> Self {
         let mut command = Command::new(PROGRAM);
-        command.args(args).args(["--admin", &node.admin]).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+            .args(args)
+            .args(["--admin", &node.admin])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut this = Self(command.spawn().unwrap(), Arc::default());
         keep(this.0.stdout.take().unwrap(), this.1.clone());
         this
@@ -69,7 +73,12 @@ fn event_commands_stream_until_node_exits() {
     watch.prints("c running n2/");
     all.prints(r#"{"event":"child_unregistered","id":"c","node":"n1""#);
     let lines = some.prints("child_registered id=c node=n2");
-    assert!(lines.iter().all(|line| line.starts_with("view") || line.starts_with("child_registered")), "{lines:?}");
+    assert!(
+        lines
+            .iter()
+            .all(|line| line.starts_with("view") || line.starts_with("child_registered")),
+        "{lines:?}"
+    );
     assert_prints(&n1, &["stop", "c"], "stopped");
     assert!(watch.prints("c stopped").iter().all(|line| line.starts_with("c ")));
 
@@ -102,7 +111,9 @@ fn streams_leave_room_for_other_requests() {
     assert!(status == 1 && printed.contains("hub `other`"), "{printed}");
     let open = |_| {
         let mut stream = TcpStream::connect(node.admin.trim_start_matches("http://")).unwrap();
-        stream.write_all(b"GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        stream
+            .write_all(b"GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n")
+            .unwrap();
         assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
         stream
     };

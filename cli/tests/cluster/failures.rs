@@ -142,7 +142,9 @@ fn let_nodes_receive_hangups() {
     let is_ignored = Command::new("sh").args(["-c", "kill -s HUP $$"]).status().unwrap().success();
     if is_ignored {
         // Tokio never removes a handler.
-        Runtime::new().unwrap().block_on(async { drop(signal(SignalKind::hangup()).unwrap()) });
+        Runtime::new()
+            .unwrap()
+            .block_on(async { drop(signal(SignalKind::hangup()).unwrap()) });
     }
 }
 
@@ -154,7 +156,10 @@ fn node_under_nohup_ignores_sighup() {
     start_counters(&node, "c", 3);
     node.signal(Signal::TERM);
     let (status, log) = node.ended();
-    let leaves: Vec<_> = log.iter().filter(|line| line.contains("leaving: ") && line.contains("why=")).collect();
+    let leaves: Vec<_> = log
+        .iter()
+        .filter(|line| line.contains("leaving: ") && line.contains("why="))
+        .collect();
     assert!(status.success() && leaves.len() == 1 && leaves[0].contains("SIGTERM"), "{status}: {log:#?}");
 }
 
@@ -163,7 +168,11 @@ fn node_under_nohup_ignores_sighup() {
 fn node_raises_its_open_file_limit() {
     let open_files = |node: &Node| {
         let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.os_pid())).unwrap();
-        let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap().to_owned();
+        let line = limits
+            .lines()
+            .find_map(|line| line.strip_prefix("Max open files"))
+            .unwrap()
+            .to_owned();
         let mut numbers = line.split_whitespace().map(str::to_owned);
         (numbers.next().unwrap(), numbers.next().unwrap())
     };
@@ -172,7 +181,9 @@ fn node_raises_its_open_file_limit() {
     assert_eq!(soft, hard);
     let node = Node::start_after("ulimit -n 300", "n2", &[]);
     assert_eq!(open_files(&node), ("300".to_owned(), "300".to_owned()));
-    until("it says so", || when(node.log().iter().any(|line| line.contains("raise its hard limit")), node.log()));
+    until("it says so", || {
+        when(node.log().iter().any(|line| line.contains("raise its hard limit")), node.log())
+    });
 }
 
 #[test]
@@ -240,7 +251,11 @@ fn a_node_of_another_cluster_is_refused() {
     let other = Node::start("n2", &["--cluster", "green", "--join", &n1.listen]);
     until("the refusal is logged", || {
         let lines: Vec<String> = n1.log().into_iter().chain(other.log()).collect();
-        if lines.iter().any(|line| line.contains("cluster") && line.contains("green")) { Ok(()) } else { Err(lines) }
+        if lines.iter().any(|line| line.contains("cluster") && line.contains("green")) {
+            Ok(())
+        } else {
+            Err(lines)
+        }
     });
     sees(&n1, &["n1"]);
     sees(&other, &["n2"]);

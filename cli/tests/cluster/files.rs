@@ -109,7 +109,11 @@ fn empty_configuration_logs_a_warning() {
     let dir = tempfile::tempdir().unwrap();
     let empty = write(dir.path(), "config.toml", "# ${HUB_OPTIONS}\n");
     let node = Node::start("n1", &["--config", &empty]);
-    let warned = || node.log().iter().any(|line| line.contains("WARN") && line.contains("sets no option"));
+    let warned = || {
+        node.log()
+            .iter()
+            .any(|line| line.contains("WARN") && line.contains("sets no option"))
+    };
     until("the node warns", || when(warned(), node.log()));
 }
 

@@ -22,7 +22,10 @@ impl Hosts {
 
     /// Makes `hubs.test` resolve to these nodes, in this order.
     fn name(&self, numbers: &[usize]) {
-        let lines: String = numbers.iter().map(|number| format!("{} hubs.test\n", address(*number))).collect();
+        let lines: String = numbers
+            .iter()
+            .map(|number| format!("{} hubs.test\n", address(*number)))
+            .collect();
         fs::write(self.0.path(), format!("127.0.0.1 localhost\n{lines}")).unwrap();
     }
 

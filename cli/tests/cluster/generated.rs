@@ -22,7 +22,11 @@ fn shells_complete_commands_and_flags() {
         $function process-hub "${COMP_WORDS[$#]}" "${COMP_WORDS[$# - 1]}"
         echo "${COMPREPLY[@]}""#;
     for (typed, offered) in [("expo", "export"), ("node --data", "--data-dir"), ("leave-hub --for", "--force")] {
-        let output = Command::new("bash").args(["-c", script, PROGRAM]).args(typed.split(' ')).output().unwrap();
+        let output = Command::new("bash")
+            .args(["-c", script, PROGRAM])
+            .args(typed.split(' '))
+            .output()
+            .unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), offered, "{output:?}");
     }
 }

@@ -19,7 +19,10 @@ use crate::support::{http, ports, until, when};
 fn faults(node: &Node) -> BTreeSet<String> {
     let report: Value = serde_json::from_str(client(node, &["doctor", "--json"]).1.lines().next().unwrap()).unwrap();
     let found = report["findings"].as_array().unwrap().iter().filter(|it| it["level"] != "note");
-    found.map(|it| it["check"].as_str().unwrap().to_owned()).filter(|check| check != "overloaded").collect()
+    found
+        .map(|it| it["check"].as_str().unwrap().to_owned())
+        .filter(|check| check != "overloaded")
+        .collect()
 }
 
 fn doctor_reports(node: &Node, parts: &[&str]) {
@@ -185,11 +188,15 @@ impl Child for Hanging {
 async fn serve(flags: &str) {
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let value = |flag| flags.split(' ').skip_while(|word| *word != flag).nth(1);
-    let node = process_hub_tcp::Node::builder(value("--name").unwrap()).listen("127.0.0.1:0").join(value("--join"));
+    let node = process_hub_tcp::Node::builder(value("--name").unwrap())
+        .listen("127.0.0.1:0")
+        .join(value("--join"));
     let node = node.start().await.unwrap();
     let mut hub = node.hub(HubConfig::new("demo".parse().unwrap())).child::<Hanging>();
     if value("--join").is_some() {
-        hub = hub.takeover_delay::<Hanging>(Duration::from_secs(9)).child::<process_hub_tcp::kinds::Counter>();
+        hub = hub
+            .takeover_delay::<Hanging>(Duration::from_secs(9))
+            .child::<process_hub_tcp::kinds::Counter>();
     }
     hub.start().await.unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -223,7 +230,9 @@ fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
     let start = |name, args: &[&str]| {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"NODE_FLAGS="$*" exec "$0" --exact "$TEST" --nocapture"#]);
-        shell.arg(std::env::current_exe().unwrap()).env("TEST", std::thread::current().name().unwrap());
+        shell
+            .arg(std::env::current_exe().unwrap())
+            .env("TEST", std::thread::current().name().unwrap());
         Node::start_by(shell, name, args)
     };
     let n1 = start("n1", &[]);

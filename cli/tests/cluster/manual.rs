@@ -12,10 +12,14 @@ fn session(page: &str, intro: &str) -> String {
     let nodes = cluster(["n1", "n2"]);
     let mut printed = String::new();
     for words in shell::commands(&format!("```{block}```")) {
-        let args: Vec<&str> =
-            words[1..].iter().map(|word| if word == "7502" { &nodes[1].admin } else { word }.as_str()).collect();
+        let args: Vec<&str> = words[1..]
+            .iter()
+            .map(|word| if word == "7502" { &nodes[1].admin } else { word }.as_str())
+            .collect();
         let output = run_with(&args, |command| {
-            command.env("PROCESS_HUB_ADMIN", &nodes[0].admin).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+            command
+                .env("PROCESS_HUB_ADMIN", &nodes[0].admin)
+                .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         });
         assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         printed += &String::from_utf8_lossy(&output.stdout);

@@ -42,7 +42,9 @@ impl Metrics {
                 assert!(series.insert(name.to_owned(), value).is_none(), "{name} appears twice");
                 let metric = name.split('{').next().unwrap();
                 let is_of = |kind: &String| kind == "histogram";
-                let parts = ["_bucket", "_sum", "_count"].iter().filter_map(|part| metric.strip_suffix(part));
+                let parts = ["_bucket", "_sum", "_count"]
+                    .iter()
+                    .filter_map(|part| metric.strip_suffix(part));
                 assert!(
                     kinds.contains_key(metric) || parts.into_iter().any(|name| kinds.get(name).is_some_and(is_of)),
                     "{line} comes before its type"
@@ -70,7 +72,10 @@ fn is(found: f64, wanted: usize) -> bool {
 
 /// The lines of `node`'s log that contain all of `parts`.
 fn lines(node: &Node, parts: &[&str]) -> Vec<String> {
-    node.log().into_iter().filter(|line| parts.iter().all(|part| line.contains(part))).collect()
+    node.log()
+        .into_iter()
+        .filter(|line| parts.iter().all(|part| line.contains(part)))
+        .collect()
 }
 
 /// Asserts that a problem that has lasted since `began` was logged once, apart from reminders ten seconds apart.
@@ -90,8 +95,9 @@ fn manual_lists_exactly_the_exported_metrics() {
     let rows = rows.filter(|(name, _)| name.starts_with("process_") && !name.contains([' ', '{']));
     // This node has no store. The tests of the guide compare the durable metrics.
     let rows = rows.filter(|(name, _)| !name.starts_with("process_hub_durable_"));
-    let listed: BTreeMap<String, String> =
-        rows.map(|(name, rest)| (name.to_owned(), rest.split(' ').next().unwrap().to_owned())).collect();
+    let listed: BTreeMap<String, String> = rows
+        .map(|(name, rest)| (name.to_owned(), rest.split(' ').next().unwrap().to_owned()))
+        .collect();
     let names = |of: &BTreeMap<String, String>| of.keys().cloned().collect::<BTreeSet<_>>();
     let missing = &names(&exported) - &names(&listed);
     let invented = &names(&listed) - &names(&exported);
@@ -120,8 +126,17 @@ fn metrics_match_the_operations_performed() {
     assert!(is(get("process_hub_starts_total", &[]), share), "{metrics:#?}");
     assert!(is(get("process_hub_call_duration_seconds_count", &["kind=\"counter\""]), 40), "{metrics:#?}");
     assert!(get("process_hub_call_duration_seconds_sum", &["kind=\"counter\""]) > 0.0);
-    let failures = metrics.series.iter().filter(|(name, _)| name.starts_with("process_hub_call_failures_total{"));
-    assert!(failures.map(|(_, count)| *count).reduce(f64::max).is_some_and(|most| is(most, 0)), "{metrics:#?}");
+    let failures = metrics
+        .series
+        .iter()
+        .filter(|(name, _)| name.starts_with("process_hub_call_failures_total{"));
+    assert!(
+        failures
+            .map(|(_, count)| *count)
+            .reduce(f64::max)
+            .is_some_and(|most| is(most, 0)),
+        "{metrics:#?}"
+    );
     assert!(is(get("process_hub_locked", &[]), 0));
     assert!(is(get("process_hub_links", &[]), 1) && get("process_hub_sent_bytes_total", &[]) > 1_000.0);
     assert!(metrics.get("process_resident_memory_bytes", &[]) > 1e6);
@@ -135,7 +150,11 @@ fn metrics_match_the_operations_performed() {
         let here = places.values().filter(|(at, _)| at == "n3").count();
         when(here > 0 && is(came.get("process_hub_moves_total", &["direction=\"in\""]), here), here)
     });
-    let went = || nodes.each_ref().map(|node| Metrics::of(node).get("process_hub_moves_total", &["direction=\"out\""]));
+    let went = || {
+        nodes
+            .each_ref()
+            .map(|node| Metrics::of(node).get("process_hub_moves_total", &["direction=\"out\""]))
+    };
     until("all that came had gone", || when(is(went().iter().sum(), came), went()));
     assert!(Metrics::of(&n3).get("process_hub_handover_bytes_total", &["direction=\"in\""]) > 0.0);
     // A pause between two moves begins a new line.
@@ -186,7 +205,9 @@ fn save_failure_and_recovery_log_once() {
     start_counters(&node, "c", 1);
     let file = until("it is saved", || {
         let mut entries = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
-        entries.find(|path| path.extension().is_some_and(|extension| extension == "phsaved")).ok_or("nothing is there")
+        entries
+            .find(|path| path.extension().is_some_and(|extension| extension == "phsaved"))
+            .ok_or("nothing is there")
     });
     // Make saves fail by creating a directory at the path of the temporary file.
     let in_the_way = file.with_added_extension("new");
@@ -229,9 +250,20 @@ impl Child for Foreign {
 /// `explain` report the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn start_failure_is_logged_and_explained() {
-    let own = process_hub_tcp::Node::builder("own").listen("127.0.0.1:0").start().await.unwrap();
-    let hub = own.hub(HubConfig::new(HubId::new("demo").unwrap())).child::<Foreign>().start().await.unwrap();
-    let children: Vec<_> = (0..20).map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap()).collect();
+    let own = process_hub_tcp::Node::builder("own")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
+    let hub = own
+        .hub(HubConfig::new(HubId::new("demo").unwrap()))
+        .child::<Foreign>()
+        .start()
+        .await
+        .unwrap();
+    let children: Vec<_> = (0..20)
+        .map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap())
+        .collect();
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
     // Consistent hashing assigns some of the children to n1, which cannot run them. They move to n1 only when no other
     // node is left.

@@ -51,7 +51,10 @@ fn move_once(old: &str, new: &str, flags: &[&str]) {
     let node = Node::start("n3", &["--store", new, "--set", "first_start=true"]);
     for (id, last) in acknowledged.map(AtomicI64::into_inner).into_iter().enumerate() {
         let (_, stored) = node.get(&format!("{HUB}/durable/tally/t{id}"));
-        assert!(stored["state"]["value"].as_i64() >= Some(last), "call {last} was acknowledged, but t{id} is {stored}");
+        assert!(
+            stored["state"]["value"].as_i64() >= Some(last),
+            "call {last} was acknowledged, but t{id} is {stored}"
+        );
     }
     assert!(!printed.contains("copied again"), "{printed}");
 }

@@ -9,7 +9,10 @@ use crate::support::process::{Node, run};
 
 /// The number of link-up and link-down events in `node`'s log.
 fn links(node: &Node) -> usize {
-    node.log().iter().filter(|line| line.contains("link up") || line.contains("link down")).count()
+    node.log()
+        .iter()
+        .filter(|line| line.contains("link up") || line.contains("link down"))
+        .count()
 }
 
 /// Two processes get the same node name if, for example, they run on one machine and both use its host name.
@@ -37,7 +40,10 @@ fn duplicate_node_name_exits_with_error() {
         let is_logged = |words: &[&str]| log.lines().any(|line| words.iter().all(|word| line.contains(word)));
         assert!(is_logged(&["ERROR", "`host` belongs to another process", &first.listen]), "{log}");
         assert!(is_logged(&["hint", "another name"]), "{log}");
-        assert!(!is_logged(&["started="]) && second.stdout.is_empty(), "it was ready, or has started children: {log}");
+        assert!(
+            !is_logged(&["started="]) && second.stdout.is_empty(),
+            "it was ready, or has started children: {log}"
+        );
     }
     assert_eq!(([&n1, &first].map(links), boot_of(&n1, "host")), (before, boot), "no link was lost");
     assert_eq!(agreed(&[&n1, &first], 20), places);

@@ -25,7 +25,11 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 /// The fixture directories for `case`, one per file format that has it, oldest first.
 fn fixtures(case: &str) -> Vec<PathBuf> {
     let formats = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures"));
-    let found: Vec<_> = formats.iter().map(|format| format.join(case)).filter(|path| path.is_dir()).collect();
+    let found: Vec<_> = formats
+        .iter()
+        .map(|format| format.join(case))
+        .filter(|path| path.is_dir())
+        .collect();
     assert!(!found.is_empty());
     found
 }
@@ -125,7 +129,10 @@ fn old_stores_keep_states_alarms_and_rows() {
 
 #[test]
 fn old_stores_and_backups_keep_long_queues_and_the_inbox() {
-    for (fixture, is_backup) in fixtures("queues").iter().flat_map(|fixture| [(fixture, false), (fixture, true)]) {
+    for (fixture, is_backup) in fixtures("queues")
+        .iter()
+        .flat_map(|fixture| [(fixture, false), (fixture, true)])
+    {
         let dir = tempfile::tempdir().unwrap();
         if !is_backup {
             fs::copy(fixture.join("store.db"), dir.path().join("store.db")).unwrap();
@@ -152,8 +159,16 @@ fn newest_state_fixture_has_every_section() {
     let bytes = fs::read(file).unwrap();
     // The sections are private, and named after their fields.
     let state = format!("{:#?}", StateFile::read(&bytes).unwrap().state);
-    let fields = state.split_once("sections:").unwrap().1.lines().filter_map(|line| line.strip_prefix("        "));
-    let names: Vec<_> = fields.filter_map(|line| line.split_once(':')).filter(|it| !it.0.starts_with(' ')).collect();
+    let fields = state
+        .split_once("sections:")
+        .unwrap()
+        .1
+        .lines()
+        .filter_map(|line| line.strip_prefix("        "));
+    let names: Vec<_> = fields
+        .filter_map(|line| line.split_once(':'))
+        .filter(|it| !it.0.starts_with(' '))
+        .collect();
     assert!(names.len() >= 7, "{state}");
     for (name, _) in names {
         assert!(String::from_utf8_lossy(&bytes).contains(name), "give `{name}` a value in write.sh, and run it");
@@ -164,7 +179,10 @@ fn newest_state_fixture_has_every_section() {
 /// fixture whenever the format changes.
 #[test]
 fn data_files_match_the_newest_fixture() {
-    for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
+    for file in CASES
+        .into_iter()
+        .flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data")))
+    {
         // `health.rs` pins the format of this text file.
         if file.extension().unwrap() == "phlast" {
             continue;

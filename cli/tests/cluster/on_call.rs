@@ -62,7 +62,12 @@ fn doctor_fails_on_warnings_but_not_on_notes() {
     });
     assert!(report["findings"].as_array().unwrap().contains(&paused), "{report}");
     let metrics = http::text(&format!("{}/metrics", node.admin));
-    assert!(metrics.lines().any(|line| line.starts_with("process_hub_paused{") && line.ends_with(" 1")), "{metrics}");
+    assert!(
+        metrics
+            .lines()
+            .any(|line| line.starts_with("process_hub_paused{") && line.ends_with(" 1")),
+        "{metrics}"
+    );
 
     // Point `doctor` at the node's port for peers. That port does not serve the admin API, so `doctor` must report that
     // it got no answer.
@@ -89,7 +94,10 @@ fn one_node_reports_the_store_of_another_while_the_hub_is_locked() {
     });
     until("the metric agrees", || {
         let metrics = http::text(&format!("{}/metrics", n2.admin));
-        when(metrics.contains(r#"{node="n2",hub="demo",level="error",check="store_down",cause="the store "#), metrics)
+        when(
+            metrics.contains(r#"{node="n2",hub="demo",level="error",check="store_down",cause="the store "#),
+            metrics,
+        )
     });
 }
 
@@ -100,7 +108,12 @@ fn doctor_warns_of_a_bloated_store() {
     let node = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
     until("doctor names the log", || {
         // SQLite ignores the zeros behind the log's last page, and they take no room on the disk.
-        std::fs::File::options().write(true).open(dir.path().join("db-wal")).unwrap().set_len(300_000_000).unwrap();
+        std::fs::File::options()
+            .write(true)
+            .open(dir.path().join("db-wal"))
+            .unwrap()
+            .set_len(300_000_000)
+            .unwrap();
         let (_, printed) = client(&node, &["doctor"]);
         when(printed.contains("warning store_bloated") && printed.contains("its -wal file has 300 MB"), printed)
     });

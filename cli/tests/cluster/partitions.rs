@@ -92,7 +92,10 @@ fn stops_survive_a_partition_heal() {
 
 /// How many instances have come up on these nodes.
 fn starts(nodes: &[&Node]) -> f64 {
-    nodes.iter().map(|node| Metrics::of(node).get("process_hub_starts_total", &[])).sum()
+    nodes
+        .iter()
+        .map(|node| Metrics::of(node).get("process_hub_starts_total", &[]))
+        .sum()
 }
 
 #[test]

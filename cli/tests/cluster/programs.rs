@@ -108,7 +108,11 @@ fn entry_sets_directory_signal_and_variables() {
     let variables = [("DATABASE_URL", "the-value"), ("PROCESS_HUB_ADMIN", "0")];
     let node = Node::start_in(&script.node_name(), &["--config", &config, "--set", "stop_timeout=60s"], &variables);
     node.ready();
-    assert!(!node.logs(&["does not get", "worker", "DATABASE_URL", "inherit_env"]).contains("the-value"));
+    assert!(
+        !node
+            .logs(&["does not get", "worker", "DATABASE_URL", "inherit_env"])
+            .contains("the-value")
+    );
     assert_prints(&node, &["start", "w", "--kind", "program", "--args", r#"{"program":"web"}"#], "1 started");
     script.await_lines(1);
     assert_prints(&node, &["stop", "w"], "w stopped");

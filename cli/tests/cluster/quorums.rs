@@ -97,7 +97,10 @@ fn wait_for_first_quorum(node: &Node) -> usize {
         }
         started += round.len();
         let (_, rows) = node.get("/v1/hubs/demo/registry");
-        let tokens = round.iter().map(|id| &rows[id]["placements"][0]).filter(|place| place["node"] == node.name);
+        let tokens = round
+            .iter()
+            .map(|id| &rows[id]["placements"][0])
+            .filter(|place| place["node"] == node.name);
         // A fencing token is printed as LINEAGE.COUNTER.NODE.BOOT. The upper 32 bits of COUNTER hold a number that the
         // quorum agrees on (its ballot), which is zero before the first quorum.
         let counter = |place: &Value| place["token"].as_str()?.split('.').nth(1)?.parse::<u64>().ok();
@@ -197,7 +200,10 @@ fn explain_names_the_lease_of_a_lost_node() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     [&n1, &n2, &n3].into_iter().for_each(serves);
     start_counters(&n1, "c", 30);
-    let (id, _) = settled(&[&n1, &n2, &n3], 30).into_iter().find(|(_, place)| place.0 == "n3").unwrap();
+    let (id, _) = settled(&[&n1, &n2, &n3], 30)
+        .into_iter()
+        .find(|(_, place)| place.0 == "n3")
+        .unwrap();
     n3.kill();
     eventually_prints(&n1, &["explain", &id], "after the loss of a node that takes 604 s, until its lease");
 }

@@ -42,7 +42,10 @@ impl Activity for Post {
         let url = format!("{}/{}", self.0, attempt.key());
         let send = move || {
             let agent: Agent = Agent::config_builder().http_status_as_error(false).proxy(None).build().into();
-            agent.post(&url).send_empty().map(|answer| answer.headers().get(RETRY_AFTER).cloned())
+            agent
+                .post(&url)
+                .send_empty()
+                .map(|answer| answer.headers().get(RETRY_AFTER).cloned())
         };
         let Some(seconds) = tokio::task::spawn_blocking(send).await?? else { return Ok(()) };
         let seconds: u64 = seconds.to_str()?.parse()?;
@@ -93,10 +96,18 @@ async fn listen() -> (TcpListener, String) {
 
 /// A node, its hub, and the URL of its admin API.
 async fn start(name: &str, join: Option<&str>, store: impl StateStore) -> (NodeHandle, Hub, String) {
-    let node = process_hub_tcp::Node::builder(name).listen("127.0.0.1:0").join(join).start().await.unwrap();
+    let node = process_hub_tcp::Node::builder(name)
+        .listen("127.0.0.1:0")
+        .join(join)
+        .start()
+        .await
+        .unwrap();
     let mut config = HubConfig::new("demo".parse().unwrap());
     config.first_start = join.is_none();
-    let hub = without_audit(node.hub(config).state_store(store).durable::<Sender>()).start().await.unwrap();
+    let hub = without_audit(node.hub(config).state_store(store).durable::<Sender>())
+        .start()
+        .await
+        .unwrap();
     let (listener, admin) = listen().await;
     Admin::new(node.clone()).serve(listener).unwrap();
     (node, hub, admin)
@@ -165,11 +176,17 @@ fn three_processes_hold_a_rate_while_one_is_replaced_and_obey_retry_after() {
     let seconds = if has_time_limits() { 5 } else { 10 };
     let times = Vec::from_iter(requests.iter().map(|(at, _)| *at));
     let span = Duration::from_secs(seconds);
-    let starts = times.iter().enumerate().filter(|(_, from)| times.last().is_some_and(|last| **from + span <= *last));
+    let starts = times
+        .iter()
+        .enumerate()
+        .filter(|(_, from)| times.last().is_some_and(|last| **from + span <= *last));
     let counts = Vec::from_iter(starts.map(|(index, from)| times.partition_point(|at| *at < *from + span) - index));
     let [fewest, most] = [counts.iter().min(), counts.iter().max()].map(|count| *count.unwrap() as u64);
     eprintln!("any {seconds} s have {fewest} to {most} attempts, at a limit of {}", 50 * seconds);
-    assert!(most <= 60 * seconds && (fewest >= 40 * seconds || !has_time_limits()), "{fewest} to {most} in {span:?}");
+    assert!(
+        most <= 60 * seconds && (fewest >= 40 * seconds || !has_time_limits()),
+        "{fewest} to {most} in {span:?}"
+    );
 
     let mut firsts = BTreeMap::new();
     let retries = requests.iter().filter_map(|(at, key)| Some(*at - firsts.insert(key, *at)?));
@@ -189,7 +206,12 @@ fn output(admin: &str, command: &str) -> String {
 async fn an_operator_changes_the_limits() {
     let (_node, hub, admin) = start("n1", None, Memory::default()).await;
     // The first call waits for the mark of the protocol.
-    hub.durable_ref::<Sender>("s").unwrap().with_timeout(WAIT_TIMEOUT).query(()).await.unwrap();
+    hub.durable_ref::<Sender>("s")
+        .unwrap()
+        .with_timeout(WAIT_TIMEOUT)
+        .query(())
+        .await
+        .unwrap();
     for (flags, expected) in [
         ("", "post 50/s - program on"),
         (" post --rate 90/m --concurrency 5", "post 90/m 5 operator on"),
@@ -211,10 +233,20 @@ async fn an_operator_changes_the_limits() {
 async fn top_and_doctor_show_the_failing_attempts_of_another_node() {
     let store = Memory::default();
     let (n1, hub, _) = start("n1", None, store.clone()).await;
-    hub.durable_ref::<Sender>("s").unwrap().with_timeout(WAIT_TIMEOUT).call("no address".into()).await.unwrap();
-    hub.durables().change_limits("post", |limits| limits.rate = Some(Rate::per_second(5))).await.unwrap();
+    hub.durable_ref::<Sender>("s")
+        .unwrap()
+        .with_timeout(WAIT_TIMEOUT)
+        .call("no address".into())
+        .await
+        .unwrap();
+    hub.durables()
+        .change_limits("post", |limits| limits.rate = Some(Rate::per_second(5)))
+        .await
+        .unwrap();
     // This node has no store, so it runs none of the work.
-    let n2 = process_hub_tcp::Node::builder("n2").listen("127.0.0.1:0").join([n1.listens_at().as_str()]);
+    let n2 = process_hub_tcp::Node::builder("n2")
+        .listen("127.0.0.1:0")
+        .join([n1.listens_at().as_str()]);
     let n2 = n2.start().await.unwrap();
     let (listener, admin) = listen().await;
     let _hub = n2.hub(HubConfig::new("demo".parse().unwrap())).start().await.unwrap();
@@ -225,10 +257,16 @@ async fn top_and_doctor_show_the_failing_attempts_of_another_node() {
             when(parts.iter().all(|part| text.contains(part)), text)
         })
     };
-    shows("top", &["sender attempts:post ", "sender turns ", "a recent failure in the attempts:post of sender: "]);
+    shows(
+        "top",
+        &["sender attempts:post ", "sender turns ", "a recent failure in the attempts:post of sender: "],
+    );
     let findings = shows("doctor", &["warning attempts_failing (hub demo; n1)", "recent attempts of post"]);
     assert!(!findings.contains("activities_failing"), "{findings}");
-    hub.durables().change_limits("post", |limits| limits.is_paused = true).await.unwrap();
+    hub.durables()
+        .change_limits("post", |limits| limits.is_paused = true)
+        .await
+        .unwrap();
     shows("top sender", &[", paused", "failed attempts:post/s"]);
     shows("doctor", &["warning activity_paused"]);
 }

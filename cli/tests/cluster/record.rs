@@ -136,5 +136,8 @@ fn bad_record_paths_are_rejected() {
     }
     let output = run(&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "off", "--record", file]);
     let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(2) && errors.contains("name a directory that can be written to"), "{errors}");
+    assert!(
+        output.status.code() == Some(2) && errors.contains("name a directory that can be written to"),
+        "{errors}"
+    );
 }

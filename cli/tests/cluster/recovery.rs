@@ -16,12 +16,16 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// The saved file of the only hub in `dir`.
 fn file(dir: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(dir).ok()?.map(|entry| entry.unwrap().path());
-    entries.into_iter().find(|path| path.extension().is_some_and(|extension| extension == "phsaved"))
+    entries
+        .into_iter()
+        .find(|path| path.extension().is_some_and(|extension| extension == "phsaved"))
 }
 
 /// The number of children saved in `dir`.
 fn kept(dir: &Path) -> usize {
-    let read = file(dir).and_then(|path| fs::read(path).ok()).map(|bytes| SavedFile::read(&bytes).unwrap());
+    let read = file(dir)
+        .and_then(|path| fs::read(path).ok())
+        .map(|bytes| SavedFile::read(&bytes).unwrap());
     read.map_or(0, |file| file.parts.iter().map(SavedPart::len).sum())
 }
 

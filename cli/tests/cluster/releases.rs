@@ -77,13 +77,25 @@ async fn start<M: Default + Serialize + DeserializeOwned + Send + 'static>(
     let mut config = HubConfig::new("shop".parse().unwrap());
     let tokens = Tokens::default();
     config.first_start = true;
-    let hub = node.hub(config).state_store(store.clone()).durable::<Till<M>>().start().await.unwrap();
-    tokens.replace([(TOKEN.to_owned(), Grant::new("ann").allow("till", "", Verb::ALL))]).unwrap();
+    let hub = node
+        .hub(config)
+        .state_store(store.clone())
+        .durable::<Till<M>>()
+        .start()
+        .await
+        .unwrap();
+    tokens
+        .replace([(TOKEN.to_owned(), Grant::new("ann").allow("till", "", Verb::ALL))])
+        .unwrap();
     let admin = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let gateway = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let urls = [&admin, &gateway].map(|listener| format!("http://{}", listener.local_addr().unwrap()));
     Admin::new(node.clone()).serve(admin).unwrap();
-    Gateway::new(hub).expose(Exposed::<Till<M>>::new().call::<M>("pay", Some)).tokens(tokens).serve(gateway).unwrap();
+    Gateway::new(hub)
+        .expose(Exposed::<Till<M>>::new().call::<M>("pay", Some))
+        .tokens(tokens)
+        .serve(gateway)
+        .unwrap();
     (node, urls)
 }
 
@@ -100,13 +112,21 @@ async fn repeats_survive_a_release_and_an_operator_ends_requests() {
     assert_eq!(pay(&urls, r#"{"cents":5}"#), [(200, json!(1)), (200, json!(2))]);
     let shown = |admin: &str| ask("GET", &format!("{admin}/v1/hubs/shop/durable/till/t"), &json!(null)).1;
     crate::support::until("both attempts have failed", || {
-        shown(&urls[0])["pending"].as_array().unwrap().iter().all(|it| it["error"] == "down").then_some(()).ok_or(())
+        shown(&urls[0])["pending"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|it| it["error"] == "down")
+            .then_some(())
+            .ok_or(())
     });
     node.shutdown().await;
 
     let (_node, urls) = start::<PayWithNote>(&store).await;
     assert_eq!(pay(&urls, r#"{ "cents": 5 }"#), [(200, json!(1)), (200, json!(2))]);
-    pay(&urls, r#"{"cents":6}"#).iter().for_each(|answer| refused(answer, 422, "key_reused"));
+    pay(&urls, r#"{"cents":6}"#)
+        .iter()
+        .for_each(|answer| refused(answer, 422, "key_reused"));
 
     let durable = |command: &str| {
         let output = run(&Vec::from_iter(format!("durable {command} --admin {}", urls[0]).split(' ')));

@@ -53,7 +53,15 @@ async fn commands_reindex_and_search_beyond_one_page() {
     node.shutdown().await;
 
     let (hub, node) = start().await;
-    hub.durable::<Score<1>>().start().await.unwrap().durable_ref::<Score<1>>("q").unwrap().call(17).await.unwrap();
+    hub.durable::<Score<1>>()
+        .start()
+        .await
+        .unwrap()
+        .durable_ref::<Score<1>>("q")
+        .unwrap()
+        .call(17)
+        .await
+        .unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     Admin::new(node).serve(listener).unwrap();
@@ -67,7 +75,12 @@ async fn commands_reindex_and_search_beyond_one_page() {
     refused(&search(json!({"name": "n", "equal": 1.5})), 400, "malformed_request");
     assert!(durable("search score n 17").contains("process-hub durable reindex score"));
     let q = "q  {\"n\":17,\"t\":\"17\"}\n";
-    assert!(durable("search score n --from -9 --partial").strip_prefix(q).unwrap().contains("may be missing"));
+    assert!(
+        durable("search score n --from -9 --partial")
+            .strip_prefix(q)
+            .unwrap()
+            .contains("may be missing")
+    );
     assert_eq!(durable("reindex score"), "1101 indexed\n");
     assert_eq!(durable("search score n -7").lines().count(), 1_101);
     for (slip, words) in [

@@ -75,11 +75,22 @@ impl<const IS_USER: bool> Durable for Book<IS_USER> {
 }
 
 async fn serve(dir: &Path) {
-    let node = process_hub_tcp::Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
+    let node = process_hub_tcp::Node::builder("n1")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
     let mut config = HubConfig::new("demo".parse().unwrap());
     config.first_start = true;
     let hub = node.hub(config).state_store(Sqlite::open(dir.join("store.db")));
-    hub.durable::<Book<true>>().durable::<Book<false>>().start().await.unwrap().ready().await.unwrap();
+    hub.durable::<Book<true>>()
+        .durable::<Book<false>>()
+        .start()
+        .await
+        .unwrap()
+        .ready()
+        .await
+        .unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let leave = process_hub_admin::leave_on_signal(&node);
     eprintln!("the node runs listen={} admin=http://{}", node.listens_at(), listener.local_addr().unwrap());
@@ -95,8 +106,12 @@ fn start(dir: Option<TempDir>) -> (Node, TempDir) {
     }
     let mut shell = Command::new("sh");
     let dir = dir.unwrap_or_else(|| TempDir::new().unwrap());
-    shell.args(["-c", "exec \"$0\" --exact \"$TEST\" --nocapture"]).arg(std::env::current_exe().unwrap());
-    shell.env("TEST", std::thread::current().name().unwrap()).env("BOOKS", dir.path());
+    shell
+        .args(["-c", "exec \"$0\" --exact \"$TEST\" --nocapture"])
+        .arg(std::env::current_exe().unwrap());
+    shell
+        .env("TEST", std::thread::current().name().unwrap())
+        .env("BOOKS", dir.path());
     (Node::start_by(shell, "n1", &[]), dir)
 }
 

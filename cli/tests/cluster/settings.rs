@@ -104,7 +104,13 @@ fn settings_mismatch_is_reported_without_loss() {
     eventually_prints(&n3, &["explain", "c7"], "n1 does not share the hub");
     let differs = json!([{"setting": "migration", "here": "cold", "there": "hot"}]);
     let (_, members) = n2.get("/v1/members");
-    let row = members.as_array().unwrap().iter().find(|row| row["name"] == "n1").cloned().unwrap();
+    let row = members
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|row| row["name"] == "n1")
+        .cloned()
+        .unwrap();
     assert_eq!(row["other_settings"], json!({ "demo": differs }));
     assert_eq!(n2.get("/v1/hubs").1[0]["other_settings"], json!({ "n1": differs }));
 
@@ -145,7 +151,11 @@ fn forced_leave_reports_lost_children() {
     n1.signal(Signal::TERM);
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
-    assert!(log.iter().any(|line| line.contains("children have ended with this node for good")), "{log:#?}");
+    assert!(
+        log.iter()
+            .any(|line| line.contains("children have ended with this node for good")),
+        "{log:#?}"
+    );
     // n2 is now the last node of the cluster, and the last node never refuses to leave.
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
@@ -165,7 +175,11 @@ fn saved_children_return_with_their_node() {
     n1.signal(Signal::TERM);
     let (status, log) = n1.ended();
     assert!(status.success(), "{log:#?}");
-    assert!(log.iter().any(|line| line.contains("WARN") && line.contains("they come back with it")), "{log:#?}");
+    assert!(
+        log.iter()
+            .any(|line| line.contains("WARN") && line.contains("they come back with it")),
+        "{log:#?}"
+    );
     drop(n2);
     let n1 = Node::start("n1", &disk);
     until("they are back", || when(children(&n1) == 20, children(&n1)));

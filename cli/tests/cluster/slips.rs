@@ -9,7 +9,10 @@ const COUNT: usize = 100;
 
 fn fails(node: &Node, args: &[&str], words: &str) {
     let (status, printed) = client(node, args);
-    assert!(status == 1 && printed.contains(words), "{args:?} ended with {status} and said {printed:?}, not {words:?}");
+    assert!(
+        status == 1 && printed.contains(words),
+        "{args:?} ended with {status} and said {printed:?}, not {words:?}"
+    );
 }
 
 fn all_count_to(node: &Node, value: i64) {
@@ -54,7 +57,11 @@ fn only_force_ends_a_child_that_cannot_move() {
     fails(&n2, &["leave-hub", "n2", "--timeout", "200"], "n2 stays");
     assert_eq!(n2.get("/v1/hubs/demo/steering").1["nodes"]["n2"]["draining"], json!(true));
     assert_eq!(add(&n2, "tied", 0), 7);
-    assert!(client(&n2, &["leave-hub", "n2", "--timeout", "200", "--force"]).1.contains("n2 has left"));
+    assert!(
+        client(&n2, &["leave-hub", "n2", "--timeout", "200", "--force"])
+            .1
+            .contains("n2 has left")
+    );
     drop(n2);
     meet(&[&n1]);
     assert_prints(&n1, &["leave-hub", "n1"], "a leave ends its 1 children");

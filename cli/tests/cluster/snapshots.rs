@@ -46,7 +46,10 @@ fn a_backup_passes_through_pipes_whole_or_not_at_all() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut unread = Command::new(PROGRAM);
-    unread.args(["durable", "backup", "-", "--admin", &node.admin]).stdout(writer).stderr(Stdio::null());
+    unread
+        .args(["durable", "backup", "-", "--admin", &node.admin])
+        .stdout(writer)
+        .stderr(Stdio::null());
     assert_eq!(unread.status().unwrap().code(), Some(1));
 }
 
@@ -84,7 +87,10 @@ fn a_kind_that_no_node_has_is_backed_up_restored_moved_and_erased() {
     fails(&node, &["retire", "tally", "--erase"], 1, "node n1 has the kind");
     assert_prints(&node, &["durable", "retire", "cart"], "stay in the store");
     let (status, exported) = client(&node, &["durable", "export"]);
-    assert!(status == 0 && exported.contains("omits the kind `cart`") && !exported.contains(r#""cart""#), "{exported}");
+    assert!(
+        status == 0 && exported.contains("omits the kind `cart`") && !exported.contains(r#""cart""#),
+        "{exported}"
+    );
     assert_prints(&node, &["durable", "restore", OLD, "--replace"], "children of kind `cart` are kept");
     fails(&node, &["backup", &file], 1, "the new backup is of another store");
     assert_prints(&node, &["durable", "backup", &file, "--force"], "3 children are in");

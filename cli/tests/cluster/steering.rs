@@ -195,7 +195,10 @@ fn weights_and_labels_change_at_runtime() {
     assert_prints(&n1, &["get", "s"], "requires  ssd");
     assert_prints(&n1, &["start", "d", "--kind", "counter", "--requires", "disk"], "n1");
     let (_, steering) = n2.get(&format!("{HUB}/steering"));
-    assert_eq!(steering["nodes"]["n1"], json!({"weight": 2, "labels": ["disk"], "cordoned": false, "draining": false}));
+    assert_eq!(
+        steering["nodes"]["n1"],
+        json!({"weight": 2, "labels": ["disk"], "cordoned": false, "draining": false})
+    );
     assert_prints(&n1, &["plan", "weight", "n1", "0"], "if n1 had weight 0");
     assert_prints(&n1, &["set-weight", "0"], "n1 has weight 0");
     refused(&n1.post(&format!("{HUB}/weight"), &json!({"weight": 1_000})), 400, "bad_weight");

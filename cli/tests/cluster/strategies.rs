@@ -81,7 +81,12 @@ fn loaded_nodes_receive_fewer_children() {
     }
     until("n1 has heard of it", || {
         let (_, steering) = n1.get("/v1/hubs/demo/steering");
-        when(["n2", "n3"].iter().all(|name| steering["nodes"][name]["cordoned"] == json!(true)), steering)
+        when(
+            ["n2", "n3"]
+                .iter()
+                .all(|name| steering["nodes"][name]["cordoned"] == json!(true)),
+            steering,
+        )
     });
     start_counters(&n1, "many", MANY);
     assert_eq!(running(&n1), BTreeMap::from([("n1".to_owned(), MANY)]));
@@ -111,9 +116,16 @@ fn copied(nodes: &[&Node], count: usize, copies: usize) -> BTreeMap<String, BTre
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let places = |row: &Value| {
             let placements = row["placements"].as_array().cloned().unwrap_or_default();
-            placements.iter().map(|place| (text(&place["node"]), text(&place["pid"]))).collect()
+            placements
+                .iter()
+                .map(|place| (text(&place["node"]), text(&place["pid"])))
+                .collect()
         };
-        rows.as_object().into_iter().flatten().map(|(id, row)| (id.clone(), places(row))).collect()
+        rows.as_object()
+            .into_iter()
+            .flatten()
+            .map(|(id, row)| (id.clone(), places(row)))
+            .collect()
     };
     until(&format!("{count} children run in {copies} copies"), || {
         let first = look(nodes[0]);

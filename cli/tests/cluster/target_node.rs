@@ -32,7 +32,10 @@ fn admin_address_accepts_several_forms() {
         })
     };
     assert!(from_environment(&["members"], port).status.success());
-    assert!(from_environment(&["members", "--admin", addr], "127.0.0.1:1").status.success(), "the flag takes priority");
+    assert!(
+        from_environment(&["members", "--admin", addr], "127.0.0.1:1").status.success(),
+        "the flag takes priority"
+    );
     let again = Node::start("n2", &["--admin", "http://127.0.0.1:0"]);
     assert!(run(&["members", "--admin", &again.admin]).status.success(), "a node takes the same forms");
 }

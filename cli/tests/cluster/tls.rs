@@ -208,7 +208,11 @@ fn concurrent_commands_create_one_authority() {
         makers.map(|maker| maker.join().unwrap())
     });
     let authorities = made.map(|dir| std::fs::read_to_string(format!("{dir}/authority.pem")).unwrap());
-    assert!(authorities.iter().all(|text| *text == authorities[0] && !text.contains("PRIVATE")));
+    assert!(
+        authorities
+            .iter()
+            .all(|text| *text == authorities[0] && !text.contains("PRIVATE"))
+    );
 }
 
 proptest! {

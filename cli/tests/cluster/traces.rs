@@ -69,7 +69,9 @@ async fn call_routes_honour_traceparent() {
     let _subscribed = tracing::subscriber::set_default(registry().with(EnvFilter::new("info")).with(layer));
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
-    let hub = node.hub(HubConfig::new("h".parse().unwrap())).state_store(Sqlite::open(dir.path().join("store.db")));
+    let hub = node
+        .hub(HubConfig::new("h".parse().unwrap()))
+        .state_store(Sqlite::open(dir.path().join("store.db")));
     let hub = hub.child::<Mirror>().durable::<Mirror>().start().await.unwrap();
     hub.get_or_start::<Mirror>("m", ()).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

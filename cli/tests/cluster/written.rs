@@ -14,7 +14,11 @@ const SECRET: &str = r#"0123456789abcdef"\c$HOME${STAGE}0123456789"#;
 
 /// Prepares a command with the working directory `dir`, and the home directory `dir/home`.
 fn within(dir: &Path, command: &mut Command) {
-    command.current_dir(dir).env("HOME", dir.join("home")).env("STAGE", "test").env("SECRET", SECRET);
+    command
+        .current_dir(dir)
+        .env("HOME", dir.join("home"))
+        .env("STAGE", "test")
+        .env("SECRET", SECRET);
     command.env_remove("MISSING");
 }
 
@@ -49,7 +53,11 @@ async fn variables_and_the_home_directory_work_in_every_file() {
     within(dir.path(), &mut command);
     let node = Node::start_by(command, "n1", &["--config", "config", "--record=~/record"]);
     node.ready();
-    assert!(["data", "test.db", "record"].iter().all(|name| dir.path().join("home").join(name).exists()));
+    assert!(
+        ["data", "test.db", "record"]
+            .iter()
+            .all(|name| dir.path().join("home").join(name).exists())
+    );
     assert_eq!(node.get("/v1/hubs/test/steering").1["nodes"]["n1"]["labels"][0], "$HOME");
     eventually_prints(&node, &["get", "test-1", "--json"], "${STAGE}");
     node.logs(&["WARN", "children: line 2: args or metadata", "not expanded here"]);
@@ -80,7 +88,11 @@ fn placeholders_and_files_of_another_type_are_refused() {
         ("--config", "[[child]]\nid = 'a'", "it is a manifest"),
         ("--children", "{\"durable_export\":2}", "it is a backup"),
         ("--children", "```json\n[]\n```", "a fence of Markdown"),
-        (gateway, token("{ kind = 'tally', id_prefix = 'a:*', verbs = [] }").as_str(), "line 5: id_prefix: a prefix"),
+        (
+            gateway,
+            token("{ kind = 'tally', id_prefix = 'a:*', verbs = [] }").as_str(),
+            "line 5: id_prefix: a prefix",
+        ),
         (gateway, "listen\u{a0}= 'a'", "a no-break space"),
         (gateway, token("").replace("hidden", "${MISSING}").as_str(), "secret: the variable MISSING is unset"),
         (gateway, "[hub]", "the configuration of a node"),
@@ -102,7 +114,11 @@ fn files_from_before_variables_work_with_a_warning() {
     let dir = directory(&[]);
     for (flag, text, words) in [
         ("--config", "label = ['$SYS']", "line 1: label is taken as written: `$NAME` without braces"),
-        ("--config", "\nrecord = '${MISSING}/data'", "line 2: record is taken as written: the variable MISSING"),
+        (
+            "--config",
+            "\nrecord = '${MISSING}/data'",
+            "line 2: record is taken as written: the variable MISSING",
+        ),
         ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
         ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: `$(…)` is not expanded"),
         ("--config", "record = 'beside'", "exists only beside this file"),
@@ -111,7 +127,10 @@ fn files_from_before_variables_work_with_a_warning() {
     ] {
         fs::write(dir.path().join("etc/file"), text).unwrap();
         let (status, log) = briefly(dir.path(), &format!("{flag} etc/file"));
-        assert!(status == 0 && log.lines().any(|line| line.contains("WARN") && line.contains(words)), "{text}: {log}");
+        assert!(
+            status == 0 && log.lines().any(|line| line.contains("WARN") && line.contains(words)),
+            "{text}: {log}"
+        );
     }
     assert!(dir.path().join("${MISSING}/data").is_dir());
 }
@@ -157,7 +176,11 @@ fn data_under_an_unexpanded_path_stays_in_use() {
     }
     let (status, log) = briefly(dir.path(), "--config config --record=~/record");
     assert!(status == 0 && log.matches("exists exactly as written").count() == 2, "{log}");
-    assert!(["home/data", "home/record", "test.db"].iter().all(|name| !dir.path().join(name).exists()));
+    assert!(
+        ["home/data", "home/record", "test.db"]
+            .iter()
+            .all(|name| !dir.path().join(name).exists())
+    );
 }
 
 #[cfg(target_os = "linux")]
@@ -189,7 +212,10 @@ fn a_key_on_one_line_is_named_and_not_printed() {
     let key = dir.path().join("n1/node.key");
     fs::write(&key, fs::read_to_string(&key).unwrap().replace('\n', " ")).unwrap();
     let (status, log) = briefly(dir.path(), "--tls n1");
-    assert!(status == 2 && log.contains("node.key, which holds no private key in PEM (its lines are joined"), "{log}");
+    assert!(
+        status == 2 && log.contains("node.key, which holds no private key in PEM (its lines are joined"),
+        "{log}"
+    );
 }
 
 #[test]

@@ -17,9 +17,16 @@ fn commands_are_found_in_blocks_units_and_prose() {
 
 fn packages(manifest: &str) -> Vec<Value> {
     let args = ["metadata", "--no-deps", "--offline", "--format-version=1", "--manifest-path", manifest];
-    let output = Command::new(env!("CARGO")).args(args).current_dir(repository()).output().unwrap();
+    let output = Command::new(env!("CARGO"))
+        .args(args)
+        .current_dir(repository())
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice::<Value>(&output.stdout).unwrap()["packages"].as_array().unwrap().clone()
+    serde_json::from_slice::<Value>(&output.stdout).unwrap()["packages"]
+        .as_array()
+        .unwrap()
+        .clone()
 }
 
 /// Returns the first option of a cargo command that names a package, target, feature, profile or path that does not
@@ -35,12 +42,16 @@ fn unknown(args: &[String], workspace: &[Value]) -> Option<String> {
         "--bin" | "--example" | "--bench" | "--test" => {
             targets().any(|target| target["name"] == name && target["kind"][0] == flag[2..])
         }
-        "--features" => name.split(',').all(|name| chosen.iter().any(|package| package["features"][name].is_array())),
+        "--features" => name
+            .split(',')
+            .all(|name| chosen.iter().any(|package| package["features"][name].is_array())),
         "--profile" => read("Cargo.toml").contains(&format!("[profile.{name}]")),
         "--path" => repository().join(name).join("Cargo.toml").exists(),
         _ => true,
     };
-    args.windows(2).find(|pair| !exists(&pair[0], &pair[1])).map(|pair| pair.join(" "))
+    args.windows(2)
+        .find(|pair| !exists(&pair[0], &pair[1]))
+        .map(|pair| pair.join(" "))
 }
 
 #[test]
@@ -59,14 +70,19 @@ fn cargo_commands_name_existing_targets() {
 fn scripts_and_their_steps_exist() {
     for page in shell::pages() {
         let text = fs::read_to_string(&page).unwrap();
-        for command in text.split(['`', '\n']).filter(|part| part.starts_with(".ci/") && *part != ".ci/") {
+        for command in text
+            .split(['`', '\n'])
+            .filter(|part| part.starts_with(".ci/") && *part != ".ci/")
+        {
             let mut words = command.split(' ');
             let script = read(words.next().unwrap());
             // Stop at `cargo`: in `.ci/servers cargo ...`, the remaining words are a command for the script to run, not
             // names of its steps.
             let words = words.take_while(|word| *word != "cargo");
             for step in words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase())) {
-                let defined = [format!("\n{step}() "), format!("\n{step}=(")].iter().any(|text| script.contains(text));
+                let defined = [format!("\n{step}() "), format!("\n{step}=(")]
+                    .iter()
+                    .any(|text| script.contains(text));
                 assert!(defined, "{}: {command}", page.display());
             }
         }

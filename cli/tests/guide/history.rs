@@ -14,8 +14,10 @@ fn the_guide_contains_no_history() {
 /// The dates, seed numbers and commit ids in `page`, outside code blocks.
 fn history(page: &str) -> Vec<String> {
     let prose = page.split("```").step_by(2).collect::<Vec<_>>().join(" ");
-    let words: Vec<&str> =
-        prose.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').filter(|word| !word.is_empty()).collect();
+    let words: Vec<&str> = prose
+        .split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
+        .filter(|word| !word.is_empty())
+        .collect();
     let number = |word: &str| word.bytes().all(|byte| byte.is_ascii_digit());
     let is_day = |word: &str| {
         let parts: Vec<&str> = word.split('-').collect();
@@ -26,7 +28,10 @@ fn history(page: &str) -> Vec<String> {
         hex && (7..=40).contains(&word.len()) && !number(word) && word.bytes().any(|byte| byte.is_ascii_digit())
     };
     let is_year = |word: &str| number(word) && word.len() == 4 && word.starts_with("20");
-    let alone = words.iter().filter(|word| is_day(word) || is_commit(word)).map(|word| (*word).to_owned());
+    let alone = words
+        .iter()
+        .filter(|word| is_day(word) || is_commit(word))
+        .map(|word| (*word).to_owned());
     let pairs = words.windows(2).filter(|pair| match pair[0] {
         "seed" | "seeds" | "Seed" | "Seeds" => number(pair[1]),
         month => MONTHS.contains(&month) && is_year(pair[1]),

@@ -26,9 +26,15 @@ fn links_lead_somewhere() {
 #[test]
 fn paths_into_packages_exist() {
     for page in shell::pages() {
-        for path in fs::read_to_string(&page).unwrap().split('`').filter(|code| !code.contains([' ', '\n', '*', '{'])) {
-            let is_code =
-                path.split('/').nth(1).is_some_and(|dir| ["src", "tests", "examples", "benches"].contains(&dir));
+        for path in fs::read_to_string(&page)
+            .unwrap()
+            .split('`')
+            .filter(|code| !code.contains([' ', '\n', '*', '{']))
+        {
+            let is_code = path
+                .split('/')
+                .nth(1)
+                .is_some_and(|dir| ["src", "tests", "examples", "benches"].contains(&dir));
             if is_code || is_page(path) {
                 assert!(repository().join(path).exists(), "{}: there is no {path}", page.display());
             }
@@ -41,8 +47,9 @@ fn pages_named_in_code_exist() {
     let mut code = String::new();
     sources(&repository(), &mut code);
     let words = code.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c));
-    for path in
-        words.map(|word| word.trim_end_matches('.')).filter(|word| is_page(word) && !word.starts_with(['.', '/']))
+    for path in words
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| is_page(word) && !word.starts_with(['.', '/']))
     {
         assert!(repository().join(path).exists(), "a comment or message names {path}, which does not exist");
     }
@@ -58,7 +65,11 @@ fn check_link(page: &Path, link: &str) {
         return;
     }
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let target = if file.is_empty() { page.to_owned() } else { page.parent().unwrap().join(file) };
+    let target = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.parent().unwrap().join(file)
+    };
     assert!(target.exists(), "{}: nothing lies at {link}", page.display());
     if !anchor.is_empty() {
         let text = fs::read_to_string(&target).unwrap();
@@ -70,5 +81,8 @@ fn check_link(page: &Path, link: &str) {
 /// The anchor of a heading.
 fn slug(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase();
-    text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
+    text.chars()
+        .filter(|c| c.is_alphanumeric() || " -_".contains(*c))
+        .map(|c| if c == ' ' { '-' } else { c })
+        .collect()
 }

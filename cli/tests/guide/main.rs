@@ -37,7 +37,9 @@ fn manual() -> Vec<String> {
 #[test]
 fn the_tutorial_shows_its_example() {
     // Skip the example's header comment, which the tutorial does not show.
-    let (_, code) = include_str!("../../../tests/manual/examples/scores.rs").split_once("\n\n").unwrap();
+    let (_, code) = include_str!("../../../tests/manual/examples/scores.rs")
+        .split_once("\n\n")
+        .unwrap();
     assert!(
         read("docs/start/tutorial.md").contains(code),
         "docs/start/tutorial.md differs from tests/manual/examples/scores.rs"
@@ -48,7 +50,11 @@ fn the_tutorial_shows_its_example() {
 fn the_other_tutorials_show_tested_code() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     let blocks = |page| -> Vec<String> {
-        read(page).split("```rust,ignore").skip(1).map(|rest| bare(rest.split("```").next().unwrap())).collect()
+        read(page)
+            .split("```rust,ignore")
+            .skip(1)
+            .map(|rest| bare(rest.split("```").next().unwrap()))
+            .collect()
     };
     let example = read("core/examples/embed.rs");
     assert_eq!(blocks("docs/core/tutorial.md").concat(), bare(example.split_once("\n\n").unwrap().1));
@@ -83,7 +89,9 @@ fn guide_lists_every_hub_default() {
         assert!(page.contains(&row), "docs/reference/configuration.md has no row that begins with {row}");
     }
     for name in MembershipConfig::SETTINGS {
-        let (_, row) = page.split_once(&format!("| `{name}` | `")).unwrap_or_else(|| panic!("no row for {name}"));
+        let (_, row) = page
+            .split_once(&format!("| `{name}` | `"))
+            .unwrap_or_else(|| panic!("no row for {name}"));
         let mut config = MembershipConfig::default();
         config.set(name, row.split('`').next().unwrap()).unwrap();
         assert_eq!(config, MembershipConfig::default(), "docs/reference/configuration.md: {name}");
@@ -131,7 +139,10 @@ fn tests(sources: &str) -> BTreeSet<&str> {
     let mut names = BTreeSet::new();
     let mut is_test = false;
     for line in sources.lines().map(str::trim_start) {
-        if ["#[test]", "#[tokio::test", "#[madsim::test"].iter().any(|attribute| line.starts_with(attribute)) {
+        if ["#[test]", "#[tokio::test", "#[madsim::test"]
+            .iter()
+            .any(|attribute| line.starts_with(attribute))
+        {
             is_test = true;
         } else if !line.starts_with("//")
             && let Some((_, rest)) = line.split_once("fn ")
@@ -173,7 +184,9 @@ fn examples_have_no_hidden_lines() {
     for page in shell::pages() {
         let text = fs::read_to_string(&page).unwrap();
         let examples = text.split("```").skip(1).step_by(2).filter(|block| block.starts_with("rust"));
-        let hidden = examples.flat_map(str::lines).find(|line| line.split_whitespace().next() == Some("#"));
+        let hidden = examples
+            .flat_map(str::lines)
+            .find(|line| line.split_whitespace().next() == Some("#"));
         assert_eq!(hidden, None, "{}: show a whole function instead", page.display());
     }
 }

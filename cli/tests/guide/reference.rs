@@ -49,7 +49,9 @@ fn comment<'a>(code: &'a str, word: &str) -> Option<&'a str> {
 fn entries<'a>(code: &'a str, word: &str) -> BTreeSet<[&'a str; 3]> {
     let entry = |at: usize| {
         let (line, below) = code[at + "// ".len() + word.len() + 1..].split_once('\n').unwrap();
-        let parts = line.split_once(" (").and_then(|(names, rest)| Some((names, rest.split_once("): ")?)));
+        let parts = line
+            .split_once(" (")
+            .and_then(|(names, rest)| Some((names, rest.split_once("): ")?)));
         let (names, (tag, meaning)) = parts.unwrap_or_else(|| panic!("malformed comment: {line}"));
         for name in names.split('`').filter(|name| is_name(name)) {
             let is_near = below.find(&format!("\"{name}\"")).is_some_and(|at| at < NEARBY);
@@ -78,7 +80,11 @@ fn assert_current(path: &str, rows: impl Iterator<Item = (usize, [String; 3])>) 
     for (table, part) in parts.enumerate() {
         let (header, rest) = part.split_once("---|\n").unwrap();
         page += &format!("{MARK}{header}---|\n");
-        page.extend(rows.iter().filter(|row| row.0 == table).map(|(_, cells)| format!("| {} |\n", cells.join(" | "))));
+        page.extend(
+            rows.iter()
+                .filter(|row| row.0 == table)
+                .map(|(_, cells)| format!("| {} |\n", cells.join(" | "))),
+        );
         page.extend(rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')));
     }
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -112,18 +118,26 @@ fn the_error_codes_are_current() {
         _ if status.starts_with('5') => 2,
         _ => 0,
     };
-    let rows = errors.iter().map(|&[names, status, meaning]| (table(status), [status, names, meaning].map(Into::into)));
+    let rows = errors
+        .iter()
+        .map(|&[names, status, meaning]| (table(status), [status, names, meaning].map(Into::into)));
     assert_current("docs/reference/errors.md", rows);
 }
 
 #[test]
 fn the_findings_are_current() {
-    let all = ["admin/src", "cli/src", "driver/src", "durable/src", "transport-tcp/src"].map(files).concat();
+    let all = ["admin/src", "cli/src", "driver/src", "durable/src", "transport-tcp/src"]
+        .map(files)
+        .concat();
     let code = all.join("\n");
     let not_ready = not_ready();
     let findings = entries(&code, "Finding");
     // In a file that reports findings, a literal names a check if it has an underscore or stands in a check's place.
-    let reports = |file: &&String| ["Symptom", ".symptom(", "ScopedFindings<"].iter().any(|sign| file.contains(sign));
+    let reports = |file: &&String| {
+        ["Symptom", ".symptom(", "ScopedFindings<"]
+            .iter()
+            .any(|sign| file.contains(sign))
+    };
     let places = ["Error,", "Warning,", "Note,", "Note },", "level,", "Symptom::new(", "report(", "[("];
     let no_checks = ["_", "activity", "barrier_timeout", "kind", "kinds", "node", "snake_case", "startup_nodes"];
     let is_check = |(before, name): &(&str, &str)| {
@@ -133,9 +147,14 @@ fn the_findings_are_current() {
     };
     let used = all.iter().filter(reports).flat_map(|file| literals(file)).filter(is_check);
     assert_explained(used.map(|(_, name)| name), &findings);
-    let of_nodes = ["admin/src/findings/checks.rs", "admin/src/findings/hub_checks.rs"].map(files).concat().join("\n");
+    let of_nodes = ["admin/src/findings/checks.rs", "admin/src/findings/hub_checks.rs"]
+        .map(files)
+        .concat()
+        .join("\n");
     let of_nodes = entries(&of_nodes, "Finding");
-    let rows = findings.iter().map(|entry| (usize::from(of_nodes.contains(entry)), entry.map(Into::into)));
+    let rows = findings
+        .iter()
+        .map(|entry| (usize::from(of_nodes.contains(entry)), entry.map(Into::into)));
     assert_current("docs/reference/findings.md", rows);
 }
 
@@ -160,7 +179,12 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
     for (at, _) in code.match_indices(&format!("\"{prefix}")) {
         let pieces: Vec<_> = code[at + 1..].splitn(7, '"').collect();
         if is_name(pieces[0]) {
-            let later = || pieces[1..].chunks_exact(2).take_while(|pair| !pair[0].contains(')')).map(|pair| pair[1]);
+            let later = || {
+                pieces[1..]
+                    .chunks_exact(2)
+                    .take_while(|pair| !pair[0].contains(')'))
+                    .map(|pair| pair[1])
+            };
             // The kind is a later literal too, or else the name of the macro or list that holds the metric.
             let kinds = ["counter", "gauge", "histogram"];
             let nearest = kinds.into_iter().max_by_key(|kind| code[..at].rfind(kind));
@@ -190,7 +214,13 @@ fn the_metrics_are_current() {
     // The macro `counters!` makes a metric's name from the field, and its help text from the doc comment.
     let mut above = String::new();
     let mut own = String::new();
-    for line in stats.split_once("\ncounters! {\n").unwrap().1.lines().take_while(|line| *line != "}") {
+    for line in stats
+        .split_once("\ncounters! {\n")
+        .unwrap()
+        .1
+        .lines()
+        .take_while(|line| *line != "}")
+    {
         own += &format!("{line}\n");
         let Some(field) = line.strip_suffix(',').filter(|_| !line.starts_with("//")) else { continue };
         let (field, name) = field.split_once(" as ").unwrap_or((field, field));

@@ -8,11 +8,20 @@ use std::path::{Path, PathBuf};
 
 /// The Markdown files of the repository's root, of the directories directly below the root, and of the manual.
 pub(crate) fn pages() -> Vec<PathBuf> {
-    let list = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
+    let list = |dir: &Path| {
+        fs::read_dir(dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect::<Vec<_>>()
+    };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let folders = list(&root.join("docs")).into_iter().filter(|path| path.is_dir() && !path.ends_with("book"));
+    let folders = list(&root.join("docs"))
+        .into_iter()
+        .filter(|path| path.is_dir() && !path.ends_with("book"));
     let top = [list(&root), list(&root.join("tests")), folders.collect()].concat();
-    let files = top.into_iter().flat_map(|path| if path.is_dir() { list(&path) } else { vec![path] });
+    let files = top
+        .into_iter()
+        .flat_map(|path| if path.is_dir() { list(&path) } else { vec![path] });
     files.filter(|path| path.extension().is_some_and(|end| end == "md")).collect()
 }
 
@@ -37,7 +46,13 @@ pub(crate) fn commands(page: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for (at, part) in page.replace("\\\n", " ").split("```").enumerate() {
         if at % 2 == 0 {
-            found.extend(part.split('`').skip(1).step_by(2).flat_map(split).filter(|words| words.len() > 2));
+            found.extend(
+                part.split('`')
+                    .skip(1)
+                    .step_by(2)
+                    .flat_map(split)
+                    .filter(|words| words.len() > 2),
+            );
         } else if let Some(script) = part.strip_prefix("sh\n") {
             found.extend(script.lines().flat_map(split));
         } else {
@@ -70,5 +85,9 @@ fn split(line: &str) -> Vec<Vec<String>> {
             .cloned()
             .collect()
     };
-    words.split(|word| ["&&", "|", "&"].contains(&word.as_str())).map(bare).filter(|words| !words.is_empty()).collect()
+    words
+        .split(|word| ["&&", "|", "&"].contains(&word.as_str()))
+        .map(bare)
+        .filter(|words| !words.is_empty())
+        .collect()
 }

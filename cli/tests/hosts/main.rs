@@ -74,13 +74,20 @@ fn await_ready(node: &Node) {
 
 #[test]
 fn short_cuts_end_no_child() {
-    let spans: &[u64] =
-        if in_full() { &[600, 1_000, 1_400, 1_700, 2_000, 2_000, 2_000, 2_000, 2_000, 2_000] } else { &[1_000, 1_500] };
+    let spans: &[u64] = if in_full() {
+        &[600, 1_000, 1_400, 1_700, 2_000, 2_000, 2_000, 2_000, 2_000, 2_000]
+    } else {
+        &[1_000, 1_500]
+    };
     // With the default timeouts, the nodes have about a second to reconnect, which takes an idle machine.
     let config = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&config, "hub.lease = '12s'\nmembership.suspicion = '12s'").unwrap();
     let relaxed = ["--config", config.path().to_str().unwrap()];
-    let (flags, lease_ms) = if has_time_limits() { (&[][..], 3_000) } else { (&relaxed[..], 12_000) };
+    let (flags, lease_ms) = if has_time_limits() {
+        (&[][..], 3_000)
+    } else {
+        (&relaxed[..], 12_000)
+    };
     Hosts::run(flags, |hosts| {
         let instances = agreed(&hosts.all(), COUNT);
         for (turn, span) in spans.iter().enumerate() {

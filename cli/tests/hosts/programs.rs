@@ -43,9 +43,14 @@ fn settled(nodes: &[Node], script: &Script) -> (usize, String) {
             let hubs = node.get("/v1/hubs").1;
             when(hubs[0]["quorum"]["margin"] == 1 && hubs[0]["locked"] != true, hubs)?;
         }
-        let places: Vec<_> = nodes.iter().map(|node| node.get("/v1/hubs/demo/children/worker/explain").1).collect();
+        let places: Vec<_> = nodes
+            .iter()
+            .map(|node| node.get("/v1/hubs/demo/children/worker/explain").1)
+            .collect();
         let first = &places[0];
-        let agree = places.iter().all(|place| place["copies"] == first["copies"] && place["obstacles"][0].is_null());
+        let agree = places
+            .iter()
+            .all(|place| place["copies"] == first["copies"] && place["obstacles"][0].is_null());
         let owner = NAMES.iter().position(|name| first["owners"][0] == *name).filter(|_| agree);
         let is_alive = |token: &String| script.processes().iter().any(|it| it.token == *token && !it.is_keeper);
         owner.zip(runs(script).pop().filter(is_alive)).ok_or_else(|| first.clone())
@@ -152,7 +157,12 @@ fn broken_program_runs_elsewhere_and_stays() {
             assert_ne!(next, at);
             for node in &nodes {
                 let why = node.get("/v1/hubs/demo/children/worker/explain").1;
-                let avoided = why["avoided"].as_array().unwrap().iter().find(|it| it["node"] == NAMES[at]).unwrap();
+                let avoided = why["avoided"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .find(|it| it["node"] == NAMES[at])
+                    .unwrap();
                 assert!(avoided["reason"].as_str().unwrap().contains(cause), "{why}");
             }
             nodes[at].signal(Signal::KILL);

@@ -66,7 +66,13 @@ fn a_manifest_may_be_larger_than_a_request() {
     let output = start(&[]);
     let error = json_of(&String::from_utf8(output.stderr).unwrap());
     assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(error["error"]["message"].as_str().unwrap().contains("at most 67108864 are read"), "{error}");
+    assert!(
+        error["error"]["message"]
+            .as_str()
+            .unwrap()
+            .contains("at most 67108864 are read"),
+        "{error}"
+    );
 }
 
 fn json_of(text: &str) -> Value {

@@ -63,7 +63,14 @@ fn quotas_used(id: u32) -> u32 {
 
 fn metric(node: &Node, name: &str) -> u64 {
     let all = text(&format!("{}/metrics", node.admin));
-    all.lines().find(|line| line.starts_with(name)).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
+    all.lines()
+        .find(|line| line.starts_with(name))
+        .unwrap()
+        .rsplit(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 /// Waits until all `nodes` serve together, and the numbers of children on the nodes satisfy `is_wanted`. Returns those
@@ -113,7 +120,10 @@ fn starved_survivors_keep_their_states() {
     }
     let spread = running(&[&n1, &n2, &n3], |running| on(running, &["n1", "n2", "n3"]) == count);
     let survives = |id: &String| n1.get(&format!("/v1/hubs/demo/children/{id}")).1["placements"][0]["node"] != "n3";
-    let sample: Vec<String> = (0..count.min(60)).map(|number| format!("c0-{number}")).filter(survives).collect();
+    let sample: Vec<String> = (0..count.min(60))
+        .map(|number| format!("c0-{number}"))
+        .filter(survives)
+        .collect();
     for id in sample.iter() {
         assert_eq!(add(&n1, id, 1), 1);
     }

@@ -127,7 +127,13 @@ fn unauthenticated_connections_cannot_block_a_probe() {
     let Some(network) = crate::support::namespaces::Namespaces::or_skipped(&["n1"]) else { return };
     network.hosts[0].within(|| {
         let script = "ip link set lo up && for n in 1 2 3 4 5; do ip addr add 192.0.2.$n/32 dev lo; done";
-        assert!(std::process::Command::new("sh").args(["-c", script]).status().unwrap().success());
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-c", script])
+                .status()
+                .unwrap()
+                .success()
+        );
         let token = token_file();
         let node = Node::start("n1", &["--admin", "0.0.0.0:0", "--admin-token-file", token.path().to_str().unwrap()]);
         // A connection to a local address also has that address as its source, so `host` selects the client address

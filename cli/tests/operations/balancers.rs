@@ -74,7 +74,11 @@ impl Site {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("haproxy.cfg");
         fs::write(&path, config).unwrap();
-        let haproxy = Command::new("haproxy").args(["-db", "-q", "-f"]).arg(path).stdin(Stdio::null()).spawn();
+        let haproxy = Command::new("haproxy")
+            .args(["-db", "-q", "-f"])
+            .arg(path)
+            .stdin(Stdio::null())
+            .spawn();
         let haproxy = haproxy.unwrap_or_else(|error| panic!("haproxy does not start: {error}"));
         let mut site = Site { haproxy, dir, role, fronts, listens, admins };
         until("HAProxy listens", || {

@@ -68,15 +68,24 @@ fn backslashes_in_names_make_distinct_series() {
 #[test]
 fn oversized_manifests_are_refused_before_they_take_memory() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let entry =
-        format!("[[child]]\nid = \"c{{n}}\"\nkind = \"echo\"\ncount = 1000000\nmetadata.a = \"{}\"", "x".repeat(8_000));
+    let entry = format!(
+        "[[child]]\nid = \"c{{n}}\"\nkind = \"echo\"\ncount = 1000000\nmetadata.a = \"{}\"",
+        "x".repeat(8_000)
+    );
     std::fs::write(file.path(), entry).unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -v 1500000; exec \"$0\" \"$@\"", PROGRAM, "node", "--name", "n1"]);
-    let output =
-        command.args(["--listen", "127.0.0.1:0", "--admin", "off", "--children"]).arg(file.path()).output().unwrap();
+    let output = command
+        .args(["--listen", "127.0.0.1:0", "--admin", "off", "--children"])
+        .arg(file.path())
+        .output()
+        .unwrap();
     let printed = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && printed.contains("line 4: the counts"), "{}: {printed}", output.status);
+    assert!(
+        output.status.code() == Some(2) && printed.contains("line 4: the counts"),
+        "{}: {printed}",
+        output.status
+    );
 }
 
 /// Waits for a systemd notification that contains a line for which `wanted` returns true.
@@ -132,7 +141,11 @@ fn a_hangup_needs_no_proc() {
         command.args(["--mount", "--propagation", "private", "sh", "-c", &script, PROGRAM]);
         command
     };
-    if !without_proc("--default-signal").arg("--version").output().is_ok_and(|output| output.status.success()) {
+    if !without_proc("--default-signal")
+        .arg("--version")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         // Avoid `eprintln!`: the test harness hides its output when the test passes.
         let _ = std::io::Write::write_all(&mut std::io::stderr(), b"SKIPPED: no mount namespaces here\n");
         return;

@@ -133,15 +133,26 @@ fn a_replaced_token_file_takes_effect() {
             .0
     };
     assert_eq!([status(&old), status(&new)], [200, 401]);
-    let agent = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).proxy(None).build().new_agent();
-    let events =
-        agent.get(format!("{}/v1/hubs/demo/events", node.admin)).header("authorization", format!("Bearer {old}"));
+    let agent = ureq::Agent::config_builder()
+        .timeout_global(Some(WAIT_TIMEOUT))
+        .proxy(None)
+        .build()
+        .new_agent();
+    let events = agent
+        .get(format!("{}/v1/hubs/demo/events", node.admin))
+        .header("authorization", format!("Bearer {old}"));
     node.ready();
     let mut stream = events.call().unwrap();
     fs::write(&path, &new).unwrap();
     until("the new token is accepted", || when(status(&new) == 200, ()));
     assert_eq!(status(&old), 401);
-    assert!(stream.body_mut().read_to_string().expect("the old token's stream ends").contains("view"));
+    assert!(
+        stream
+            .body_mut()
+            .read_to_string()
+            .expect("the old token's stream ends")
+            .contains("view")
+    );
 
     fs::write(&path, "").unwrap();
     node.logs(&["ERROR", "keeps its previous token", "one line of visible ASCII"]);
@@ -228,7 +239,10 @@ fn a_new_certificate_drops_no_trusted_authority() {
 /// links must open with every mix of old and new files.
 #[test]
 fn the_documented_change_of_authority_keeps_all_children() {
-    let page = include_str!("../../../docs/operate/security.md").split_once("### Replace the authority").unwrap().1;
+    let page = include_str!("../../../docs/operate/security.md")
+        .split_once("### Replace the authority")
+        .unwrap()
+        .1;
     let steps: Vec<&str> = page.split("```").nth(1).unwrap().lines().skip(1).collect();
     assert_eq!(steps.len(), 3);
     let dir = tempfile::tempdir().unwrap();
@@ -245,7 +259,10 @@ fn the_documented_change_of_authority_keeps_all_children() {
     for (done, step) in (1..).zip(steps) {
         for (at, name) in NAMES.into_iter().enumerate() {
             let mut shell = Command::new("/bin/sh");
-            shell.args(["-c", step]).current_dir(&cluster.dir).envs([("PATH", path.as_str()), ("NAME", name)]);
+            shell
+                .args(["-c", step])
+                .current_dir(&cluster.dir)
+                .envs([("PATH", path.as_str()), ("NAME", name)]);
             let output = shell.output().unwrap();
             assert!(output.status.success() && output.stderr.is_empty(), "{step}: {output:?}");
             cluster.restart(at);

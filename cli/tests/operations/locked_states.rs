@@ -28,7 +28,14 @@ fn value(node: &Node, id: &str) -> i64 {
 
 fn metric(node: &Node, name: &str) -> usize {
     let all = text(&format!("{}/metrics", node.admin));
-    all.lines().find(|line| line.starts_with(name)).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
+    all.lines()
+        .find(|line| line.starts_with(name))
+        .unwrap()
+        .rsplit(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 #[test]

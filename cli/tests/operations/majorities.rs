@@ -112,7 +112,10 @@ fn renamed_node_leaves_a_working_quorum() {
 fn two_of_three_with_disks_serve() {
     let disks = tempfile::tempdir().unwrap();
     let [n1, n2, n3] = founded(Some(disks.path()));
-    let on_n1 = agreed(&[&n1, &n2, &n3], COUNT).values().filter(|(node, _)| node == "n1").count();
+    let on_n1 = agreed(&[&n1, &n2, &n3], COUNT)
+        .values()
+        .filter(|(node, _)| node == "n1")
+        .count();
     n3.kill();
     n2.kill();
     let n2 = join("n2", Some(disks.path()), &n1);

@@ -26,18 +26,33 @@ pub(crate) fn findings(args: &[&str]) -> (i32, BTreeMap<String, Value>) {
     let output = run(&[&["doctor", "--json"], args].concat());
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     let found = report["findings"].as_array().unwrap().iter();
-    (output.status.code().unwrap(), found.map(|it| (it["check"].as_str().unwrap().to_owned(), it.clone())).collect())
+    (
+        output.status.code().unwrap(),
+        found.map(|it| (it["check"].as_str().unwrap().to_owned(), it.clone())).collect(),
+    )
 }
 
 fn metric(node: &Node, name: &str) -> f64 {
     let all = text(&format!("{}/metrics", node.admin));
-    all.lines().find(|line| line.starts_with(name)).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
+    all.lines()
+        .find(|line| line.starts_with(name))
+        .unwrap()
+        .rsplit(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 fn duplicates_count_but_moves_do_not(args: &[&str]) {
     let mut doors = Doors::new(&["n1", "n2"]);
     let [n1, n2] = &[0, 1].map(|at| doors.start(at, args));
-    let duplicates = || [n1, n2].map(|node| metric(node, "process_hub_duplicates_total")).iter().sum::<f64>();
+    let duplicates = || {
+        [n1, n2]
+            .map(|node| metric(node, "process_hub_duplicates_total"))
+            .iter()
+            .sum::<f64>()
+    };
     meet(&[n1, n2]);
     start_counters(n1, "c", 12);
     let owned = agreed(&[n1, n2], 12).into_values().filter(|(at, _)| at == "n1").count();
@@ -59,7 +74,10 @@ fn duplicates_count_but_moves_do_not(args: &[&str]) {
     meet(&[n1, n2]);
     agreed(&[n1, n2], 12);
     until("each child counts once", || when(duplicates() == 12.0, duplicates()));
-    let loser = [n1, n2].into_iter().find(|node| metric(node, "process_hub_duplicates_total") > 0.0).unwrap();
+    let loser = [n1, n2]
+        .into_iter()
+        .find(|node| metric(node, "process_hub_duplicates_total") > 0.0)
+        .unwrap();
     loser.logs(&["WARN", "children have run twice", "also_on=n"]);
 }
 
@@ -91,7 +109,12 @@ fn a_lock_after_a_stall_names_the_stall() {
     n3.logs(&["the hub is locked", "cause=\"stalled\""]);
     assert!(metric(n3, "process_hub_stalls_total") >= 1.0 && metric(n3, "process_hub_stalled_seconds_total") >= 3.0);
     let (_, found) = findings(&["--admin", &n3.admin]);
-    assert!(["stalls", "past_locks", "first_start"].iter().all(|check| found.contains_key(*check)), "{found:#?}");
+    assert!(
+        ["stalls", "past_locks", "first_start"]
+            .iter()
+            .all(|check| found.contains_key(*check)),
+        "{found:#?}"
+    );
 }
 
 #[test]
@@ -110,7 +133,10 @@ fn doctor_finds_the_other_members_and_their_certificates() {
     meet(&[n1, n2]);
     assert!(findings(&["--admin", &n1.admin]).1.contains_key("unchecked"));
     let (_, found) = findings(&["--admin", &n1.admin, "--all"]);
-    assert!(!found.contains_key("unchecked") && found["no_data_dir"]["nodes"] == json!(["n1", "n2"]), "{found:#?}");
+    assert!(
+        !found.contains_key("unchecked") && found["no_data_dir"]["nodes"] == json!(["n1", "n2"]),
+        "{found:#?}"
+    );
 
     let days = metric(n1, "process_hub_certificate_lifetime_seconds") / 86_400.0;
     let end = metric(n1, "process_hub_certificate_expiry_timestamp_seconds");

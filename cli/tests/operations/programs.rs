@@ -252,7 +252,10 @@ fn run_reads_its_flags_from_a_file() {
     std::fs::write(&config, text).unwrap();
     let args = ["worker", "--config", &config, "--set=first_start=true", "--env=MODE=flag", "--", "./worker"];
     let _node = Node::run(&script.node_name(), &args);
-    assert_eq!(script.await_lines(1), [format!("8080 flag {}", std::env::var("CARGO_PKG_NAME").unwrap_or_default())]);
+    assert_eq!(
+        script.await_lines(1),
+        [format!("8080 flag {}", std::env::var("CARGO_PKG_NAME").unwrap_or_default())]
+    );
 }
 
 #[test]
@@ -322,8 +325,10 @@ fn missing_or_interrupted_program_has_not_finished() {
 #[test]
 fn flags_that_overlap_still_run_the_program() {
     let script = Script::new(r#"echo "$PATH" >>"$LOG""#);
-    let node =
-        run(&script, &["--grace=4s", "--leave-timeout", "2", "--stop-signal=KILL", "--env=PATH=/a", "--env=PATH"]);
+    let node = run(
+        &script,
+        &["--grace=4s", "--leave-timeout", "2", "--stop-signal=KILL", "--env=PATH=/a", "--env=PATH"],
+    );
     await_log(&node, "raise it to 12s");
     await_log(&node, "leaves no grace");
     assert_eq!(script.await_lines(1)[0], "/a");

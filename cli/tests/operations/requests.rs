@@ -20,16 +20,23 @@ const RARE_SYNC: [&str; 2] = ["--sync", "pubsub:sync_interval=10m"];
 /// Starts counters, and returns those that run on `host`.
 fn counters_on(nodes: &[&Node], host: &str) -> Vec<String> {
     start_counters(nodes[0], "c", 16);
-    let there: Vec<String> =
-        agreed(nodes, 16).into_iter().filter(|(_, (at, _))| at == host).map(|(id, _)| id).collect();
+    let there: Vec<String> = agreed(nodes, 16)
+        .into_iter()
+        .filter(|(_, (at, _))| at == host)
+        .map(|(id, _)| id)
+        .collect();
     assert!(!there.is_empty());
     there
 }
 
 /// Adds 1 to each counter through `node`, all at once, and runs `meanwhile` when the calls are under way.
 fn add_to_all(node: &Node, ids: &[String], meanwhile: impl FnOnce()) -> Vec<Answer> {
-    let urls = ids.iter().map(|id| format!("{}{CHILDREN}/{id}/call?timeout_ms={TIMEOUT_MS}", node.admin));
-    let callers: Vec<_> = urls.map(|url| thread::spawn(move || ask("POST", &url, &json!({"add": 1})))).collect();
+    let urls = ids
+        .iter()
+        .map(|id| format!("{}{CHILDREN}/{id}/call?timeout_ms={TIMEOUT_MS}", node.admin));
+    let callers: Vec<_> = urls
+        .map(|url| thread::spawn(move || ask("POST", &url, &json!({"add": 1}))))
+        .collect();
     thread::sleep(Duration::from_millis(200));
     meanwhile();
     callers.into_iter().map(|caller| caller.join().unwrap()).collect()
@@ -42,7 +49,11 @@ fn calls_outlast_a_broken_link() {
     let [n1, n2] = ["n1", "n2"].map(|name| {
         let door = network.bind_proxy(name).unwrap();
         let join_first = join.iter().flat_map(|addr: &String| ["--join", addr]);
-        let args = ["--advertise", &door.addr].into_iter().chain(LONG_SUSPICION).chain(RARE_SYNC).chain(join_first);
+        let args = ["--advertise", &door.addr]
+            .into_iter()
+            .chain(LONG_SUSPICION)
+            .chain(RARE_SYNC)
+            .chain(join_first);
         let node = Node::start(name, &args.collect::<Vec<_>>());
         join.push(door.addr.clone());
         network.open(door, &node.listen);
@@ -88,9 +99,14 @@ fn a_call_at_the_end_of_a_leave_is_sent_elsewhere() {
     let url = format!("{}{CHILDREN}/{}/call", n1.admin, counters_on(&[&n1, &n2], "n2")[0]);
     let call_until_it_ends = |url: String| {
         let answers = std::iter::repeat_with(|| ask("POST", &url, &json!({"get": null})));
-        answers.take_while(|(status, _)| *status != 0).filter(|(status, _)| *status == 404).collect::<Vec<_>>()
+        answers
+            .take_while(|(status, _)| *status != 0)
+            .filter(|(status, _)| *status == 404)
+            .collect::<Vec<_>>()
     };
-    let callers = [(); 4].map(|()| url.clone()).map(|url| thread::spawn(move || call_until_it_ends(url)));
+    let callers = [(); 4]
+        .map(|()| url.clone())
+        .map(|url| thread::spawn(move || call_until_it_ends(url)));
     n1.signal(Signal::TERM);
     assert!(n1.ended().0.success());
     assert_eq!(callers.map(|caller| caller.join().unwrap()).concat(), []);

@@ -58,7 +58,9 @@ fn metrics(node: &Node) -> String {
 
 fn metric(node: &Node, name: &str, label: &str) -> String {
     let text = metrics(node);
-    let line = text.lines().find(|line| line.starts_with(&format!("{name}{{")) && line.contains(label));
+    let line = text
+        .lines()
+        .find(|line| line.starts_with(&format!("{name}{{")) && line.contains(label));
     line.and_then(|line| line.rsplit(' ').next()).unwrap_or("none").to_owned()
 }
 

@@ -66,7 +66,15 @@ fn truncated_error() -> Error {
 impl<'de> Reader<'de> {
     #[inline]
     fn new(rest: &'de [u8], stack: Stack) -> Self {
-        Self { rest, depth: 0, max_depth: MAX_DEPTH, stack, names: Vec::new(), lists: Vec::new(), option_depth: 0 }
+        Self {
+            rest,
+            depth: 0,
+            max_depth: MAX_DEPTH,
+            stack,
+            names: Vec::new(),
+            lists: Vec::new(),
+            option_depth: 0,
+        }
     }
 
     fn read_table(&mut self) -> Read<()> {
@@ -111,7 +119,10 @@ impl<'de> Reader<'de> {
 
     /// Reads a big-endian length of `N` bytes.
     fn length<const N: usize>(&mut self) -> Read<usize> {
-        Ok(self.take::<N>()?.into_iter().fold(0, |length, byte| length << 8 | usize::from(byte)))
+        Ok(self
+            .take::<N>()?
+            .into_iter()
+            .fold(0, |length, byte| length << 8 | usize::from(byte)))
     }
 
     #[inline]
@@ -263,8 +274,10 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         {
             return nil.deserialize_option(visitor);
         }
-        self.option_depth =
-            self.option_depth.checked_add(1).ok_or_else(|| Error::too_deep(self.option_depth.into()))?;
+        self.option_depth = self
+            .option_depth
+            .checked_add(1)
+            .ok_or_else(|| Error::too_deep(self.option_depth.into()))?;
         visitor.visit_some(self)
     }
 
@@ -393,7 +406,11 @@ impl<'de> SeqAccess<'de> for Items<'_, 'de> {
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
-        if self.advance() { seed.deserialize(&mut *self.reader).map(Some) } else { Ok(None) }
+        if self.advance() {
+            seed.deserialize(&mut *self.reader).map(Some)
+        } else {
+            Ok(None)
+        }
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -428,7 +445,11 @@ impl<'de> Deserializer<'de> for Nil {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
-        if self.option_depth == 0 { visitor.visit_unit() } else { self.deserialize_option(visitor) }
+        if self.option_depth == 0 {
+            visitor.visit_unit()
+        } else {
+            self.deserialize_option(visitor)
+        }
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {

@@ -69,7 +69,14 @@ impl Writer {
         }
         self.depth += 1;
         shape.header(announced, &mut self.out)?;
-        Ok(Items { header: start..self.out.len(), writer: self, shape, declared_len: announced, count: 0, outer_depth })
+        Ok(Items {
+            header: start..self.out.len(),
+            writer: self,
+            shape,
+            declared_len: announced,
+            count: 0,
+            outer_depth,
+        })
     }
 
     /// Begins an array or a map that is the content of a variant.

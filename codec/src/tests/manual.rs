@@ -60,7 +60,10 @@ fn the_table_of_values_is_true() {
         Some(None::<u8>),
         1_u128 << 64,
     ];
-    let table = PAGE.lines().skip_while(|line| *line != "| value | MessagePack | bincode |").skip(2);
+    let table = PAGE
+        .lines()
+        .skip_while(|line| *line != "| value | MessagePack | bincode |")
+        .skip(2);
     assert_eq!(Vec::from_iter(table.take_while(|line| !line.is_empty())), rows);
 }
 
@@ -73,7 +76,8 @@ fn the_prefixes_and_the_denser_forms_are_true() {
         shown(bytes);
     }
     let words = "struct x y u8 u8 end";
-    let fingerprint =
-        words.split(' ').fold(0, |seed, word| xxhash_rust::xxh3::xxh3_64_with_seed(word.as_bytes(), seed));
+    let fingerprint = words
+        .split(' ')
+        .fold(0, |seed, word| xxhash_rust::xxh3::xxh3_64_with_seed(word.as_bytes(), seed));
     assert!(PAGE.contains(words) && sealed[6..14] == fingerprint.to_be_bytes());
 }

@@ -173,7 +173,10 @@ fn tagged_and_flattened_types_round_trip() {
     let tree = Tree::List(vec![Tree::Leaf]);
     round_trip([Tagged::Ping, Tagged::Login { from: [127, 0, 0, 1].into(), key: vec![200], name: Some(None), tree }]);
     round_trip([Untagged::Number(-1), Untagged::Text("a".into())]);
-    round_trip(Flat { note: None, rest: (0..20).map(|n| (n.to_string(), json!([n, null, 0.1, {"a": -1}]))).collect() });
+    round_trip(Flat {
+        note: None,
+        rest: (0..20).map(|n| (n.to_string(), json!([n, null, 0.1, {"a": -1}]))).collect(),
+    });
 }
 
 #[test]
@@ -237,7 +240,10 @@ fn large_values_keep_their_names() {
         customer_number: u32,
     }
 
-    let table = Table { rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 20_000], limit: 60_u32 };
+    let table = Table {
+        rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 20_000],
+        limit: 60_u32,
+    };
     let read: Table<Swapped, i64> = decode(&named(&table)).unwrap();
     assert_eq!((read.limit, read.rows.last()), (60, Some(&Swapped { amount_in_cents: 2, customer_number: 1 })));
 }
@@ -256,7 +262,10 @@ fn another_type_cannot_read_sealed_bincode() {
         amount_in_cents: u32,
     }
 
-    let table = Table { rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 140_000], limit: 60_u32 };
+    let table = Table {
+        rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 140_000],
+        limit: 60_u32,
+    };
     let bytes = named(&table);
     assert!(bytes[PACK_PREFIX.len()..].starts_with(&SEAL_HEADER));
     for error in [decode::<Table<Row, i64>>(&bytes).unwrap_err(), decode::<Table<Swapped, u32>>(&bytes).unwrap_err()] {

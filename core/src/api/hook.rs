@@ -407,7 +407,11 @@ impl FromStr for HookKind {
     type Err = UnknownHook;
 
     fn from_str(key: &str) -> Result<Self, UnknownHook> {
-        HookKind::ALL.iter().copied().find(|kind| kind.key() == key).ok_or_else(|| UnknownHook(SmolStr::new(key)))
+        HookKind::ALL
+            .iter()
+            .copied()
+            .find(|kind| kind.key() == key)
+            .ok_or_else(|| UnknownHook(SmolStr::new(key)))
     }
 }
 

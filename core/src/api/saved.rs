@@ -83,7 +83,11 @@ impl SavedPart {
     /// The boot of the incarnation that wrote this part. `by` has the boot in the ids of its starts, which is higher if
     /// it has moved them above an earlier incarnation's.
     pub(crate) fn writer_boot(&self) -> Boot {
-        let writer = self.context.names.iter().find(|incarnation| incarnation.member.node == self.by.node);
+        let writer = self
+            .context
+            .names
+            .iter()
+            .find(|incarnation| incarnation.member.node == self.by.node);
         writer.map_or(self.by.boot, |incarnation| incarnation.member.boot.min(self.by.boot))
     }
 

@@ -228,7 +228,14 @@ impl ChildSpec {
     pub fn new(id: ChildId, kind: Kind, args: impl Into<Vec<u8>>) -> Self {
         let metadata = Metadata::new();
         let requires = Labels::new();
-        Self { id, kind, args: args.into().into_boxed_slice(), restart: Restart::Permanent, metadata, requires }
+        Self {
+            id,
+            kind,
+            args: args.into().into_boxed_slice(),
+            restart: Restart::Permanent,
+            metadata,
+            requires,
+        }
     }
 
     /// Sets the restart rule.

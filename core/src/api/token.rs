@@ -36,7 +36,9 @@ impl Token {
         let (counter, rest) = rest.split_first_chunk().ok_or(short)?;
         let (name, boot) = rest.split_last_chunk().ok_or(short)?;
         let name = name.strip_suffix(&[0]).and_then(|name| str::from_utf8(name).ok());
-        let node = name.and_then(|name| NodeId::new(name).ok()).ok_or(TokenError("it holds no valid node name"))?;
+        let node = name
+            .and_then(|name| NodeId::new(name).ok())
+            .ok_or(TokenError("it holds no valid node name"))?;
         let lineage = u32::from_be_bytes(*lineage);
         let counter = u64::from_be_bytes(*counter);
         Ok(Token { lineage, counter, node, boot: Boot(u64::from_be_bytes(*boot)) })

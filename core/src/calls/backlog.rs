@@ -150,7 +150,8 @@ impl Backlog {
 
     /// Adds a message whose sender waits for room until `deadline`.
     pub(super) fn waiter_arrived(&mut self, message: QueuedMessage, form: Form, deadline: Time) {
-        self.waiters.push(Waiter { message, form, deadline, arrivals_before: self.arrivals });
+        self.waiters
+            .push(Waiter { message, form, deadline, arrivals_before: self.arrivals });
     }
 
     /// Puts a mailbox's messages in front of all others. `ended_instance` is set unless the instance may yet resume.
@@ -335,7 +336,11 @@ impl Backlog {
 
     /// Drops the casts if they have been stranded for too long, and returns their number.
     pub(super) fn drop_expired_casts(&mut self, now: Time) -> usize {
-        if self.expires_at.is_some_and(|at| at <= now) { self.drop_casts() } else { 0 }
+        if self.expires_at.is_some_and(|at| at <= now) {
+            self.drop_casts()
+        } else {
+            0
+        }
     }
 
     fn drop_casts(&mut self) -> usize {

@@ -125,7 +125,10 @@ impl Call {
 
     /// The node whose service is called; `None` for a message to a child.
     pub(super) fn node(&self) -> Option<&NodeId> {
-        self.pid.as_ref().filter(|pid| pid.sequence == Pid::SERVICES && self.options.is_call).map(|pid| &pid.node)
+        self.pid
+            .as_ref()
+            .filter(|pid| pid.sequence == Pid::SERVICES && self.options.is_call)
+            .map(|pid| &pid.node)
     }
 
     /// The member whose driver is called; `None` for any other message.
@@ -189,7 +192,10 @@ impl Call {
             sent.sequence == row.sequence && sent.token == row.token && sent.to == registry.host(row.host).member
         };
         serves(row, registry)
-            && self.pid.as_ref().map_or(row.role == Role::Active, |pid| *pid == registry.pid(row))
+            && self
+                .pid
+                .as_ref()
+                .map_or(row.role == Role::Active, |pid| *pid == registry.pid(row))
             && !self.sent_to.iter().any(is_this_copy)
     }
 
@@ -214,7 +220,11 @@ impl Call {
     }
 
     pub(super) fn answer(&self, step: &mut Step<'_>, reply: Result<Bytes, CallError>) {
-        let reply = if self.options.is_call { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
+        let reply = if self.options.is_call {
+            Reply::Call(reply)
+        } else {
+            Reply::Cast(reply.map(|_| ()))
+        };
         if let Some(caller) = self.caller {
             step.reply(caller, reply);
         }
@@ -224,7 +234,10 @@ impl Call {
 impl CallRef<'_> {
     /// The message as a mailbox gets it.
     pub(super) fn queued(&self, from: &Member) -> QueuedMessage {
-        let call = self.terms.is_answered().then(|| CallKey { caller: from.clone(), number: self.number });
+        let call = self
+            .terms
+            .is_answered()
+            .then(|| CallKey { caller: from.clone(), number: self.number });
         let trace = self.trace.cloned().and_then(TraceContext::from_wire).map(Into::into);
         QueuedMessage { call, payload: self.payload.clone(), trace }
     }

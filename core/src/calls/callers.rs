@@ -86,8 +86,10 @@ impl CallerHistory {
     }
 
     fn drop_oldest(&mut self) {
-        self.outcome_bytes -=
-            self.outcomes.pop_front().map_or(self.outcome_bytes, |(.., outcome)| outcome.stored_size());
+        self.outcome_bytes -= self
+            .outcomes
+            .pop_front()
+            .map_or(self.outcome_bytes, |(.., outcome)| outcome.stored_size());
     }
 }
 
@@ -100,7 +102,9 @@ impl Callers {
         let new = || CallerHistory { boot: caller.boot, ..CallerHistory::default() };
         let recent = self.0.entry(caller.node.clone()).or_insert_with(new);
         if recent.boot != caller.boot {
-            let highest = recent.highest_seen().max(recent.previous_boot.map_or(0, |(_, highest)| highest));
+            let highest = recent
+                .highest_seen()
+                .max(recent.previous_boot.map_or(0, |(_, highest)| highest));
             *recent = CallerHistory { previous_boot: Some((recent.boot, highest)), ..new() };
         }
         recent.down_since = None;
@@ -120,8 +124,10 @@ impl Callers {
     /// An empty record for the caller's messages after those seen here. [`Callers::merge`] must get it back before this
     /// record sees another message of the caller.
     pub(super) fn continuation(&self, caller: &Member) -> Option<CallerHistory> {
-        let recent =
-            self.0.get(&caller.node).filter(|recent| recent.boot == caller.boot && recent.down_since.is_none())?;
+        let recent = self
+            .0
+            .get(&caller.node)
+            .filter(|recent| recent.boot == caller.boot && recent.down_since.is_none())?;
         Some(CallerHistory { boot: recent.boot, seen_upto: recent.highest_seen(), ..CallerHistory::default() })
     }
 
@@ -148,7 +154,10 @@ impl Callers {
 
     /// Keeps the reply to a call, in case it is lost on its way.
     pub(super) fn store_reply(&mut self, now: Time, call: &CallKey, reply: &Result<Bytes, CallError>) {
-        if let Some(recent) = self.0.get_mut(&call.caller.node).filter(|recent| recent.boot == call.caller.boot)
+        if let Some(recent) = self
+            .0
+            .get_mut(&call.caller.node)
+            .filter(|recent| recent.boot == call.caller.boot)
             && recent.open.remove(&call.number)
         {
             recent.store_outcome(now, call.number, CallOutcome::Answered(reply.clone()));
@@ -176,7 +185,10 @@ impl Callers {
         }
         // A process keeps its call numbering when it raises its boot, so a call may have arrived under the old boot.
         // Such a call must not be reported as missed.
-        let former = recent.previous_boot.filter(|(boot, _)| *boot >= first_boot).map_or(0, |(_, highest)| highest);
+        let former = recent
+            .previous_boot
+            .filter(|(boot, _)| *boot >= first_boot)
+            .map_or(0, |(_, highest)| highest);
         for (number, outcome) in outcomes.iter_mut() {
             if *number > former && recent.record_if_new(*number) {
                 *outcome = CallOutcome::Missed;
@@ -240,7 +252,10 @@ mod tests {
     }
 
     fn outcome(callers: &mut Callers, boot: u64, first_boot: u64, number: u64) -> Option<CallOutcome> {
-        callers.outcomes(NOW, &caller(boot), Boot(first_boot), &[number]).pop().map(|(_, outcome)| outcome)
+        callers
+            .outcomes(NOW, &caller(boot), Boot(first_boot), &[number])
+            .pop()
+            .map(|(_, outcome)| outcome)
     }
 
     #[test]

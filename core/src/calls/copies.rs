@@ -13,7 +13,11 @@ pub(super) fn serves(row: &Row, registry: &Registry) -> bool {
 
 /// The kind of the instance in `row`; `None` if this node lacks its start.
 pub(super) fn kind_of<'a>(record: &'a Record, row: &Row) -> Option<&'a Kind> {
-    record.starts().iter().find(|start| start.dot == row.dot()).map(|start| &start.spec.kind)
+    record
+        .starts()
+        .iter()
+        .find(|start| start.dot == row.dot())
+        .map(|start| &start.spec.kind)
 }
 
 /// The sequence number of the local instance that a new message from this node would go to, or whose start the message

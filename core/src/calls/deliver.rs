@@ -37,7 +37,10 @@ impl Calls {
         call: &CallRef<'_>,
     ) -> Delivery {
         let Some(record) = routes.site.registry.record(key).filter(|record| runs_receiver(record, call)) else {
-            return Delivery { admitted: Err(CallError::NotFound(key.id.clone())), released: Released::default() };
+            return Delivery {
+                admitted: Err(CallError::NotFound(key.id.clone())),
+                released: Released::default(),
+            };
         };
 
         if record.rows().len() > 1 {
@@ -141,5 +144,7 @@ impl Calls {
 /// Whether this node runs the instance that `call` names, and the instance has the expected kind.
 fn runs_receiver(record: &Record, call: &CallRef<'_>) -> bool {
     let has_kind = |row: &Row| call.kind.is_none() || call.kind == kind_of(record, row);
-    record.own_row().is_some_and(|row| row.sequence == call.sequence && row.state == RowState::Running && has_kind(row))
+    record
+        .own_row()
+        .is_some_and(|row| row.sequence == call.sequence && row.state == RowState::Running && has_kind(row))
 }

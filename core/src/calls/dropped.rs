@@ -27,7 +27,8 @@ impl Calls {
             );
         }
 
-        step.fx.push(Effect::Dropped { hub: step.hub.clone(), id: id.clone(), cause, count });
+        step.fx
+            .push(Effect::Dropped { hub: step.hub.clone(), id: id.clone(), cause, count });
     }
 
     pub(crate) fn dropped(&self) -> impl Iterator<Item = (DropCause, u64)> {

@@ -32,7 +32,10 @@ impl Calls {
     /// The calls up to number `upto` that may have been lost, each with the member that it was sent to. Calls to a
     /// node's driver are left out: the core does not see them, so it cannot answer an inquiry about them.
     fn possibly_lost(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
-        let calls = self.open.range(..=upto).filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
+        let calls = self
+            .open
+            .range(..=upto)
+            .filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
         calls.filter_map(|(number, call)| Some((*number, call.host()?)))
     }
 
@@ -88,8 +91,11 @@ impl Calls {
         }
 
         for numbers in numbers.chunks(limits::BATCH) {
-            let inquiry =
-                CallInquiry { first_boot: self.first_boot, numbers: numbers.to_vec(), repeat: ask == Ask::Reply };
+            let inquiry = CallInquiry {
+                first_boot: self.first_boot,
+                numbers: numbers.to_vec(),
+                repeat: ask == Ask::Reply,
+            };
             step.send(host, HubMessage::CallInquiry(inquiry));
         }
     }

@@ -191,7 +191,9 @@ impl Calls {
             OpenRequest::Flush => {
                 self.with_backlog(key, |_, backlog| backlog.flush_ended());
                 // The link has carried all messages with lower numbers.
-                self.mail.bursts.retain(|node, burst| *node != to.node || burst.last_number > number);
+                self.mail
+                    .bursts
+                    .retain(|node, burst| *node != to.node || burst.last_number > number);
             }
             OpenRequest::Parcel(parcel) => {
                 self.mail.free_window(step, &to.node, parcel.casts.bytes());

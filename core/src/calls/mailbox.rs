@@ -38,7 +38,8 @@ impl Calls {
         if let Some(trace) = trace {
             step.fx.push(Effect::Trace(trace));
         }
-        step.fx.push(Effect::Deliver { hub: step.hub.clone(), id: id.clone(), sequence, call, payload });
+        step.fx
+            .push(Effect::Deliver { hub: step.hub.clone(), id: id.clone(), sequence, call, payload });
     }
 
     /// Records that an instance has answered or returned a call. Returns false if the instance did not have the call.
@@ -49,7 +50,10 @@ impl Calls {
     /// The calls that an instance has not answered.
     pub(crate) fn delivered_to(&self, sequence: u64) -> impl Iterator<Item = &CallKey> {
         let first = (sequence, lowest_call());
-        self.delivered.range(first..).take_while(move |(of, _)| *of == sequence).map(|(_, call)| call)
+        self.delivered
+            .range(first..)
+            .take_while(move |(of, _)| *of == sequence)
+            .map(|(_, call)| call)
     }
 
     pub(crate) fn is_delivered(&self, sequence: u64, call: &CallKey) -> bool {

@@ -88,7 +88,8 @@ impl Calls {
 
     /// Schedules an inquiry about unanswered calls, unless one is already scheduled.
     pub(super) fn plan_inquiry(&mut self, now: Time) {
-        self.next_inquiry.get_or_insert(PlannedInquiry { at: now + INQUIRY_INTERVAL, upto: self.next_number });
+        self.next_inquiry
+            .get_or_insert(PlannedInquiry { at: now + INQUIRY_INTERVAL, upto: self.next_number });
     }
 
     pub(crate) fn inquiry_at(&self) -> Option<Time> {
@@ -97,7 +98,10 @@ impl Calls {
 
     /// When the next call times out, or the next backlog is due. The end of a leave's grace counts while a call is open.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let call = self.deadlines.first().and_then(|(at, _)| earlier(Some(*at), self.running_grace_end()));
+        let call = self
+            .deadlines
+            .first()
+            .and_then(|(at, _)| earlier(Some(*at), self.running_grace_end()));
         earlier(call, self.backlogs.next_deadline())
     }
 

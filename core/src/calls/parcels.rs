@@ -30,11 +30,17 @@ impl Calls {
     /// announcement ahead of `Commit`, and congestion cannot drop it.
     pub(super) fn announce_casts(step: &mut Step<'_>, routes: &Routes<'_>, key: &Key, backlog: &mut Backlog) {
         let site = routes.site;
-        let source = site.registry.own_row(key).and_then(|row| routes.migrations.source(row.sequence));
+        let source = site
+            .registry
+            .own_row(key)
+            .and_then(|row| routes.migrations.source(row.sequence));
         let next = match source {
             Some(source) => source.receiver(),
             None if site.serves_elsewhere(key) => None,
-            None => site.successor(key).and_then(|node| site.peers.get(&node)).map(|peer| &peer.member),
+            None => site
+                .successor(key)
+                .and_then(|node| site.peers.get(&node))
+                .map(|peer| &peer.member),
         };
 
         if let Some(next) = next.filter(|next| !backlog.is_announced_to(next) && takes_parcels(site, next)) {
@@ -50,7 +56,9 @@ impl Calls {
         }
 
         let row = newest_active_copy(site, key, backlog);
-        let to = row.map(|row| &site.registry.host(row.host).member).or_else(|| next_keeper(site, key));
+        let to = row
+            .map(|row| &site.registry.host(row.host).member)
+            .or_else(|| next_keeper(site, key));
         let Some(to) = to.filter(|to| site.can_call(to)) else { return };
         let Some(kind) = backlog.kind().cloned() else { return };
 
@@ -199,13 +207,21 @@ fn next_keeper<'a>(site: &'a Site, key: &Key) -> Option<&'a Member> {
 
     // The child's successor is preferred, since the casts then need no further parcel.
     let successor = site.successor(key);
-    let staying = site.view_peers().filter(|peer| peer.phase() == Some(Phase::Ready)).map(|peer| &peer.member);
-    staying.filter(|member| takes_parcels(site, member)).min_by_key(|member| Some(&member.node) != successor.as_ref())
+    let staying = site
+        .view_peers()
+        .filter(|peer| peer.phase() == Some(Phase::Ready))
+        .map(|peer| &peer.member);
+    staying
+        .filter(|member| takes_parcels(site, member))
+        .min_by_key(|member| Some(&member.node) != successor.as_ref())
 }
 
 /// The token of the running copy that is still listed for the `sender` of a parcel, if that member is leaving.
 fn listed_copy_of_leaver(site: &Site, key: &Key, sender: &Member) -> Option<Token> {
-    let row = site.registry.peer_rows(key).find(|row| site.registry.host(row.host).member == *sender)?;
+    let row = site
+        .registry
+        .peer_rows(key)
+        .find(|row| site.registry.host(row.host).member == *sender)?;
     (row.state == RowState::Running && site.view.is_leaving(&sender.node)).then(|| site.registry.token(row))
 }
 

@@ -15,7 +15,11 @@ const TRACED_MESSAGE_OVERHEAD: usize = 768;
 
 /// The bytes that a message takes at most in a backlog or a parcel.
 pub(super) fn size_of(message: &QueuedMessage) -> usize {
-    let overhead = if message.trace.is_some() { TRACED_MESSAGE_OVERHEAD } else { MESSAGE_OVERHEAD };
+    let overhead = if message.trace.is_some() {
+        TRACED_MESSAGE_OVERHEAD
+    } else {
+        MESSAGE_OVERHEAD
+    };
     message.payload.len() + overhead
 }
 

@@ -138,7 +138,11 @@ impl Calls {
 
         // The receiver may pass a cast on to a later start of the name, and a row can overtake its start.
         let terms = call.terms(step.now);
-        let kind = call.options.kind.as_ref().filter(|_| !terms.is_answered() || kind_of(record, row).is_none());
+        let kind = call
+            .options
+            .kind
+            .as_ref()
+            .filter(|_| !terms.is_answered() || kind_of(record, row).is_none());
         let trace = wire_trace(call.options.trace.as_ref());
         let message = CallRef {
             number,

@@ -24,7 +24,11 @@ impl Calls {
             return self.deliver_to_service(step, topology, id, message);
         }
 
-        let to = match topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SERVICES_SINCE) {
+        let to = match topology
+            .peers
+            .get(node)
+            .filter(|_| topology.protocol_with(node) >= SERVICES_SINCE)
+        {
             None => return self.fail(step, number, CallError::NotFound),
             Some(peer) if peer.channel.is_congested() => return self.fail(step, number, CallError::Overloaded),
             Some(peer) => &peer.member,
@@ -62,6 +66,7 @@ impl Calls {
         if let Some(trace) = trace {
             step.fx.push(Effect::Trace(trace));
         }
-        step.fx.push(Effect::Deliver { hub: step.hub.clone(), id, sequence: Pid::SERVICES, call: Some(call), payload });
+        step.fx
+            .push(Effect::Deliver { hub: step.hub.clone(), id, sequence: Pid::SERVICES, call: Some(call), payload });
     }
 }

@@ -76,6 +76,10 @@ impl Calls {
     /// The largest number of new messages that wait for any one child.
     pub(crate) fn longest_queue(&self) -> usize {
         let is_new = |number: &&u64| self.open.get(number).is_some_and(|call| !call.may_wait());
-        self.waiting_for_copy.values().map(|waiting| waiting.iter().filter(is_new).count()).max().unwrap_or(0)
+        self.waiting_for_copy
+            .values()
+            .map(|waiting| waiting.iter().filter(is_new).count())
+            .max()
+            .unwrap_or(0)
     }
 }

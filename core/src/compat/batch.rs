@@ -151,7 +151,11 @@ pub struct Extension {
 
 impl Extension {
     fn pack(&self) -> Option<WireFailure> {
-        let id = self.grants.first().map(|grant| &grant.id).or(self.unreadable.first().map(|failure| &failure.id))?;
+        let id = self
+            .grants
+            .first()
+            .map(|grant| &grant.id)
+            .or(self.unreadable.first().map(|failure| &failure.id))?;
         let mut bytes = Vec::new();
         encode_body(self, usize::MAX, &mut bytes).ok()?;
         let text: String = bytes.into_iter().map(char::from).collect();

@@ -93,7 +93,8 @@ convert! {
 /// effects that it does not know: see [`driver::Effect`].
 impl Extend<driver::Effect> for Effects {
     fn extend<I: IntoIterator<Item = driver::Effect>>(&mut self, effects: I) {
-        self.0.extend(effects.into_iter().filter_map(|effect| Effect::try_from(effect).ok()));
+        self.0
+            .extend(effects.into_iter().filter_map(|effect| Effect::try_from(effect).ok()));
     }
 }
 

@@ -35,7 +35,14 @@ impl NodeConfig {
     #[must_use]
     pub fn new(name: NodeId, advertise: impl AsRef<str>) -> Self {
         let membership = MembershipConfig::default();
-        Self { name, advertise: Addr::new(advertise), join: Vec::new(), membership, weight: 1, labels: Labels::new() }
+        Self {
+            name,
+            advertise: Addr::new(advertise),
+            join: Vec::new(),
+            membership,
+            weight: 1,
+            labels: Labels::new(),
+        }
     }
 
     /// # Errors

@@ -35,7 +35,12 @@ pub struct HubOptions {
 
 impl Default for HubOptions {
     fn default() -> Self {
-        Self { max_protocol: PROTOCOL, move_after_failures: BTreeMap::new(), startup_nodes: 1, reports_room: false }
+        Self {
+            max_protocol: PROTOCOL,
+            move_after_failures: BTreeMap::new(),
+            startup_nodes: 1,
+            reports_room: false,
+        }
     }
 }
 
@@ -57,7 +62,12 @@ impl HubOptions {
         let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
         let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
         let room = self.reports_room.then(|| ("reports_room", true.to_smolstr()));
-        [("max_protocol", self.max_protocol.to_smolstr())].into_iter().chain(moves).chain(startup).chain(room).collect()
+        [("max_protocol", self.max_protocol.to_smolstr())]
+            .into_iter()
+            .chain(moves)
+            .chain(startup)
+            .chain(room)
+            .collect()
     }
 
     /// Sets one option from text. Returns `None` if the name is unknown or the value does not parse.

@@ -45,7 +45,9 @@ impl HubConfig {
 
     /// A setting's value as text. For a shared setting, this is the text in [`HubConfig::shared_fields`].
     pub(crate) fn value_of(&self, name: &str) -> Option<SmolStr> {
-        value_of(&self.shared_fields(), name).cloned().or_else(|| value_of(&self.fields(), name).cloned())
+        value_of(&self.shared_fields(), name)
+            .cloned()
+            .or_else(|| value_of(&self.fields(), name).cloned())
     }
 
     /// This configuration with several shared fields set from text. `None` if the result is invalid.
@@ -63,7 +65,11 @@ impl HubConfig {
         config.check()?;
         let shared = config.shared_fields();
         let all = config.fields();
-        let field = Self::SETTINGS.iter().chain(Self::LOCAL_SETTINGS).find(|known| **known == name).unwrap_or(&"hub");
+        let field = Self::SETTINGS
+            .iter()
+            .chain(Self::LOCAL_SETTINGS)
+            .find(|known| **known == name)
+            .unwrap_or(&"hub");
         let problem = match value_of(&shared, name) {
             None => "each node has its own value here: restart the nodes with it, one by one".to_string(),
             Some(text) if Some(text) != value_of(&all, name) => {
@@ -185,7 +191,10 @@ impl SharedValues {
     pub(crate) fn from_fields(fields: impl IntoIterator<Item = Field>) -> Option<Self> {
         let fields: Arc<[Field]> = fields.into_iter().take(64).collect();
         let digest = |counts: fn(&str) -> bool| {
-            let parts = fields.iter().filter(|(name, _)| counts(name)).flat_map(|(name, value)| [name, value]);
+            let parts = fields
+                .iter()
+                .filter(|(name, _)| counts(name))
+                .flat_map(|(name, value)| [name, value]);
             parts.fold(0, |digest: u64, part| digest.rotate_left(7) ^ stable_hash(part.as_bytes()))
         };
         let digests = (digest(|_| true), digest(|name| name == "partition" || LEASE_TIME_FIELDS.contains(&name)));

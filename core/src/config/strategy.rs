@@ -41,7 +41,11 @@ pub struct LoadBalancer {
 
 impl Default for LoadBalancer {
     fn default() -> Self {
-        Self { max_history_size: 30, weight_decay_permille: 900, push_interval: Duration::from_secs(10) }
+        Self {
+            max_history_size: 30,
+            weight_decay_permille: 900,
+            push_interval: Duration::from_secs(10),
+        }
     }
 }
 
@@ -118,7 +122,11 @@ impl Redundancy {
     /// Replication with this many copies and default options.
     #[must_use]
     pub fn replication(copies: u32) -> Self {
-        Redundancy::Replication { factor: Factor::Copies(copies), model: Model::default(), signal: Signal::default() }
+        Redundancy::Replication {
+            factor: Factor::Copies(copies),
+            model: Model::default(),
+            signal: Signal::default(),
+        }
     }
 
     /// How many copies of a child run when `members` members of the hub can own children.

@@ -202,7 +202,10 @@ impl fmt::Display for Redundancy {
         if *model == Model::ActivePassive {
             f.write_str(":active-passive")?;
         }
-        let word = SIGNALS.iter().find(|(_, other)| other == signal).map_or("none", |(word, _)| *word);
+        let word = SIGNALS
+            .iter()
+            .find(|(_, other)| other == signal)
+            .map_or("none", |(word, _)| *word);
         write_unless_default(f, "signal", &word, &"none")
     }
 }
@@ -526,7 +529,8 @@ fn write_unless_default<T: fmt::Display + PartialEq>(
 }
 
 fn parse_number(text: &str) -> Result<u32, String> {
-    text.parse().map_err(|_| format!("`{text}` is not a whole number from 0 to {}", u32::MAX))
+    text.parse()
+        .map_err(|_| format!("`{text}` is not a whole number from 0 to {}", u32::MAX))
 }
 
 fn parse_bool(text: &str) -> Result<bool, String> {
@@ -534,10 +538,14 @@ fn parse_bool(text: &str) -> Result<bool, String> {
 }
 
 fn parse_choice<T: Copy>(text: &str, known: &[(&str, T)]) -> Result<T, String> {
-    known.iter().find(|(word, _)| *word == text).map(|(_, value)| *value).ok_or_else(|| {
-        let words: Vec<_> = known.iter().map(|(word, _)| *word).collect();
-        format!("`{text}` is not one of {}", words.join(", "))
-    })
+    known
+        .iter()
+        .find(|(word, _)| *word == text)
+        .map(|(_, value)| *value)
+        .ok_or_else(|| {
+            let words: Vec<_> = known.iter().map(|(word, _)| *word).collect();
+            format!("`{text}` is not one of {}", words.join(", "))
+        })
 }
 
 /// Units of time and their lengths in nanoseconds, largest first.
@@ -554,9 +562,15 @@ const TIME_UNITS: &[(&str, u64)] = &[
 fn parse_duration(text: &str) -> Result<Duration, String> {
     let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
-    let unit = TIME_UNITS.iter().find(|(name, _)| *name == unit.trim().replace('µ', "u")).map(|(_, nanos)| *nanos);
+    let unit = TIME_UNITS
+        .iter()
+        .find(|(name, _)| *name == unit.trim().replace('µ', "u"))
+        .map(|(_, nanos)| *nanos);
     let nanos = unit.and_then(|unit| {
-        let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(u128::from(unit))?;
+        let scaled = format!("{whole}{fraction}")
+            .parse::<u128>()
+            .ok()?
+            .checked_mul(u128::from(unit))?;
         u64::try_from(scaled / 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?).ok()
     });
     nanos
@@ -571,7 +585,9 @@ struct DurationText(Duration);
 impl fmt::Display for DurationText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.0.as_nanos();
-        let fits = TIME_UNITS.iter().find(|(_, unit)| nanos > 0 && nanos.is_multiple_of(u128::from(*unit)));
+        let fits = TIME_UNITS
+            .iter()
+            .find(|(_, unit)| nanos > 0 && nanos.is_multiple_of(u128::from(*unit)));
         let (name, unit) = fits.copied().unwrap_or(("s", 1_000_000_000));
         write!(f, "{}{name}", nanos / u128::from(unit))
     }

@@ -83,7 +83,12 @@ impl Hub {
                 self.receive_batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
             }
             // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
-            next = self.site.membership.peers_mut().channel_mut(from).and_then(Channel::next_buffered);
+            next = self
+                .site
+                .membership
+                .peers_mut()
+                .channel_mut(from)
+                .and_then(Channel::next_buffered);
         }
         self.propagate_acks(from);
     }
@@ -114,9 +119,15 @@ impl Hub {
     pub(super) fn apply_batch(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         let starts = batch.starts.iter().map(|it| &it.spec.id);
         let rows = batch.rows.iter().map(|it| &it.id);
-        self.site.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
+        self.site
+            .registry
+            .prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
         let origins = self.site.registry.intern_origins(&batch.origins);
-        let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
+        let stops = batch
+            .stops
+            .iter()
+            .filter(|_| !batch.starts.is_empty())
+            .flat_map(|stop| &stop.dots);
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
         // Skip starts that the same batch stops, so that they cannot supersede another start.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
@@ -154,7 +165,10 @@ impl Hub {
             }
         }
         let unreadable = batch.unreadable.iter().map(|failure| (failure, Cause::Unreadable));
-        let failing = batch.failing.iter().map(|(failure, round)| (failure, Cause::Failing { round: *round }));
+        let failing = batch
+            .failing
+            .iter()
+            .map(|(failure, round)| (failure, Cause::Failing { round: *round }));
         for (WireFailure { id, dot, reason }, cause) in unreadable.chain(failing) {
             if let Some(dot) = resolve(&origins, *dot) {
                 self.placement.record_peer_unfit(

@@ -18,7 +18,11 @@ impl Hub {
 
         act(
             &mut self.calls,
-            &Routes { site: &self.site, other_request_count: other_requests, migrations: &self.migrations },
+            &Routes {
+                site: &self.site,
+                other_request_count: other_requests,
+                migrations: &self.migrations,
+            },
         )
     }
 
@@ -46,7 +50,8 @@ impl Hub {
 
     /// Drops and counts the casts that this node still keeps when it has left.
     pub(crate) fn drop_backlogs(&mut self, now: Time, effects: &mut Effects) {
-        self.calls.abandon_backlogs(&mut Step::new(self.site.config().id.clone(), now, effects));
+        self.calls
+            .abandon_backlogs(&mut Step::new(self.site.config().id.clone(), now, effects));
     }
 
     /// How many messages this node has dropped without their senders' knowledge, for each cause that has occurred.

@@ -11,7 +11,11 @@ impl Hub {
     /// this node has installed the view, and has published all its claims.
     pub(super) fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.site.view.claim_cursor().filter(|_| !self.site.view.is_mark_held()) else { return };
-        let starting = self.site.supervisor.starting_after(from).take(self.site.config().children_per_slice());
+        let starting = self
+            .site
+            .supervisor
+            .starting_after(from)
+            .take(self.site.config().children_per_slice());
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
         let cursor = starting
             .last()

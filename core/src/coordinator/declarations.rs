@@ -166,7 +166,10 @@ impl Hub {
         }
         if let Some(start) = &removed {
             self.watches.start_removed(now, &key.id);
-            if self.requests.start_removed(&self.site, key, dot, start.spec.restart != Restart::Permanent) {
+            if self
+                .requests
+                .start_removed(&self.site, key, dot, start.spec.restart != Restart::Permanent)
+            {
                 self.outbox.advance_op();
                 self.outbox.add_stop(&self.site.registry, &key.id, &[dot]);
                 self.requests.add_uncertain_start(dot.counter(), self.outbox.op());
@@ -251,7 +254,8 @@ impl Hub {
     }
 
     pub(super) fn emit_registry_changed(&self, step: &mut Step<'_>, id: &ChildId) {
-        step.fx.push(Effect::RegistryChanged { hub: self.site.config().id.clone(), id: id.clone() });
+        step.fx
+            .push(Effect::RegistryChanged { hub: self.site.config().id.clone(), id: id.clone() });
         if self.get_or_starts.has_waiter(id) {
             step.awaited_changes.push(id.clone());
         }

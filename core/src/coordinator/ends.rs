@@ -25,8 +25,11 @@ impl Hub {
 
     pub(super) fn receive_end_reasons(&mut self, now: Time, from: &NodeId, boot: Boot, ends: Vec<(u64, EndReason)>) {
         for (sequence, reason) in ends {
-            let reason =
-                if let EndReason::Failed(text) = reason { EndReason::Failed(truncate_error(text)) } else { reason };
+            let reason = if let EndReason::Failed(text) = reason {
+                EndReason::Failed(truncate_error(text))
+            } else {
+                reason
+            };
             let pid = Pid { node: from.clone(), boot, sequence };
             self.watches.record_reason(now, &pid, &reason);
             self.monitors.record_reason(now, &pid, reason);
@@ -46,7 +49,11 @@ impl Hub {
         let is_busy = self.calls.delivered_to(sequence).next().is_some()
             || self.migrations.source(sequence).is_some()
             || self.placement.deferrals().would_defer_move(sequence);
-        if let Some(key) = self.site.supervisor.key_of(sequence).filter(|key| !is_busy && !self.calls.has_backlog(key))
+        if let Some(key) = self
+            .site
+            .supervisor
+            .key_of(sequence)
+            .filter(|key| !is_busy && !self.calls.has_backlog(key))
             && let Some(dots) = idle_starts_to_remove(&self.site, &key)
         {
             self.ends.note_idle_removal(&self.site, &key.id, sequence);

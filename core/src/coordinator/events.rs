@@ -27,10 +27,12 @@ impl Hub {
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, truncate_error(reason)),
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
             ChildEvent::Replied { call, reply } => {
-                self.calls.child_replied(step, &self.site, &self.site.supervisor, sequence, &call, reply)
+                self.calls
+                    .child_replied(step, &self.site, &self.site.supervisor, sequence, &call, reply)
             }
             ChildEvent::Refused { call } => {
-                self.calls.child_refused(step, &self.site, &self.site.supervisor, sequence, &call)
+                self.calls
+                    .child_refused(step, &self.site, &self.site.supervisor, sequence, &call)
             }
             ChildEvent::Unhandled { queued } => self.take_mailbox_back(step, sequence, untraced(queued), true),
             ChildEvent::TracedUnhandled { queued } => self.take_mailbox_back(step, sequence, queued, true),
@@ -60,7 +62,11 @@ impl Hub {
     /// Starts an instance that has waited for the handlers, unless the view has changed meanwhile. In that case
     /// this node gives up its claim on the child, and the child's placement is checked again.
     fn child_altered(&mut self, step: &mut Step<'_>, sequence: u64, answer: Option<Arc<ChildSpec>>) {
-        let Some(key) = self.site.supervisor.key_of(sequence).filter(|_| self.site.supervisor.is_altering(sequence))
+        let Some(key) = self
+            .site
+            .supervisor
+            .key_of(sequence)
+            .filter(|_| self.site.supervisor.is_altering(sequence))
         else {
             return;
         };
@@ -73,7 +79,10 @@ impl Hub {
         let is_wanted =
             self.site.view.is_complete() || owns && (site.is_autonomous() || !self.site.view.is_continuity_broken());
         if room && is_wanted && !self.site.quorum().is_locked() {
-            return self.site.supervisor.start_altered(step, &self.site.registry, sequence, answer, standby);
+            return self
+                .site
+                .supervisor
+                .start_altered(step, &self.site.registry, sequence, answer, standby);
         }
         self.stop_instance(step, &key, sequence, if owns { StopReason::Superseded } else { StopReason::Moved });
     }
@@ -136,7 +145,9 @@ impl Hub {
             step.moved.push((node, key.id.clone()));
         }
         if stood_by && !stopped {
-            self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, dot);
+            self.site
+                .supervisor
+                .plan_restart(step, self.site.membership.config(), &key, dot);
         }
         match (reason, dot) {
             _ if stopped || is_over => {}
@@ -161,8 +172,13 @@ impl Hub {
         }
         if !(is_over || stopped || stood_by || given) {
             self.end_failed_instance(step, &key, sequence);
-            self.site.supervisor.note_failure(&key, &self.site.membership.me.node, describe_exit(reason));
-            return self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, dot);
+            self.site
+                .supervisor
+                .note_failure(&key, &self.site.membership.me.node, describe_exit(reason));
+            return self
+                .site
+                .supervisor
+                .plan_restart(step, self.site.membership.config(), &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
         // The exit of a standby, or of a copy that was frozen to hand over its state, does not end the child.

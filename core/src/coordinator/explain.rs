@@ -42,12 +42,19 @@ impl Hub {
     /// [`SteerError::NotFound`] if the registry has neither a spec nor a running instance of the child.
     pub fn explain(&self, id: &ChildId) -> Result<Explanation, SteerError> {
         let key = Key::new(id);
-        let record = self.site.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
+        let record = self
+            .site
+            .registry
+            .record(&key)
+            .ok_or_else(|| SteerError::NotFound(id.clone()))?;
         let owners = match record.placement_subject(&key) {
             Some(subject) => self.site.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
-        let seen = record.rows().iter().filter(|row| self.site.registry.is_visible(row.host) && !row.awaits_restart());
+        let seen = record
+            .rows()
+            .iter()
+            .filter(|row| self.site.registry.is_visible(row.host) && !row.awaits_restart());
         let copies: Vec<Copy> = seen
             .map(|row| Copy {
                 pid: self.site.registry.pid(row),
@@ -56,7 +63,13 @@ impl Hub {
             })
             .collect();
         let obstacles = self.placement_obstacles(&key, record, &owners, &copies);
-        Ok(Explanation { id: id.clone(), rule: self.placement_rule(&key, record), owners, copies, obstacles })
+        Ok(Explanation {
+            id: id.clone(),
+            rule: self.placement_rule(&key, record),
+            owners,
+            copies,
+            obstacles,
+        })
     }
 
     fn placement_rule(&self, key: &Key, record: &Record) -> Rule {
@@ -82,15 +95,21 @@ impl Hub {
 
     fn placement_obstacles(&self, key: &Key, record: &Record, owners: &[NodeId], copies: &[Copy]) -> Vec<Obstacle> {
         let apart = self.mismatches().into_iter();
-        let mut obstacles: Vec<Obstacle> =
-            apart.map(|Mismatch { member, fields }| Obstacle::OtherSettings { node: member.node, fields }).collect();
+        let mut obstacles: Vec<Obstacle> = apart
+            .map(|Mismatch { member, fields }| Obstacle::OtherSettings { node: member.node, fields })
+            .collect();
         if !record.is_declared() {
             return obstacles;
         }
-        let misplaced: Vec<&NodeId> =
-            copies.iter().map(|copy| &copy.pid.node).filter(|node| !owners.contains(node)).collect();
-        let missing: Vec<&NodeId> =
-            owners.iter().filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner)).collect();
+        let misplaced: Vec<&NodeId> = copies
+            .iter()
+            .map(|copy| &copy.pid.node)
+            .filter(|node| !owners.contains(node))
+            .collect();
+        let missing: Vec<&NodeId> = owners
+            .iter()
+            .filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner))
+            .collect();
         if self.site.quorum().is_locked() {
             obstacles.push(Obstacle::Locked);
         }
@@ -102,21 +121,36 @@ impl Hub {
         }
         if !self.site.view.is_complete() {
             obstacles.push(Obstacle::ViewIncomplete(
-                self.site.view.awaited_members(&self.site.peers, self.site.settings()).cloned().collect(),
+                self.site
+                    .view
+                    .awaited_members(&self.site.peers, self.site.settings())
+                    .cloned()
+                    .collect(),
             ));
         }
         if self.site.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
-        let failed =
-            self.site.supervisor.last_failure(key).filter(|(node, _)| self.site.view.members().contains_key(node));
-        let unable = missing.iter().copied().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
+        let failed = self
+            .site
+            .supervisor
+            .last_failure(key)
+            .filter(|(node, _)| self.site.view.members().contains_key(node));
+        let unable = missing
+            .iter()
+            .copied()
+            .filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
         let unable =
             unable.filter_map(|owner| Some((owner, self.placement.unfit_report_of(&self.site, owner, key)?.reason())));
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
-        if let Some((to, reason)) = self.site.supervisor.failed_handover(key).filter(|(to, _)| missing.contains(&to)) {
+        if let Some((to, reason)) = self
+            .site
+            .supervisor
+            .failed_handover(key)
+            .filter(|(to, _)| missing.contains(&to))
+        {
             obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
         }
         obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));
@@ -184,7 +218,10 @@ impl Hub {
     /// The member that chooses nodes for children, if there is one and all agree on it.
     #[must_use]
     pub fn leader(&self) -> Option<&NodeId> {
-        self.site.balancer_options().and_then(|_| self.site.view.leader()).filter(|_| self.site.view.is_complete())
+        self.site
+            .balancer_options()
+            .and_then(|_| self.site.view.leader())
+            .filter(|_| self.site.view.is_complete())
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
@@ -194,6 +231,8 @@ impl Hub {
     #[must_use]
     pub fn decides(&self, id: &ChildId) -> Option<Vec<crate::Grant>> {
         let key = Key::new(id);
-        self.site.may_decide(&key).then(|| self.placement.decision(&self.site, &key).into_grants())
+        self.site
+            .may_decide(&key)
+            .then(|| self.placement.decision(&self.site, &key).into_grants())
     }
 }

@@ -89,7 +89,8 @@ impl Hub {
             // Autonomous nodes act on the new placement at once. All others wait for `complete_view`.
             self.tabulate_ring();
             let children = self.site.registry.children_summary(self.site.config().full_scan_limit());
-            self.work.add_ranges(self.site.view.ranges_moved_since(previous_ring, &children), Job::Reconcile);
+            self.work
+                .add_ranges(self.site.view.ranges_moved_since(previous_ring, &children), Job::Reconcile);
         }
         step.has_new_view = true;
         // Children and requests may have waited for a member that the view lacks.
@@ -110,7 +111,8 @@ impl Hub {
 
     /// Queues the postponed children for which this node is no longer stale.
     pub(super) fn resume_postponed(&mut self) {
-        self.work.resume_postponed(|hash| self.site.sync.pulls().may_lack_changes_at(&self.site.view, hash));
+        self.work
+            .resume_postponed(|hash| self.site.sync.pulls().may_lack_changes_at(&self.site.view, hash));
     }
 
     /// Speeds up the ring of a view in which this node places children. A view whose mark is held seldom lasts.

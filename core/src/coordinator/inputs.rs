@@ -172,10 +172,12 @@ impl Hub {
                 self.placement.set_notice_timeout(moves);
             }
             HubInput::Unreadable { id, reason } => {
-                self.placement.report_unreadable(step, &self.site, &mut self.outbox, &id, reason)
+                self.placement
+                    .report_unreadable(step, &self.site, &mut self.outbox, &id, reason)
             }
             HubInput::CannotRun { id, reason } => {
-                self.placement.handle_cannot_run(step, &self.site, &mut self.outbox, &Key::new(&id), reason)
+                self.placement
+                    .handle_cannot_run(step, &self.site, &mut self.outbox, &Key::new(&id), reason)
             }
             HubInput::DeferMove { sequence, limit } => {
                 self.placement.set_deferral(step, &self.site.supervisor, sequence, limit)
@@ -196,7 +198,8 @@ impl Hub {
     fn handle_request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
         match request {
             Request::Start { children, options, .. } => {
-                self.requests.start(step, &self.site, Caller::Driver(id), children, options, self.open_requests())
+                self.requests
+                    .start(step, &self.site, Caller::Driver(id), children, options, self.open_requests())
             }
             Request::GetOrStart { spec, timeout, .. } => {
                 if let Some(number) = self.get_or_starts.open(step, id, spec, timeout) {
@@ -223,7 +226,8 @@ impl Hub {
             }
             Request::Steer { act, .. } => self.steer(step, id, act),
             Request::Explain { id: child, .. } => {
-                step.fx.push(Effect::Reply { id, reply: Reply::Explained(self.explain(&child)) });
+                step.fx
+                    .push(Effect::Reply { id, reply: Reply::Explained(self.explain(&child)) });
             }
             Request::Plan { change, .. } => {
                 step.fx.push(Effect::Reply { id, reply: Reply::Planned(self.plan(&change)) });

@@ -120,7 +120,11 @@ impl Hub {
         }
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.site.supervisor.announce_starts(step, self.site.membership.config());
-        let was_up = self.site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
+        let was_up = self
+            .site
+            .registry
+            .own_row(key)
+            .is_some_and(|row| row.state == RowState::Running);
         match why {
             StopReason::Superseded => announce_superseded(step, &self.site.registry, key),
             StopReason::Moved => note_moving(step, &self.site, key),
@@ -227,7 +231,11 @@ impl Hub {
         let Some(local) = self.site.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
         let Some(dot) = self.site.registry.own_row(&key).map(Row::dot) else { return };
-        let exit = if local.stop_reason.is_some() { ExitReason::Shutdown } else { ExitReason::Error(reason.clone()) };
+        let exit = if local.stop_reason.is_some() {
+            ExitReason::Shutdown
+        } else {
+            ExitReason::Error(reason.clone())
+        };
         self.note_end(step.now, sequence, local.stop_reason, &exit);
         let kept = self.migrations.keep_inherited_state(&self.site, &key, sequence);
         if kept {
@@ -246,10 +254,14 @@ impl Hub {
             }
             return;
         }
-        self.site.supervisor.note_failure(&key, &self.site.membership.me.node, reason.clone());
+        self.site
+            .supervisor
+            .note_failure(&key, &self.site.membership.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
         step.emit_hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
-        self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, Some(dot));
+        self.site
+            .supervisor
+            .plan_restart(step, self.site.membership.config(), &key, Some(dot));
         // The child's home may run an older release, which drops a report that overtakes its start.
         self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
         self.count_failure(step, &key, dot, reason.clone());
@@ -269,8 +281,11 @@ impl Hub {
         let start = self.site.registry.winner(key).filter(|start| start.dot == dot);
         let limit = start.and_then(|start| self.move_after_failures.get(&start.spec.kind).copied());
         // A kind with only a precondition must not stay on a node that was tried as a last resort.
-        let limit = limit
-            .or_else(|| start.and(self.placement.failure_report_of(&self.site, &self.site.me.node, key)).map(|_| 1));
+        let limit = limit.or_else(|| {
+            start
+                .and(self.placement.failure_report_of(&self.site, &self.site.me.node, key))
+                .map(|_| 1)
+        });
         if limit.is_some_and(|limit| self.failure_streaks.record_failure(key, dot, step.now, limit)) {
             self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
         }

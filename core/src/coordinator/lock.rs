@@ -37,7 +37,11 @@ impl Hub {
             self.work.lock_cursor = None;
             return;
         }
-        let some = self.site.supervisor.instances_after(from).take(self.site.config().children_per_slice());
+        let some = self
+            .site
+            .supervisor
+            .instances_after(from)
+            .take(self.site.config().children_per_slice());
         let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
         self.work.lock_cursor = some
             .last()

@@ -95,7 +95,8 @@ impl Hub {
             HubMessage::Watch { boot, sequences } => self.ends.watch_arrived(&self.site, &from.node, boot, &sequences),
             HubMessage::Ended { boot, ends } => self.receive_end_reasons(step.now, &from.node, boot, ends),
             HubMessage::Datagram { payload } => {
-                step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
+                step.fx
+                    .push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }
             HubMessage::Batch { epoch, number, batch } => self.receive_batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told: position } => {

@@ -200,7 +200,11 @@ impl Hub {
             let history = self.migrations.history_for(&self.site, &to.node, since);
             // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
             // its way cannot make them serve.
-            let standbys = history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some());
+            let standbys = history
+                .unserved
+                .iter()
+                .copied()
+                .filter(|at| self.migrations.taker(*at).is_some());
             self.stop_unneeded(step, standbys.collect());
             step.send(&to, HubMessage::History { view: self.site.view.id(), history });
         }

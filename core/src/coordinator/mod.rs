@@ -208,7 +208,9 @@ impl Hub {
     #[must_use]
     pub fn view(&self) -> Vec<Member> {
         let members = self.site.view.members().iter();
-        members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
+        members
+            .map(|(node, seat)| Member { node: node.clone(), boot: seat.boot })
+            .collect()
     }
 
     /// The members that can own children: they have joined, and neither drain nor leave.
@@ -264,7 +266,10 @@ impl Hub {
     /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
-        self.site.quorum().votes_needed().map(|_| (self.site.quorum().lineage(), self.site.quorum().ballot()))
+        self.site
+            .quorum()
+            .votes_needed()
+            .map(|_| (self.site.quorum().lineage(), self.site.quorum().ballot()))
     }
 
     /// Whether this node is joining the hub, ready, or leaving.
@@ -284,8 +289,15 @@ impl Hub {
     #[must_use]
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
-        let declared = self.site.registry.record(&key).and_then(|record| record.placement_subject(&key));
-        self.site.view.owners(&declared.unwrap_or(Subject::undeclared(key.hash))).into_vec()
+        let declared = self
+            .site
+            .registry
+            .record(&key)
+            .and_then(|record| record.placement_subject(&key));
+        self.site
+            .view
+            .owners(&declared.unwrap_or(Subject::undeclared(key.hash)))
+            .into_vec()
     }
 
     /// How many copies of each child run in the installed view, given enough eligible members. A mapping under
@@ -349,7 +361,12 @@ impl Hub {
     /// [`limits::WAITING_MESSAGES`](crate::config::limits::WAITING_MESSAGES).
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
-        let unacknowledged = self.site.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::bytes);
+        let unacknowledged = self
+            .site
+            .peers
+            .values()
+            .filter_map(|peer| peer.channel.outbound())
+            .map(Outbound::bytes);
         (unacknowledged.max().unwrap_or(0), self.calls.longest_queue())
     }
 
@@ -365,13 +382,22 @@ impl Hub {
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn held_changes(&self) -> usize {
-        self.site.peers.values().map(|peer| peer.channel.inbound().buffered_changes()).sum()
+        self.site
+            .peers
+            .values()
+            .map(|peer| peer.channel.inbound().buffered_changes())
+            .sum()
     }
 
     /// The number of batches of changes that were sent to other members and are not acknowledged yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
-        self.site.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::in_flight).sum()
+        self.site
+            .peers
+            .values()
+            .filter_map(|peer| peer.channel.outbound())
+            .map(Outbound::in_flight)
+            .sum()
     }
 
     /// Makes the deferred acknowledgements due now, for a model checker that lets no time pass.

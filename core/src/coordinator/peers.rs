@@ -40,7 +40,9 @@ impl Hub {
     pub(super) fn retransmit_to_peers(&mut self, step: &mut Step<'_>) {
         let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
         let due = self.site.peers.values().filter(|peer| is_due(peer.deadline()));
-        let due: Vec<_> = due.map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline()))).collect();
+        let due: Vec<_> = due
+            .map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline())))
+            .collect();
         for (node, greets) in due {
             if greets {
                 self.update_membership(step, |membership, update| membership.send_hello(update, &node, true));
@@ -87,7 +89,13 @@ impl Hub {
     /// Resumes the stream to a member after congestion, and repeats the hello or the acknowledgement that the link may
     /// have dropped.
     pub(super) fn link_drained(&mut self, step: &mut Step<'_>, member: &Member) {
-        if let Some(peer) = self.site.membership.peers_mut().of_mut(member).filter(|peer| peer.channel.is_congested()) {
+        if let Some(peer) = self
+            .site
+            .membership
+            .peers_mut()
+            .of_mut(member)
+            .filter(|peer| peer.channel.is_congested())
+        {
             peer.channel.set_congested(false);
             if let Some((epoch, expected @ 1..)) = peer.channel.inbound().position() {
                 self.site.sync.acknowledge(peer, (epoch, expected - 1));
@@ -131,10 +139,18 @@ impl Hub {
             // The peer sent such an answer as it accepted this node, so the peer takes all that follows on the link.
             let is_first_answer = !hello.answer && hello.told == (0, 0);
             let is_ordered = delivery == Delivery::Direct && channel.is_linked();
-            return if is_first_answer && is_ordered { StreamState::Intact } else { StreamState::Resumable };
+            return if is_first_answer && is_ordered {
+                StreamState::Intact
+            } else {
+                StreamState::Resumable
+            };
         }
         let has_dropped_this_node = hello.position.is_none() && channel.replace_mark(None).is_some();
-        let state = if channel.resume(step.now, hello) { StreamState::Resumable } else { StreamState::Broken };
+        let state = if channel.resume(step.now, hello) {
+            StreamState::Resumable
+        } else {
+            StreamState::Broken
+        };
         if has_dropped_this_node {
             self.site.membership.handle_dropped_by_peer(step, from);
         }

@@ -20,7 +20,13 @@ impl Hub {
         }
         // Send this node's seniority together with its new phase, so that all members that have it in their view
         // agree on its seniority.
-        let highest = self.site.peers.values().map(|peer| peer.attributes().seniority).max().unwrap_or(0);
+        let highest = self
+            .site
+            .peers
+            .values()
+            .map(|peer| peer.attributes().seniority)
+            .max()
+            .unwrap_or(0);
         self.change_attributes(step, |attributes| attributes.seniority = highest.saturating_add(1));
         self.update_membership(step, Membership::refresh_view);
     }
@@ -71,7 +77,10 @@ impl Hub {
             && !self.has_changes_to_send()
             && self.in_flight() == 0
             && !(self.site.presence().has_registry_to_share(&self.site.registry)
-                && self.site.presence().is_needed_by_joiner(&self.site.peers, self.site.quorum(), &self.outbox))
+                && self
+                    .site
+                    .presence()
+                    .is_needed_by_joiner(&self.site.peers, self.site.quorum(), &self.outbox))
             && (self.site.presence().all_view_peers_leave(&self.site)
                 || !(self.requests.may_roll_back() || self.calls.has_queued_casts() || self.calls.delays_leave()))
     }

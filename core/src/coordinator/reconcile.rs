@@ -49,7 +49,10 @@ impl Hub {
             self.placement.granted_act(&self.site.view, key, winner, mine.as_ref())
         };
         if self.site.is_autonomous() {
-            act = self.placement.autonomous_act(&self.site, &mut self.outbox, &mut self.work, key).or(act);
+            act = self
+                .placement
+                .autonomous_act(&self.site, &mut self.outbox, &mut self.work, key)
+                .or(act);
         } else if !is_home && self.site.view.is_redistributing() {
             self.placement.expect_grant(&self.site, key, mine.is_some() && act.is_none());
         }
@@ -72,7 +75,11 @@ impl Hub {
             self.site.sync.compare_with(node);
         }
         if decision.is_provisional() && self.site.view.is_complete() && !is_stale {
-            if self.placement.nodes_to_pin(&self.site, key).and_then(|nodes| self.pin_child(step, key, nodes)).is_some()
+            if self
+                .placement
+                .nodes_to_pin(&self.site, key)
+                .and_then(|nodes| self.pin_child(step, key, nodes))
+                .is_some()
             {
                 return None;
             }
@@ -94,7 +101,8 @@ impl Hub {
                     // The stop of the winning start may still be on its way, and the state is then needed again.
                     return;
                 }
-                self.migrations.report_lost(step, &self.site, key, "another start of the child has replaced its own");
+                self.migrations
+                    .report_lost(step, &self.site, key, "another start of the child has replaced its own");
             }
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
@@ -109,14 +117,18 @@ impl Hub {
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
         let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act));
         if self.migrations.source(sequence).is_some() {
-            let next = self.migrations.advance_source(step, &self.site, &mut self.work, key, sequence, act);
+            let next = self
+                .migrations
+                .advance_source(step, &self.site, &mut self.work, key, sequence, act);
             return self.apply_handover_step(step, sequence, next);
         }
         let moves = matches!(act, Some(Act::HandOver(..) | Act::Keep { yields: false } | Act::End(StopReason::Moved)));
         if mine.state == RowState::Running
             && (moves && self.calls.awaits_flush(key)
                 || self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
-                || self.placement.awaits_handlers(step.now, &self.site, key, sequence, act.as_ref()))
+                || self
+                    .placement
+                    .awaits_handlers(step.now, &self.site, key, sequence, act.as_ref()))
         {
             return;
         }
@@ -161,7 +173,8 @@ impl Hub {
             if !self.migrations.admit_or_queue(self.site.config(), MoveBudget::Leave, key) {
                 return;
             }
-            self.migrations.take_leave_slot(key, step.now + 2 * self.site.config().stop_timeout);
+            self.migrations
+                .take_leave_slot(key, step.now + 2 * self.site.config().stop_timeout);
         }
         self.stop_instance(step, key, mine.sequence, why);
     }

@@ -29,13 +29,20 @@ impl Hub {
         self.compact_incarnations();
         self.site.sync.prune_tombstones(step.now);
         self.calls.prune_replies(step.now);
-        self.site.supervisor.prune_restart_histories(step.now, self.site.membership.config().restart_window);
+        self.site
+            .supervisor
+            .prune_restart_histories(step.now, self.site.membership.config().restart_window);
     }
 
     pub(super) fn receive_pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.read_answer_context(&from.node, context);
         let ranges = self.site.sync.pulls().dirty_ranges(&from.node);
-        if self.site.sync.pulls_mut().record_first_answer(step.now, &from.node, round, context, ranges) {
+        if self
+            .site
+            .sync
+            .pulls_mut()
+            .record_first_answer(step.now, &from.node, round, context, ranges)
+        {
             if let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node) {
                 peer.found_in_sync();
             }
@@ -61,7 +68,12 @@ impl Hub {
         if may_defer && self.site.sync.pulls_mut().defer(&from.node, round, &ranges) {
             return;
         }
-        if self.site.sync.pulls_mut().record_first_answer(step.now, &from.node, round, context, ranges) {
+        if self
+            .site
+            .sync
+            .pulls_mut()
+            .record_first_answer(step.now, &from.node, round, context, ranges)
+        {
             self.pull_next_range(step, from);
         }
     }
@@ -69,14 +81,24 @@ impl Hub {
     /// Whether this node serves while `peer` joins. A large difference then means that the peer still fetches the
     /// children, and it would have to list them for each member.
     fn serves_during_join_of(&self, peer: &NodeId) -> bool {
-        let is_joining = self.site.peers.get(peer).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
+        let is_joining = self
+            .site
+            .peers
+            .get(peer)
+            .is_some_and(|peer| peer.phase() == Some(Phase::Joining));
         is_joining && self.site.phase == Phase::Ready && !self.site.quorum().is_locked()
     }
 
     /// Begins the comparisons that are due.
     pub(super) fn begin_comparisons(&mut self, step: &mut Step<'_>) {
-        let is_due =
-            |hub: &Self| hub.site.sync.pulls().deferred().find(|peer| !hub.serves_during_join_of(peer)).cloned();
+        let is_due = |hub: &Self| {
+            hub.site
+                .sync
+                .pulls()
+                .deferred()
+                .find(|peer| !hub.serves_during_join_of(peer))
+                .cloned()
+        };
         while let Some(peer) = is_due(self) {
             self.site.sync.pulls_mut().resume(&peer);
         }
@@ -89,11 +111,19 @@ impl Hub {
         let seen = self.site.sync.end_comparison(step.now, &from.node);
         self.resume_postponed();
         let Some(seen) = seen else {
-            return self.site.sync.send_next_request(step, &self.site.membership, &self.site.registry, &from.node);
+            return self
+                .site
+                .sync
+                .send_next_request(step, &self.site.membership, &self.site.registry, &from.node);
         };
         self.site.registry.join_context(&seen);
         self.compact_incarnations();
-        self.site.membership.peers_mut().get_mut(&from.node).into_iter().for_each(Peer::end_comparison);
+        self.site
+            .membership
+            .peers_mut()
+            .get_mut(&from.node)
+            .into_iter()
+            .for_each(Peer::end_comparison);
         self.join(step);
     }
 
@@ -141,7 +171,9 @@ impl Hub {
         let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.site.registry.context().covers(**dot)).count();
         let before = lacking(self);
         let (removed, to) =
-            self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.config().children_per_slice());
+            self.site
+                .registry
+                .removed_by_peer(first, last, &theirs, &listed, self.site.config().children_per_slice());
         for (key, dot) in removed.iter() {
             self.warn_if_closed_unseen(&theirs, key, *dot);
         }
@@ -243,7 +275,11 @@ impl Hub {
         let listing = self.site.sync.part_to_listing(part);
         let mut next = Some(from);
         while let Some(from) = next {
-            next = self.apply_listing(step, from, to, &listing).to.checked_add(1).filter(|next| *next <= to);
+            next = self
+                .apply_listing(step, from, to, &listing)
+                .to
+                .checked_add(1)
+                .filter(|next| *next <= to);
         }
         if last {
             let seen = self.context_from_wire(&listing.context);

@@ -108,7 +108,11 @@ impl Hub {
             }
         }
         let probes = self.site.phase == Phase::Ready && self.requests.needs_probe(number);
-        let op = if probes { self.outbox.probe(Phase::Ready) } else { self.outbox.last_stop_op() };
+        let op = if probes {
+            self.outbox.probe(Phase::Ready)
+        } else {
+            self.outbox.last_stop_op()
+        };
         self.requests.finish_stop_slice(step, number, op);
         children.len()
     }
@@ -120,7 +124,8 @@ impl Hub {
     }
 
     pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
-        self.metadata.expire(step, &self.site, step.now, self.site.config().children_per_slice());
+        self.metadata
+            .expire(step, &self.site, step.now, self.site.config().children_per_slice());
         for _ in 0..self.site.config().children_per_slice() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
             if !self.requests.extend_remainder(step.now, &self.site, number) {
@@ -211,7 +216,8 @@ impl Hub {
     fn start_if_absent(&mut self, step: &mut Step<'_>, number: u64, spec: Arc<ChildSpec>, timeout: Duration) {
         let specs = vec![Arc::unwrap_or_clone(spec)];
         let options = StartOptions { timeout, ..StartOptions::default() };
-        self.requests.start(step, &self.site, Caller::GetOrStart(number), specs, options, self.open_requests());
+        self.requests
+            .start(step, &self.site, Caller::GetOrStart(number), specs, options, self.open_requests());
     }
 
     /// Runs at the end of each step. Delivers the decisions on starts that the step has made or received, and answers
@@ -260,6 +266,8 @@ impl Hub {
     fn deprioritize_lone_starts(&mut self, now: Time, origin: u16) {
         let Some(counter) = self.site.presence().lone_counter(now) else { return };
         // Record the skipped counters as seen, so that the causal context has no gaps on any node.
-        self.site.registry.record_seen_upto(origin, self.site.sync.skip_counters_to(counter));
+        self.site
+            .registry
+            .record_seen_upto(origin, self.site.sync.skip_counters_to(counter));
     }
 }

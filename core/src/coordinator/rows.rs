@@ -190,7 +190,11 @@ impl Hub {
         let member = &self.site.registry.host(row.host).member;
         let confirmed = self.site.view.has_member(member);
         let has_ended = confirmed
-            && self.site.peers.get(&member.node).is_some_and(|peer| peer.channel.inbound().has_complete_listing());
+            && self
+                .site
+                .peers
+                .get(&member.node)
+                .is_some_and(|peer| peer.channel.inbound().has_complete_listing());
         self.claim_gone(step, key, row, confirmed);
         if !has_ended && self.site.quorum().is_leased() {
             self.site.membership.note_possibly_running(key);

@@ -23,14 +23,20 @@ impl Hub {
             return true;
         }
         let known = peer.channel.inbound().current_host.is_some();
-        if let Some((_, late)) =
-            self.defects.batches_to_replay.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned()
+        if let Some((_, late)) = self
+            .defects
+            .batches_to_replay
+            .get(&from.node)
+            .filter(|(boot, _)| known && *boot != from.boot)
+            .cloned()
         {
             self.defects.batches_to_replay.remove(&from.node);
             self.apply_batch(step, &from.node, &late);
         }
         if !batch.rows.is_empty() {
-            self.defects.batches_to_replay.insert(from.node.clone(), (from.boot, batch.clone()));
+            self.defects
+                .batches_to_replay
+                .insert(from.node.clone(), (from.boot, batch.clone()));
         }
         false
     }
@@ -71,7 +77,12 @@ impl Hub {
 
     fn inject_stop_when_settled(&mut self, step: &mut Step<'_>) {
         self.defects.settled_rounds = if self.is_settled() { self.defects.settled_rounds + 1 } else { 0 };
-        let first = self.site.supervisor.iter().next().map(|(sequence, local)| (sequence, local.key.clone()));
+        let first = self
+            .site
+            .supervisor
+            .iter()
+            .next()
+            .map(|(sequence, local)| (sequence, local.key.clone()));
         if self.defects.settled_rounds > 40
             && let Some((sequence, key)) = first
         {

@@ -25,7 +25,13 @@ impl Hub {
     ) -> Result<(), Vec<Difference>> {
         let shared_rule = self.site.shares_quorum_rule(from);
         let Some(offer) = self.site.membership.record_settings(from, hello, delivery) else {
-            return self.site.peers.get(from).and_then(Peer::mismatched_settings).cloned().map_or(Ok(()), Err);
+            return self
+                .site
+                .peers
+                .get(from)
+                .and_then(Peer::mismatched_settings)
+                .cloned()
+                .map_or(Ok(()), Err);
         };
         // Pass an empty `WireMemory`, so that the quorum's memory keeps its epoch. A new epoch would reset the memory
         // of a cluster that this node meets later.

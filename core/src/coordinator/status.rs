@@ -38,9 +38,15 @@ impl Hub {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        let readiness = self.site.presence().readiness(self.site.config(), &self.site, self.site.quorum());
-        readiness
-            .map_err(|why| self.site.disk().explain_not_ready(why, self.site.quorum().standing() == Standing::Counted))
+        let readiness = self
+            .site
+            .presence()
+            .readiness(self.site.config(), &self.site, self.site.quorum());
+        readiness.map_err(|why| {
+            self.site
+                .disk()
+                .explain_not_ready(why, self.site.quorum().standing() == Standing::Counted)
+        })
     }
 
     /// [`Hub::readiness`], with the verdict on the states that this node has tried to decode.
@@ -74,19 +80,28 @@ impl Hub {
     /// is lost already, or if all members are leaving.
     #[must_use]
     pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
-        self.site.presence().needed_for_quorum(self.site.config(), &self.site, self.site.quorum())
+        self.site
+            .presence()
+            .needed_for_quorum(self.site.config(), &self.site, self.site.quorum())
     }
 
     /// Whether this node wishes to leave, and waits because the quorum needs it.
     #[must_use]
     pub fn waits_to_leave(&self) -> bool {
         self.site.presence().wishes_to_leave()
-            && self.site.presence().needed_for_quorum(self.site.config(), &self.site, self.site.quorum()).is_some()
+            && self
+                .site
+                .presence()
+                .needed_for_quorum(self.site.config(), &self.site, self.site.quorum())
+                .is_some()
     }
 
     /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
     pub(crate) fn awaits_turn_to_leave(&self) -> bool {
-        self.site.presence().leave_blocker(self.site.config(), &self.site, self.site.quorum(), true).is_some()
+        self.site
+            .presence()
+            .leave_blocker(self.site.config(), &self.site, self.site.quorum(), true)
+            .is_some()
     }
 
     /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
@@ -118,7 +133,11 @@ impl Hub {
                 .filter(|row| row.state == RowState::Running)
                 .any(|row| !self.site.view.is_leaving(self.site.registry.node_of(row)))
         };
-        let here = self.site.supervisor.iter().filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
+        let here = self
+            .site
+            .supervisor
+            .iter()
+            .filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
         here.count() as u64
     }
 
@@ -191,7 +210,9 @@ impl Hub {
     /// are not in effect yet.
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
-        self.site.settings().report(self.site.config(), &self.site, self.site.quorum(), self.has_disk())
+        self.site
+            .settings()
+            .report(self.site.config(), &self.site, self.site.quorum(), self.has_disk())
     }
 
     pub(crate) fn supervisor(&self) -> &Supervisor {

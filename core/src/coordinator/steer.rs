@@ -33,7 +33,10 @@ impl Hub {
             Steer::Migrate { id: child, to, timeout } => {
                 let deadline = step.now + timeout;
                 let open = self.open_requests();
-                match self.placement.migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open) {
+                match self
+                    .placement
+                    .migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open)
+                {
                     Ok(()) => return,
                     Err(error) => Err(error),
                 }
@@ -74,11 +77,16 @@ impl Hub {
                 }
                 // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
                 // in the quorum although it was forgotten before, or never took part in the hub.
-                if self.site.membership.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
+                if self.site.membership.retire_forgotten(step, &node) {
+                    Ok(())
+                } else {
+                    forgotten
+                }
             }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => {
-                self.placement.record_unreadable_spec(step, &self.site, &mut self.outbox, &child, reason)
+                self.placement
+                    .record_unreadable_spec(step, &self.site, &mut self.outbox, &child, reason)
             }
             Steer::Pause => {
                 self.update_membership(step, |membership, update| membership.set_pause(update, true));
@@ -92,7 +100,10 @@ impl Hub {
         match done {
             Ok(()) if lasts => {
                 let write = self.site.membership.persist(step);
-                self.site.membership.disk_mut().answer_when_saved(step, id, Steered::Done, write);
+                self.site
+                    .membership
+                    .disk_mut()
+                    .answer_when_saved(step, id, Steered::Done, write);
             }
             done => step.answer_operator(id, done.map(|()| Steered::Done)),
         }
@@ -135,7 +146,10 @@ impl Hub {
 
     /// Advances a few operator moves, and answers those that have finished.
     pub(super) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        for dot in self.placement.moves_to_check(is_only_a_tick, self.site.config().full_scan_limit()) {
+        for dot in self
+            .placement
+            .moves_to_check(is_only_a_tick, self.site.config().full_scan_limit())
+        {
             if let Some((key, nodes)) = self.placement.pin_when_probed(step, &self.site, dot)
                 && let Some(pin) = self.pin_child(step, &key, nodes)
             {
@@ -152,7 +166,10 @@ impl Hub {
         let left = self.site.supervisor.len() as u64;
         for caller in self.placement.take_drain_callers(step.now, over) {
             let write = self.site.membership.persist(step);
-            self.site.membership.disk_mut().answer_when_saved(step, caller, Steered::Drained(left), write);
+            self.site
+                .membership
+                .disk_mut()
+                .answer_when_saved(step, caller, Steered::Drained(left), write);
         }
     }
 }

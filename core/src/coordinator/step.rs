@@ -121,7 +121,11 @@ impl Hub {
     fn advance_membership(&mut self, step: &mut Step<'_>) {
         self.stop_locked_instances(step);
         self.join(step);
-        if self.site.presence().may_resume_leave(&self.site.peers, self.site.quorum(), &self.outbox) {
+        if self
+            .site
+            .presence()
+            .may_resume_leave(&self.site.peers, self.site.quorum(), &self.outbox)
+        {
             self.update_membership(step, Membership::leave);
         }
         self.continue_claiming(step);

@@ -59,7 +59,13 @@ impl Hub {
 
     /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
     pub(super) fn retransmit(&mut self, step: &mut Step<'_>, node: &NodeId) {
-        if self.site.membership.peers_mut().channel_mut(node).is_some_and(|channel| !channel.resend_oldest(step)) {
+        if self
+            .site
+            .membership
+            .peers_mut()
+            .channel_mut(node)
+            .is_some_and(|channel| !channel.resend_oldest(step))
+        {
             self.begin_stream(step, node, 0);
         }
     }
@@ -71,7 +77,11 @@ impl Hub {
         position: (u32, u64),
         sender_position: (u32, u64),
     ) {
-        let is_progress = self.site.peers.get(from).is_some_and(|peer| self.site.view.is_probe_ahead_of(peer));
+        let is_progress = self
+            .site
+            .peers
+            .get(from)
+            .is_some_and(|peer| self.site.view.is_probe_ahead_of(peer));
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         if peer.channel.acknowledged(step, position, sender_position) {
             if is_progress {
@@ -84,12 +94,18 @@ impl Hub {
     /// Passes a member's acknowledgements on to the requests and placement orders that wait for them. An
     /// acknowledgement counts only once this node has applied all changes that the member sent before it.
     pub(super) fn propagate_acks(&mut self, from: &NodeId) {
-        if let Some((before, acked)) = self.site.membership.peers_mut().channel_mut(from).and_then(Channel::settle_acks)
+        if let Some((before, acked)) = self
+            .site
+            .membership
+            .peers_mut()
+            .channel_mut(from)
+            .and_then(Channel::settle_acks)
         {
             self.requests.wake_acked(before, acked);
             self.site.membership.note_acked(from, acked);
             let freed = self.placement.drop_acked_withdrawals(from, acked);
-            self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
+            self.work
+                .add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }
 
@@ -103,7 +119,13 @@ impl Hub {
     pub(super) fn split_stream_state(&mut self) -> (&mut Synchronizer, StreamedState<'_>, &mut Peers, &mut Outbox) {
         let Site { membership, registry, sync, supervisor, .. } = &mut self.site;
         let (origin, peers) = membership.split_for_streams();
-        let own = StreamedState { origin, registry, supervisor, requests: &self.requests, placement: &self.placement };
+        let own = StreamedState {
+            origin,
+            registry,
+            supervisor,
+            requests: &self.requests,
+            placement: &self.placement,
+        };
         (sync, own, peers, &mut self.outbox)
     }
 }

@@ -50,7 +50,11 @@ impl super::Disk {
             .pending_operator_answers
             .partition_point(|waiting| waiting.write_number <= self.last_confirmed_write || waiting.deadline <= now);
         for PendingAnswer { caller, outcome, write_number: number, .. } in self.pending_operator_answers.drain(..due) {
-            let result = if number <= self.last_confirmed_write { Ok(outcome) } else { Err(SteerError::NotSaved) };
+            let result = if number <= self.last_confirmed_write {
+                Ok(outcome)
+            } else {
+                Err(SteerError::NotSaved)
+            };
             step.fx.push(Effect::Reply { id: caller, reply: Reply::Steered(result) });
         }
     }

@@ -38,12 +38,21 @@ impl Disk {
     /// Whether the saved state overrides a configured weight or set of labels that has since changed. It must then be
     /// overwritten, or a return to the old configuration would bring the outdated values back.
     pub(crate) fn is_outdated(&self) -> bool {
-        let Some(saved) = self.restored().filter(|_| self.last_requested_write == 0).map(super::SavedState::sections)
+        let Some(saved) = self
+            .restored()
+            .filter(|_| self.last_requested_write == 0)
+            .map(super::SavedState::sections)
         else {
             return false;
         };
-        saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured_attributes.weight)
-            || saved.labels.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured_attributes.labels)
+        saved
+            .weight
+            .as_ref()
+            .is_some_and(|(replaced, _)| *replaced != self.configured_attributes.weight)
+            || saved
+                .labels
+                .as_ref()
+                .is_some_and(|(replaced, _)| *replaced != self.configured_attributes.labels)
     }
 }
 
@@ -52,5 +61,8 @@ fn override_of<T: Clone + PartialEq>(configured: &T, present: &T) -> Option<(T, 
 }
 
 fn restore_override<T: Clone + PartialEq>(saved: &Option<(T, T)>, configured: &T) -> Option<T> {
-    saved.as_ref().filter(|(replaced, _)| replaced == configured).map(|(_, value)| value.clone())
+    saved
+        .as_ref()
+        .filter(|(replaced, _)| replaced == configured)
+        .map(|(_, value)| value.clone())
 }

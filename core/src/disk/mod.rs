@@ -107,7 +107,8 @@ impl Disk {
         if self.is_present && self.last_requested_state.as_ref() != Some(&state) {
             self.last_requested_write += 1;
             self.last_requested_state = Some(state.clone());
-            step.fx.push(Effect::Persist { number: self.last_requested_write, state: state.into() });
+            step.fx
+                .push(Effect::Persist { number: self.last_requested_write, state: state.into() });
         }
         self.last_requested_write
     }

@@ -166,8 +166,10 @@ mod tests {
 
     fn decode(sections: &[(&str, &[u8])]) -> Result<Sections, DecodeError> {
         let by = Member { node: NodeId::new("n1").unwrap(), boot: Boot(7) };
-        let list: Vec<Section> =
-            sections.iter().map(|(name, body)| Section { name: (*name).into(), body: body.to_vec().into() }).collect();
+        let list: Vec<Section> = sections
+            .iter()
+            .map(|(name, body)| Section { name: (*name).into(), body: body.to_vec().into() })
+            .collect();
         let mut bytes = Vec::new();
         record::encode(&(HubId::new("h").unwrap(), by, list), &mut bytes).unwrap();
         SavedState::decode(&bytes).map(|state| state.sections)

@@ -461,7 +461,10 @@ fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage
     if queued.iter().any(|message| message.trace.is_some()) {
         return Err(queued);
     }
-    Ok(queued.into_iter().map(|QueuedMessage { call, payload, .. }| Queued { call, payload }).collect())
+    Ok(queued
+        .into_iter()
+        .map(|QueuedMessage { call, payload, .. }| Queued { call, payload })
+        .collect())
 }
 
 /// A message that an instance has not handled, with its trace. This type supersedes [`Queued`].

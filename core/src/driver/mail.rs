@@ -77,7 +77,11 @@ impl Belongings {
     }
 
     pub(crate) fn append_to(&self, state: Bytes) -> Bytes {
-        if self.is_empty() { state } else { [&state[..], &self.timers, &self.watches, &self.events].concat().into() }
+        if self.is_empty() {
+            state
+        } else {
+            [&state[..], &self.timers, &self.watches, &self.events].concat().into()
+        }
     }
 
     /// The reverse of `append_to`. A length beyond the state takes the bytes that there are.

@@ -94,7 +94,9 @@ impl Packet {
         else {
             return None;
         };
-        let cast = body.as_call().filter(|call| call.terms.form != Form::Call && !call.terms.waits_for_room())?;
+        let cast = body
+            .as_call()
+            .filter(|call| call.terms.form != Form::Call && !call.terms.waits_for_room())?;
         Some(Input::Dropped { hub: hub.clone(), id: cast.id.clone(), cause: DropCause::Link, count: 1 })
     }
 

@@ -26,7 +26,11 @@ impl TraceContext {
     /// printable ASCII of at most 512 bytes.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], flags: u8, state: &str) -> Option<Self> {
-        let state = Bytes::copy_from_slice(if is_valid_tracestate(state.as_bytes()) { state.as_bytes() } else { &[] });
+        let state = Bytes::copy_from_slice(if is_valid_tracestate(state.as_bytes()) {
+            state.as_bytes()
+        } else {
+            &[]
+        });
         Self::from_wire(Arc::new(WireTrace { trace_id, span_id, flags, state }))
     }
 

@@ -62,7 +62,11 @@ impl Contact {
     /// Whether a frame that arrives now shows that the peer has no registry for this node.
     fn is_hello_wait_over(&self, now: Time) -> bool {
         now.since(self.since)
-            >= if self.is_active() || self.link_loss_count > 1 { STEADY_LINK_WAIT } else { HELLO_WAIT }
+            >= if self.is_active() || self.link_loss_count > 1 {
+                STEADY_LINK_WAIT
+            } else {
+                HELLO_WAIT
+            }
     }
 
     fn search_reason(&self, now: Time, info: &MemberInfo) -> Option<SearchReason> {
@@ -82,7 +86,12 @@ impl Contact {
 
 impl Contacts {
     pub(crate) fn new(ends: Time) -> Self {
-        Self { search_ends_at: ends, contacts: SmallMap::new(), has_stalled: false, stalls_left: MAX_STALLS }
+        Self {
+            search_ends_at: ends,
+            contacts: SmallMap::new(),
+            has_stalled: false,
+            stalls_left: MAX_STALLS,
+        }
     }
 
     /// Records that `member` can send the registry of a joining hub.
@@ -152,7 +161,9 @@ impl Contacts {
     pub(crate) fn search_reason(&mut self, now: Time, members: &[MemberInfo]) -> Option<SearchReason> {
         let mut strongest = (self.has_stalled && self.stalls_left > 0).then_some(SearchReason::Stall);
         self.contacts.retain(|member, contact| {
-            let info = members.iter().find(|info| info.member == *member && info.state != MemberState::Left);
+            let info = members
+                .iter()
+                .find(|info| info.member == *member && info.state != MemberState::Left);
             let reason = info.and_then(|info| contact.search_reason(now, info));
             let stays = reason.is_some();
             strongest = strongest.take().max(reason);

@@ -94,7 +94,9 @@ impl Leads {
     /// Like [`Leads::search_reason`], but without the broken handshakes, which may go on for ever.
     pub(crate) fn transient_search_reason(&self, now: Time) -> Option<SearchReason> {
         let is_silent = !self.silent_addresses.is_empty() && self.silence_ends_at.is_some_and(|end| now < end);
-        is_silent.then_some(SearchReason::Silence).or(self.is_surveying.then_some(SearchReason::Survey))
+        is_silent
+            .then_some(SearchReason::Silence)
+            .or(self.is_surveying.then_some(SearchReason::Survey))
     }
 }
 

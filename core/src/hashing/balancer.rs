@@ -68,7 +68,9 @@ impl Balancer {
             weights += weight;
             weight = weight * u64::from(options.weight_decay_permille) / 1_000;
         }
-        sum.checked_div(weights).and_then(|score| u32::try_from(score).ok()).unwrap_or(ASSUMED_LOAD)
+        sum.checked_div(weights)
+            .and_then(|score| u32::try_from(score).ok())
+            .unwrap_or(ASSUMED_LOAD)
     }
 
     /// The scores of these nodes.
@@ -89,7 +91,10 @@ impl Balancer {
         }
         // Ties go to the first node by name.
         let owed = |node: &NodeId| self.credits.get(node).copied().unwrap_or(0);
-        let chosen = nodes.iter().copied().reduce(|best, node| if owed(node) > owed(best) { node } else { best })?;
+        let chosen = nodes
+            .iter()
+            .copied()
+            .reduce(|best, node| if owed(node) > owed(best) { node } else { best })?;
         *self.credits.entry(chosen.clone()).or_default() -= total;
         // Clamp the credits, so that credit earned against a different set of candidates does not persist.
         for owed in self.credits.values_mut() {

@@ -227,7 +227,11 @@ mod tests {
     use crate::id::NodeId;
 
     fn ring(nodes: &[(u8, u32)]) -> Ring {
-        Ring::new(nodes.iter().map(|(at, weight)| (NodeId::new(alloc::format!("n{at}")).unwrap(), *weight)))
+        Ring::new(
+            nodes
+                .iter()
+                .map(|(at, weight)| (NodeId::new(alloc::format!("n{at}")).unwrap(), *weight)),
+        )
     }
 
     proptest! {

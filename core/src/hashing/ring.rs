@@ -78,8 +78,11 @@ impl Ring {
         sorted.truncate(1 << INDEX_BITS);
         let (nodes, weights): (Vec<NodeId>, Vec<u32>) =
             sorted.into_iter().map(|(node, weight)| (node, weight.min(MAX_WEIGHT))).unzip();
-        let makers: Vec<PointGenerator> =
-            (0..).zip(&nodes).zip(&weights).map(|((i, n), w)| PointGenerator::new(n, *w, i)).collect();
+        let makers: Vec<PointGenerator> = (0..)
+            .zip(&nodes)
+            .zip(&weights)
+            .map(|((i, n), w)| PointGenerator::new(n, *w, i))
+            .collect();
         Ring::of(nodes, weights, Points::Computed(makers))
     }
 
@@ -106,8 +109,12 @@ impl Ring {
     /// The same ring with a table, which is derived from the table of `earlier` if few nodes differ.
     pub(crate) fn tabulated_from(&self, earlier: &Ring) -> Ring {
         let gone = || earlier.nodes.iter().filter(|node| self.weight(node).is_none());
-        let new =
-            || self.nodes.iter().zip(&*self.weights).filter(|(node, weight)| earlier.weight(node) != Some(**weight));
+        let new = || {
+            self.nodes
+                .iter()
+                .zip(&*self.weights)
+                .filter(|(node, weight)| earlier.weight(node) != Some(**weight))
+        };
         if gone().count() + new().count() > MAX_TABLE_EDITS {
             return self.tabulated();
         }
@@ -302,10 +309,15 @@ impl PointGenerator {
 fn nearest(makers: &[PointGenerator], hash: u64, counts: impl Fn(usize) -> bool) -> Option<usize> {
     let first = |stratum: u64, place: u64| {
         let makers = makers.iter().filter(|maker| counts(node_index_of(maker.index)));
-        makers.flat_map(|maker| maker.points(stratum)).filter(|point| *point >= place).min()
+        makers
+            .flat_map(|maker| maker.points(stratum))
+            .filter(|point| *point >= place)
+            .min()
     };
     let stratum = hash >> (64 - STRATA_BITS);
-    first(stratum, hash & !INDEX_MASK).or_else(|| first((stratum + 1) % STRATA as u64, 0)).map(node_index_of)
+    first(stratum, hash & !INDEX_MASK)
+        .or_else(|| first((stratum + 1) % STRATA as u64, 0))
+        .map(node_index_of)
 }
 
 /// Up to this many changes of a table cost less than a new table.
@@ -388,7 +400,9 @@ impl<'a> Iterator for Owners<'a> {
             Points::Computed(makers) => nearest(makers, self.hash, is_new)?,
             Points::Table(points) => {
                 let from = self.at.unwrap_or_else(|| self.ring.owning_point_index(points, self.hash));
-                let at = (from..points.len()).chain(0..from).find(|at| is_new(node_index_of(points[*at])))?;
+                let at = (from..points.len())
+                    .chain(0..from)
+                    .find(|at| is_new(node_index_of(points[*at])))?;
                 self.at = Some(at + 1);
                 node_index_of(points[at])
             }
@@ -426,7 +440,9 @@ mod tests {
     use super::*;
 
     fn named(nodes: &[(u8, u32)]) -> impl Iterator<Item = (NodeId, u32)> {
-        nodes.iter().map(|(at, weight)| (NodeId::new(alloc::format!("n{at}")).unwrap(), *weight))
+        nodes
+            .iter()
+            .map(|(at, weight)| (NodeId::new(alloc::format!("n{at}")).unwrap(), *weight))
     }
 
     proptest! {

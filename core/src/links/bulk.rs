@@ -155,9 +155,9 @@ mod tests {
         }
         assert!(bulk.regular_calls.is_empty());
         let number = |Packet(message)| match message {
-            Message::Hub { body: HubMessage::Call { number, .. } | HubMessage::TracedCall { number, .. }, .. } => {
-                number
-            }
+            Message::Hub {
+                body: HubMessage::Call { number, .. } | HubMessage::TracedCall { number, .. }, ..
+            } => number,
             _ => u64::MAX,
         };
         messages.into_iter().map(number).collect()
@@ -240,7 +240,10 @@ mod tests {
         for _ in 0..20_000 {
             call(&mut bulk, "small", 64);
         }
-        let late = (0..).zip(written(&mut bulk)).map(|(at, number): (u64, _)| at.saturating_sub(number)).max();
+        let late = (0..)
+            .zip(written(&mut bulk))
+            .map(|(at, number): (u64, _)| at.saturating_sub(number))
+            .max();
         assert!(late.is_some_and(|late| (1_000..4_096).contains(&late)), "{late:?}");
     }
 }

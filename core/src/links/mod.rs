@@ -100,7 +100,9 @@ fn has_lost_name(peer: &Peer, node: &Node, pending: &VecDeque<Event>) -> bool {
         other.member.node == peer.member.node && other.member.boot != peer.member.boot && other.addr != peer.addr
     };
     holder(&node.members(), &peer.member, &peer.addr).is_some()
-        || pending.iter().any(|event| matches!(event, Event::Authenticated(_, other, _) if is_rival(other)))
+        || pending
+            .iter()
+            .any(|event| matches!(event, Event::Authenticated(_, other, _) if is_rival(other)))
 }
 
 impl Links {
@@ -200,7 +202,8 @@ impl Links {
         while let Some(frame) = frames.next().transpose() {
             let Ok(bytes) = frame else { return self.closed(link) };
             let from = peer.member.clone();
-            self.events.push_back(Event::OnLink(link, from.clone(), Input::Frame { from, bytes }));
+            self.events
+                .push_back(Event::OnLink(link, from.clone(), Input::Frame { from, bytes }));
         }
     }
 
@@ -305,7 +308,10 @@ impl Links {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let at_once = (!self.events.is_empty() || !self.jobs.is_empty()).then_some(Time::ZERO);
-        let deadlines = self.streams.values().filter_map(|stream| stream.silent_at().or(stream.deadline()));
+        let deadlines = self
+            .streams
+            .values()
+            .filter_map(|stream| stream.silent_at().or(stream.deadline()));
         at_once.or_else(|| deadlines.chain(self.survey_at).min())
     }
 
@@ -336,13 +342,16 @@ impl Links {
             self.survey = Survey::default();
         } else if indirect.is_some_and(|at| self.survey.answered_indirectly(at, at, true)) {
             self.survey_at = Some(Time::ZERO);
-            self.events.push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: true })));
+            self.events
+                .push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: true })));
         }
     }
 
     fn continue_survey(&mut self, now: Time) {
         let Some((_, at)) = self.survey.next_dial().filter(|_| self.survey.is_running()) else {
-            return self.events.push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: false })));
+            return self
+                .events
+                .push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: false })));
         };
         self.survey_at = Some(now + self.survey.pause(Duration::ZERO, self.nonces.next_u64()));
         self.survey.dialled();
@@ -415,7 +424,8 @@ impl Links {
         // Drivers may watch for a failure with this node's own name. Such a failure ends no dial, so a second follows.
         let of_dial = (is_dialled && node.is_some()).then_some(None);
         for node in [node].into_iter().chain(of_dial) {
-            self.events.push_back(Event::Input(Input::Link(LinkEvent::Failed { addr: addr.clone(), reason, node })));
+            self.events
+                .push_back(Event::Input(Input::Link(LinkEvent::Failed { addr: addr.clone(), reason, node })));
         }
     }
 
@@ -455,7 +465,8 @@ impl Links {
             Some(_) => LinkEvent::Unanswered { addr },
             None => LinkEvent::Failed { addr, reason, node: None },
         };
-        self.events.extend(sign.map(Input::Search).into_iter().chain([Input::Link(end)]).map(Event::Input));
+        self.events
+            .extend(sign.map(Input::Search).into_iter().chain([Input::Link(end)]).map(Event::Input));
     }
 
     fn warn_of_rejection(&mut self, error: &str) {

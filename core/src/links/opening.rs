@@ -107,7 +107,10 @@ impl Opening {
             }
         }
         self.frames.set_limit(limits::FRAME);
-        Ok(self.peer.take().map(|peer| Proved { peer, frames: mem::take(&mut self.frames) }))
+        Ok(self
+            .peer
+            .take()
+            .map(|peer| Proved { peer, frames: mem::take(&mut self.frames) }))
     }
 
     /// Whether the peer is authenticated. If such a peer closes the stream, it has chosen to keep another link.
@@ -144,7 +147,9 @@ impl Opening {
 /// processes cannot share an address, so a match at `addr` is an earlier incarnation and does not count.
 #[must_use]
 pub fn holder<'a>(members: &'a [MemberInfo], member: &Member, addr: &Addr) -> Option<&'a MemberInfo> {
-    let other = members.iter().find(|info| info.member.node == member.node && info.member.boot != member.boot)?;
+    let other = members
+        .iter()
+        .find(|info| info.member.node == member.node && info.member.boot != member.boot)?;
     (other.state == MemberState::Up && other.addr != *addr).then_some(other)
 }
 
@@ -152,5 +157,7 @@ pub fn holder<'a>(members: &'a [MemberInfo], member: &Member, addr: &Addr) -> Op
 /// incarnation that has left cannot return, even if another node forged its goodbye.
 fn known_boot(members: &[MemberInfo], name: &NodeId) -> Option<Boot> {
     let known = members.iter().filter(|info| info.member.node == *name);
-    known.map(|info| Boot(info.member.boot.0.saturating_add(u64::from(info.state == MemberState::Left)))).max()
+    known
+        .map(|info| Boot(info.member.boot.0.saturating_add(u64::from(info.state == MemberState::Left))))
+        .max()
 }

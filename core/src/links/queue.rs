@@ -199,7 +199,9 @@ mod tests {
     #[test]
     fn probes_are_bounded_too() {
         let mut queue = SendQueue::new(4 * KIB);
-        let pushed = (0..1_000).filter(|_| queue.enqueue(Lane::Probe, swim(KIB)) == Pushed::Queued).count();
+        let pushed = (0..1_000)
+            .filter(|_| queue.enqueue(Lane::Probe, swim(KIB)) == Pushed::Queued)
+            .count();
         assert_eq!(pushed, MAX_PROBE_BYTES / KIB);
     }
 }

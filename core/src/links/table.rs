@@ -52,7 +52,9 @@ impl<T> Table<T> {
         if self.open.get(&member.node).is_some_and(stays) {
             return Err(data);
         }
-        Ok(self.open.insert(member.node.clone(), OpenLink { id, member: member.clone(), data, dialled }))
+        Ok(self
+            .open
+            .insert(member.node.clone(), OpenLink { id, member: member.clone(), data, dialled }))
     }
 
     /// The open link to the node with this name, whichever incarnation of the node is connected.

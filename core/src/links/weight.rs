@@ -38,9 +38,10 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Call { payload, .. } | HubMessage::Datagram { payload } => payload.len(),
         HubMessage::TracedCall { payload, trace, .. } => payload.len() + trace_weight(trace),
         HubMessage::CallWithTerms { payload, trace, .. } => payload.len() + trace.as_deref().map_or(0, trace_weight),
-        HubMessage::Mail { request: MailRequest::Parcel { casts, .. }, .. } => {
-            casts.iter().map(|it| ENTRY_OVERHEAD + it.payload.len() + it.trace.as_deref().map_or(0, trace_weight)).sum()
-        }
+        HubMessage::Mail { request: MailRequest::Parcel { casts, .. }, .. } => casts
+            .iter()
+            .map(|it| ENTRY_OVERHEAD + it.payload.len() + it.trace.as_deref().map_or(0, trace_weight))
+            .sum(),
         HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
         HubMessage::Finishing { instances } => instances.iter().map(|it| REMOVAL_OVERHEAD + it.id.as_str().len()).sum(),
@@ -113,11 +114,17 @@ fn batch_weight(batch: &Batch) -> usize {
     let stops: usize = batch.stops.iter().map(|stop| ENTRY_OVERHEAD + stop.id.as_str().len()).sum();
     let rows: usize = batch.rows.iter().map(|row| ENTRY_OVERHEAD + row.id.as_str().len()).sum();
     let gone: usize = batch.gone.iter().map(|gone| REMOVAL_OVERHEAD + gone.id.as_str().len()).sum();
-    let failures =
-        batch.failures.iter().chain(&batch.unreadable).chain(batch.failing.iter().map(|(failure, _)| failure));
+    let failures = batch
+        .failures
+        .iter()
+        .chain(&batch.unreadable)
+        .chain(batch.failing.iter().map(|(failure, _)| failure));
     let failures: usize = failures.map(|failure| ENTRY_OVERHEAD + failure.reason.len()).sum();
-    let grants: usize =
-        batch.grants.iter().map(|grant| 2 * ENTRY_OVERHEAD + grant.id.as_str().len() + grant.names_len()).sum();
+    let grants: usize = batch
+        .grants
+        .iter()
+        .map(|grant| 2 * ENTRY_OVERHEAD + grant.id.as_str().len() + grant.names_len())
+        .sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
     starts + stops + rows + gone + failures + grants + assigns + metadata_weight(&batch.metadata) + attributes

@@ -169,7 +169,9 @@ impl Membership {
 
     /// Begins to take a forgotten node's name out of the quorum. Returns false if the node is up or has no place in it.
     pub(crate) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
-        let retires = self.quorum.retire_forgotten(step, &self.topology, self.presence.incarnations(), node);
+        let retires = self
+            .quorum
+            .retire_forgotten(step, &self.topology, self.presence.incarnations(), node);
         if retires {
             self.save_promises(step);
         }
@@ -200,7 +202,11 @@ impl Membership {
     fn send_owed_answers(&mut self, update: &mut Update<'_, '_>, owed: SmallMap<Member, u64>) {
         for (member, round) in owed {
             if self.quorum.votes_needed().is_some()
-                && self.topology.peers.of(&member).is_some_and(|peer| self.settings.has_my_quorum_rule(peer))
+                && self
+                    .topology
+                    .peers
+                    .of(&member)
+                    .is_some_and(|peer| self.settings.has_my_quorum_rule(peer))
             {
                 self.answer_round(update.step, &member, round);
             }

@@ -81,7 +81,10 @@ impl Membership {
     /// Applies the pause, mark, attributes and phase in a peer's batch. Returns whether the peer's phase has advanced.
     pub(crate) fn apply_peer_state(&mut self, update: &mut Update<'_, '_>, from: &NodeId, batch: &Batch) -> bool {
         self.record_token(batch.token);
-        let has_new_pause = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(update, pause.clone()));
+        let has_new_pause = batch
+            .pause
+            .as_ref()
+            .is_some_and(|pause| self.apply_pause(update, pause.clone()));
         let Some(peer) = self.topology.peers.get_mut(from) else { return false };
         if batch.installed.is_some() {
             peer.channel.replace_mark(batch.installed);
@@ -121,7 +124,8 @@ impl Membership {
                 self.quorum.note_size_reset(memory.known.epoch);
             }
             HubMessage::Departure { ticket, clock, answer } => {
-                self.presence.receive_departure(update.step, &self.topology, from, (ticket, clock), answer);
+                self.presence
+                    .receive_departure(update.step, &self.topology, from, (ticket, clock), answer);
             }
             HubMessage::Retire { epoch, node } => self.quorum.receive_retire(&self.topology, epoch, &node),
             HubMessage::Leavers { members, epoch, size } => {
@@ -157,7 +161,9 @@ impl Membership {
         }
         let Some(peer) = self.topology.peers.get_mut(from) else { return };
         if peer.record_incompatible(fields.clone(), hello.phase) {
-            update.step.emit_hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
+            update
+                .step
+                .emit_hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
             self.send_hello(update, from, false);
         }
     }

@@ -20,7 +20,9 @@ impl Membership {
             self.review_quorum(update);
         }
         let joins = !is_restoring
-            && self.presence.try_join(update.step.now, &self.config, &self.topology, &self.quorum, update.outbox);
+            && self
+                .presence
+                .try_join(update.step.now, &self.config, &self.topology, &self.quorum, update.outbox);
         if joins {
             self.topology.phase = Phase::Ready;
             update.push_fact(Fact::Joined);
@@ -69,7 +71,8 @@ impl Membership {
     }
 
     pub(crate) fn set_obstacle(&mut self, now: Time, obstacle: Option<NotReady>) {
-        self.presence.set_obstacle(now, &self.config, &self.topology, &self.quorum, obstacle)
+        self.presence
+            .set_obstacle(now, &self.config, &self.topology, &self.quorum, obstacle)
     }
 
     pub(crate) fn leave(&mut self, update: &mut Update<'_, '_>) {
@@ -82,7 +85,9 @@ impl Membership {
         if joining {
             update.push_fact(Fact::JoinAbandoned);
         }
-        update.step.emit_hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
+        update
+            .step
+            .emit_hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
         update.outbox.set_phase(Phase::Leaving);
         self.refresh_view(update);
     }

@@ -38,7 +38,8 @@ impl Membership {
             return None;
         }
         let obeys = self.topology.phase != Phase::Joining && self.topology.view.has_member(&peer.member);
-        self.settings.note_peer_settings(&mut self.topology.peers, &self.quorum, from, settings.clone());
+        self.settings
+            .note_peer_settings(&mut self.topology.peers, &self.quorum, from, settings.clone());
         Some(SettingsOffer { agreement, settings, accepts_orders: obeys })
     }
 
@@ -59,7 +60,10 @@ impl Membership {
     }
 
     pub(crate) fn shares_quorum_rule(&self, node: &NodeId) -> bool {
-        self.topology.peers.get(node).is_some_and(|peer| self.settings.has_my_quorum_rule(peer))
+        self.topology
+            .peers
+            .get(node)
+            .is_some_and(|peer| self.settings.has_my_quorum_rule(peer))
     }
 
     /// Records whether a peer has caught up with this node's settings. `shared_rule` is whether the two had the same
@@ -78,7 +82,8 @@ impl Membership {
             return None;
         }
         let is_ready = self.presence.readiness(&self.config, &self.topology, &self.quorum).is_ok();
-        self.settings.follow_wishes(&self.config, &self.topology, &self.quorum, is_ready)
+        self.settings
+            .follow_wishes(&self.config, &self.topology, &self.quorum, is_ready)
     }
 
     /// Makes new settings effective. If a value has changed, returns the former configuration, which the caller passes
@@ -108,7 +113,9 @@ impl Membership {
 
     /// Forces a new view on all members. Each member marks that view only after all its acts under the old settings.
     pub(crate) fn announce_settings(&mut self, update: &mut Update<'_, '_>, before: &HubConfig) {
-        update.step.emit_hook(HookEvent::SettingsChanged { fields: self.settings.effective().changes_since(before) });
+        update
+            .step
+            .emit_hook(HookEvent::SettingsChanged { fields: self.settings.effective().changes_since(before) });
         self.topology.attributes.version += 1;
         update.outbox.set_attributes(self.topology.attributes.clone());
         self.refresh_view(update);

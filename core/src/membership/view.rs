@@ -49,10 +49,14 @@ impl Membership {
             self.report_end_of_acks(update, node);
         }
         let previous_ring = self.topology.view.ring().clone();
-        self.topology.view.note_protocols(self.topology.max_protocol, &self.topology.peers);
+        self.topology
+            .view
+            .note_protocols(self.topology.max_protocol, &self.topology.peers);
         let span = (update.step.now, update.step.now + self.barrier_timeout());
         let stage = self.join_stage();
-        self.topology.view.install_next(span, &self.config, &self.topology.peers, members, &self.pause, stage);
+        self.topology
+            .view
+            .install_next(span, &self.config, &self.topology.peers, members, &self.pause, stage);
         update.push_fact(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
         self.note_members(update, &lost);
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
@@ -75,7 +79,10 @@ impl Membership {
     }
 
     pub(super) fn note_members(&mut self, update: &mut Update<'_, '_>, lost: &[Member]) {
-        if self.quorum.note_members(update.step, &self.topology, self.presence.incarnations(), lost) {
+        if self
+            .quorum
+            .note_members(update.step, &self.topology, self.presence.incarnations(), lost)
+        {
             update.push_fact(Fact::QuorumChanged);
         }
     }
@@ -121,7 +128,9 @@ impl Membership {
 
     fn unlock(&mut self, update: &mut Update<'_, '_>) {
         update.push_fact(Fact::Unlocked { in_complete_view: self.topology.view.is_complete() });
-        update.step.emit_hook(HookEvent::QuorumRegained { members: self.quorum.connected_count() });
+        update
+            .step
+            .emit_hook(HookEvent::QuorumRegained { members: self.quorum.connected_count() });
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         if !self.topology.view.is_complete() {
             // Nothing could start in a view that completed while the hub was locked, so make the next complete view
@@ -148,7 +157,9 @@ impl Membership {
     /// Marks the view whose mark this node has held.
     pub(crate) fn send_held_mark(&mut self, update: &mut Update<'_, '_>) {
         reached!(HeldMarkReleased);
-        self.topology.view.end_mark_hold(&self.topology.peers, update.step.now + self.barrier_timeout());
+        self.topology
+            .view
+            .end_mark_hold(&self.topology.peers, update.step.now + self.barrier_timeout());
         self.begin_to_mark(update);
     }
 
@@ -179,7 +190,12 @@ impl Membership {
     pub(crate) fn awaits_confirmation(&self) -> bool {
         !self.topology.view.is_complete()
             && self.topology.view.claim_cursor().is_none()
-            && self.topology.view.awaited_members(&self.topology.peers, &self.settings).next().is_none()
+            && self
+                .topology
+                .view
+                .awaited_members(&self.topology.peers, &self.settings)
+                .next()
+                .is_none()
     }
 
     /// Completes the view. Returns the hash ranges of the children whose owners may have changed.
@@ -233,7 +249,11 @@ impl Membership {
     /// hello, unless their marks may still be in transit.
     pub(crate) fn handle_barrier_timeout(&mut self, update: &mut Update<'_, '_>) {
         self.presence.end_founding();
-        if self.topology.view.stretch_barrier(update.step.now, &self.config, &self.topology.peers) {
+        if self
+            .topology
+            .view
+            .stretch_barrier(update.step.now, &self.config, &self.topology.peers)
+        {
             // The acknowledgements renew the round trips, so that the stretch ends with the load.
             update.outbox.probe(self.topology.phase);
             return;

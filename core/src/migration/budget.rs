@@ -138,7 +138,9 @@ impl Migrations {
 
     /// Whether a child is queued for a budget that has room.
     pub(crate) fn has_moves_to_begin(&self, config: &HubConfig) -> bool {
-        MoveBudget::ALL.into_iter().any(|budget| self.has_waiting_for(budget) && self.has_room_in(config, budget))
+        MoveBudget::ALL
+            .into_iter()
+            .any(|budget| self.has_waiting_for(budget) && self.has_room_in(config, budget))
     }
 
     /// Counts a new instance against its budget. Unless it is a standby, it makes the states that others keep stale.

@@ -93,7 +93,10 @@ impl FreshnessProof {
 
     /// When to repeat the question to the members that have not reported.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.inquiry.as_ref().filter(|inquiry| inquiry.evidence.is_none()).map(|inquiry| inquiry.ask_at)
+        self.inquiry
+            .as_ref()
+            .filter(|inquiry| inquiry.evidence.is_none())
+            .map(|inquiry| inquiry.ask_at)
     }
 }
 
@@ -105,7 +108,12 @@ fn leased_rule(quorum: &Quorum) -> Option<QuorumRule> {
 /// The members of the view that can report their history, this node included.
 fn members_with_history(site: &Site) -> BTreeSet<Member> {
     let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_SINCE;
-    site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
+    site.view
+        .members()
+        .keys()
+        .filter(speaks)
+        .map(|node| site.process_of(node))
+        .collect()
 }
 
 impl Migrations {
@@ -128,7 +136,9 @@ impl Migrations {
         // and starts no children.
         if !site.quorum().has_released_lease() && self.record_view(site, site.quorum().ballot()) {
             let others = site.view.members().iter().filter(|(node, _)| **node != site.me.node);
-            let others = others.map(|(node, seat)| (site.process_of(node), seat.attributes.term)).collect();
+            let others = others
+                .map(|(node, seat)| (site.process_of(node), seat.attributes.term))
+                .collect();
             self.proof.last_complete_view = leased_rule(site.quorum()).map(|rule| BaselineView {
                 ballot: site.quorum().ballot(),
                 rule,
@@ -187,7 +197,9 @@ impl Migrations {
         let asked = core::mem::take(&mut self.proof.history_requests)
             .into_iter()
             .filter(|(_, (view, _))| *view == site.view.id());
-        asked.filter_map(|(node, (_, since))| Some((site.peers.get(&node)?.member.clone(), since))).collect()
+        asked
+            .filter_map(|(node, (_, since))| Some((site.peers.get(&node)?.member.clone(), since)))
+            .collect()
     }
 
     /// The instances that are still starting here for children whose states `asker` holds. They must be stopped, and
@@ -200,12 +212,18 @@ impl Migrations {
         let is_rival = |at: &u64| {
             site.supervisor.is_starting(*at) && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
         };
-        self.proof.history.started_in_absence(&site.process_of(asker), since).filter(is_rival).collect()
+        self.proof
+            .history
+            .started_in_absence(&site.process_of(asker), since)
+            .filter(is_rival)
+            .collect()
     }
 
     pub(crate) fn history_for(&self, site: &Site, asker: &NodeId, since: u64) -> WireHistory {
         let witnesses = members_with_history(site);
-        self.proof.history.report(&site.process_of(asker), since, |member| witnesses.contains(member))
+        self.proof
+            .history
+            .report(&site.process_of(asker), since, |member| witnesses.contains(member))
     }
 
     /// Advances the recovery from a loss of quorum: the wait for missing members, and the
@@ -236,8 +254,11 @@ impl Migrations {
     /// Carries the last complete view into a new epoch of the quorum, once all members have confirmed it there. A reset
     /// or a forgotten name changes no view, and a proof across epochs would need every member instead of a quorum.
     fn adopt_quorum_epoch(&mut self, site: &Site) {
-        if let Some(last) =
-            self.proof.last_complete_view.as_mut().filter(|last| last.rule.quorum_epoch != site.quorum().known().epoch)
+        if let Some(last) = self
+            .proof
+            .last_complete_view
+            .as_mut()
+            .filter(|last| last.rule.quorum_epoch != site.quorum().known().epoch)
             && let Some(rule) = leased_rule(site.quorum())
             && site.quorum().view_shares_quorum_epoch(site)
         {
@@ -284,8 +305,10 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let proof = &self.proof;
         let committed = proof.unproven.get(&sequence)?.clone();
-        let is_ending =
-            site.supervisor.get(sequence).is_some_and(|local| local.stop_reason.is_some() && !local.is_kept_state);
+        let is_ending = site
+            .supervisor
+            .get(sequence)
+            .is_some_and(|local| local.stop_reason.is_some() && !local.is_kept_state);
         let evidence = proof.inquiry.as_ref().and_then(|inquiry| inquiry.evidence.as_ref());
         let Some(evidence) = evidence.filter(|_| !is_ending) else { return Some(HandoverAction::Wait) };
         let reason = match evidence.judge(key.hash, committed.as_ref()) {
@@ -301,7 +324,8 @@ impl Migrations {
                 return None;
             }
             Freshness::Delivered => {
-                step.handed_over.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
+                step.handed_over
+                    .extend(committed.map(|(member, _)| (member.node, key.id.clone())));
                 return self.drop_state(step, site.config(), sequence);
             }
             Freshness::CommitUnconfirmed if self.outage.is_ongoing() => return Some(HandoverAction::Wait),

@@ -65,7 +65,9 @@ impl History {
             started: lacks_names.then(BTreeMap::new),
         });
         if self.views.len() > MAX_VIEWS {
-            self.evicted_ballot = self.evicted_ballot.max(self.views.pop_front().map_or(0, |oldest| oldest.ballot));
+            self.evicted_ballot = self
+                .evicted_ballot
+                .max(self.views.pop_front().map_or(0, |oldest| oldest.ballot));
         }
     }
 
@@ -99,11 +101,15 @@ impl History {
     /// The instances that this node started in views that lack `asker` and are newer than the ballot
     /// `since`.
     pub(super) fn started_in_absence(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
-        self.views_without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
+        self.views_without(asker, since)
+            .flat_map(|view| view.started.iter().flat_map(BTreeMap::values))
+            .copied()
     }
 
     fn views_without(&self, asker: &Member, since: u64) -> impl Iterator<Item = &ConfirmedView> {
-        self.views.iter().filter(move |view| view.ballot > since && !view.members.contains(asker))
+        self.views
+            .iter()
+            .filter(move |view| view.ballot > since && !view.members.contains(asker))
     }
 
     /// Records that a standby has taken a state from `source`.
@@ -204,8 +210,9 @@ impl Evidence {
         } else {
             baseline.other_member_terms.keys().all(|member| is_witness(&member))
         };
-        let unserved =
-            reports.iter().map(|(member, report)| (member.clone(), report.unserved.iter().copied().collect()));
+        let unserved = reports
+            .iter()
+            .map(|(member, report)| (member.clone(), report.unserved.iter().copied().collect()));
         Self {
             is_exhaustive: is_witnessed && reports.values().all(|report| report.is_whole),
             started: reports.values().flat_map(|report| &report.started).copied().collect(),

@@ -36,7 +36,11 @@ impl Header<'_> {
 
     /// The local instance that a message addresses.
     pub(crate) fn local_instance(&self, received: &HandoverStep) -> u64 {
-        if matches!(received, HandoverStep::Ack { .. } | HandoverStep::Taken(_)) { self.source } else { self.to }
+        if matches!(received, HandoverStep::Ack { .. } | HandoverStep::Taken(_)) {
+            self.source
+        } else {
+            self.to
+        }
     }
 
     pub(crate) fn answer(self, key: &Key, step: HandoverStep) -> HubMessage {
@@ -58,9 +62,16 @@ pub(crate) fn emit_serve(step: &mut Step<'_>, registry: &Registry, key: &Key) {
 /// this node has seen the source's token, and so issues a later one.
 fn end_aborted_standby(site: &Site, key: &Key, header: Header<'_>) -> HandoverAction {
     let source = site.registry.peer_rows(key).find(|row| site.target(row) == header.sender());
-    let is_outdated =
-        site.registry.own_row(key).zip(source).is_some_and(|(mine, source)| has_stale_token(mine, source));
-    if is_outdated { HandoverAction::Stop(StopReason::NotNeeded) } else { HandoverAction::Abort }
+    let is_outdated = site
+        .registry
+        .own_row(key)
+        .zip(source)
+        .is_some_and(|(mine, source)| has_stale_token(mine, source));
+    if is_outdated {
+        HandoverAction::Stop(StopReason::NotNeeded)
+    } else {
+        HandoverAction::Abort
+    }
 }
 
 impl Migrations {
@@ -204,15 +215,18 @@ impl Migrations {
             self.add_taker(header.to, Taker::new(key.clone(), false, site.view.serial()));
         }
         if let Some(taker) = self.taker_mut(header.to) {
-            taker.transfer.insert(Transfer::new(header.sender(), header.attempt, why, len, checksum, step.now)).state =
-                state;
+            taker
+                .transfer
+                .insert(Transfer::new(header.sender(), header.attempt, why, len, checksum, step.now))
+                .state = state;
         }
         self.ack_chunks(step, site, key, header)
     }
 
     fn has_received_state(&self, sequence: u64) -> bool {
         let given = |transfer: &Transfer| transfer.stage != TransferStage::Receiving;
-        self.taker(sequence).is_some_and(|taker| taker.transfer.as_ref().is_some_and(given))
+        self.taker(sequence)
+            .is_some_and(|taker| taker.transfer.as_ref().is_some_and(given))
     }
 
     /// Whether a copy has an incoming transfer from a node that is still a member of the hub.
@@ -389,12 +403,18 @@ impl Migrations {
     fn is_source_superseded(&self, site: &Site, key: &Key, by: Header<'_>) -> bool {
         let taken = self.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let outdone = |taken: &Transfer| site.token_of(key, &by.sender()) > site.token_of(key, &taken.source_instance);
-        taken.filter(|taken| taken.stage == TransferStage::Finished(Ok(()))).is_some_and(outdone)
+        taken
+            .filter(|taken| taken.stage == TransferStage::Finished(Ok(())))
+            .is_some_and(outdone)
     }
 
     pub(crate) fn expire_taker(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64) -> Option<HandoverAction> {
         let taker = self.taker(sequence)?;
-        if taker.transfer.as_ref().is_some_and(|transfer| transfer.stage == TransferStage::Receiving) {
+        if taker
+            .transfer
+            .as_ref()
+            .is_some_and(|transfer| transfer.stage == TransferStage::Receiving)
+        {
             // No chunk has arrived in time, so the sender is gone or has given up. Continue with the next queued merge.
             let key = taker.key.clone();
             self.merge_next(step, site, &key, sequence);
@@ -421,14 +441,18 @@ impl Migrations {
     fn commit_arrived(&mut self, site: &Site, key: &Key, header: Header<'_>) -> Option<HandoverAction> {
         // If the sender's node has raised its boot since the offer, no `Commit` will match the transfer. Abort the
         // standby, so that the sender resumes.
-        let from = self.taker(header.to).and_then(|taker| Some(&taker.transfer.as_ref()?.source_instance));
+        let from = self
+            .taker(header.to)
+            .and_then(|taker| Some(&taker.transfer.as_ref()?.source_instance));
         let is_raised = |(member, source): &InstanceRef| {
             member.node == header.from.node && member.boot < header.from.boot && *source == header.source
         };
         if from.is_some_and(is_raised) && self.is_standby(header.to) {
             return Some(HandoverAction::Abort);
         }
-        let taken = self.transfer(header).is_some_and(|transfer| transfer.stage == TransferStage::Finished(Ok(())));
+        let taken = self
+            .transfer(header)
+            .is_some_and(|transfer| transfer.stage == TransferStage::Finished(Ok(())));
         let waits = |row: &Row| matches!(row.state, RowState::Standby | RowState::Kept);
         let another = |row: &Row| !waits(row) && site.target(row) != header.sender();
         let record = site.registry.record(key)?;
@@ -448,7 +472,11 @@ impl Migrations {
     pub(crate) fn standby_serves(&mut self, key: &Key, sequence: u64) {
         // Do not add the start to the history if the state was proven to be the newest after a loss of quorum: no
         // absent node has a competing state. Recording all such starts would fill the history after a large outage.
-        if !self.end_taker(sequence).and_then(|taker| taker.inherited_state).is_some_and(|left| left.is_proven_newest) {
+        if !self
+            .end_taker(sequence)
+            .and_then(|taker| taker.inherited_state)
+            .is_some_and(|left| left.is_proven_newest)
+        {
             self.note_serving(key, sequence);
         }
         self.proof.history.standby_served(sequence);

@@ -23,7 +23,9 @@ impl Migrations {
 
     /// Handles the exit of a copy. Returns true if it was frozen, and its successor has yet to get the snapshot.
     pub(crate) fn frozen_copy_exited(&mut self, sequence: u64) -> bool {
-        let source = self.source_mut(sequence).filter(|source| source.stage == Stage::Frozen && !source.is_committed());
+        let source = self
+            .source_mut(sequence)
+            .filter(|source| source.stage == Stage::Frozen && !source.is_committed());
         source
             .map(|source| {
                 source.stage = Stage::Ending;

@@ -20,7 +20,8 @@ pub(super) fn stop_after_snapshot(step: &mut Step<'_>, config: &HubConfig, sourc
     let deadline = (source.frozen_since + config.stop_timeout).since(step.now);
     let hub = step.hub.clone();
     let id = source.key.id.clone();
-    step.fx.push(Effect::Stop { hub, id, sequence, why: StopReason::Locked, deadline });
+    step.fx
+        .push(Effect::Stop { hub, id, sequence, why: StopReason::Locked, deadline });
 }
 
 impl Migrations {
@@ -54,8 +55,10 @@ impl Migrations {
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
-        let is_ending =
-            site.supervisor.get(sequence).is_some_and(|local| local.stop_reason.is_some() || local.is_kept_state);
+        let is_ending = site
+            .supervisor
+            .get(sequence)
+            .is_some_and(|local| local.stop_reason.is_some() || local.is_kept_state);
         let runs = site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
         if !(self.proof.is_unproven(sequence) || runs && site.move_settings(key).hands_over) {
             return Some(HandoverAction::Stop(StopReason::Locked));

@@ -250,7 +250,10 @@ impl Migrations {
     /// Returns the sequence numbers of the senders (at most `most`) and of the receivers of states whose deadlines have
     /// passed.
     pub(crate) fn due(&mut self, now: Time, most: usize) -> (Vec<u64>, Vec<u64>) {
-        let takers = self.takers.iter().filter(|(_, taker)| taker.deadline().is_some_and(|at| at <= now));
+        let takers = self
+            .takers
+            .iter()
+            .filter(|(_, taker)| taker.deadline().is_some_and(|at| at <= now));
         (self.sources.due(now, most), takers.map(|(sequence, _)| *sequence).collect())
     }
 
@@ -296,7 +299,11 @@ impl Migrations {
     }
 
     fn taker_mut(&mut self, sequence: u64) -> Option<&mut Taker> {
-        if self.takers.is_empty() { None } else { self.takers.get_mut(&sequence) }
+        if self.takers.is_empty() {
+            None
+        } else {
+            self.takers.get_mut(&sequence)
+        }
     }
 
     fn add_taker(&mut self, sequence: u64, taker: Taker) {
@@ -304,7 +311,11 @@ impl Migrations {
     }
 
     fn end_taker(&mut self, sequence: u64) -> Option<Taker> {
-        if self.takers.is_empty() { None } else { self.takers.remove(&sequence) }
+        if self.takers.is_empty() {
+            None
+        } else {
+            self.takers.remove(&sequence)
+        }
     }
 
     pub(crate) fn is_standby(&self, sequence: u64) -> bool {
@@ -351,7 +362,9 @@ impl Migrations {
     }
 
     fn is_abandoned(&self, sequence: u64, target: &InstanceRef) -> bool {
-        self.abandoned_standbys.get(&sequence).is_some_and(|abandoned| abandoned.contains(target))
+        self.abandoned_standbys
+            .get(&sequence)
+            .is_some_and(|abandoned| abandoned.contains(target))
     }
 
     /// Records that a local copy was given a state, and the result.
@@ -375,13 +388,21 @@ impl Migrations {
 
     /// If this copy or a predecessor was already given the offered state, returns the result of that attempt.
     fn earlier_offer_result(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
-        if self.included_states.get(&sequence).is_some_and(|ids| ids.contains(&offer.state.id)) {
+        if self
+            .included_states
+            .get(&sequence)
+            .is_some_and(|ids| ids.contains(&offer.state.id))
+        {
             return Some(Ok(()));
         }
         let same = |given: &&ReceivedState| {
             given.id == offer.state.id || given.checksum == offer.checksum && given.token.as_ref() == Some(token)
         };
-        self.received_states.get(&sequence)?.iter().find(same).map(|given| given.result.clone())
+        self.received_states
+            .get(&sequence)?
+            .iter()
+            .find(same)
+            .map(|given| given.result.clone())
     }
 
     /// Records the `Commit` for the state that a standby took last. `token` is the standby's token.

@@ -32,7 +32,8 @@ impl Outage {
     pub(super) fn begin(&mut self, last: &BaselineView) {
         self.former_member_terms
             .retain(|member, _| last.other_member_terms.keys().all(|other| other.node != member.node));
-        self.former_member_terms.extend(last.other_member_terms.iter().map(|(member, term)| (member.clone(), *term)));
+        self.former_member_terms
+            .extend(last.other_member_terms.iter().map(|(member, term)| (member.clone(), *term)));
         self.wait_until = None;
     }
 
@@ -53,7 +54,9 @@ impl Migrations {
     /// Records that a lost member had an instance of a child, and so may still have the child's state.
     pub(crate) fn note_lost_claim(&mut self, site: &Site, key: &Key, row: &Row) {
         if (!site.view.is_complete() || self.outage.is_ongoing()) && site.move_settings(key).hands_over {
-            self.outage.lost_children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
+            self.outage
+                .lost_children
+                .insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
         }
     }
 

@@ -177,7 +177,8 @@ impl Migrations {
     }
 
     pub(crate) fn awaits_snapshot(&self, sequence: u64, attempt: u32) -> bool {
-        self.source(sequence).is_some_and(|source| source.awaits_snapshot() && source.attempt == attempt)
+        self.source(sequence)
+            .is_some_and(|source| source.awaits_snapshot() && source.attempt == attempt)
     }
 
     /// Keeps a copy's belongings for the snapshot that follows.
@@ -203,7 +204,11 @@ impl Migrations {
         source.identity.belongings = belongings.lengths();
         let state = state.map(|state| belongings.append_to(state)).and_then(|state| {
             let words = "its state is larger than a child may hand over: 64 MiB";
-            if state.len() > limits::STATE { Err(SmolStr::new_static(words)) } else { Ok(state) }
+            if state.len() > limits::STATE {
+                Err(SmolStr::new_static(words))
+            } else {
+                Ok(state)
+            }
         });
         if self.awaits_last_snapshot(sequence) {
             return self.last_snapshot_taken(step, site, key, sequence, state);
@@ -330,7 +335,9 @@ impl Migrations {
             // done.
             ReceiverStatus::Served
                 if !handover
-                    && site.find_remote(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
+                    && site
+                        .find_remote(key, (&sending.to.0.node, sending.to.1), RowState::Running)
+                        .is_some() => {}
             ReceiverStatus::Replaced if merges_by_id(site, site.protocol()) => {
                 return self.keep_for_merge(step, key, sequence);
             }
@@ -390,7 +397,9 @@ impl Migrations {
         source.has_successor_started = true;
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;
         if let Some(sending) = source.sending.as_mut().filter(its) {
-            sending.has_receiver_served.get_or_insert(matches!(row.state, RowState::Running | RowState::Kept));
+            sending
+                .has_receiver_served
+                .get_or_insert(matches!(row.state, RowState::Running | RowState::Kept));
         }
     }
 
@@ -433,7 +442,10 @@ impl Migrations {
 
     /// Ends the move of an ending copy. Keeps the snapshot only if the copy ends in order to hand that over.
     pub(crate) fn end_freeze(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
-        if self.source(sequence).is_some_and(|source| matches!(source.stage, Stage::Freezing | Stage::Frozen)) {
+        if self
+            .source(sequence)
+            .is_some_and(|source| matches!(source.stage, Stage::Freezing | Stage::Frozen))
+        {
             self.abort_sending(step, config, sequence);
             self.end_source(sequence);
         }

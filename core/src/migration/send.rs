@@ -46,8 +46,9 @@ impl Migrations {
         // answer.
         let renewed = (why != StateUse::Handover).then(|| self.next_attempt());
         let source = self.source_mut(sequence)?;
-        let left_behind =
-            (site.protocol_with(&to.0.node) < WHOLE_MOVES_SINCE).then(|| source.take_belongings()).flatten();
+        let left_behind = (site.protocol_with(&to.0.node) < WHOLE_MOVES_SINCE)
+            .then(|| source.take_belongings())
+            .flatten();
         source.attempt = renewed.unwrap_or(source.attempt);
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;

@@ -107,12 +107,20 @@ impl Sources {
 
     /// The sequence numbers of the sources that are currently sending their state.
     pub(super) fn sending(&self) -> Vec<u64> {
-        self.all.iter().filter(|(_, source)| source.sending.is_some()).map(|(sequence, _)| *sequence).collect()
+        self.all
+            .iter()
+            .filter(|(_, source)| source.sending.is_some())
+            .map(|(sequence, _)| *sequence)
+            .collect()
     }
 
     pub(super) fn sending_to(&self, member: &Member) -> Vec<u64> {
         let to = |source: &Source| source.sending.as_ref().is_some_and(|sending| sending.to.0 == *member);
-        self.all.iter().filter(|(_, source)| to(source)).map(|(sequence, _)| *sequence).collect()
+        self.all
+            .iter()
+            .filter(|(_, source)| to(source))
+            .map(|(sequence, _)| *sequence)
+            .collect()
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -123,7 +131,12 @@ impl Sources {
     /// Up to `most` sources whose deadlines have passed, the earliest first.
     pub(super) fn due(&mut self, now: Time, most: usize) -> Vec<u64> {
         self.reindex();
-        self.due.iter().take_while(|(at, _)| *at <= now).take(most).map(|(_, sequence)| *sequence).collect()
+        self.due
+            .iter()
+            .take_while(|(at, _)| *at <= now)
+            .take(most)
+            .map(|(_, sequence)| *sequence)
+            .collect()
     }
 
     /// Returns the totals over all sources, except frozen copies and kept states that have lost a conflict with a
@@ -146,5 +159,9 @@ impl Sources {
 }
 
 fn tally_of<'a>(source: &Source, ending: &'a mut Tally, moving: &'a mut Tally) -> Option<&'a mut Tally> {
-    if is_ending(source) { Some(ending) } else { (!source.has_lost_conflict).then_some(moving) }
+    if is_ending(source) {
+        Some(ending)
+    } else {
+        (!source.has_lost_conflict).then_some(moving)
+    }
 }

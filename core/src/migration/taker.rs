@@ -79,7 +79,11 @@ impl Transfer {
 
     /// The number of bytes received, and the offset up to which the source may send.
     pub(crate) fn progress(&self) -> (u64, u64) {
-        let got = if self.stage == TransferStage::Receiving { self.received.len() } else { self.len };
+        let got = if self.stage == TransferStage::Receiving {
+            self.received.len()
+        } else {
+            self.len
+        };
         (got as u64, got.saturating_add(RECEIVE_WINDOW_BYTES).min(self.len) as u64)
     }
 
@@ -92,7 +96,11 @@ impl Transfer {
         }
         if self.received.capacity() - self.received.len() < bytes.len() {
             // Allocate as data arrives, so that an announced length alone costs no memory.
-            let more = self.received.len().max(RECEIVE_WINDOW_BYTES).min(self.len - self.received.len());
+            let more = self
+                .received
+                .len()
+                .max(RECEIVE_WINDOW_BYTES)
+                .min(self.len - self.received.len());
             self.received.reserve_exact(more.max(bytes.len()));
         }
         self.received.extend_from_slice(bytes);
@@ -148,7 +156,11 @@ impl Taker {
 
     /// A standby that counts against the budget until `until`, or for as long as it has a transfer.
     pub(crate) fn standby(key: Key, inherits: bool, view: u64, until: Time) -> Self {
-        Self { inherits_kept_state: inherits, holds_slot_until: Some(until), ..Self::new(key, true, view) }
+        Self {
+            inherits_kept_state: inherits,
+            holds_slot_until: Some(until),
+            ..Self::new(key, true, view)
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -174,6 +186,8 @@ impl Taker {
 
     /// The transfer, if it is of this source and attempt.
     pub(crate) fn transfer_of(&mut self, from: &InstanceRef, attempt: u32) -> Option<&mut Transfer> {
-        self.transfer.as_mut().filter(|transfer| transfer.source_instance == *from && transfer.attempt == attempt)
+        self.transfer
+            .as_mut()
+            .filter(|transfer| transfer.source_instance == *from && transfer.attempt == attempt)
     }
 }

@@ -90,7 +90,11 @@ fn transfers_respect_the_window_and_resume() {
         "a retry begins with the offer"
     );
     source.acknowledged(at(508), CHUNK as u64, u64::MAX);
-    assert_eq!(summarize(&source.next_messages(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "resumed");
+    assert_eq!(
+        summarize(&source.next_messages(at(509))),
+        [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)],
+        "resumed"
+    );
     source.acknowledged(at(510), u64::MAX, u64::MAX);
     assert_eq!(source.deadline(), Some(at(1_009)), "the last `Ack` does not delay the retry");
     assert_eq!(summarize(&source.resend(at(1_010), RESEND_INTERVAL)), [("offer", 0, len)], "no `Taken` has arrived");
@@ -216,7 +220,10 @@ fn tallies_equal_the_sums_over_all_sources() {
         }
         for ending in [true, false] {
             let ends = |source: &Source| matches!(source.stage, Stage::Freezing | Stage::Ending);
-            let counted = || all.values().filter(|source| ends(source) || !(ending || source.has_lost_conflict));
+            let counted = || {
+                all.values()
+                    .filter(|source| ends(source) || !(ending || source.has_lost_conflict))
+            };
             let asked = counted().filter(|source| source.stage == Stage::Freezing).count();
             let tally = Tally {
                 len: counted().count(),
@@ -226,7 +233,10 @@ fn tallies_equal_the_sums_over_all_sources() {
             assert_eq!(moves.sources.tally(ending), tally);
         }
         assert_eq!(moves.deadline(), all.values().filter_map(Source::deadline).min());
-        let due = all.values().filter(|source| source.deadline().is_some_and(|due| due <= at(500))).count();
+        let due = all
+            .values()
+            .filter(|source| source.deadline().is_some_and(|due| due <= at(500)))
+            .count();
         assert_eq!((moves.due(at(500), 9).0.len(), moves.due(at(500), 2).0.len()), (due, due.min(2)));
     }
 }
@@ -362,7 +372,10 @@ fn each_budget_has_a_fifo_queue() {
     moves.add_source(1, freezing());
     moves.add_taker(2, Taker::new(key("a"), true, 1));
     assert_eq!(moves.len(), 3);
-    assert_eq!([moves.next_waiting(MoveBudget::Start), moves.next_waiting(MoveBudget::Start)], [Some(key("b")), None]);
+    assert_eq!(
+        [moves.next_waiting(MoveBudget::Start), moves.next_waiting(MoveBudget::Start)],
+        [Some(key("b")), None]
+    );
     assert!(!moves.is_empty());
     moves.end_source(1);
     assert!(!moves.is_empty());
@@ -402,7 +415,9 @@ fn handover_history_lasts_until_the_copy_ends() {
         moves.record_received(1, given(of, Ok(()), true));
     }
     let has = |copy, of, checksum, counter| {
-        moves.earlier_offer_result(copy, &offer(of, 1, checksum), &token(counter)).is_some()
+        moves
+            .earlier_offer_result(copy, &offer(of, 1, checksum), &token(counter))
+            .is_some()
     };
     assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, MAX_RECEIVED_STATES as u64, 7, 0) && !has(2, 1, 7, 1));
     assert!(has(1, 200, 7, 1) && !has(1, 200, 7, 200) && !has(1, 1, 8, 1), "by instance or token, and checksum");

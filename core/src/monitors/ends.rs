@@ -86,7 +86,10 @@ impl EndReasons {
 
     /// Queues a reason for each member that can have watches.
     pub(super) fn tell_all(&mut self, site: &Site, sequence: u64, reason: &EndReason) {
-        for node in site.peers.names(|peer| site.protocol_with(&peer.member.node) >= WHOLE_MOVES_SINCE) {
+        for node in site
+            .peers
+            .names(|peer| site.protocol_with(&peer.member.node) >= WHOLE_MOVES_SINCE)
+        {
             self.unsent.insert((node, sequence), reason.clone());
         }
     }
@@ -111,9 +114,16 @@ impl EndReasons {
         let topology = site;
         let boot = site.presence().pid_boot();
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
-        for part in due.chunk_by(|(a, _), (b, _)| a.0 == b.0).flat_map(|of_node| of_node.chunks(limits::FEW)) {
+        for part in due
+            .chunk_by(|(a, _), (b, _)| a.0 == b.0)
+            .flat_map(|of_node| of_node.chunks(limits::FEW))
+        {
             let ((node, _), _) = &part[0];
-            if let Some(peer) = topology.peers.get(node).filter(|_| topology.protocol_with(node) >= END_REASONS_SINCE) {
+            if let Some(peer) = topology
+                .peers
+                .get(node)
+                .filter(|_| topology.protocol_with(node) >= END_REASONS_SINCE)
+            {
                 let ends = part.iter().map(|((_, sequence), reason)| (*sequence, reason.clone())).collect();
                 step.send(&peer.member, HubMessage::Ended { boot, ends });
             }

@@ -34,10 +34,15 @@ impl<T> Default for WatchList<T> {
 impl<T> WatchList<T> {
     /// The bytes for [`Belongings::watches`](crate::driver::Belongings::watches).
     pub fn pack(&self, beginning: impl Fn(&T) -> WatchFrom) -> Bytes {
-        let over = self.from_start.iter().filter(|name| !self.open.contains_key(name)).map(|name| (name, None));
+        let over = self
+            .from_start
+            .iter()
+            .filter(|name| !self.open.contains_key(name))
+            .map(|name| (name, None));
         let all = self.open.iter().map(|(name, watch)| (name, Some(beginning(watch)))).chain(over);
         // Names and numbers always encode.
-        all.flat_map(|entry| bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default()).collect()
+        all.flat_map(|entry| bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default())
+            .collect()
     }
 
     /// Reads a predecessor's watches. Each entry replaces the successor's own watch of that name.

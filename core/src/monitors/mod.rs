@@ -99,13 +99,22 @@ fn next_action<'a>(
     let topology = site;
     let is_listed = is_listed(&site.registry, key, pid);
     if let Some(reason) = known {
-        return if is_listed { WatchAction::Wait } else { WatchAction::Report(reason.clone()) };
+        return if is_listed {
+            WatchAction::Wait
+        } else {
+            WatchAction::Report(reason.clone())
+        };
     }
     if pid.node == topology.me.node && pid.boot == site.presence().pid_boot() {
-        return ends.reason(&site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
+        return ends
+            .reason(&site.supervisor, pid.sequence)
+            .map_or(WatchAction::Wait, WatchAction::Report);
     }
     let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
-    match topology.peers.get(&pid.node).filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_SINCE)
+    match topology
+        .peers
+        .get(&pid.node)
+        .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_SINCE)
     {
         Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
         Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },
@@ -133,7 +142,8 @@ impl Monitors {
             let key = Key::new(id);
             let callers = [caller].into();
             let is_new = !is_listed(registry, &key, &pid);
-            self.watched.insert(pid.clone(), Watched { key, callers, reason: None, is_new, due: None });
+            self.watched
+                .insert(pid.clone(), Watched { key, callers, reason: None, is_new, due: None });
             self.review_at(step.now, &pid);
         }
         self.open.insert(caller, pid);
@@ -208,7 +218,10 @@ impl Monitors {
     fn answer(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Result<EndReason, MonitorError>) {
         let Some(pid) = self.open.remove(&caller) else { return };
         step.fx.push(Effect::Reply { id: caller, reply: Reply::Ended(outcome) });
-        let was_last = self.watched.get_mut(&pid).is_some_and(|it| it.callers.remove(&caller) && it.callers.is_empty());
+        let was_last = self
+            .watched
+            .get_mut(&pid)
+            .is_some_and(|it| it.callers.remove(&caller) && it.callers.is_empty());
         if was_last && let Some(due) = self.watched.remove(&pid).and_then(|watched| watched.due) {
             self.due.remove(&(due, pid));
         }

@@ -41,7 +41,10 @@ impl PastEnds {
     }
 
     fn prune(&mut self, now: Time, most: usize) {
-        while self.ends.front().is_some_and(|(at, ..)| self.ends.len() > most || now.since(*at) > MAX_AGE)
+        while self
+            .ends
+            .front()
+            .is_some_and(|(at, ..)| self.ends.len() > most || now.since(*at) > MAX_AGE)
             && let Some((_, id, _)) = self.ends.pop_front()
         {
             self.index.remove(&(id, self.first));
@@ -63,7 +66,10 @@ impl PastEnds {
     /// The sequence numbers of this node's instances that have ended since the last call.
     pub(super) fn take_unshared(&mut self, is_own: impl Fn(&Pid) -> bool) -> Vec<u64> {
         let from = core::mem::replace(&mut self.shared, self.first + self.ends.len() as u64);
-        let pids = self.ends.range(from.saturating_sub(self.first) as usize..).map(|(.., end)| &end.pid);
+        let pids = self
+            .ends
+            .range(from.saturating_sub(self.first) as usize..)
+            .map(|(.., end)| &end.pid);
         pids.filter(|pid| is_own(pid)).map(|pid| pid.sequence).collect()
     }
 

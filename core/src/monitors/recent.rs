@@ -39,7 +39,9 @@ fn slot_and_quotient(sequence: u64) -> (usize, u16) {
 impl RecentReasons {
     pub(super) fn insert(&mut self, sequence: u64, reason: &EndReason) {
         let (slot, quotient) = slot_and_quotient(sequence);
-        let code = REASONS.iter().position(|it| core::mem::discriminant(it) == core::mem::discriminant(reason));
+        let code = REASONS
+            .iter()
+            .position(|it| core::mem::discriminant(it) == core::mem::discriminant(reason));
         self.codes.resize(self.codes.len().max(slot + 1), (0, 0));
         self.codes[slot] = (quotient, code.unwrap_or(0) as u8);
         if let Failed(text) = reason {

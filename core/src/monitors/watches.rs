@@ -63,17 +63,22 @@ fn rows<'a>(site: &'a Site, key: &Key) -> impl Iterator<Item = &'a Row> + use<'a
 
 /// Whether another copy stands for the child, as when a move is aborted, or a spare replica fails.
 fn is_spare(site: &Site, key: &Key, row: &Row) -> bool {
-    rows(site, key).filter(|other| other.host != row.host && other.dot() == row.dot()).any(|other| {
-        let is_replica = site.view.wanted_copy_count() > 1 && other.role == Role::Active;
-        matches!(other.state, RowState::Running | RowState::Kept) && (row.state != RowState::Running || is_replica)
-    })
+    rows(site, key)
+        .filter(|other| other.host != row.host && other.dot() == row.dot())
+        .any(|other| {
+            let is_replica = site.view.wanted_copy_count() > 1 && other.role == Role::Active;
+            matches!(other.state, RowState::Running | RowState::Kept) && (row.state != RowState::Running || is_replica)
+        })
 }
 
 fn callers<T: Ord + Clone>(index: &BTreeSet<(T, RequestId)>, of: &T) -> Vec<RequestId> {
     if index.is_empty() {
         return Vec::new();
     }
-    index.range((of.clone(), RequestId(0))..=(of.clone(), RequestId(u64::MAX))).map(|(_, caller)| *caller).collect()
+    index
+        .range((of.clone(), RequestId(0))..=(of.clone(), RequestId(u64::MAX)))
+        .map(|(_, caller)| *caller)
+        .collect()
 }
 
 impl Watch {
@@ -108,8 +113,11 @@ impl Watches {
         let (mark, ends) = if let WatchFrom::Mark(mark) = from {
             // An instance that has come back into view has several ends, of which the last one holds.
             let mut seen = BTreeSet::new();
-            let mut ends: VecDeque<_> =
-                past.rev().filter(|end| end.mark >= mark && seen.insert(end.pid.clone())).cloned().collect();
+            let mut ends: VecDeque<_> = past
+                .rev()
+                .filter(|end| end.mark >= mark && seen.insert(end.pid.clone()))
+                .cloned()
+                .collect();
             ends.make_contiguous().reverse();
             (mark, ends)
         } else {
@@ -119,7 +127,8 @@ impl Watches {
         };
         let awaits_start = from == WatchFrom::Start;
         let (reason, last_resort, absent_since, due) = Default::default();
-        self.open.insert(caller, Watch { key, mark, ends, reason, last_resort, awaits_start, absent_since, due });
+        self.open
+            .insert(caller, Watch { key, mark, ends, reason, last_resort, awaits_start, absent_since, due });
         self.by_child.insert((id.clone(), caller));
         self.review_at(step.now, caller);
     }
@@ -132,7 +141,11 @@ impl Watches {
         if row.awaits_restart() || is_spare(site, key, row) {
             return;
         }
-        let end = End { pid: site.registry.pid(row), mark: WatchMark(row.lineage, row.token), is_confirmed };
+        let end = End {
+            pid: site.registry.pid(row),
+            mark: WatchMark(row.lineage, row.token),
+            is_confirmed,
+        };
         for caller in callers(&self.by_child, &key.id) {
             for watch in self.review_at(now, caller) {
                 watch.ends.push_back(end.clone());
@@ -214,7 +227,11 @@ impl Watches {
             watch.absent_since = None;
             return;
         }
-        let since = if site.phase == Phase::Joining { step.now } else { *watch.absent_since.get_or_insert(step.now) };
+        let since = if site.phase == Phase::Joining {
+            step.now
+        } else {
+            *watch.absent_since.get_or_insert(step.now)
+        };
         if step.now < since + ABSENCE {
             self.review_at(since + ABSENCE, caller);
         } else if let Some(reason) = watch.last_resort.replace(EndReason::Unknown) {

@@ -25,7 +25,13 @@ pub(super) struct LeaveAttempt {
 impl LeaveAttempt {
     pub(super) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
         // Wait for a turn to leave for only two thirds of `span`. The last third is for the children to move or stop.
-        Self { id, hub, waits_until: now + span / 3 * 2, deadline: now + span, guards_last_copies }
+        Self {
+            id,
+            hub,
+            waits_until: now + span / 3 * 2,
+            deadline: now + span,
+            guards_last_copies,
+        }
     }
 
     fn concerns(&self, hub: &Hub) -> bool {
@@ -52,7 +58,12 @@ impl LeaveAttempt {
 /// requests to leave. All hubs get the same ticket: if the order differed between hubs, two nodes could wait for each
 /// other.
 pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(HubId, Option<u64>)> {
-    let ticket = node.hubs().map(|hub| hub.presence().last_ticket()).max().unwrap_or(0).saturating_add(1);
+    let ticket = node
+        .hubs()
+        .map(|hub| hub.presence().last_ticket())
+        .max()
+        .unwrap_or(0)
+        .saturating_add(1);
     let change = |hub: &Hub| {
         let wishes = hub.counts_quorum_nodes() && attempts.iter().any(|attempt| attempt.concerns(hub));
         (wishes != hub.presence().wishes_to_leave()).then(|| (hub.config().id.clone(), wishes.then_some(ticket)))

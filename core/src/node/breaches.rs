@@ -96,8 +96,11 @@ impl Node {
 
     /// Checks the announcement of a disk for `hub`, or the request to open `hub`.
     fn check_disk(&mut self, hub: &HubId, is_announcement: bool) {
-        let unused =
-            self.next_hub_disk.as_ref().map(|(of, _)| of).filter(|of| *of != hub && !self.hubs.contains_key(*of));
+        let unused = self
+            .next_hub_disk
+            .as_ref()
+            .map(|(of, _)| of)
+            .filter(|of| *of != hub && !self.hubs.contains_key(*of));
         let late = Some(hub).filter(|hub| is_announcement && self.hubs.contains_key(*hub));
         if let Some(hub) = late.or(unused) {
             let text = format!("`Input::Disk` for hub `{hub}` is ignored: send it right before that hub's `OpenHub`");

@@ -32,7 +32,9 @@ impl Node {
         }
         // Leave most of the time to the children.
         self.leave_delayed_until = self.leave_delayed_until.min(Some(self.now + deadline.since(self.now) / 3));
-        let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, is_finished: false });
+        let leaving = self
+            .leaving
+            .get_or_insert(Leaving { callers: Vec::new(), deadline, is_finished: false });
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
         for hub in self.hubs.values_mut() {

@@ -13,8 +13,12 @@ impl Node {
     pub(super) fn feed_search(&mut self, input: &Input) {
         let now = self.now;
         let detector = &self.detector;
-        let is_up =
-            |addr: &Addr| detector.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
+        let is_up = |addr: &Addr| {
+            detector
+                .members()
+                .iter()
+                .any(|info| info.addr == *addr && info.state == MemberState::Up)
+        };
         match input {
             Input::Search(event) => {
                 self.search_leads.apply_search_report(now, event);
@@ -43,7 +47,11 @@ impl Node {
     /// Extends the search if the coming step could end the search, although there are signs of a cluster.
     fn review_search_reasons(&mut self, input: &Input) {
         let Some(contacts) = &mut self.contacts else { return };
-        let searching = || self.hubs.values().filter(|hub| hub.phase() == Phase::Joining && !hub.config().first_start);
+        let searching = || {
+            self.hubs
+                .values()
+                .filter(|hub| hub.phase() == Phase::Joining && !hub.config().first_start)
+        };
         if searching().next().is_none() {
             self.contacts = None;
             return;
@@ -68,7 +76,9 @@ impl Node {
         // Once the node has found its cluster, a stale address to join holds up none of its other hubs.
         if self.hubs.values().all(|hub| hub.phase() == Phase::Joining) {
             // One address whose handshakes keep breaking must not hold up the joiners that make a quorum anyway.
-            let has_peer = members.iter().any(|it| it.member != *self.detector.me() && it.state == MemberState::Up);
+            let has_peer = members
+                .iter()
+                .any(|it| it.member != *self.detector.me() && it.state == MemberState::Up);
             let lead = if serves_alone || !has_peer {
                 self.search_leads.search_reason(now)
             } else {

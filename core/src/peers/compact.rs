@@ -44,7 +44,8 @@ impl Presence {
                 let stays = |up: &Peer| up.member.boot > *boot || up.member.boot == *boot && !forgotten;
                 invariant!(topology.peers.get(node).is_none_or(stays), "[stays-up] a list removes {node}, which is up");
 
-                self.incarnations.record(node, Incarnation { boot: *boot, start_boot: *mints, forgotten: *forgotten });
+                self.incarnations
+                    .record(node, Incarnation { boot: *boot, start_boot: *mints, forgotten: *forgotten });
             }
         }
         self.incarnations.note_source(&topology.me.node, vouches);
@@ -55,12 +56,16 @@ impl Presence {
     /// child starts seen from those incarnations.
     pub(crate) fn closable_incarnations(&self, config: &HubConfig, registry: &Registry) -> Vec<(NodeId, Boot, u64)> {
         let is_past = |member: &Member| {
-            self.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
+            self.incarnations
+                .get(&member.node)
+                .is_some_and(|incarnation| incarnation.is_past(member.boot))
         };
         if sabotaged!(config, CompactEarly) {
             return registry.closable_incarnations(|_| 0, is_past);
         }
-        let open = registry.closable_incarnations(|_| 0, |member| self.incarnations.is_forgotten(&member.node)).len();
+        let open = registry
+            .closable_incarnations(|_| 0, |member| self.incarnations.is_forgotten(&member.node))
+            .len();
         let spared = |node: &NodeId| match self.incarnations.is_forgotten(node) {
             true => usize::from(
                 open <= MAX_OPEN_FORGOTTEN || self.incarnations.is_recently_forgotten(node, FORGOTTEN_KEPT_OPEN),
@@ -99,7 +104,8 @@ impl Presence {
             if seen.upto == ALL_STARTS {
                 of.0 = Some(seen.origin.boot);
             } else if upto.get(&seen.origin.node).is_some_and(|upto| seen.origin.boot <= *upto) {
-                of.1 = of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
+                of.1 =
+                    of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
             }
         }
         for (node, _, seen) in &past {

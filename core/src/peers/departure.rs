@@ -53,8 +53,12 @@ impl fmt::Display for NeededForQuorum {
         let needed = self.needed;
         let staying = self.staying.len();
         write!(f, "hub `{hub}` needs {needed} nodes for its quorum, and would keep {staying} without this one")?;
-        let leaving: Vec<NodeId> =
-            self.leaving.iter().filter(|node| !self.unanswered.contains(node)).cloned().collect();
+        let leaving: Vec<NodeId> = self
+            .leaving
+            .iter()
+            .filter(|node| !self.unanswered.contains(node))
+            .cloned()
+            .collect();
         let others = [
             ("leaving", &leaving),
             ("no answer yet", &self.unanswered),
@@ -145,8 +149,11 @@ impl Presence {
 
     fn send_departure(&self, step: &mut Step<'_>, topology: &Topology, to: &Member, answer: bool) {
         let Departure { highest_ticket: clock, intent } = &self.departure;
-        let ticket =
-            if self.is_leaving(topology.phase) { Some(0) } else { intent.as_ref().map(|intent| intent.ticket) };
+        let ticket = if self.is_leaving(topology.phase) {
+            Some(0)
+        } else {
+            intent.as_ref().map(|intent| intent.ticket)
+        };
         if topology.protocol_with(&to.node) >= DEPARTURES_SINCE {
             step.send_priority(to, HubMessage::Departure { ticket, clock: *clock, answer });
         }
@@ -243,7 +250,10 @@ impl Presence {
     }
 
     fn has_ticket(&self, peer: &Peer) -> bool {
-        self.departure.intent.as_ref().is_some_and(|intent| matches!(intent.answers.get(&peer.member), Some(Some(_))))
+        self.departure
+            .intent
+            .as_ref()
+            .is_some_and(|intent| matches!(intent.answers.get(&peer.member), Some(Some(_))))
     }
 
     /// Whether all other members wish to leave. A joiner counts as staying: it may be the replacement for which the

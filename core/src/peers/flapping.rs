@@ -40,15 +40,22 @@ struct CrashStreak {
 impl Crashes {
     fn record(&mut self, now: Time, fence: Duration, node: &NodeId, process: Boot) {
         self.0.retain(|_, streak| streak.expires_at > now);
-        let count = self.0.remove(node).map_or(1, |last| last.count.saturating_add(u32::from(last.process != process)));
+        let count = self
+            .0
+            .remove(node)
+            .map_or(1, |last| last.count.saturating_add(u32::from(last.process != process)));
         if self.0.len() < limits::MEMBERS {
-            self.0.insert(node.clone(), CrashStreak { count, process, expires_at: now + fence * CRASH_EXPIRY_FENCES });
+            self.0
+                .insert(node.clone(), CrashStreak { count, process, expires_at: now + fence * CRASH_EXPIRY_FENCES });
         }
     }
 
     /// The back-off of a process that came up at `since`, in fences. One crash costs none.
     fn back_off(&self, node: &NodeId, process: Boot, since: Time) -> u32 {
-        let streak = self.0.get(node).filter(|streak| streak.process != process && streak.expires_at > since);
+        let streak = self
+            .0
+            .get(node)
+            .filter(|streak| streak.process != process && streak.expires_at > since);
         match streak.map_or(0, |streak| streak.count) {
             0 | 1 => 0,
             2 => MAX_BACK_OFF_FENCES / 2,
@@ -71,7 +78,11 @@ pub(super) enum BackOff {
 
 impl BackOff {
     pub(super) fn deadline(self) -> Option<Time> {
-        if let Self::Running { discovers_until, until } = self { earlier(discovers_until, Some(until)) } else { None }
+        if let Self::Running { discovers_until, until } = self {
+            earlier(discovers_until, Some(until))
+        } else {
+            None
+        }
     }
 
     /// Whether this node must still wait. It waits only while the ready members make a quorum without it.
@@ -92,7 +103,9 @@ impl Presence {
     pub(crate) fn count_crash(&mut self, now: Time, quorum: &Quorum, peer: &Peer) {
         match peer.phase().filter(|_| quorum.votes_needed().is_some()) {
             Some(Phase::Leaving) => drop(self.crashes.0.remove(&peer.member.node)),
-            Some(_) => self.crashes.record(now, quorum.fence_duration(), &peer.member.node, peer.pid_boot),
+            Some(_) => self
+                .crashes
+                .record(now, quorum.fence_duration(), &peer.member.node, peer.pid_boot),
             None => {}
         }
     }

@@ -92,7 +92,11 @@ impl Presence {
             // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
             let waited = step.now.since(self.forgotten_at) >= SEARCH_TIMEOUT;
             // Members that are forgotten here do not count, or two sides that forget each other would both withdraw.
-            let by = self.forgotten_by.iter().filter(|node| !self.incarnations.is_forgotten(node)).count();
+            let by = self
+                .forgotten_by
+                .iter()
+                .filter(|node| !self.incarnations.is_forgotten(node))
+                .count();
             let listens = |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.forgotten_by.contains(*node);
             let listen = topology.peers.iter().filter(listens).count();
             // Require a majority before withdrawing, so that a single lying member cannot evict this node.
@@ -120,7 +124,10 @@ impl Presence {
     /// Records a member that is down and that only the membership protocol knows of, so that an operator can forget it.
     /// It may have died before its first hello, or never have run this hub.
     pub(crate) fn record_absent_member(&mut self, phase: Phase, quorum: &Quorum, member: &Member) {
-        let is_known = self.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
+        let is_known = self
+            .incarnations
+            .get(&member.node)
+            .is_some_and(|known| known.boot >= member.boot);
         if !is_known && !quorum.is_locked() && phase != Phase::Leaving {
             let incarnation = Incarnation { boot: member.boot, start_boot: member.boot, forgotten: false };
             self.incarnations.record(&member.node, incarnation);

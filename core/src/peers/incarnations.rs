@@ -30,7 +30,11 @@ impl Incarnation {
     /// Whether the incarnation that put `boot` into the ids of its child starts has been superseded, or forgotten by an
     /// operator.
     pub(crate) fn is_past(&self, boot: Boot) -> bool {
-        if self.forgotten { boot <= self.start_boot.max(self.boot) } else { boot < self.start_boot }
+        if self.forgotten {
+            boot <= self.start_boot.max(self.boot)
+        } else {
+            boot < self.start_boot
+        }
     }
 }
 
@@ -84,7 +88,11 @@ fn rotating_window(
     size: usize,
 ) -> impl Iterator<Item = (&NodeId, &Incarnation)> {
     let first = (u64::from(round) * size as u64).checked_rem(names.len() as u64).unwrap_or(0);
-    names.iter().cycle().skip(usize::try_from(first).unwrap_or(0)).take(size.min(names.len()))
+    names
+        .iter()
+        .cycle()
+        .skip(usize::try_from(first).unwrap_or(0))
+        .take(size.min(names.len()))
 }
 
 fn entry_digest(node: &NodeId, incarnation: &Incarnation) -> u64 {
@@ -262,7 +270,10 @@ impl Incarnations {
 
     /// The incarnations to send in this round of anti-entropy, sorted by name. They fit into one message.
     pub(crate) fn list_for_round(&self, round: u32) -> Vec<WireLife> {
-        let recent = self.recently_forgotten.iter().filter_map(|node| self.forgotten.get_key_value(node));
+        let recent = self
+            .recently_forgotten
+            .iter()
+            .filter_map(|node| self.forgotten.get_key_value(node));
         let listed = rotating_window(&self.names, round, UNFORGOTTEN_WINDOW)
             .chain(rotating_window(&self.forgotten, round, FORGOTTEN_WINDOW))
             .chain(recent);
@@ -327,7 +338,11 @@ mod tests {
         let mut incarnations = Incarnations::default();
         incarnations.record(&node("a"), incarnation(3, 2));
         assert!(incarnations.forget(&node("b")).is_none());
-        assert!(incarnations.forget(&node("a")).is_some_and(|incarnation| incarnation.is_past(Boot(3))));
+        assert!(
+            incarnations
+                .forget(&node("a"))
+                .is_some_and(|incarnation| incarnation.is_past(Boot(3)))
+        );
         let member = |boot| Member { node: node("a"), boot: Boot(boot) };
         assert!(incarnations.is_past(&member(3)));
         assert!(!incarnations.is_past(&member(4)));
@@ -368,14 +383,24 @@ mod tests {
         }
         let lists: Vec<Vec<WireLife>> = (7..12).map(|round| incarnations.list_for_round(round)).collect();
         assert!(lists.iter().all(|list| list.len() <= limits::BATCH));
-        assert_eq!(lists.iter().flatten().map(|listed| &listed.member).collect::<BTreeSet<_>>().len(), 8_000);
+        assert_eq!(
+            lists
+                .iter()
+                .flatten()
+                .map(|listed| &listed.member)
+                .collect::<BTreeSet<_>>()
+                .len(),
+            8_000
+        );
 
         // A peer lists a forgotten name as not forgotten, so every list must include the correction.
         incarnations.record(&node("n7"), incarnation(1, 1));
-        assert!(
-            (0..5)
-                .all(|round| incarnations.list_for_round(round).iter().any(|listed| listed.member.node == node("n7")))
-        );
+        assert!((0..5).all(|round| {
+            incarnations
+                .list_for_round(round)
+                .iter()
+                .any(|listed| listed.member.node == node("n7"))
+        }));
     }
 
     /// A full table must never count as acknowledged by all: a node that did not fit into it may have seen more child

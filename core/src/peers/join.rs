@@ -79,7 +79,10 @@ impl Presence {
     fn are_saved_members_back(&self, topology: &Topology) -> bool {
         let is_back = |node: &NodeId| {
             *node == topology.me.node
-                || topology.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.is_registry_compared)
+                || topology
+                    .peers
+                    .get(node)
+                    .is_some_and(|peer| peer.is_accepted() && peer.is_registry_compared)
         };
         self.incarnations.names().all(is_back)
     }
@@ -142,7 +145,11 @@ impl Presence {
             return Some(until);
         }
         let grace = self.restore_grace_until.filter(|_| phase == Phase::Joining);
-        self.searches_until.into_iter().chain(grace).min().filter(|_| quorum.standing() == Standing::Counted)
+        self.searches_until
+            .into_iter()
+            .chain(grace)
+            .min()
+            .filter(|_| quorum.standing() == Standing::Counted)
     }
 
     /// Begins the grace period after a restore from disk: the nodes that went down with this one may be back soon.

@@ -48,7 +48,11 @@ impl Presence {
     /// The sequence number of the last instance that this node started before it met another node, as announced in its
     /// hellos; 0 if there is none.
     pub(crate) fn announced_lone_sequence(&self, topology: &Topology, supervisor: &Supervisor) -> u64 {
-        if topology.max_protocol < LONE_STARTS_SINCE { 0 } else { self.last_lone_sequence(supervisor) }
+        if topology.max_protocol < LONE_STARTS_SINCE {
+            0
+        } else {
+            self.last_lone_sequence(supervisor)
+        }
     }
 
     fn last_lone_sequence(&self, supervisor: &Supervisor) -> u64 {

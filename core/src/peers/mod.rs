@@ -155,7 +155,10 @@ impl Presence {
         // If a saved boot of this node is not below the current boot, the clock was set back. Check the saved list of
         // incarnations too: the boot may have been raised above the one in `part.by`.
         let saved_members = part.context.names.iter().map(|listed| &listed.member).chain([&part.by]);
-        let earlier = saved_members.filter(|by| by.node == me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
+        let earlier = saved_members
+            .filter(|by| by.node == me.node && by.boot <= Boot::MAX)
+            .map(|by| by.boot)
+            .max();
         reached!(DiskFromLaterBoot, if earlier >= Some(me.boot));
         self.boot_to_exceed = self.boot_to_exceed.max(earlier.filter(|boot| *boot >= me.boot));
     }

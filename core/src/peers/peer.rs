@@ -100,7 +100,11 @@ impl Peer {
 
     /// The peer's phase; `None` until its hello is accepted.
     pub(crate) fn phase(&self) -> Option<Phase> {
-        if let Status::Accepted { phase, .. } = self.status { Some(phase) } else { None }
+        if let Status::Accepted { phase, .. } = self.status {
+            Some(phase)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn is_accepted(&self) -> bool {
@@ -114,7 +118,11 @@ impl Peer {
 
     /// The settings that keep the peer from sharing the hub.
     pub(crate) fn mismatched_settings(&self) -> Option<&Vec<Difference>> {
-        if let Status::Incompatible { fields, .. } = &self.status { Some(fields) } else { None }
+        if let Status::Incompatible { fields, .. } = &self.status {
+            Some(fields)
+        } else {
+            None
+        }
     }
 
     /// Whether the peer has finished joining a hub with incompatible settings.

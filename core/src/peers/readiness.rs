@@ -156,8 +156,9 @@ impl Presence {
         }
         // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
         // restart the next node.
-        if let Some(obstacle) =
-            self.founding_obstacle(config, &topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
+        if let Some(obstacle) = self
+            .founding_obstacle(config, &topology.peers, quorum)
+            .filter(|_| topology.phase == Phase::Joining)
         {
             return Err(obstacle);
         }
@@ -174,7 +175,11 @@ impl Presence {
             return Err(NotReady::ConfigMismatch);
         }
         let others_serve = topology.peers.values().any(Peer::has_declared_set);
-        Err(if others_serve || topology.phase == Phase::Ready { NotReady::Comparing } else { NotReady::Joining })
+        Err(if others_serve || topology.phase == Phase::Ready {
+            NotReady::Comparing
+        } else {
+            NotReady::Joining
+        })
     }
 
     /// Records whether this node has become ready.

@@ -65,7 +65,9 @@ impl Peers {
             } else {
                 self.median_lag(now) * HELLO_ROUND_TRIPS
             };
-        self.values().filter(|peer| peer.is_accepted() || now < peer.since + wait).count()
+        self.values()
+            .filter(|peer| peer.is_accepted() || now < peer.since + wait)
+            .count()
     }
 
     /// Whether no accepted peer has the registry, and the first hello to `member` has timed out.
@@ -88,7 +90,10 @@ impl Peers {
 
     /// The names of the peers that `is_wanted` accepts.
     pub(crate) fn names(&self, is_wanted: impl Fn(&Peer) -> bool) -> Vec<NodeId> {
-        self.values().filter(|peer| is_wanted(peer)).map(|peer| peer.member.node.clone()).collect()
+        self.values()
+            .filter(|peer| is_wanted(peer))
+            .map(|peer| peer.member.node.clone())
+            .collect()
     }
 
     /// Makes a hello to each peer due at once.

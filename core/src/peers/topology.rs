@@ -24,7 +24,9 @@ pub(crate) struct Topology {
 impl Topology {
     /// The other members of the view, which excludes peers that were not admitted.
     pub(crate) fn view_peers(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| peer.takes_part() && self.view.has_member(&peer.member))
+        self.peers
+            .values()
+            .filter(|peer| peer.takes_part() && self.view.has_member(&peer.member))
     }
 
     /// Whether every other member of the view has acknowledged operation `op`.
@@ -64,7 +66,11 @@ impl Topology {
 
     /// The highest protocol version that all members of the view speak.
     pub(crate) fn protocol(&self) -> u16 {
-        self.view.members().keys().map(|node| self.protocol_of(node)).fold(self.max_protocol, u16::min)
+        self.view
+            .members()
+            .keys()
+            .map(|node| self.protocol_of(node))
+            .fold(self.max_protocol, u16::min)
     }
 
     /// Whether this node is limited to protocol version 2, in which settings never change.

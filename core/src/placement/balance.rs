@@ -33,7 +33,11 @@ impl Site {
                 && self.view.can_own(&self.me.node, &subject)
         };
         self.balancer_options().is_some()
-            && self.registry.record(key).and_then(|record| record.placement_subject(key)).is_some_and(lacks)
+            && self
+                .registry
+                .record(key)
+                .and_then(|record| record.placement_subject(key))
+                .is_some_and(lacks)
     }
 }
 

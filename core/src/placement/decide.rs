@@ -81,9 +81,17 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) 
     // Postpone starts while a copy is being promoted. A promotion and a start each issue a fencing token, and if both
     // were ordered together they would issue the same token.
     if policy.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
-        child.grants.retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
+        child
+            .grants
+            .retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
     }
-    let new = |act: Act| child.grants.iter().filter(|grant| grant.act == act && grant.claim.is_none()).count();
+    let new = |act: Act| {
+        child
+            .grants
+            .iter()
+            .filter(|grant| grant.act == act && grant.claim.is_none())
+            .count()
+    };
     invariant!(
         policy.autonomous || new(Act::Run) <= targets.len().saturating_sub(claims.len()),
         "[copies] a home grants a copy too many"
@@ -115,7 +123,11 @@ impl<'a> Planner<'a> {
         let placed = serving.iter().filter(|claim| self.is_placed(claim)).count();
         // Under hot swap an old copy keeps serving until its replacement serves. Count the old copies that still wait
         // for a replacement.
-        let replaced = if self.policy.is_hot_swap { serving.len().min(wanted) - placed.min(wanted) } else { 0 };
+        let replaced = if self.policy.is_hot_swap {
+            serving.len().min(wanted) - placed.min(wanted)
+        } else {
+            0
+        };
         let why = if self.policy.is_hot_swap && wanted > 0 && placed == wanted {
             StopReason::Moved
         } else {
@@ -255,10 +267,16 @@ impl<'a> Planner<'a> {
             self.grant(claim.node, Act::Demote);
         }
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
-        let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.is_backing_off)).flatten();
+        let first = candidates
+            .find(|claim| claim.is_none_or(|claim| !claim.is_backing_off))
+            .flatten();
         // During a move, promote a serving copy without waiting for the replacement, which may never come up.
         let serving = self.claims_in(Running);
-        let first = if serving.iter().any(|claim| !self.is_placed(claim)) { serving.first().copied() } else { first };
+        let first = if serving.iter().any(|claim| !self.is_placed(claim)) {
+            serving.first().copied()
+        } else {
+            first
+        };
         if let Some(first) = first.filter(|claim| claim.is_current_in(Running) && !self.claims.iter().any(is_active)) {
             self.grant(first.node, Act::Promote);
         }
@@ -305,7 +323,9 @@ impl<'a> Planner<'a> {
 
     fn misplaced(&self, state: RowState) -> impl Iterator<Item = &'a Claim<'a>> + use<'a> {
         let targets = self.targets;
-        self.claims.iter().filter(move |claim| claim.is_current_in(state) && !targets.contains(&claim.node))
+        self.claims
+            .iter()
+            .filter(move |claim| claim.is_current_in(state) && !targets.contains(&claim.node))
     }
 
     fn is_placed(&self, claim: &Claim<'_>) -> bool {
@@ -315,7 +335,10 @@ impl<'a> Planner<'a> {
     /// The target nodes that have no instance or kept state of the child.
     fn free_targets(&self) -> impl Iterator<Item = &'a NodeId> + use<'a> {
         let claims = self.claims;
-        self.targets.iter().copied().filter(move |node| claims.iter().all(|claim| claim.node != *node))
+        self.targets
+            .iter()
+            .copied()
+            .filter(move |node| claims.iter().all(|claim| claim.node != *node))
     }
 
     fn claim(&self, node: &NodeId) -> Option<&'a Claim<'a>> {
@@ -331,7 +354,8 @@ impl<'a> Planner<'a> {
     /// Adds a grant, unless the member already has one in this decision.
     fn grant(&mut self, to: &NodeId, act: Act) {
         if self.grants.iter().all(|grant| grant.to != *to) {
-            self.grants.push(Grant { to: to.clone(), claim: self.claim(to).map(|claim| claim.stamp), act });
+            self.grants
+                .push(Grant { to: to.clone(), claim: self.claim(to).map(|claim| claim.stamp), act });
         }
     }
 }

@@ -45,7 +45,9 @@ impl Deferrals {
 
     /// Whether this instance would defer a move.
     pub(crate) fn would_defer_move(&self, sequence: u64) -> bool {
-        self.by_instance.get(&sequence).is_some_and(|deferral| !deferral.limit.is_zero())
+        self.by_instance
+            .get(&sequence)
+            .is_some_and(|deferral| !deferral.limit.is_zero())
     }
 
     /// Whether a move waits for this instance.

@@ -93,15 +93,27 @@ impl Grants {
             one.withdrawal_op.is_none() && Some(one.start) == start && decision.contains(&one.grant)
         };
         let others = self.pending.get(key).into_iter().flatten().filter(|one| !stands(one));
-        others.map(|one| (one.grant.to.clone(), one.start, one.withdrawal_op.is_some())).collect()
+        others
+            .map(|one| (one.grant.to.clone(), one.start, one.withdrawal_op.is_some()))
+            .collect()
     }
 
     /// Marks a grant as withdrawn. It stays pending until its member acknowledges operation `number`.
     pub(super) fn withdraw(&mut self, key: &Key, from: &NodeId, number: u64) {
-        for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.grant.to == *from) {
+        for pending in self
+            .pending
+            .get_mut(key)
+            .into_iter()
+            .flatten()
+            .filter(|pending| pending.grant.to == *from)
+        {
             pending.withdrawal_op = Some(number);
         }
-        self.peers.entry(from.clone()).or_default().unacked_withdrawals.push_back((number, key.clone()));
+        self.peers
+            .entry(from.clone())
+            .or_default()
+            .unacked_withdrawals
+            .push_back((number, key.clone()));
     }
 
     fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&PendingGrant) -> bool) -> bool {
@@ -154,7 +166,8 @@ impl Placement {
     /// Handles a member's report of a new instance state (`claim`): drops the pending grant to that member if it was
     /// issued for a different state.
     pub(crate) fn claim_reported(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
-        self.grants.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
+        self.grants
+            .drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
     }
 
     /// Handles a member's report that its instance `sequence` is gone: drops the pending grant that refers to that
@@ -180,7 +193,14 @@ impl Placement {
     /// Handles a child start that was reissued under a new incarnation number, but keeps its local id `start`. Its
     /// grants were sent under the old id, now `former`, so they are withdrawn like those of any removed start.
     pub(crate) fn rename_start(&mut self, key: &Key, start: Dot, former: Dot) {
-        for pending in self.grants.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.start == start) {
+        for pending in self
+            .grants
+            .pending
+            .get_mut(key)
+            .into_iter()
+            .flatten()
+            .filter(|pending| pending.start == start)
+        {
             pending.start = former;
         }
     }

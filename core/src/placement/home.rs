@@ -32,7 +32,10 @@ impl Decision {
     }
 
     pub(super) fn act_of(&self, node: &NodeId) -> Option<Act> {
-        self.grants.iter().find(|grant| grant.to == *node).map(|grant| grant.act.clone())
+        self.grants
+            .iter()
+            .find(|grant| grant.to == *node)
+            .map(|grant| grant.act.clone())
     }
 
     pub(crate) fn is_provisional(&self) -> bool {
@@ -41,7 +44,9 @@ impl Decision {
 
     /// The member from which to fetch a start that this node lacks.
     pub(crate) fn unseen_start_on(&self, site: &Site) -> Option<&NodeId> {
-        self.unseen_start_on.as_ref().filter(|_| site.view.is_complete() && !site.is_autonomous())
+        self.unseen_start_on
+            .as_ref()
+            .filter(|_| site.view.is_complete() && !site.is_autonomous())
     }
 
     pub(crate) fn postpone(&mut self) {
@@ -81,7 +86,12 @@ impl Site {
                 row,
             ),
         };
-        record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
+        record
+            .rows()
+            .iter()
+            .filter(|row| self.registry.is_visible(row.host))
+            .map(claim)
+            .collect()
     }
 
     fn policy(&self, record: &Record) -> Policy {
@@ -181,8 +191,10 @@ impl Placement {
     pub(crate) fn decision_for_record(&self, site: &Site, key: &Key, record: Option<&Record>) -> Decision {
         let Some(record) = record else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !site.registry.context().covers(row.dot());
-        let unseen_start_on =
-            record.peer_rows(&site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());
+        let unseen_start_on = record
+            .peer_rows(&site.registry)
+            .find(is_unknown)
+            .map(|row| site.registry.node_of(row).clone());
         let Some(subject) = record.placement_subject(key) else {
             return Decision { unseen_start_on, ..Decision::default() };
         };
@@ -201,7 +213,12 @@ impl Placement {
             .unwrap_or_else(|| decide(&claims, &targets, policy));
         let is_displaced = targets != wanted.owners || !wanted.cordoned.is_empty();
         let is_provisional = is_displaced || targets.len() < wanted.copies || site.lacks_mapping(&subject);
-        Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
+        Decision {
+            start: record.winner().map(|start| start.dot),
+            grants,
+            is_provisional,
+            unseen_start_on,
+        }
     }
 
     pub(super) fn target_inputs<'a>(
@@ -211,8 +228,11 @@ impl Placement {
         claims: &[Claim<'_>],
     ) -> TargetInputs<'a> {
         let owners = site.view.owners(subject);
-        let is_new =
-            |node: &NodeId| !claims.iter().any(|claim| claim.node == node && self.keeps_place(site, subject, claim));
+        let is_new = |node: &NodeId| {
+            !claims
+                .iter()
+                .any(|claim| claim.node == node && self.keeps_place(site, subject, claim))
+        };
         let passed_over = self.skipped_owners(site, subject, &owners, claims);
         let is_barred =
             |node: &&NodeId| (site.view.is_cordoned_for(node, subject) || passed_over.contains(node)) && is_new(node);

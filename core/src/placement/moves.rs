@@ -77,8 +77,13 @@ impl PendingMoves {
         }
         let after = (self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let before = self.cursor.into_iter().flat_map(|last| self.moving.range(..=last));
-        let next: Vec<Dot> =
-            self.moving.range(after).chain(before).map(|(dot, _)| *dot).take(most.min(self.unchecked_count)).collect();
+        let next: Vec<Dot> = self
+            .moving
+            .range(after)
+            .chain(before)
+            .map(|(dot, _)| *dot)
+            .take(most.min(self.unchecked_count))
+            .collect();
         self.unchecked_count = self.unchecked_count.min(self.moving.len()) - next.len();
         self.cursor = next.last().copied().or(self.cursor);
         next
@@ -113,7 +118,11 @@ pub(crate) struct Moves {
 
 impl Moves {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.pending.deadline().into_iter().chain(self.drain_callers.iter().map(|(_, deadline)| *deadline)).min()
+        self.pending
+            .deadline()
+            .into_iter()
+            .chain(self.drain_callers.iter().map(|(_, deadline)| *deadline))
+            .min()
     }
 
     pub(crate) fn len(&self) -> usize {

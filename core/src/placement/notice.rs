@@ -86,7 +86,10 @@ impl Placement {
                 let MoveNotices { timeout: limit, by_instance: given, due, unsent } = &mut self.notices;
                 given.insert(sequence, Notice::WaitUntil(now + *limit));
                 due.insert((now + *limit, sequence));
-                unsent.entry((node, site.view.topology_change())).or_default().push((key.id.clone(), sequence));
+                unsent
+                    .entry((node, site.view.topology_change()))
+                    .or_default()
+                    .push((key.id.clone(), sequence));
                 true
             }
         }
@@ -95,7 +98,8 @@ impl Placement {
     /// Emits the notices of this step.
     pub(crate) fn emit_notices(&mut self, step: &mut Step<'_>) {
         for ((node, cause), instances) in core::mem::take(&mut self.notices.unsent) {
-            step.fx.push(Effect::BeforeMove { hub: step.hub.clone(), cause, node, instances });
+            step.fx
+                .push(Effect::BeforeMove { hub: step.hub.clone(), cause, node, instances });
         }
     }
 

@@ -74,7 +74,10 @@ impl Placement {
             let fills_in = targets.contains(&&site.me.node) && !pinned.contains(&site.me.node);
             fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
         };
-        site.registry.range(&RangeStart::Hash(0), u64::MAX).filter_map(fallback).collect()
+        site.registry
+            .range(&RangeStart::Hash(0), u64::MAX)
+            .filter_map(fallback)
+            .collect()
     }
 
     /// The child's owners, with substitutes for those that are cordoned or cannot run it.
@@ -87,8 +90,11 @@ impl Placement {
         others.truncate(wanted.cordoned.len());
         // Write no pin if the owner is skipped only because it cannot read the spec: the child should move to that
         // owner as soon as the owner can read the spec.
-        let serves =
-            |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is_current_in(RowState::Running));
+        let serves = |node: &&NodeId| {
+            claims
+                .iter()
+                .any(|claim| claim.node == *node && claim.is_current_in(RowState::Running))
+        };
         let lasts = |node: &&NodeId| {
             site.view.is_cordoned_for(node, &subject) || self.failure_report_of(site, node, key).is_some()
         };

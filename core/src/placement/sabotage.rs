@@ -25,7 +25,9 @@ pub(super) fn decide_wrongly<'a>(
     if sabotaged!(config, PromoteEarly) {
         let mut claims = claims.to_vec();
         let targets = targets();
-        let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
+        let others = claims
+            .iter_mut()
+            .filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
         for claim in others {
             claim.stamp.role = Role::Passive;
         }
@@ -39,7 +41,11 @@ pub(super) fn decide_wrongly<'a>(
     if sabotaged!(config, KeepDrained) {
         let targets = targets();
         let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
-        let drained = claims.iter().map(|claim| claim.node).filter(|node| !targets.contains(node)).filter(drains);
+        let drained = claims
+            .iter()
+            .map(|claim| claim.node)
+            .filter(|node| !targets.contains(node))
+            .filter(drains);
         let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
         return Some(decide(claims, &targets, policy));
     }

@@ -22,13 +22,19 @@ impl PendingMove {
         let superseded = || SteerError::Superseded(self.key.id.clone());
         let record = site.registry.record(&self.key);
         let record = record.filter(|record| record.winner().is_some_and(|start| start.dot == self.dot));
-        let subject = record.and_then(|record| record.placement_subject(&self.key)).ok_or_else(superseded)?;
+        let subject = record
+            .and_then(|record| record.placement_subject(&self.key))
+            .ok_or_else(superseded)?;
         if !site.view.can_own(&self.to, &subject) {
             return Err(SteerError::NotAMember(self.to.clone()));
         }
         // A stale node may lack a later pin, which would outrank the new one.
         if !site.is_acked_by_all(probe) || site.is_stale(&self.key) {
-            return if now < self.deadline { Ok(None) } else { Err(SteerError::Unanswered(self.key.id.clone())) };
+            return if now < self.deadline {
+                Ok(None)
+            } else {
+                Err(SteerError::Unanswered(self.key.id.clone()))
+            };
         }
         // Keep absent nodes in the child's pin as far as there is room: under the guided distribution no other node
         // replaces them.
@@ -146,7 +152,9 @@ impl Placement {
     /// this node.
     pub(crate) fn abandon_moves(&mut self, step: &mut Step<'_>) {
         let moving = core::mem::take(&mut self.moves.pending).into_callers();
-        let draining = core::mem::take(&mut self.moves.drain_callers).into_iter().map(|(caller, _)| caller);
+        let draining = core::mem::take(&mut self.moves.drain_callers)
+            .into_iter()
+            .map(|(caller, _)| caller);
         for caller in moving.chain(draining) {
             step.answer_operator(caller, Err(SteerError::Leaving));
         }

@@ -29,8 +29,12 @@ pub(super) struct TargetInputs<'a> {
 
 /// The nodes that should have a copy, at most `wanted.copies`. If only one copy is active, the first node is preferred.
 pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
-    let mut targets: Owners<'a> =
-        wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node)).collect();
+    let mut targets: Owners<'a> = wanted
+        .owners
+        .iter()
+        .copied()
+        .filter(|node| !wanted.cordoned.contains(node))
+        .collect();
     let unowned = targets.is_empty();
     let barred = !wanted.cordoned.is_empty();
     if !(wanted.paused || unowned || barred) {

@@ -77,7 +77,9 @@ impl Report {
 
     /// Whether this node sends its report. It does not if it lacks the required labels anyway.
     fn should_send(&self, registry: &Registry, labels: &Labels, key: &Key) -> bool {
-        registry.start(key, self.dot).is_some_and(|start| labels.cover(&start.spec.requires))
+        registry
+            .start(key, self.dot)
+            .is_some_and(|start| labels.cover(&start.spec.requires))
     }
 
     fn send(&self, registry: &Registry, labels: &Labels, outbox: &mut Outbox, key: &Key) {
@@ -198,7 +200,10 @@ impl Placement {
 
     /// Repeats a first report that a new pin has overridden, if the two may have crossed.
     pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site, outbox: &mut Outbox, key: &Key) {
-        let Some(report) = self.failure_report_of(site, &site.me.node, key).filter(|report| report.may_race_pin) else {
+        let Some(report) = self
+            .failure_report_of(site, &site.me.node, key)
+            .filter(|report| report.may_race_pin)
+        else {
             return;
         };
         let pin = site.registry.winner(key).and_then(|start| start.pin());
@@ -227,7 +232,11 @@ impl Placement {
         from: Bound<Key>,
         part: &mut Outbox,
     ) -> Option<Bound<Key>> {
-        let slice = self.unfit.own_reports.range((from, Bound::Unbounded)).take(own.config.children_per_slice());
+        let slice = self
+            .unfit
+            .own_reports
+            .range((from, Bound::Unbounded))
+            .take(own.config.children_per_slice());
         let sent = slice.inspect(|(key, report)| report.send(own.registry, own.labels, part, key));
         sent.enumerate()
             .last()
@@ -272,7 +281,10 @@ impl Placement {
             self.unfit.own_reports.get(key)?
         } else {
             let members = self.unfit.peer_reports.get(key)?;
-            &members.iter().find(|(member, _)| member.node == *node && site.view.has_member(member))?.1
+            &members
+                .iter()
+                .find(|(member, _)| member.node == *node && site.view.has_member(member))?
+                .1
         };
         let counts = report.cause == Cause::Unreadable || site.moves_failing_children();
         (counts && site.winner_of(key) == Some(report.dot)).then_some(report)
@@ -280,12 +292,15 @@ impl Placement {
 
     /// The reason why `node` cannot read the child's current spec, if it has announced one.
     pub(super) fn unreadable_reason_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
-        self.unfit_report_of(site, node, key).filter(|report| report.cause == Cause::Unreadable).map(Report::reason)
+        self.unfit_report_of(site, node, key)
+            .filter(|report| report.cause == Cause::Unreadable)
+            .map(Report::reason)
     }
 
     /// The report of `node` that the child's current start has failed there.
     pub(crate) fn failure_report_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
-        self.unfit_report_of(site, node, key).filter(|report| report.cause != Cause::Unreadable)
+        self.unfit_report_of(site, node, key)
+            .filter(|report| report.cause != Cause::Unreadable)
     }
 
     /// The owners to skip because they cannot run the child. Empty unless the child already runs on another node, or
@@ -300,13 +315,18 @@ impl Placement {
         let Some(spec) = subject.spec.filter(|_| !self.unfit.is_empty()) else { return Owners::new() };
         let key = Key::new(&spec.id);
         let is_unfit = |node: &&NodeId| {
-            self.unfit_report_of(site, node, &key).is_some_and(|it| it.applies_to(node, subject.assigned))
+            self.unfit_report_of(site, node, &key)
+                .is_some_and(|it| it.applies_to(node, subject.assigned))
         };
         let mut unfit: Owners<'a> = owners.iter().copied().filter(is_unfit).collect();
         if !unfit.is_empty() && self.substitutes(site, &key, subject, owners, claims).is_empty() {
             let reads = |node: &NodeId| self.unreadable_reason_on(site, node, &key).is_none();
             let stays = |claim: &Claim<'_>| {
-                let is_ready = site.view.members().get(claim.node).is_some_and(|seat| seat.phase == Phase::Ready);
+                let is_ready = site
+                    .view
+                    .members()
+                    .get(claim.node)
+                    .is_some_and(|seat| seat.phase == Phase::Ready);
                 let is_coming = claim.is_current_in(RowState::Starting) && !claim.is_backing_off;
                 let is_other = !owners.contains(&claim.node) && reads(claim.node);
                 (claim.is_current_in(RowState::Running) || claim.is_current_in(RowState::Kept) || is_coming)
@@ -343,8 +363,10 @@ impl Placement {
         claims: &[Claim<'a>],
     ) -> Owners<'a> {
         let members = site.view.members();
-        let failing: Owners<'a> =
-            members.keys().filter(|node| self.failure_report_of(site, node, key).is_some()).collect();
+        let failing: Owners<'a> = members
+            .keys()
+            .filter(|node| self.failure_report_of(site, node, key).is_some())
+            .collect();
         let is_custom = matches!(site.config().distribution, Distribution::Custom(_));
         let mut nodes = match site.config().distribution {
             Distribution::Custom(_) => {
@@ -369,7 +391,10 @@ impl Placement {
             let has_share = members.get(node).is_some_and(|seat| seat.attributes.weight > 0);
             (is_custom || !failing.is_empty() && has_share) && site.view.can_own(node, subject)
         };
-        for claim in claims.iter().filter(|claim| claim.is_current_in(RowState::Running) && may_stay(claim.node)) {
+        for claim in claims
+            .iter()
+            .filter(|claim| claim.is_current_in(RowState::Running) && may_stay(claim.node))
+        {
             if !nodes.contains(&claim.node) {
                 nodes.push(claim.node);
             }
@@ -386,11 +411,14 @@ impl Placement {
 
     /// Whether this node is an owner that is skipped because it cannot run the child.
     pub(super) fn is_skipped_owner(&self, site: &Site, key: &Key) -> bool {
-        let record = self.unfit_report_of(site, &site.me.node, key).and_then(|_| site.registry.record(key));
+        let record = self
+            .unfit_report_of(site, &site.me.node, key)
+            .and_then(|_| site.registry.record(key));
         let Some((record, subject)) = record.and_then(|record| Some((record, record.placement_subject(key)?))) else {
             return false;
         };
-        self.skipped_owners(site, &subject, &site.view.owners(&subject), &site.claims(record)).contains(&&site.me.node)
+        self.skipped_owners(site, &subject, &site.view.owners(&subject), &site.claims(record))
+            .contains(&&site.me.node)
     }
 
     pub(crate) fn child_declared(&mut self, key: &Key) {

@@ -120,9 +120,15 @@ impl HubMessage {
             Self::Call { number, ref id, sequence, reply, ref payload } => {
                 CallRef { number, id, sequence, terms: plain(reply), kind: None, trace: None, payload }
             }
-            Self::TracedCall { number, ref id, sequence, reply, ref payload, ref trace } => {
-                CallRef { number, id, sequence, terms: plain(reply), kind: None, trace: Some(trace), payload }
-            }
+            Self::TracedCall { number, ref id, sequence, reply, ref payload, ref trace } => CallRef {
+                number,
+                id,
+                sequence,
+                terms: plain(reply),
+                kind: None,
+                trace: Some(trace),
+                payload,
+            },
             Self::CallWithTerms { number, ref id, sequence, terms, ref kind, ref trace, ref payload } => {
                 CallRef { number, id, sequence, terms, kind: kind.as_ref(), trace: trace.as_ref(), payload }
             }

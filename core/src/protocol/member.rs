@@ -27,7 +27,15 @@ pub struct Attributes {
 
 impl Default for Attributes {
     fn default() -> Self {
-        Self { version: 0, weight: 1, labels: Labels::new(), cordoned: false, term: 0, draining: false, seniority: 0 }
+        Self {
+            version: 0,
+            weight: 1,
+            labels: Labels::new(),
+            cordoned: false,
+            term: 0,
+            draining: false,
+            seniority: 0,
+        }
     }
 }
 

@@ -65,7 +65,12 @@ pub struct WireTerms {
 impl WireTerms {
     /// The names and values in all five lists of settings.
     pub(crate) fn settings(&self) -> impl Iterator<Item = &Field> {
-        self.all.iter().chain(&self.shared).chain(&self.wished).chain(&self.orders).chain(&self.overridden)
+        self.all
+            .iter()
+            .chain(&self.shared)
+            .chain(&self.wished)
+            .chain(&self.orders)
+            .chain(&self.overridden)
     }
 
     fn to_list(&self) -> Vec<Field> {
@@ -73,7 +78,11 @@ impl WireTerms {
         let lists =
             [(SHARED, &self.shared), (WISHED, &self.wished), (ORDER, &self.orders), (OVERRIDDEN, &self.overridden)];
         for (prefix, fields) in lists {
-            list.extend(fields.iter().map(|(name, value)| (format_smolstr!("{prefix}{name}"), value.clone())));
+            list.extend(
+                fields
+                    .iter()
+                    .map(|(name, value)| (format_smolstr!("{prefix}{name}"), value.clone())),
+            );
         }
         let unless_zero = |number: u64| (number > 0).then(|| number.to_smolstr());
         let named = [
@@ -87,7 +96,11 @@ impl WireTerms {
             (LONE, unless_zero(self.lone)),
             (OLDER, unless_zero(self.has_older_nodes.into())),
         ];
-        list.extend(named.into_iter().filter_map(|(name, value)| Some((SmolStr::new_static(name), value?))));
+        list.extend(
+            named
+                .into_iter()
+                .filter_map(|(name, value)| Some((SmolStr::new_static(name), value?))),
+        );
         list
     }
 }
@@ -114,7 +127,9 @@ impl From<Vec<Field>> for WireTerms {
                 other => {
                     let Self { shared, wished, orders, overridden, .. } = &mut terms;
                     let lists = [(SHARED, shared), (WISHED, wished), (ORDER, orders), (OVERRIDDEN, overridden)];
-                    let found = lists.into_iter().find_map(|(prefix, list)| Some((other.strip_prefix(prefix)?, list)));
+                    let found = lists
+                        .into_iter()
+                        .find_map(|(prefix, list)| Some((other.strip_prefix(prefix)?, list)));
                     let Some((name, list)) = found else { return true };
                     list.push((name.into(), value.clone()));
                 }

@@ -83,7 +83,11 @@ impl Quorum {
         );
         if after.epoch == before.epoch {
             invariant!(after.size >= before.size, "[shrink] the cluster shrinks within epoch {}", after.epoch);
-            return if after == before { MergeOutcome::Nothing } else { MergeOutcome::Growth };
+            return if after == before {
+                MergeOutcome::Nothing
+            } else {
+                MergeOutcome::Growth
+            };
         }
         self.lease.discard_votes();
         let unlisted = names.is_none() || !self.admits_by_quorum();
@@ -140,7 +144,9 @@ impl Quorum {
         WireMemory {
             known: memory.known(),
             names: memory.names().iter().take(limits::BATCH).cloned().collect(),
-            losses: losses.map(|(node, ago)| WireLoss { node: node.clone(), ago: micros(ago) }).collect(),
+            losses: losses
+                .map(|(node, ago)| WireLoss { node: node.clone(), ago: micros(ago) })
+                .collect(),
         }
     }
 
@@ -154,8 +160,10 @@ impl Quorum {
         // Accept a full list of names only from a known member, since an outsider may wrongly consider itself a member.
         // Names of absent nodes are skipped.
         if self.admits_without_promise() && theirs.names.len() >= most && self.names().contains(from) {
-            let here =
-                theirs.names.iter().filter(|name| **name == topology.me.node || topology.peers.contains_key(*name));
+            let here = theirs
+                .names
+                .iter()
+                .filter(|name| **name == topology.me.node || topology.peers.contains_key(*name));
             self.memory.merge_and_trim_names(theirs.known.epoch, here, most);
         }
         if let Partition::DynamicQuorum { threshold_time, .. } = self.partition {
@@ -210,7 +218,9 @@ impl Quorum {
     fn evaluate_custom_rule(&mut self, topology: &Topology) {
         let Partition::Custom(rule) = &self.partition else { return };
         let members = topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum());
-        let members: Vec<Member> = members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
+        let members: Vec<Member> = members
+            .map(|(node, seat)| Member { node: node.clone(), boot: seat.boot })
+            .collect();
         let holds = rule.holds(&members, &self.memory.lost_members());
         self.custom_verdict = if holds { Verdict::Held } else { Verdict::Lost };
     }
@@ -220,7 +230,11 @@ impl Quorum {
         if self.partition == Partition::Divergence {
             return Err(ResetError::NoQuorum(hub.clone()));
         }
-        if (1..=limits::MEMBERS).contains(&(size as usize)) { Ok(()) } else { Err(ResetError::OutOfRange(size)) }
+        if (1..=limits::MEMBERS).contains(&(size as usize)) {
+            Ok(())
+        } else {
+            Err(ResetError::OutOfRange(size))
+        }
     }
 
     /// Applies an operator's reset, and sends it to all peers.
@@ -235,7 +249,10 @@ impl Quorum {
         self.memory.raise_cluster_size(u32::try_from(names).unwrap_or(u32::MAX));
         self.evaluate_custom_rule(topology);
         topology.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
-        let joining = topology.peers.values().filter(|peer| peer.is_accepted() && peer.phase() == Some(Phase::Joining));
+        let joining = topology
+            .peers
+            .values()
+            .filter(|peer| peer.is_accepted() && peer.phase() == Some(Phase::Joining));
         let joining: Vec<Member> = joining.map(|peer| peer.member.clone()).collect();
         self.last_size_reset = (!joining.is_empty()).then(|| (self.known().epoch, joining));
     }
@@ -244,7 +261,10 @@ impl Quorum {
     /// A later incarnation of that peer does not get it: it may have made promises after the reset.
     pub(crate) fn resend_size_reset(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
         let Some((epoch, joining)) = &self.last_size_reset else { return };
-        let is_joining = topology.peers.get(&to.node).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
+        let is_joining = topology
+            .peers
+            .get(&to.node)
+            .is_some_and(|peer| peer.phase() == Some(Phase::Joining));
         if is_joining && *epoch == self.known().epoch && joining.contains(to) {
             step.send_priority(to, HubMessage::Reset(self.wire_memory(step.now)));
         }

@@ -198,7 +198,11 @@ impl Lease {
 
     /// The view that the current round is to confirm, if any.
     pub(super) fn view_to_confirm(&self) -> Option<ViewConfirmation> {
-        if let RoundPurpose::Confirm(confirm) = self.purpose { Some(confirm) } else { None }
+        if let RoundPurpose::Confirm(confirm) = self.purpose {
+            Some(confirm)
+        } else {
+            None
+        }
     }
 
     /// Whether a round is to begin now.
@@ -322,13 +326,17 @@ impl Lease {
 
     /// Records that this node has granted `to` a lease in `round`.
     pub(super) fn grant(&mut self, to: &Member, round: u64, now: Time) {
-        let (at, round) = self.granted.get(to).map_or((now, round), |last| (now.max(last.at), round.max(last.round)));
+        let (at, round) = self
+            .granted
+            .get(to)
+            .map_or((now, round), |last| (now.max(last.at), round.max(last.round)));
         self.granted.insert(to.clone(), GrantedLease { at, round, is_inherited: false });
     }
 
     /// Records that an earlier incarnation of this node has granted `to` a lease, at the latest at `at`.
     pub(super) fn inherit_grant(&mut self, to: &Member, at: Time) {
-        self.granted.insert(to.clone(), GrantedLease { at, round: 0, is_inherited: true });
+        self.granted
+            .insert(to.clone(), GrantedLease { at, round: 0, is_inherited: true });
     }
 
     /// Whether only an earlier incarnation of this node has granted `member` a lease.
@@ -358,7 +366,11 @@ impl Lease {
 
     /// The end of the last fence among the grantees that are `wanted`.
     pub(super) fn last_fence_end(&self, wanted: impl Fn(&Member) -> bool) -> Option<Time> {
-        self.granted.iter().filter(|(member, _)| wanted(member)).map(|(_, grant)| grant.at + self.times.fence).max()
+        self.granted
+            .iter()
+            .filter(|(member, _)| wanted(member))
+            .map(|(_, grant)| grant.at + self.times.fence)
+            .max()
     }
 
     /// The next deadline: the end of the lease or, if this node `asks` for leases, the next round.
@@ -389,7 +401,13 @@ mod tests {
     }
 
     fn granting_answer(round: u64) -> LeaseAnswer {
-        LeaseAnswer { round, granted: true, marked_epoch: 0, standing: Standing::Counted, known: Known::default() }
+        LeaseAnswer {
+            round,
+            granted: true,
+            marked_epoch: 0,
+            standing: Standing::Counted,
+            known: Known::default(),
+        }
     }
 
     fn at(millis: u64) -> Time {
@@ -449,7 +467,11 @@ mod tests {
         for (from, round) in [("b", before), ("c", first), ("d", second), ("d", first)] {
             lease.record_answer(&member(from), granting_answer(round));
         }
-        let rounds: Vec<_> = lease.answers().iter().map(|(node, answer)| (node.as_str(), answer.round)).collect();
+        let rounds: Vec<_> = lease
+            .answers()
+            .iter()
+            .map(|(node, answer)| (node.as_str(), answer.round))
+            .collect();
         assert_eq!(rounds, [("c", first), ("d", second)]);
     }
 

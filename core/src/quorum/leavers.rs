@@ -26,7 +26,11 @@ pub(super) struct Leavers {
 
 impl Quorum {
     pub(crate) fn leavers(&self) -> Vec<Member> {
-        self.leavers.boots.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
+        self.leavers
+            .boots
+            .iter()
+            .map(|(node, boot)| Member { node: node.clone(), boot: *boot })
+            .collect()
     }
 
     /// Records that these members have left.

@@ -61,7 +61,11 @@ fn len(nodes: &[NodeId]) -> u32 {
 pub(crate) fn format_names(nodes: &[NodeId]) -> String {
     const MAX_SHOWN: usize = 8;
     let first = nodes.iter().take(MAX_SHOWN).map(NodeId::as_str).collect::<Vec<_>>().join(", ");
-    if nodes.len() > MAX_SHOWN { format!("{first} and {} more", nodes.len() - MAX_SHOWN) } else { first }
+    if nodes.len() > MAX_SHOWN {
+        format!("{first} and {} more", nodes.len() - MAX_SHOWN)
+    } else {
+        first
+    }
 }
 
 /// Why a hub is locked (may run no children) on one node. `Display` prints the cause.
@@ -161,7 +165,11 @@ impl fmt::Display for Lock {
                 return write!(f, "it needs {needed} nodes to begin (`startup_nodes`) and reaches {up}");
             }
         };
-        if margin.absent.is_empty() { Ok(()) } else { write!(f, " (absent: {})", format_names(&margin.absent)) }
+        if margin.absent.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " (absent: {})", format_names(&margin.absent))
+        }
     }
 }
 
@@ -197,14 +205,20 @@ impl Quorum {
             return None;
         }
         let seated = |phase: Phase| -> Vec<NodeId> {
-            let seats =
-                topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum() && seat.phase == phase);
+            let seats = topology
+                .view
+                .members()
+                .iter()
+                .filter(|(_, seat)| seat.counts_for_quorum() && seat.phase == phase);
             seats.map(|(node, _)| node.clone()).collect()
         };
         let counting = seated(Phase::Ready);
         let leaving = seated(Phase::Leaving);
-        let joiners =
-            topology.peers.values().filter(|peer| peer.phase() == Some(Phase::Joining)).map(|peer| &peer.member);
+        let joiners = topology
+            .peers
+            .values()
+            .filter(|peer| peer.phase() == Some(Phase::Joining))
+            .map(|peer| &peer.member);
         let me = (topology.phase == Phase::Joining).then_some(&topology.me);
         let mut waiting: Vec<NodeId> = joiners.chain(me).map(|member| member.node.clone()).collect();
         waiting.sort_unstable();

@@ -109,18 +109,28 @@ impl QuorumMemory {
     /// Records that the newcomer `to` was promised a place among the allowed node names in lease round `round`.
     pub(super) fn record_promised_place(&mut self, to: &Member, round: u64) {
         // A late repeat of an old request must not let a late return free the place.
-        let last = self.promised_places.get(&to.node).filter(|(boot, _)| *boot == to.boot).map_or(0, |(_, last)| *last);
+        let last = self
+            .promised_places
+            .get(&to.node)
+            .filter(|(boot, _)| *boot == to.boot)
+            .map_or(0, |(_, last)| *last);
         self.promised_places.insert(to.node.clone(), (to.boot, round.max(last)));
     }
 
     /// The newcomers that were promised a place among the allowed node names.
     pub(super) fn newcomers(&self) -> impl Iterator<Item = Member> {
-        self.promised_places.iter().map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
+        self.promised_places
+            .iter()
+            .map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
     }
 
     /// Cancels the place promised to `from`, unless it has asked again after `round`.
     pub(super) fn return_place(&mut self, from: &Member, round: u64) {
-        if self.promised_places.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
+        if self
+            .promised_places
+            .get(&from.node)
+            .is_some_and(|(boot, last)| *boot == from.boot && *last <= round)
+        {
             self.promised_places.remove(&from.node);
         }
     }
@@ -210,7 +220,10 @@ impl QuorumMemory {
 
     /// The members that were lost and have not come back, sorted by name.
     pub(super) fn lost_members(&self) -> Vec<Member> {
-        self.lost_boots.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
+        self.lost_boots
+            .iter()
+            .map(|(node, boot)| Member { node: node.clone(), boot: *boot })
+            .collect()
     }
 
     /// The number of losses that have not expired at `now`.
@@ -230,7 +243,9 @@ impl QuorumMemory {
 
     /// The lost names, each with the age of its loss. `count_for` is the time after which a loss expires.
     pub(super) fn loss_ages(&self, now: Time, count_for: Duration) -> impl Iterator<Item = (&NodeId, Duration)> {
-        self.lost.iter().map(move |(name, until)| (name, count_for.saturating_sub(until.since(now))))
+        self.lost
+            .iter()
+            .map(move |(name, until)| (name, count_for.saturating_sub(until.since(now))))
     }
 }
 

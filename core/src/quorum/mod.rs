@@ -179,7 +179,10 @@ impl Quorum {
 
     /// The cluster's size: at least the number of known names, even if an operator has set less.
     pub(crate) fn size(&self) -> u32 {
-        self.memory.known().size.max(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX))
+        self.memory
+            .known()
+            .size
+            .max(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX))
     }
 
     /// How many members must grant a lease before this node holds it. `None` if the hub's partition rule uses no
@@ -295,7 +298,8 @@ impl Quorum {
     fn admit(&mut self, name: &NodeId) {
         self.memory.admit(name);
         if self.tracks_max_size() {
-            self.memory.raise_cluster_size(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX));
+            self.memory
+                .raise_cluster_size(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX));
         }
     }
 
@@ -327,7 +331,13 @@ impl Quorum {
     /// cannot stand in for an absent node, which may be part of a quorum elsewhere. `before_me` are the peers whose
     /// names sort before this node's.
     fn possible_recovery(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
-        let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
+        let count = |standing| {
+            self.lease
+                .answers()
+                .values()
+                .filter(|answer| answer.standing == standing)
+                .count()
+        };
         let counted = count(Standing::Counted);
         let waited = count(Standing::Waited);
         if counted >= self.votes_needed()? as usize {

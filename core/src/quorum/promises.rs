@@ -56,13 +56,19 @@ impl crate::saved::SavedState {
     /// The incarnation that made the saved promises. A later one may have written them again, unchanged.
     #[must_use]
     pub fn promised_by(&self) -> Option<Member> {
-        self.sections().quorum.as_ref().map(|promises| Member { boot: promises.by, ..self.by().clone() })
+        self.sections()
+            .quorum
+            .as_ref()
+            .map(|promises| Member { boot: promises.by, ..self.by().clone() })
     }
 
     /// The quorum state in the saved promises, and the members whose leases the node would wait out after a restart.
     #[must_use]
     pub fn promised(&self) -> Option<(Known, &[Member])> {
-        self.sections().quorum.as_ref().map(|promises| (promises.known, &promises.grantees[..]))
+        self.sections()
+            .quorum
+            .as_ref()
+            .map(|promises| (promises.known, &promises.grantees[..]))
     }
 }
 
@@ -94,7 +100,9 @@ impl Quorum {
 
     /// Drops the answer that is owed to a member for a round up to `upto`. It would grant a released lease again.
     pub(super) fn cancel_answer(&mut self, to: &Member, upto: u64) {
-        self.promise_writes.owed_answers.retain(|member, round| member != to || *round > upto);
+        self.promise_writes
+            .owed_answers
+            .retain(|member, round| member != to || *round > upto);
     }
 
     pub(super) fn take_owed_answers(&mut self) -> SmallMap<Member, u64> {
@@ -119,7 +127,13 @@ impl Quorum {
         // A view lacks one of any two incarnations of a name, so more would add no fence. In a crash loop they would
         // add up without end.
         for member in &last.grantees {
-            if last.grantees.iter().filter(|other| other.node == member.node && other.boot > member.boot).count() < 2 {
+            if last
+                .grantees
+                .iter()
+                .filter(|other| other.node == member.node && other.boot > member.boot)
+                .count()
+                < 2
+            {
                 self.lease.inherit_grant(member, given);
             }
         }
@@ -134,7 +148,9 @@ impl Quorum {
 
     /// Returns the highest ballot that an earlier incarnation voted for, if it was restored from the disk.
     pub(crate) fn restored_ballot(&self) -> Option<u64> {
-        self.promise_writes.restored_ballot.filter(|_| self.promise_writes.restored_from.is_some())
+        self.promise_writes
+            .restored_ballot
+            .filter(|_| self.promise_writes.restored_from.is_some())
     }
 
     /// The promises to write with the node's other state.
@@ -157,7 +173,12 @@ impl Quorum {
     /// Whether the disk holds the current member names, and all newcomers that were promised a place among them. Always
     /// true if promises need not be saved.
     pub(super) fn has_saved_places(&self) -> bool {
-        !self.needs_disk() || self.promise_writes.saved.as_ref().is_some_and(|saved| self.has_places_of(saved))
+        !self.needs_disk()
+            || self
+                .promise_writes
+                .saved
+                .as_ref()
+                .is_some_and(|saved| self.has_places_of(saved))
     }
 
     fn has_places_of(&self, promises: &Promises) -> bool {
@@ -257,8 +278,11 @@ impl Quorum {
     /// before it counts towards a quorum, like a node without a disk.
     pub(crate) fn note_own_past_boot(&mut self, boot: Boot) {
         // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
-        let is_outdated =
-            self.promise_writes.restored_from.take_if(|writer| boot.0 > writer.0.saturating_add(1)).is_some();
+        let is_outdated = self
+            .promise_writes
+            .restored_from
+            .take_if(|writer| boot.0 > writer.0.saturating_add(1))
+            .is_some();
         // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy
         // without them, and then no lease round would ever end the wait.
         if is_outdated && self.admits_by_quorum() {

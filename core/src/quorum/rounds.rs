@@ -39,13 +39,15 @@ impl Quorum {
             "[restart-wait] a round begins while leases from before the restart may be valid"
         );
         let purpose = if self.standing == Standing::Counted {
-            self.required_confirmation(topology).map_or(RoundPurpose::Renew, RoundPurpose::Confirm)
+            self.required_confirmation(topology)
+                .map_or(RoundPurpose::Renew, RoundPurpose::Confirm)
         } else {
             self.give_places_back(step, topology);
             RoundPurpose::Recover
         };
         self.lease.begin_round(step.now, purpose);
-        self.memory.record_ballot(self.lease.view_to_confirm().map_or(0, |confirm| confirm.ballot));
+        self.memory
+            .record_ballot(self.lease.view_to_confirm().map_or(0, |confirm| confirm.ballot));
         self.repeat_retirements(step, topology);
         for peer in topology.peers.values() {
             self.send_lease_request(step, topology, &peer.member.node);
@@ -73,8 +75,11 @@ impl Quorum {
             return;
         }
         let round = self.lease.round();
-        let gave =
-            |peer: &&Peer| answers.get(&peer.member.node).is_some_and(|answer| answer.standing == Standing::Counted);
+        let gave = |peer: &&Peer| {
+            answers
+                .get(&peer.member.node)
+                .is_some_and(|answer| answer.standing == Standing::Counted)
+        };
         for peer in topology.peers.values().filter(gave) {
             step.send_priority(&peer.member, HubMessage::LeaseRelease { round });
         }
@@ -92,7 +97,9 @@ impl Quorum {
     fn renew_lease(&mut self, now: Time, topology: &Topology) -> Option<RoundOutcome> {
         let members = topology.view.members();
         let counts = |voter: &Member| {
-            members.get(&voter.node).is_some_and(|seat| seat.boot == voter.boot && seat.counts_for_quorum())
+            members
+                .get(&voter.node)
+                .is_some_and(|seat| seat.boot == voter.boot && seat.counts_for_quorum())
         };
         let witnesses = self.lease.voters().filter(|voter| counts(voter)).count();
         self.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
@@ -180,7 +187,10 @@ impl Quorum {
                 self.lease.grantees().all(is_covered) || sabotaged!(self.defect, ForgetGrants),
                 "[fence] a view is confirmed while an outsider's lease may last"
             );
-            let mut marks = topology.view_peers().map(|peer| peer.mark_of(&topology.view)).chain([self.own_mark]);
+            let mut marks = topology
+                .view_peers()
+                .map(|peer| peer.mark_of(&topology.view))
+                .chain([self.own_mark]);
             invariant!(
                 marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MAX_BALLOT) < confirm.ballot)),
                 "[ballot] a view is confirmed without a ballot above all its marks"
@@ -204,7 +214,10 @@ impl Quorum {
     pub(super) fn view_has_recorded(&self, topology: &Topology, has_recorded: impl Fn(Known) -> bool) -> bool {
         let mut votes = usize::from(self.votes_for(&topology.me) && has_recorded(self.reported_state()));
         for (node, seat) in topology.view.members().iter().filter(|(node, _)| **node != topology.me.node) {
-            let marked = topology.peers.get(node).is_some_and(|peer| peer.mark_of(&topology.view).is_some());
+            let marked = topology
+                .peers
+                .get(node)
+                .is_some_and(|peer| peer.mark_of(&topology.view).is_some());
             let answer = self.lease.answers().get(node);
             let Some(answer) =
                 answer.filter(|answer| marked && answer.granted && answer.marked_epoch == topology.view.epoch())
@@ -321,7 +334,12 @@ impl Quorum {
     fn standing_for(&mut self, topology: &Topology, from: &Member, round: u64) -> Standing {
         let wants = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.memory;
-        let behind = topology.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
+        let behind = topology
+            .peers
+            .values()
+            .filter(wants)
+            .filter(|peer| !memory.has_place(&peer.member.node))
+            .count();
         if self.try_promise_place(from, round, behind) {
             return Standing::Counted;
         }

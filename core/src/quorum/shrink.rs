@@ -71,7 +71,8 @@ impl Quorum {
     /// depends on the names then, so each node can drop them by itself.
     pub(super) fn drop_forgotten_names(&mut self, incarnations: &Incarnations) {
         if self.votes_needed().is_none() {
-            self.memory.drop_names(|name| incarnations.get(name).is_some_and(|last| last.forgotten));
+            self.memory
+                .drop_names(|name| incarnations.get(name).is_some_and(|last| last.forgotten));
         }
     }
 
@@ -109,7 +110,9 @@ impl Quorum {
         let mut shrinking = core::mem::take(&mut self.memory.shrink_plan);
         let memory = &self.memory;
         let is_back = |node: &NodeId| topology.peers.get(node).is_some_and(|peer| peer.is_accepted());
-        shrinking.names_to_drop.retain(|node, _| memory.has_place(node) && !is_back(node));
+        shrinking
+            .names_to_drop
+            .retain(|node, _| memory.has_place(node) && !is_back(node));
         let is_reached = |size: &mut u32| self.size() as usize <= memory.names().len().max(*size as usize);
         if shrinking.names_to_drop.is_empty() {
             shrinking.target_size.take_if(is_reached);
@@ -138,8 +141,12 @@ impl Quorum {
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
             return false;
         };
-        let names: BTreeSet<NodeId> =
-            memory.names().iter().filter(|name| !dropped.contains_key(*name)).cloned().collect();
+        let names: BTreeSet<NodeId> = memory
+            .names()
+            .iter()
+            .filter(|name| !dropped.contains_key(*name))
+            .cloned()
+            .collect();
         // The first shrinking step in a view never lowers the size, so that it overrides any step that an earlier view
         // left unfinished.
         let lowers = dropped.is_empty() && *last_step == Some((topology.view.epoch(), known.epoch));

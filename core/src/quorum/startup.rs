@@ -37,6 +37,7 @@ impl Quorum {
     }
 
     pub(super) fn startup_lock(&self, peers: &Peers) -> Option<Lock> {
-        self.startup_nodes.map(|needed| Lock::Startup { needed, up: joining_count(peers) })
+        self.startup_nodes
+            .map(|needed| Lock::Startup { needed, up: joining_count(peers) })
     }
 }

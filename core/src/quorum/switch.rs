@@ -25,7 +25,9 @@ impl Quorum {
             return None;
         }
         let staying = topology.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
-        let staying: Vec<Member> = staying.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
+        let staying: Vec<Member> = staying
+            .map(|(node, seat)| Member { node: node.clone(), boot: seat.boot })
+            .collect();
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut names = self.names_that_stay(topology);
         // Count the joining nodes too: if the present rule has room for one, the next rule must also have room for it.

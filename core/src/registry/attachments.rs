@@ -59,7 +59,9 @@ impl EarlyAttachments {
 
     fn entry(&mut self, key: &Key, dot: Dot) -> Option<&mut EarlyEntry> {
         if self.by_start.len() < MAX_EARLY_ATTACHMENTS {
-            self.by_start.entry(dot).or_insert_with(|| EarlyEntry { key: key.clone(), pin: None, metadata: None });
+            self.by_start
+                .entry(dot)
+                .or_insert_with(|| EarlyEntry { key: key.clone(), pin: None, metadata: None });
         }
         self.by_start.get_mut(&dot).filter(|given| given.key == *key)
     }
@@ -136,7 +138,11 @@ impl Registry {
 
     /// The assignment's contribution to the digest of its start, or 0 if the start has no assignment.
     pub(super) fn pin_digest(&self, key: &Key, dot: Dot) -> u64 {
-        if self.has_constrained_starts() { self.assignment(key, dot).map_or(0, assignment_digest) } else { 0 }
+        if self.has_constrained_starts() {
+            self.assignment(key, dot).map_or(0, assignment_digest)
+        } else {
+            0
+        }
     }
 }
 

@@ -9,7 +9,11 @@ use core::fmt::Debug;
 use super::{Key, Record, Registry};
 
 fn check_equal<T: PartialEq + Debug>(label: &str, kept: T, found: T) -> Result<(), String> {
-    if kept == found { Ok(()) } else { Err(format!("{label}: stored {kept:?}, but recomputed {found:?}")) }
+    if kept == found {
+        Ok(())
+    } else {
+        Err(format!("{label}: stored {kept:?}, but recomputed {found:?}"))
+    }
 }
 
 impl Registry {
@@ -29,7 +33,9 @@ impl Registry {
         check_equal("empty records", 0, records().filter(|record| record.is_empty()).count())?;
         let mut carried = alloc::vec![0_u32; self.origins.ref_counts().len()];
         let mut rows = alloc::vec![0_usize; self.hosts.len()];
-        let dots = starts().map(|start| start.dot).chain(records().flat_map(Record::rows).map(super::Row::dot));
+        let dots = starts()
+            .map(|start| start.dot)
+            .chain(records().flat_map(Record::rows).map(super::Row::dot));
         for dot in dots {
             carried[usize::from(dot.origin())] += 1;
         }
@@ -104,7 +110,9 @@ mod tests {
             ("declared children", |registry, _, _| registry.declared_count += 1),
             ("constrained starts", |registry, _, _| registry.constrained_start_count += 1),
             ("empty records", |registry, _, _| {
-                registry.records.insert(Key::new(&ChildId::new("y").unwrap()), Record::default());
+                registry
+                    .records
+                    .insert(Key::new(&ChildId::new("y").unwrap()), Record::default());
             }),
             ("rows of hosts", |registry, _, _| registry.override_row_count(ME, 2)),
             ("reference counts of origins", |registry, _, dot| registry.origins.add_ref(dot)),

@@ -68,7 +68,9 @@ impl Seen {
 
 impl Context {
     pub(crate) fn covers(&self, dot: Dot) -> bool {
-        self.seen.get(usize::from(dot.origin())).is_some_and(|seen| seen.covers(dot.counter()))
+        self.seen
+            .get(usize::from(dot.origin()))
+            .is_some_and(|seen| seen.covers(dot.counter()))
     }
 
     /// Whether any start was seen from the incarnation with index `origin`.
@@ -185,7 +187,10 @@ mod tests {
             b.insert(Dot::new(0, counter));
         }
         a.join(&b);
-        let seen: Vec<_> = a.iter().map(|(_, upto, beyond)| (upto, beyond.iter().collect::<Vec<_>>())).collect();
+        let seen: Vec<_> = a
+            .iter()
+            .map(|(_, upto, beyond)| (upto, beyond.iter().collect::<Vec<_>>()))
+            .collect();
         assert_eq!(seen, [(4, Vec::from([7, 9]))]);
     }
 }

@@ -58,9 +58,15 @@ impl Registry {
             return DeclareOutcome::Known;
         }
         self.seen.insert(dot);
-        let (pin, metadata) =
-            self.early_attachments.take(key, dot).map_or((None, None), |early| (early.pin, early.metadata));
-        let start = Start { dot, spec, attached: pin.is_some().then(|| Box::new(Attachments { pin, metadata: None })) };
+        let (pin, metadata) = self
+            .early_attachments
+            .take(key, dot)
+            .map_or((None, None), |early| (early.pin, early.metadata));
+        let start = Start {
+            dot,
+            spec,
+            attached: pin.is_some().then(|| Box::new(Attachments { pin, metadata: None })),
+        };
         self.constrained_start_count += usize::from(start.is_constrained());
         self.origins.add_ref(dot);
         let starts = self.edit(key, |record| {
@@ -76,7 +82,11 @@ impl Registry {
         if let Some(last) = last.filter(|_| starts > MAX_CONCURRENT_STARTS) {
             self.drop_start(key, last);
         }
-        if starts == 1 { DeclareOutcome::Added } else { DeclareOutcome::Concurrent }
+        if starts == 1 {
+            DeclareOutcome::Added
+        } else {
+            DeclareOutcome::Concurrent
+        }
     }
 
     /// Moves a child's last start to the place that its rank gives it. Returns the start that is then last.
@@ -144,8 +154,13 @@ impl Registry {
     /// `most` visited children. The last limit matters on a joining node, which knows many children's instances but few
     /// of their starts.
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
-        let mut part =
-            ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new(), metadata: Vec::new() };
+        let mut part = ListingPart {
+            to,
+            seen: Vec::new(),
+            unseen: Vec::new(),
+            assigned: Vec::new(),
+            metadata: Vec::new(),
+        };
         let mut bytes = 0;
         let mut last = from;
         for (looked, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
@@ -196,7 +211,10 @@ impl Registry {
             }
             last = key.hash;
             let dots = record.starts.iter().map(|start| start.dot);
-            removed.extend(dots.filter(|dot| peer.covers(*dot) && !listed.contains(dot)).map(|dot| (key.clone(), dot)));
+            removed.extend(
+                dots.filter(|dot| peer.covers(*dot) && !listed.contains(dot))
+                    .map(|dot| (key.clone(), dot)),
+            );
         }
         (removed, to)
     }
@@ -216,8 +234,14 @@ impl Registry {
         let digest = self.start_digest(key, dot) ^ self.pin_digest(key, dot);
         let place = Self::bucket_of(key.hash);
         let bucket = &mut self.bucket_digests[place];
-        let before =
-            core::mem::replace(bucket, if add { bucket.wrapping_add(digest) } else { bucket.wrapping_sub(digest) });
+        let before = core::mem::replace(
+            bucket,
+            if add {
+                bucket.wrapping_add(digest)
+            } else {
+                bucket.wrapping_sub(digest)
+            },
+        );
         let share = |bucket: u64| mix(bucket ^ mix(place as u64));
         self.root_digest = self.root_digest.wrapping_sub(share(before)).wrapping_add(share(*bucket));
     }

@@ -41,13 +41,21 @@ impl<V> KeyMap<V> {
 
     pub(crate) fn get(&self, key: &Key) -> Option<&V> {
         let bucket = &self.buckets[self.bucket_of(key.hash).0];
-        bucket.iter().find(|(other, _)| other == key).map(|(_, value)| value).or_else(|| self.overflow.get(key))
+        bucket
+            .iter()
+            .find(|(other, _)| other == key)
+            .map(|(_, value)| value)
+            .or_else(|| self.overflow.get(key))
     }
 
     pub(crate) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
         let at = self.bucket_of(key.hash).0;
         let bucket = &mut self.buckets[at];
-        bucket.iter_mut().find(|(other, _)| other == key).map(|(_, value)| value).or_else(|| self.overflow.get_mut(key))
+        bucket
+            .iter_mut()
+            .find(|(other, _)| other == key)
+            .map(|(_, value)| value)
+            .or_else(|| self.overflow.get_mut(key))
     }
 
     /// Loads the buckets of these hashes into the processor's cache. The processor can run these memory loads in
@@ -82,7 +90,10 @@ impl<V> KeyMap<V> {
     pub(crate) fn remove(&mut self, key: &Key) {
         let at = self.bucket_of(key.hash).0;
         let bucket = &mut self.buckets[at];
-        let removed = search(bucket, key).ok().map(|at| bucket.remove(at).1).or_else(|| self.overflow.remove(key));
+        let removed = search(bucket, key)
+            .ok()
+            .map(|at| bucket.remove(at).1)
+            .or_else(|| self.overflow.remove(key));
         bucket.shrink_to_fit();
         self.len -= usize::from(removed.is_some());
         if self.len + 1 < self.buckets.len() {
@@ -117,7 +128,11 @@ impl<V> KeyMap<V> {
         let half = size / 2;
         let bits = size.ilog2();
         let is_split = at | half < self.buckets.len();
-        if is_split { (at, hash | u64::MAX >> bits) } else { (at & !half, hash | u64::MAX >> (bits - 1)) }
+        if is_split {
+            (at, hash | u64::MAX >> bits)
+        } else {
+            (at & !half, hash | u64::MAX >> (bits - 1))
+        }
     }
 
     /// Adds a bucket, which takes over the upper half of another's range.
@@ -147,7 +162,11 @@ fn search<V>(bucket: &[(Key, V)], key: &Key) -> Result<usize, usize> {
     // Use a linear scan: it lets the processor fetch the entries in parallel, which a binary search does not.
     let is_before = |other: &Key| other.hash < key.hash || (other.hash == key.hash && other.id < key.id);
     let at = bucket.iter().filter(|(other, _)| is_before(other)).count();
-    if bucket.get(at).is_some_and(|(other, _)| other == key) { Ok(at) } else { Err(at) }
+    if bucket.get(at).is_some_and(|(other, _)| other == key) {
+        Ok(at)
+    } else {
+        Err(at)
+    }
 }
 
 impl<V: PartialEq> PartialEq for KeyMap<V> {

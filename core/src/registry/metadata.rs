@@ -34,7 +34,9 @@ impl VersionedKey {
     }
 
     fn text(&self) -> &str {
-        self.value.as_ref().map_or("", |(MetaValue::Text(text) | MetaValue::Json(text))| text)
+        self.value
+            .as_ref()
+            .map_or("", |(MetaValue::Text(text) | MetaValue::Json(text))| text)
     }
 
     fn size(&self) -> usize {
@@ -77,7 +79,10 @@ impl VersionedMetadata {
     }
 
     fn values(&self) -> Metadata {
-        self.entries.iter().filter_map(|entry| Some((entry.key.clone(), entry.value.clone()?))).collect()
+        self.entries
+            .iter()
+            .filter_map(|entry| Some((entry.key.clone(), entry.value.clone()?)))
+            .collect()
     }
 
     /// Whether this metadata has a later write to the entry's key.
@@ -91,7 +96,10 @@ impl VersionedMetadata {
     /// Merges the metadata of a child, and keeps its values within the bytes and keys of `room`.
     pub(super) fn merged(&self, other: &Self, child: &Key, room: (usize, usize)) -> Self {
         let ours = self.entries.iter().filter(|entry| !other.outranks(entry));
-        let mut entries: Vec<_> = ours.chain(other.entries.iter().filter(|it| !self.outranks(it))).cloned().collect();
+        let mut entries: Vec<_> = ours
+            .chain(other.entries.iter().filter(|it| !self.outranks(it)))
+            .cloned()
+            .collect();
         entries.sort_by(|one, next| (one.version, &one.key).cmp(&(next.version, &next.key)));
         entries.dedup();
         // The oldest values stay: a node that had known of those values would have refused the later ones.
@@ -126,7 +134,10 @@ impl VersionedMetadata {
 
     fn digest(&self) -> u64 {
         let words = self.entries.iter().flat_map(|entry| {
-            let sort = entry.value.as_ref().map_or(0, |value| 1 + u64::from(matches!(value, MetaValue::Json(_))));
+            let sort = entry
+                .value
+                .as_ref()
+                .map_or(0, |value| 1 + u64::from(matches!(value, MetaValue::Json(_))));
             [stable_hash(entry.key.as_bytes()), entry.version, entry.by, sort, stable_hash(entry.text().as_bytes())]
         });
         words.fold(mix(self.floor), |digest, word| mix(digest ^ word))
@@ -167,12 +178,21 @@ impl Start {
             |key: &SmolStr, version, by, value| (key.clone(), VersionedKey { key: key.clone(), version, by, value });
         let (floor, mut entries): (u64, BTreeMap<_, _>) = match self.metadata() {
             Some(known) => (known.floor, known.entries.iter().map(|it| (it.key.clone(), it.clone())).collect()),
-            None => (0, self.spec.metadata.iter().map(|(key, value)| write(key, 0, 0, Some(value.clone()))).collect()),
+            None => (
+                0,
+                self.spec
+                    .metadata
+                    .iter()
+                    .map(|(key, value)| write(key, 0, 0, Some(value.clone())))
+                    .collect(),
+            ),
         };
         let version = entries.values().map(|entry| entry.version).fold(floor, u64::max) + 1;
         let by = stable_hash(by.as_str().as_bytes());
         let current = &self.current_spec().metadata;
-        let effective = change.iter().filter(|(key, value)| value.is_some() || current.get(key).is_some());
+        let effective = change
+            .iter()
+            .filter(|(key, value)| value.is_some() || current.get(key).is_some());
         entries.extend(effective.map(|(key, value)| write(key, version, by, value.cloned())));
 
         let values = || entries.values().filter(|entry| entry.value.is_some());
@@ -180,7 +200,11 @@ impl Start {
         let keys = values().count();
         let limit = available_bytes(&self.spec);
         // An older member would remove the further keys.
-        let max_keys = if protocol < SPEC_KEYS_SINCE { limits::METADATA_KEYS } else { available_keys(&self.spec) };
+        let max_keys = if protocol < SPEC_KEYS_SINCE {
+            limits::METADATA_KEYS
+        } else {
+            available_keys(&self.spec)
+        };
         if len > limit || keys > max_keys {
             return Err(MetadataError::TooLarge { id: self.spec.id.clone(), len, keys, limit });
         }
@@ -232,8 +256,11 @@ impl Registry {
         digests.buckets.resize(BUCKETS, 0);
         digests.buckets[Self::bucket_of(key.hash)] ^= digest;
         digests.root ^= digest;
-        digests.changed_start_count =
-            if add { digests.changed_start_count + 1 } else { digests.changed_start_count - 1 };
+        digests.changed_start_count = if add {
+            digests.changed_start_count + 1
+        } else {
+            digests.changed_start_count - 1
+        };
         if digests.changed_start_count == 0 {
             digests.buckets.clear();
         }

@@ -247,7 +247,11 @@ impl Registry {
     /// `None` if the child is neither declared nor running.
     pub(crate) fn lookup_of(&self, record: &Record) -> Option<Lookup> {
         let mut placements = Vec::with_capacity(record.rows.len());
-        for row in record.rows.iter().filter(|row| row.state == RowState::Running && self.is_visible(row.host)) {
+        for row in record
+            .rows
+            .iter()
+            .filter(|row| row.state == RowState::Running && self.is_visible(row.host))
+        {
             placements.push(self.placement(row));
         }
         placements.sort_unstable_by(|a, b| (a.role, &a.pid).cmp(&(b.role, &b.pid)));

@@ -52,7 +52,9 @@ impl Origins {
     /// The boots and indices of a node's incarnations from `from` to `to`, inclusive.
     fn incarnations_of(&self, node: &NodeId, from: Boot, to: Boot) -> impl Iterator<Item = (Boot, u16)> {
         let member = |boot| Member { node: node.clone(), boot };
-        self.index.range(member(from)..=member(to)).map(|(member, at)| (member.boot, *at))
+        self.index
+            .range(member(from)..=member(to))
+            .map(|(member, at)| (member.boot, *at))
     }
 
     pub(super) fn add_ref(&mut self, dot: Dot) {
@@ -97,7 +99,11 @@ impl Registry {
         }
         let at = self.origins.add(member)?;
         self.seen.clear_origin(at);
-        if self.seen.last_closed_boot(&member.node).is_some_and(|closed| member.boot <= closed) {
+        if self
+            .seen
+            .last_closed_boot(&member.node)
+            .is_some_and(|closed| member.boot <= closed)
+        {
             self.seen.insert_upto(at, ALL_STARTS);
         }
         Some(at)
@@ -164,14 +170,20 @@ impl Registry {
         is_past: impl Fn(&Member) -> bool,
     ) -> Vec<(NodeId, Boot, u64)> {
         let one_by_one = self.origins.index.iter().filter_map(|(member, at)| {
-            let (upto, beyond) = self.seen.seen_from(*at).filter(|(upto, beyond)| *upto > 0 || !beyond.is_empty())?;
+            let (upto, beyond) = self
+                .seen
+                .seen_from(*at)
+                .filter(|(upto, beyond)| *upto > 0 || !beyond.is_empty())?;
             let counts = upto != ALL_STARTS && is_past(member);
             counts.then(|| (member, digest_of_seen(member.boot, upto, beyond.iter())))
         });
         let incarnations: Vec<(&Member, u64)> = one_by_one.collect();
         let mut past: Vec<(NodeId, Boot, u64)> = Vec::new();
         for (at, (member, digest)) in incarnations.iter().enumerate() {
-            if incarnations.get(at + spared(&member.node)).is_none_or(|(later, _)| later.node != member.node) {
+            if incarnations
+                .get(at + spared(&member.node))
+                .is_none_or(|(later, _)| later.node != member.node)
+            {
                 continue;
             }
             match past.last_mut().filter(|last| last.0 == member.node) {
@@ -193,14 +205,19 @@ impl Registry {
     /// Whether the incarnation that created this dot is closed, so that all its starts count as seen.
     pub(crate) fn is_origin_closed(&self, dot: Dot) -> bool {
         let member = self.origin_of(dot);
-        self.seen.last_closed_boot(&member.node).is_some_and(|closed| member.boot <= closed)
+        self.seen
+            .last_closed_boot(&member.node)
+            .is_some_and(|closed| member.boot <= closed)
     }
 
     /// Frees the indices of closed incarnations that no start or instance record refers to. `named` must return true
     /// for every index that is still used in a `Dot` outside the registry.
     pub(crate) fn reclaim_origins(&mut self, named: impl Fn(u16) -> bool) {
-        let closed =
-            |member: &Member| self.seen.last_closed_boot(&member.node).is_some_and(|closed| member.boot <= closed);
+        let closed = |member: &Member| {
+            self.seen
+                .last_closed_boot(&member.node)
+                .is_some_and(|closed| member.boot <= closed)
+        };
         let idle = |at: u16| self.origins.slots[usize::from(at)].ref_count == 0;
         let gone: Vec<(Member, u16)> = self
             .origins
@@ -222,9 +239,14 @@ impl Registry {
     pub(crate) fn rename_origin(&mut self, former: &Member, new: &Member) -> Option<(Vec<(Key, Dot)>, u16)> {
         let at = self.origins.index.remove(former)?;
         self.visits.add(self.records.len());
-        let starts = self.records.iter().flat_map(|(key, record)| record.starts.iter().map(move |start| (key, start)));
-        let live: Vec<(Key, Dot)> =
-            starts.filter(|(_, start)| start.dot.origin() == at).map(|(key, start)| (key.clone(), start.dot)).collect();
+        let starts = self
+            .records
+            .iter()
+            .flat_map(|(key, record)| record.starts.iter().map(move |start| (key, start)));
+        let live: Vec<(Key, Dot)> = starts
+            .filter(|(_, start)| start.dot.origin() == at)
+            .map(|(key, start)| (key.clone(), start.dot))
+            .collect();
         for (key, dot) in live.iter() {
             self.update_digests(key, *dot, false);
             self.update_metadata_digests(key, *dot, false);
@@ -236,7 +258,11 @@ impl Registry {
             self.update_metadata_digests(key, *dot, true);
             self.reposition_start(key, *dot);
         }
-        let (upto, beyond) = self.seen.seen_from(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();
+        let (upto, beyond) = self
+            .seen
+            .seen_from(at)
+            .map(|(upto, beyond)| (upto, beyond.clone()))
+            .unwrap_or_default();
         let known_as = self.intern_origin(former)?;
         self.seen.insert_upto(known_as, upto);
         for counter in beyond.iter() {
@@ -310,10 +336,17 @@ mod tests {
         let past = registry.closable_incarnations(|_| 0, |member| member.boot < Boot(199));
         assert_eq!(past.iter().map(|(node, boot, _)| (node.as_str(), boot.0)).collect::<Vec<_>>(), [("n", 198)]);
         assert_eq!(
-            registry.closable_incarnations(|_| 3, |member| member.boot < Boot(199)).first().map(|of| of.1),
+            registry
+                .closable_incarnations(|_| 3, |member| member.boot < Boot(199))
+                .first()
+                .map(|of| of.1),
             Some(Boot(195))
         );
-        assert!(registry.closable_incarnations(|_| 198, |member| member.boot < Boot(199)).is_empty());
+        assert!(
+            registry
+                .closable_incarnations(|_| 198, |member| member.boot < Boot(199))
+                .is_empty()
+        );
         let root = registry.root_digest();
         registry.close_incarnations(&member(0).node, Boot(198));
         registry.reclaim_origins(|_| false);

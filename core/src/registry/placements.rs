@@ -56,7 +56,16 @@ impl Row {
 
     /// Creates the row of an instance that is starting. The row has not been broadcast yet.
     pub(crate) fn new(host: HostIx, dot: Dot, sequence: u64, lineage: u32, token: u64) -> Self {
-        Self { sequence, token, dot, host, lineage, role: Role::Active, state: RowState::Starting, published: false }
+        Self {
+            sequence,
+            token,
+            dot,
+            host,
+            lineage,
+            role: Role::Active,
+            state: RowState::Starting,
+            published: false,
+        }
     }
 
     /// Whether the same incarnation wrote this row after `other`.
@@ -114,7 +123,10 @@ impl Registry {
     /// How many instances each member has, including those that are starting or stopping. The cost does not depend on
     /// the number of instances.
     pub fn instances(&self) -> impl Iterator<Item = (&NodeId, usize)> {
-        self.hosts.iter().filter(|host| host.visible).map(|host| (&host.member.node, host.row_count))
+        self.hosts
+            .iter()
+            .filter(|host| host.visible)
+            .map(|host| (&host.member.node, host.row_count))
     }
 
     pub(crate) fn is_visible(&self, host: HostIx) -> bool {
@@ -134,7 +146,9 @@ impl Registry {
     /// [`limits::ROWS`], but the quota has some slack because a batch adds rows before it removes any.
     pub(crate) fn has_room_for_row(&self, host: HostIx, id: &ChildId) -> bool {
         self.host_row_count(host) < limits::ROWS + limits::BATCH
-            || self.record(&Key::new(id)).is_some_and(|record| record.rows().iter().any(|row| row.host == host))
+            || self
+                .record(&Key::new(id))
+                .is_some_and(|record| record.rows().iter().any(|row| row.host == host))
     }
 
     #[cfg(test)]
@@ -240,7 +254,12 @@ impl Registry {
 
     pub(crate) fn token(&self, row: &Row) -> Token {
         let host = self.host(row.host);
-        Token { lineage: row.lineage, counter: row.token, node: host.member.node.clone(), boot: host.pid_boot }
+        Token {
+            lineage: row.lineage,
+            counter: row.token,
+            node: host.member.node.clone(),
+            boot: host.pid_boot,
+        }
     }
 
     pub(super) fn placement(&self, row: &Row) -> Placement {
@@ -267,8 +286,12 @@ impl Registry {
     /// Another index under which the member of `host` has a row for this child. That row came from the listing that is
     /// being replaced, or from an interrupted one.
     pub(crate) fn older_row_host(&self, key: &Key, host: HostIx) -> Option<HostIx> {
-        let mut others =
-            self.record(key)?.rows().iter().map(|row| row.host).filter(|other| ![host, ME].contains(other));
+        let mut others = self
+            .record(key)?
+            .rows()
+            .iter()
+            .map(|row| row.host)
+            .filter(|other| ![host, ME].contains(other));
         others.find(|other| self.host(*other).member == self.host(host).member)
     }
 

@@ -120,8 +120,11 @@ fn early_assignments_are_bounded() {
 fn listings_respect_size_and_entry_limits() {
     let mut registry = registry();
     let by = member("n", 1);
-    let mut children: Vec<(Key, Dot)> =
-        ["a", "b", "c", "d"].into_iter().zip(1..).map(|(id, at)| declare(&mut registry, &by, at, id)).collect();
+    let mut children: Vec<(Key, Dot)> = ["a", "b", "c", "d"]
+        .into_iter()
+        .zip(1..)
+        .map(|(id, at)| declare(&mut registry, &by, at, id))
+        .collect();
     children.sort();
     let mut seen = Context::default();
     seen.insert(children[0].1);
@@ -254,7 +257,12 @@ fn unseen_incarnations_are_not_closable() {
 #[test]
 fn remembered_incarnations_are_bounded() {
     let mut registry = registry();
-    assert_eq!((0..60_002).filter(|boot| registry.intern_origin(&member("n", *boot)).is_some()).count(), 60_000);
+    assert_eq!(
+        (0..60_002)
+            .filter(|boot| registry.intern_origin(&member("n", *boot)).is_some())
+            .count(),
+        60_000
+    );
 }
 
 #[test]

@@ -90,7 +90,10 @@ impl World {
     fn start_ids(&self, at: usize, id: &ChildId) -> Vec<StartId> {
         let replica = &self.replicas[at];
         let starts = replica.record(&Key::new(id)).map_or(&[][..], Record::starts);
-        starts.iter().map(|start| (replica.origin_of(start.dot).clone(), start.dot.counter())).collect()
+        starts
+            .iter()
+            .map(|start| (replica.origin_of(start.dot).clone(), start.dot.counter()))
+            .collect()
     }
 
     fn apply(&mut self, at: usize, change: &Change) {
@@ -115,7 +118,9 @@ impl World {
     fn assign(&mut self, at: usize, id: &ChildId, to: u8) {
         let Some(name) = self.start_ids(at, id).first().cloned() else { return };
         let dot = self.dot(at, &name);
-        let version = self.replicas[at].assignment(&Key::new(id), dot).map_or(0, |known| known.version + 1);
+        let version = self.replicas[at]
+            .assignment(&Key::new(id), dot)
+            .map_or(0, |known| known.version + 1);
         let nodes = alloc::vec![NodeId::new(alloc::format!("n{to}")).unwrap()];
         let assignment = Assignment { version, by: member(at).node, nodes, is_preference: to == 0 };
         let highest = self.assigned.entry(name.clone()).or_insert_with(|| assignment.clone());
@@ -182,8 +187,9 @@ impl World {
                 let part = self.replicas[b].listing(from, to, &asker, 1, 1);
                 let context = self.context(b, a);
                 let dots = part.seen.iter().chain(part.unseen.iter().map(|(dot, _)| dot));
-                let names: Vec<StartId> =
-                    dots.map(|dot| (self.replicas[b].origin_of(*dot).clone(), dot.counter())).collect();
+                let names: Vec<StartId> = dots
+                    .map(|dot| (self.replicas[b].origin_of(*dot).clone(), dot.counter()))
+                    .collect();
                 let listed: Vec<Dot> = names.iter().map(|name| self.dot(a, name)).collect();
                 for (key, dot) in self.replicas[a].removed_by_peer(from, part.to, &context, &listed, usize::MAX).0 {
                     self.replicas[a].remove(&key, dot);
@@ -229,7 +235,9 @@ impl World {
     }
 
     fn declared(&self, at: usize) -> BTreeSet<(ChildId, StartId)> {
-        (0..6).flat_map(|id| self.start_ids(at, &child(id)).into_iter().map(move |name| (child(id), name))).collect()
+        (0..6)
+            .flat_map(|id| self.start_ids(at, &child(id)).into_iter().map(move |name| (child(id), name)))
+            .collect()
     }
 }
 

@@ -74,7 +74,10 @@ impl Requests {
         let Some(record) = site.registry.record(key) else { return false };
         let mut has_failed = false;
         for loser in record.starts().iter().skip(1).map(|start| start.dot) {
-            let is_up = record.rows().iter().any(|row| row.dot() == loser && row.state == RowState::Running);
+            let is_up = record
+                .rows()
+                .iter()
+                .any(|row| row.dot() == loser && row.state == RowState::Running);
             let was_awaited = self.resolve_start(site, loser, || Outcome::Failed(None, ChildFailure::Superseded));
             if was_awaited && !is_up {
                 self.superseded.insert(loser.counter());
@@ -96,7 +99,11 @@ impl Requests {
 
     /// Resolves a start once each owner's copy is up or has failed. Returns true if none is up.
     fn settle_start(&mut self, site: &Site, key: &Key, dot: Dot) -> bool {
-        let Some(up) = site.registry.record(key).and_then(|record| self.copies_up(site, record, key, dot)) else {
+        let Some(up) = site
+            .registry
+            .record(key)
+            .and_then(|record| self.copies_up(site, record, key, dot))
+        else {
             return false;
         };
         if !up.is_empty() {

@@ -48,7 +48,11 @@ impl FinishingInstances {
 
     /// Announces a finishing instance to the members whose calls it has not answered.
     pub(crate) fn announce_to_callers(step: &mut Step<'_>, topology: &Topology, calls: &Calls, instance: WireGone) {
-        for caller in calls.delivered_to(instance.sequence).map(|call| &call.caller).collect::<BTreeSet<_>>() {
+        for caller in calls
+            .delivered_to(instance.sequence)
+            .map(|call| &call.caller)
+            .collect::<BTreeSet<_>>()
+        {
             send(step, topology, caller, core::slice::from_ref(&instance));
         }
     }

@@ -254,7 +254,8 @@ impl GetOrStarts {
         if let Some(getter) = self.open.remove(&number) {
             self.by_caller.remove(&getter.caller);
             invariant!(!self.open.is_empty() || self.by_child.is_empty(), "a back-off outlives its request");
-            step.fx.push(Effect::Reply { id: getter.caller, reply: Reply::GetOrStart(outcome) });
+            step.fx
+                .push(Effect::Reply { id: getter.caller, reply: Reply::GetOrStart(outcome) });
         }
     }
 }
@@ -266,7 +267,9 @@ impl Site {
     }
 
     pub(crate) fn runs(&self, record: &Record) -> bool {
-        record.winner().is_some_and(|start| self.runs_with_kind(record, &start.spec.kind))
+        record
+            .winner()
+            .is_some_and(|start| self.runs_with_kind(record, &start.spec.kind))
     }
 
     /// Whether a declared start of this kind has a running copy, and no copy is ending the child. An instance of a
@@ -277,7 +280,9 @@ impl Site {
         }
         let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);
         let running = record.rows().iter().filter(|row| row.state == RowState::Running);
-        let mut copies = running.filter(|row| self.registry.is_visible(row.host) && is_wanted(row.dot())).peekable();
+        let mut copies = running
+            .filter(|row| self.registry.is_visible(row.host) && is_wanted(row.dot()))
+            .peekable();
         copies.peek().is_some() && !copies.any(|row| self.finishing.has(&self.registry, row))
     }
 }

@@ -59,13 +59,21 @@ fn refusal(site: &Site, key: &Key) -> Option<MetadataError> {
 fn check_protocols(site: &Site) -> Result<(), MetadataError> {
     let incarnations = site.presence().incarnations();
     let older = incarnations.names().filter(|node| {
-        let protocol = if **node == site.me.node { Some(site.max_protocol) } else { incarnations.protocol_of(node) };
+        let protocol = if **node == site.me.node {
+            Some(site.max_protocol)
+        } else {
+            incarnations.protocol_of(node)
+        };
         // An earlier change vouches for the absent nodes that this node has never met.
         let is_in_doubt = incarnations.may_be_below(node, METADATA_SINCE) && !site.registry.has_changed_metadata();
         protocol.map_or(is_in_doubt, |protocol| protocol < METADATA_SINCE)
     });
     let older = Vec::from_iter(older.cloned());
-    if older.is_empty() { Ok(()) } else { Err(MetadataError::OlderRelease(older)) }
+    if older.is_empty() {
+        Ok(())
+    } else {
+        Err(MetadataError::OlderRelease(older))
+    }
 }
 
 impl OpenChange {
@@ -111,7 +119,8 @@ impl MetadataChanges {
         }
         let number = self.open.last_key_value().map_or(0, |(last, _)| last + 1);
         let deadline = step.now + timeout;
-        self.open.insert(number, OpenChange { caller, key: Key::new(id), deadline, stage: Stage::Requested(change) });
+        self.open
+            .insert(number, OpenChange { caller, key: Key::new(id), deadline, stage: Stage::Requested(change) });
         self.queued.insert(number);
         self.deadlines.insert((deadline, number));
     }
@@ -189,6 +198,7 @@ impl MetadataChanges {
         if let Stage::Applied { op, .. } = open.stage {
             self.sent.remove(&op);
         }
-        step.fx.push(Effect::Reply { id: open.caller, reply: Reply::MetadataChanged(result(open)) });
+        step.fx
+            .push(Effect::Reply { id: open.caller, reply: Reply::MetadataChanged(result(open)) });
     }
 }

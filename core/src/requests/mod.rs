@@ -152,7 +152,10 @@ impl Requests {
             };
             let started = start.into_iter().flat_map(|start| start.dots().map(|(_, dot)| dot));
             let to_undo = stop.into_iter().flat_map(|stop| stop.todo.iter().filter_map(|(_, dot)| *dot));
-            let stopped = stop.into_iter().flat_map(|stop| &stop.slots).flat_map(|slot| slot.dots.iter().copied());
+            let stopped = stop
+                .into_iter()
+                .flat_map(|stop| &stop.slots)
+                .flat_map(|slot| slot.dots.iter().copied());
             started.chain(to_undo).chain(stopped)
         })
     }
@@ -170,7 +173,10 @@ impl Requests {
             let looked = match open {
                 OpenRequest::Start(start) => {
                     let slots = start.slots.iter().skip(at).take(most);
-                    slots.clone().filter_map(|(id, dot, _)| Some(IssuedChange::Start(id, (*dot)?))).for_each(&mut each);
+                    slots
+                        .clone()
+                        .filter_map(|(id, dot, _)| Some(IssuedChange::Start(id, (*dot)?)))
+                        .for_each(&mut each);
                     slots.len()
                 }
                 OpenRequest::Stop(stop) => {
@@ -229,11 +235,14 @@ impl Requests {
 
     /// The nodes that failed to start their copies of a local start, with the reasons.
     fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
-        let failed =
-            || match self.start_waiters.get(&counter).and_then(|(number, at)| Some((self.open.get(number)?, at)))? {
-                (OpenRequest::Start(start), at) => start.failed_copies.get(at),
-                (OpenRequest::Stop(_), _) => None,
-            };
+        let failed = || match self
+            .start_waiters
+            .get(&counter)
+            .and_then(|(number, at)| Some((self.open.get(number)?, at)))?
+        {
+            (OpenRequest::Start(start), at) => start.failed_copies.get(at),
+            (OpenRequest::Stop(_), _) => None,
+        };
         failed().map_or(&[], Vec::as_slice)
     }
 
@@ -261,7 +270,9 @@ impl Requests {
         self.open.values_mut().for_each(change);
         let open = &self.open;
         let unacked = core::mem::take(&mut self.unacked).into_iter();
-        self.unacked = unacked.filter_map(|(_, number)| Some((open.get(&number)?.op(), number))).collect();
+        self.unacked = unacked
+            .filter_map(|(_, number)| Some((open.get(&number)?.op(), number)))
+            .collect();
     }
 
     /// Makes the open starts wait for operation `op`, which broadcasts them again.
@@ -302,8 +313,11 @@ impl Requests {
     /// Wakes the requests that wait for an operation after `from` and up to `upto`, which a member has just
     /// acknowledged.
     pub(crate) fn wake_acked(&mut self, from: u64, upto: u64) {
-        let these: Vec<(u64, RequestNumber)> =
-            self.unacked.range((from.saturating_add(1), 0)..(upto.saturating_add(1), 0)).copied().collect();
+        let these: Vec<(u64, RequestNumber)> = self
+            .unacked
+            .range((from.saturating_add(1), 0)..(upto.saturating_add(1), 0))
+            .copied()
+            .collect();
         for waiting in these {
             self.unacked.remove(&waiting);
             self.touched.insert(waiting.1);
@@ -312,7 +326,8 @@ impl Requests {
 
     /// Wakes all requests that wait for acknowledgements, since the members may have changed.
     pub(crate) fn wake_unacked(&mut self) {
-        self.touched.extend(core::mem::take(&mut self.unacked).into_iter().map(|(_, number)| number));
+        self.touched
+            .extend(core::mem::take(&mut self.unacked).into_iter().map(|(_, number)| number));
     }
 
     /// Removes a request from all tables, so that it can be answered.

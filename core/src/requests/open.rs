@@ -233,8 +233,16 @@ impl StopRequest {
                 None => stopped.push((slot.id, slot.nodes)),
             }
         }
-        errors.extend(self.unknown.into_iter().map(|id| Failure { id, node: None, reason: ChildFailure::NotFound }));
-        errors.extend(self.todo.into_iter().map(|(id, _)| Failure { id, node: None, reason: ChildFailure::Timeout }));
+        errors.extend(
+            self.unknown
+                .into_iter()
+                .map(|id| Failure { id, node: None, reason: ChildFailure::NotFound }),
+        );
+        errors.extend(
+            self.todo
+                .into_iter()
+                .map(|(id, _)| Failure { id, node: None, reason: ChildFailure::Timeout }),
+        );
         let status = if errors.is_empty() { Status::Ok } else { Status::Error };
         StopResult { status, stopped, errors }
     }

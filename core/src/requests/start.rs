@@ -92,7 +92,11 @@ impl Requests {
         let upto = (from + most).min(start.todo.len());
         site.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
         for spec in start.todo.range(from..upto) {
-            if site.registry.record(&Key::new(&spec.id)).is_some_and(|record| record.is_declared()) {
+            if site
+                .registry
+                .record(&Key::new(&spec.id))
+                .is_some_and(|record| record.is_declared())
+            {
                 start.existing.push(spec.id.clone());
             }
         }
@@ -147,7 +151,8 @@ impl Requests {
         op: u64,
     ) -> Option<Vec<NodeId>> {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return None };
-        self.start_waiters.insert(dot.counter(), (number, start.add_declared(id.clone(), dot, op)));
+        self.start_waiters
+            .insert(dot.counter(), (number, start.add_declared(id.clone(), dot, op)));
         start.mapping.remove(id)
     }
 
@@ -190,7 +195,9 @@ fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapp
     };
     let copies = site.view.wanted_copy_count();
     for spec in children {
-        let nodes = mapping.get(&spec.id).ok_or_else(|| StartError::ChildMappingMismatch(spec.id.clone()))?;
+        let nodes = mapping
+            .get(&spec.id)
+            .ok_or_else(|| StartError::ChildMappingMismatch(spec.id.clone()))?;
         if nodes.len() != copies {
             let id = spec.id.clone();
             let nodes = nodes.len();

@@ -84,8 +84,11 @@ impl Requests {
         };
         let dots: Dots = record.starts().iter().map(|start| start.dot).collect();
         // The caller expects no copy to run after the stop, so also wait for those of starts that were removed before.
-        let removed =
-            record.rows().iter().map(Row::dot).filter(|dot| !dots.contains(dot) && registry.context().covers(*dot));
+        let removed = record
+            .rows()
+            .iter()
+            .map(Row::dot)
+            .filter(|dot| !dots.contains(dot) && registry.context().covers(*dot));
         let awaited = dots.iter().copied().chain(removed).collect();
         Some((dots, awaited))
     }
@@ -164,7 +167,8 @@ impl Requests {
             let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.dots.contains(&row.dot())) else { continue };
             if confirmed {
-                slot.nodes.extend((!row.awaits_restart() && !slot.nodes.contains(&node)).then_some(node));
+                slot.nodes
+                    .extend((!row.awaits_restart() && !slot.nodes.contains(&node)).then_some(node));
             } else {
                 reached!(StopUnconfirmed);
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
@@ -186,7 +190,11 @@ impl Requests {
         self.edit_all(|open| {
             let OpenRequest::Stop(stop) = open else { return };
             let unacked = stop.op > acked;
-            for slot in stop.slots.iter_mut().filter(|slot| unacked && (may_own || slot.nodes.contains(node))) {
+            for slot in stop
+                .slots
+                .iter_mut()
+                .filter(|slot| unacked && (may_own || slot.nodes.contains(node)))
+            {
                 slot.failure.get_or_insert_with(|| (Some(node.clone()), ChildFailure::NodeDown));
             }
         });

@@ -107,18 +107,26 @@ impl Settings {
 
     fn differences(&self, terms: &PeerSettings) -> Vec<Difference> {
         let shared = self.agreed.shared.differences(&terms.effective);
-        if shared.is_empty() { terms.effective.differences_from(&self.fields_and_digest.0) } else { shared }
+        if shared.is_empty() {
+            terms.effective.differences_from(&self.fields_and_digest.0)
+        } else {
+            shared
+        }
     }
 
     /// Whether a peer follows this node's effective settings. No view is complete until every member does.
     pub(crate) fn has_my_settings(&self, peer: &Peer) -> bool {
-        peer.settings.as_ref().is_some_and(|terms| terms.effective == self.agreed.shared)
+        peer.settings
+            .as_ref()
+            .is_some_and(|terms| terms.effective == self.agreed.shared)
     }
 
     /// Whether a peer has this node's partition strategy and lease times. Only then do the two exchange leases and
     /// their records of the cluster's size and members.
     pub(crate) fn has_my_quorum_rule(&self, peer: &Peer) -> bool {
-        peer.settings.as_ref().is_some_and(|terms| terms.effective.has_same_quorum_rule(&self.agreed.shared))
+        peer.settings
+            .as_ref()
+            .is_some_and(|terms| terms.effective.has_same_quorum_rule(&self.agreed.shared))
     }
 
     /// Returns the settings to switch to once all members have agreed on the view, and all wish for those settings.
@@ -167,7 +175,10 @@ impl Settings {
         // In a rolling restart, the running nodes first agree on the new configuration while the last node is down. So
         // a switch to `Guided` waits for that node to return.
         let owning = topology.view.members().values().filter(|seat| seat.can_own()).count();
-        let away = self.agreed.peak_members.saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
+        let away = self
+            .agreed
+            .peak_members
+            .saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
         if away > 0 && current.becomes_guided(&self.wish) {
             return Some(Hindrance::NodesAway(away));
         }

@@ -134,7 +134,9 @@ impl Settings {
         let peers = peers.accepted();
         let theirs = peers.filter_map(|peer| peer.settings.as_ref()?.configured(name));
         let Settings { overridden, wished_shared: wished, configured, .. } = self;
-        let mine = super::configured_value(overridden, wished, name).cloned().or_else(|| configured.value_of(name));
+        let mine = super::configured_value(overridden, wished, name)
+            .cloned()
+            .or_else(|| configured.value_of(name));
         theirs.cloned().chain(mine).collect()
     }
 }

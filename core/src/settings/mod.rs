@@ -62,7 +62,14 @@ impl Agreement {
     /// An agreement that no member has adopted yet.
     fn new(generation: u64, shared: SharedValues) -> Self {
         let generation = generation.min(MAX_GENERATION);
-        Self { generation, peak_members: 0, votes: 0, ordered_setting: None, shared, orders: OperatorOrders::default() }
+        Self {
+            generation,
+            peak_members: 0,
+            votes: 0,
+            ordered_setting: None,
+            shared,
+            orders: OperatorOrders::default(),
+        }
     }
 
     /// Whether this agreement wins over `other`. On a tie, settings with leases win, because they guarantee more.
@@ -103,7 +110,9 @@ impl Settings {
     pub(crate) fn new(configured: HubConfig, restored: Option<SavedSettings>) -> Self {
         let saved = restored.as_ref().map(SavedSettings::to_agreement);
         let wish = saved.as_ref().and_then(|saved| {
-            saved.with_orders_applied(&configured).or_else(|| saved.shared.applied_to(&configured, &configured))
+            saved
+                .with_orders_applied(&configured)
+                .or_else(|| saved.shared.applied_to(&configured, &configured))
         });
         let wish = wish.unwrap_or_else(|| configured.clone());
         let mut agreed = Agreement::new(0, SharedValues::of(&wish));
@@ -135,18 +144,27 @@ impl Settings {
     /// The settings to save. At generation 0 the settings are only this node's configuration, so those restored from
     /// the disk are kept instead.
     pub(crate) fn saved(&self) -> Option<SavedSettings> {
-        if self.agreed.generation == 0 { self.restored.clone() } else { Some(SavedSettings::of(&self.agreed)) }
+        if self.agreed.generation == 0 {
+            self.restored.clone()
+        } else {
+            Some(SavedSettings::of(&self.agreed))
+        }
     }
 
     fn restored_generation(&self) -> u64 {
-        self.restored.as_ref().map_or(0, |restored| restored.generation.min(MAX_GENERATION))
+        self.restored
+            .as_ref()
+            .map_or(0, |restored| restored.generation.min(MAX_GENERATION))
     }
 
     /// Recomputes `wish` by applying the operators' orders to the configuration. Returns whether the wish has changed.
     fn apply_orders(&mut self, effective: &HubConfig) -> bool {
         // If an ordered value conflicts with the other configured values, fall back to the whole effective
         // configuration.
-        self.wish = self.agreed.with_orders_applied(&self.configured).unwrap_or_else(|| effective.clone());
+        self.wish = self
+            .agreed
+            .with_orders_applied(&self.configured)
+            .unwrap_or_else(|| effective.clone());
         let before = core::mem::replace(&mut self.wished_shared, SharedValues::of(&self.wish));
         self.overridden = overridden(&self.configured, &self.wished_shared);
         before != self.wished_shared
@@ -160,7 +178,11 @@ fn votes_for_orders(overridden: &[(SmolStr, SmolStr)]) -> u32 {
 }
 
 fn overridden(configured: &HubConfig, wished: &SharedValues) -> Vec<(SmolStr, SmolStr)> {
-    wished.changes_since(configured).into_iter().map(|(name, configured, _)| (name, configured)).collect()
+    wished
+        .changes_since(configured)
+        .into_iter()
+        .map(|(name, configured, _)| (name, configured))
+        .collect()
 }
 
 /// A node's configured value of a setting: the one in `overridden` if an operator's order overrides it, else the one in
@@ -170,5 +192,9 @@ fn configured_value<'a>(
     wished: &'a SharedValues,
     name: &str,
 ) -> Option<&'a SmolStr> {
-    overridden.iter().find(|(other, _)| other == name).map(|(_, value)| value).or_else(|| wished.get(name))
+    overridden
+        .iter()
+        .find(|(other, _)| other == name)
+        .map(|(_, value)| value)
+        .or_else(|| wished.get(name))
 }

@@ -31,7 +31,10 @@ impl OperatorOrders {
 
     /// Lists the orders as pairs of a setting's name and a configured value that its order replaces.
     pub(super) fn to_list(&self) -> Vec<(SmolStr, SmolStr)> {
-        self.0.iter().flat_map(|(name, values)| values.iter().map(|value| (name.clone(), value.clone()))).collect()
+        self.0
+            .iter()
+            .flat_map(|(name, values)| values.iter().map(|value| (name.clone(), value.clone())))
+            .collect()
     }
 
     /// Ends the order for a setting. Returns whether there was one.
@@ -84,7 +87,11 @@ pub(crate) struct SavedSettings {
 
 impl SavedSettings {
     pub(super) fn of(agreed: &Agreement) -> Self {
-        Self { generation: agreed.generation, shared: agreed.shared.fields().to_vec(), orders: agreed.orders.to_list() }
+        Self {
+            generation: agreed.generation,
+            shared: agreed.shared.fields().to_vec(),
+            orders: agreed.orders.to_list(),
+        }
     }
 
     pub(super) fn to_agreement(&self) -> Agreement {

@@ -35,7 +35,11 @@ impl Settings {
         if topology.has_fixed_settings() {
             return (digest, fixed);
         }
-        let wished = if self.wished_shared == *shared { &[] } else { self.wished_shared.fields() };
+        let wished = if self.wished_shared == *shared {
+            &[]
+        } else {
+            self.wished_shared.fields()
+        };
         let terms = WireTerms {
             wished: wished.to_vec(),
             generation: Some(*generation),

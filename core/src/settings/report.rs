@@ -24,7 +24,9 @@ impl Settings {
         let wishes = theirs.chain([(&topology.me.node, &self.wished_shared)]);
         let waiting: BTreeMap<_, _> = wishes.filter_map(|(node, wish)| Some((node.clone(), waiting(wish)?))).collect();
         let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.settings.as_ref()?.overridden)));
-        let overridden = theirs.chain([(&topology.me.node, &self.overridden)]).filter(|(_, list)| !list.is_empty());
+        let overridden = theirs
+            .chain([(&topology.me.node, &self.overridden)])
+            .filter(|(_, list)| !list.is_empty());
         SharedSettings {
             ordered: self.agreed.orders.names().cloned().collect(),
             overridden: overridden.map(|(node, list)| (node.clone(), list.clone())).collect(),
@@ -35,7 +37,10 @@ impl Settings {
                 .then(|| self.wish_hindrance(current, topology, quorum))
                 .flatten(),
             waiting,
-            behind: peers().filter(|peer| !self.has_my_settings(peer)).map(|peer| peer.member.node.clone()).collect(),
+            behind: peers()
+                .filter(|peer| !self.has_my_settings(peer))
+                .map(|peer| peer.member.node.clone())
+                .collect(),
         }
     }
 }

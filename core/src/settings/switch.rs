@@ -44,7 +44,11 @@ impl Settings {
             return Some(SwitchScope::HelloOnly);
         }
         self.fields_and_digest = (config.fields(), config.digest());
-        Some(if shared.has_same_quorum_rule(&before.shared) { SwitchScope::Values } else { SwitchScope::QuorumRule })
+        Some(if shared.has_same_quorum_rule(&before.shared) {
+            SwitchScope::Values
+        } else {
+            SwitchScope::QuorumRule
+        })
     }
 
     pub(crate) fn effective(&self) -> &SharedValues {

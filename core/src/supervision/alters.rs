@@ -47,7 +47,9 @@ impl Supervisor {
             match effect {
                 Effect::Start { hub, spec, pid, .. } if self.alters.is_enabled => {
                     let until = step.now + TIMEOUT + self.alters.extra_timeout;
-                    self.alters.pending.insert(pid.sequence, PendingAlter { spec: spec.clone(), until });
+                    self.alters
+                        .pending
+                        .insert(pid.sequence, PendingAlter { spec: spec.clone(), until });
                     step.fx.push(Effect::Alter { hub, pid, spec });
                 }
                 effect => step.fx.push(effect),
@@ -75,12 +77,17 @@ impl Supervisor {
         let pid = registry.pid(row);
         let token = registry.token(row);
         let role = row.role;
-        step.fx.push(Effect::Start { hub: step.hub.clone(), spec, pid, token, role, standby });
+        step.fx
+            .push(Effect::Start { hub: step.hub.clone(), spec, pid, token, role, standby });
     }
 
     /// The longest-waiting instance, if its deadline has passed.
     pub(crate) fn expired_alter(&self, now: Time) -> Option<u64> {
-        self.alters.pending.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
+        self.alters
+            .pending
+            .first_key_value()
+            .filter(|(_, asked)| asked.until <= now)
+            .map(|(sequence, _)| *sequence)
     }
 
     pub(crate) fn is_altering(&self, sequence: u64) -> bool {

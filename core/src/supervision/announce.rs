@@ -79,7 +79,9 @@ pub(crate) fn note_moving(step: &mut Step<'_>, site: &Site, key: &Key) {
 
 /// Emits the hooks for the moves of this step, grouped by target node.
 pub(crate) fn announce_moves(step: &mut Step<'_>) {
-    if [&step.stopping_for_move, &step.handed_over, &step.reassigned_starts, &step.moved].into_iter().all(Vec::is_empty)
+    if [&step.stopping_for_move, &step.handed_over, &step.reassigned_starts, &step.moved]
+        .into_iter()
+        .all(Vec::is_empty)
     {
         return;
     }
@@ -104,5 +106,7 @@ fn by_node(going: &mut Vec<(NodeId, ChildId)>) -> Vec<(NodeId, Vec<ChildId>)> {
     let mut going = core::mem::take(going);
     going.sort_unstable();
     let groups = going.chunk_by(|a, b| a.0 == b.0);
-    groups.map(|group| (group[0].0.clone(), group.iter().map(|(_, id)| id.clone()).collect())).collect()
+    groups
+        .map(|group| (group[0].0.clone(), group.iter().map(|(_, id)| id.clone()).collect()))
+        .collect()
 }

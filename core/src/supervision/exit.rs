@@ -43,7 +43,9 @@ pub(crate) fn ends_child(site: &Site, local: &LocalInstance, reason: &ExitReason
     let dot = site.registry.own_row(key).map(Row::dot);
     let serves_elsewhere = || {
         let others = site.registry.peer_rows(key);
-        others.filter(|row| Some(row.dot()) == dot).any(|row| row.state == RowState::Running)
+        others
+            .filter(|row| Some(row.dot()) == dot)
+            .any(|row| row.state == RowState::Running)
     };
     let by_itself = match reason {
         ExitReason::Normal => true,

@@ -32,13 +32,20 @@ pub(super) struct FailedHandovers {
 impl FailedHandovers {
     /// Counts a failure. If a log line is due, returns the failures that it stands for.
     fn count_failure(&mut self, now: Time) -> Option<u64> {
-        let is_new = self.failed_at.replace(now).is_none_or(|last| now.since(last) >= LOG_RESET_AFTER);
+        let is_new = self
+            .failed_at
+            .replace(now)
+            .is_none_or(|last| now.since(last) >= LOG_RESET_AFTER);
         self.unlogged_failures = if is_new { 1 } else { self.unlogged_failures + 1 };
         if !is_new && now < self.logged_at + self.log_interval {
             return None;
         }
         self.logged_at = now;
-        self.log_interval = if is_new { MIN_LOG_INTERVAL } else { MAX_LOG_INTERVAL.min(self.log_interval * 2) };
+        self.log_interval = if is_new {
+            MIN_LOG_INTERVAL
+        } else {
+            MAX_LOG_INTERVAL.min(self.log_interval * 2)
+        };
         Some(core::mem::take(&mut self.unlogged_failures))
     }
 }

@@ -103,7 +103,11 @@ impl Supervisor {
 
     /// Marks a reserved instance as starting.
     pub(crate) fn start_reserved(&mut self, sequence: u64) -> u64 {
-        if self.instances.get_mut(&sequence).is_some_and(|local| core::mem::take(&mut local.awaits_backoff)) {
+        if self
+            .instances
+            .get_mut(&sequence)
+            .is_some_and(|local| core::mem::take(&mut local.awaits_backoff))
+        {
             self.placeholder_count -= 1;
             self.starting.insert(sequence);
         }
@@ -189,13 +193,19 @@ impl Supervisor {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &LocalInstance)> {
-        self.instances.iter().inspect(|_| self.visits.add(1)).map(|(sequence, local)| (*sequence, local))
+        self.instances
+            .iter()
+            .inspect(|_| self.visits.add(1))
+            .map(|(sequence, local)| (*sequence, local))
     }
 
     /// The instances after `sequence`, oldest first.
     pub(crate) fn instances_after(&self, sequence: u64) -> impl Iterator<Item = (u64, &LocalInstance)> {
         let from = (core::ops::Bound::Excluded(sequence), core::ops::Bound::Unbounded);
-        self.instances.range(from).inspect(|_| self.visits.add(1)).map(|(sequence, local)| (*sequence, local))
+        self.instances
+            .range(from)
+            .inspect(|_| self.visits.add(1))
+            .map(|(sequence, local)| (*sequence, local))
     }
 
     /// Records that an instance of the start with the id `dot` has failed.
@@ -229,7 +239,11 @@ impl Supervisor {
             }
         } else {
             let doublings = u32::try_from(times.len()).unwrap_or(u32::MAX).min(20);
-            if doublings == 0 { now } else { now + (backoff * (1 << (doublings - 1))).min(window) }
+            if doublings == 0 {
+                now
+            } else {
+                now + (backoff * (1 << (doublings - 1))).min(window)
+            }
         };
         times.push_back(at);
         while times.len() > max.max(1) {

@@ -45,7 +45,12 @@ pub(super) struct RawId<'a> {
 impl RawId<'_> {
     pub(super) fn id(&self) -> Result<Id, Malformed> {
         let node = NodeId::new(self.node).map_err(|_| Malformed)?;
-        Ok(Id { node, boot: self.boot, generation: self.generation, addr: SmolStr::new(self.addr) })
+        Ok(Id {
+            node,
+            boot: self.boot,
+            generation: self.generation,
+            addr: SmolStr::new(self.addr),
+        })
     }
 }
 
@@ -80,7 +85,11 @@ impl<'a> Datagram<'a> {
         let mut reader = Reader(bytes);
         let header = reader.header()?;
         let body = bytes.len() - reader.0.len();
-        let count = if reader.0.is_empty() { 0 } else { u16::from_be_bytes(reader.array()?) };
+        let count = if reader.0.is_empty() {
+            0
+        } else {
+            u16::from_be_bytes(reader.array()?)
+        };
         for _ in 0..count {
             reader.update()?;
         }
@@ -123,7 +132,9 @@ impl<'a> Datagram<'a> {
 
     /// The same datagram without the updates in `dropped`, which must be in order.
     pub(super) fn without_updates(&self, dropped: &[Range<usize>]) -> Vec<u8> {
-        let left = self.update_count.saturating_sub(u16::try_from(dropped.len()).unwrap_or(u16::MAX));
+        let left = self
+            .update_count
+            .saturating_sub(u16::try_from(dropped.len()).unwrap_or(u16::MAX));
         let mut bytes = Vec::with_capacity(self.bytes.len());
         bytes.extend_from_slice(&self.bytes[..self.updates_offset]);
         bytes.put_u16(left);
@@ -316,7 +327,11 @@ impl<'a> Reader<'a> {
             return Err(Malformed);
         }
         let text = core::str::from_utf8(self.take(len)?).map_err(|_| Malformed)?;
-        if text.chars().any(char::is_control) { Err(Malformed) } else { Ok(text) }
+        if text.chars().any(char::is_control) {
+            Err(Malformed)
+        } else {
+            Ok(text)
+        }
     }
 
     fn id(&mut self) -> Result<RawId<'a>, Malformed> {

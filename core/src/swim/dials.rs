@@ -192,7 +192,9 @@ impl Dials {
     pub(super) fn hurry_seeds(&mut self, now: Time, queue: &mut TimerQueue<Due>) {
         let at = now + self.max_backoff;
         let Self { dials, .. } = self;
-        for (addr, dial) in dials.iter_mut().filter(|(_, dial)| dial.is_seed && !dial.is_own_address && !dial.in_flight)
+        for (addr, dial) in dials
+            .iter_mut()
+            .filter(|(_, dial)| dial.is_seed && !dial.is_own_address && !dial.in_flight)
         {
             if dial.timer.is_none_or(|(due, _)| due > at) {
                 if let Some(ticket) = dial.timer.take() {
@@ -213,7 +215,9 @@ impl Dials {
     /// A random back-off between half and all of a limit that doubles with each failure.
     fn backoff(&mut self, failures: u32) -> Duration {
         let doubled = self.min_backoff.saturating_mul(1 << failures.saturating_sub(1).min(20));
-        let most = u64::try_from(doubled.min(self.max_backoff).as_micros()).unwrap_or(u64::MAX).max(2);
+        let most = u64::try_from(doubled.min(self.max_backoff).as_micros())
+            .unwrap_or(u64::MAX)
+            .max(2);
         Duration::from_micros(self.rng.random_range(most / 2..=most))
     }
 }

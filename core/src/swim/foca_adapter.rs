@@ -149,7 +149,10 @@ impl Swim {
     }
 
     pub(super) fn suspects(&self) -> impl Iterator<Item = &NodeId> {
-        self.foca.iter_members().filter(|member| member.state() == State::Suspect).map(|member| &member.id().node)
+        self.foca
+            .iter_members()
+            .filter(|member| member.state() == State::Suspect)
+            .map(|member| &member.id().node)
     }
 
     /// Removes foca's record of a node that is down.

@@ -46,10 +46,13 @@ impl FailureDetector {
     /// Whether a suspect's link is silent too. A suspect that is only slow still answers pings.
     pub(super) fn has_silent_suspect(&self) -> bool {
         let limit = self.config.keepalive / 2 * self.timeout_factor();
-        self.suspects.iter().filter_map(|node| self.names.get(node)).any(|name| match &name.link {
-            Some(link) => link.waiting_since.is_some_and(|since| self.now.since(since) >= limit),
-            None => name.fell_silent,
-        })
+        self.suspects
+            .iter()
+            .filter_map(|node| self.names.get(node))
+            .any(|name| match &name.link {
+                Some(link) => link.waiting_since.is_some_and(|since| self.now.since(since) >= limit),
+                None => name.fell_silent,
+            })
     }
 
     /// Sends the keep-alives and pings that are due, and closes the links on which nothing arrives.
@@ -65,7 +68,11 @@ impl FailureDetector {
             let Some(link) = &mut name.link else { continue };
             let boot = link.boot;
             let member = || Member { node: node.clone(), boot };
-            let silent_since = if link.pinged_at.is_some() { link.waiting_since } else { Some(link.received_at) };
+            let silent_since = if link.pinged_at.is_some() {
+                link.waiting_since
+            } else {
+                Some(link.received_at)
+            };
             if silent_since.is_some_and(|since| now.since(since) >= silence) {
                 silent.push(member());
                 continue;

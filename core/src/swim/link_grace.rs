@@ -48,7 +48,9 @@ impl NodeRecord {
 impl FailureDetector {
     /// Whether the link to a member that has just come up is probably about to open.
     pub(crate) fn expects_link(&self, member: &Member) -> bool {
-        self.names.get(&member.node).is_some_and(|name| name.link_expected_since.is_some())
+        self.names
+            .get(&member.node)
+            .is_some_and(|name| name.link_expected_since.is_some())
     }
 
     /// Begins the grace period of a member that is up without a link.

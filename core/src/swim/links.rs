@@ -128,7 +128,8 @@ impl FailureDetector {
             Some(known) if known == self.me.boot => self.begin_boot_check(),
             _ => self.confirm_boot(facts),
         }
-        self.pending_absent_dials.retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
+        self.pending_absent_dials
+            .retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
         if let Some(name) = self.names.get_mut(&member.node) {
             name.record_link_up(member.boot, self.now);
             if let Some(since) = name.link_expected_since.take() {
@@ -318,7 +319,11 @@ impl FailureDetector {
     fn dial_failed(&mut self, addr: &Addr, reason: DialFailure, node: Option<NodeId>, facts: &mut Vec<Fact>) {
         self.pending_absent_dials.remove(addr);
         let mut here = Vec::new();
-        for (node, name) in self.names.iter_mut().filter(|(_, name)| name.id.addr == *addr && name.link.is_none()) {
+        for (node, name) in self
+            .names
+            .iter_mut()
+            .filter(|(_, name)| name.id.addr == *addr && name.link.is_none())
+        {
             if matches!(reason, DialFailure::Refused | DialFailure::Unreachable) {
                 facts.extend(name.end_grace());
             }
@@ -329,7 +334,9 @@ impl FailureDetector {
             // may answer next time.
             DialFailure::Myself if self.dials.is_seed(addr) => {
                 let often = self.dials.failures(addr) >= MAX_SELF_DIALS;
-                return self.dials.record_failed_dial(addr, often.then_some(ALIAS_REDIAL), self.now, &mut self.timers);
+                return self
+                    .dials
+                    .record_failed_dial(addr, often.then_some(ALIAS_REDIAL), self.now, &mut self.timers);
             }
             DialFailure::Myself => return self.dials.record_own_address(addr, &mut self.timers),
             DialFailure::Refused => {
@@ -353,7 +360,9 @@ impl FailureDetector {
         // No back-off while the node's final probes run: the link must reopen before the node is declared down, and
         // before leases expire.
         let is_urgent = reason == DialFailure::Unreachable
-            && here.iter().any(|node| self.names.get(node).is_some_and(|name| name.is_in_final_probes));
+            && here
+                .iter()
+                .any(|node| self.names.get(node).is_some_and(|name| name.is_in_final_probes));
         let wait = if alias {
             Some(ALIAS_REDIAL)
         } else {

@@ -272,7 +272,10 @@ impl FailureDetector {
 
     /// The last known incarnation of `node`, if it is down or has left.
     pub(crate) fn absent_incarnation(&self, node: &NodeId) -> Option<Member> {
-        self.names.get(node).filter(|name| name.up_incarnation.is_none()).map(|name| name.id.member())
+        self.names
+            .get(node)
+            .filter(|name| name.up_incarnation.is_none())
+            .map(|name| name.id.member())
     }
 
     /// Stops listing and dialling the absent members for which `is_forgotten` returns true, and resumes both for the
@@ -307,12 +310,17 @@ impl FailureDetector {
             return self.hang_up(from, links::REASON_SUPERSEDED, facts);
         }
         // Datagrams are never forwarded, so the sender must be the link's peer.
-        let datagram = Datagram::parse(bytes).ok().filter(|datagram| datagram.sender.node == from.node.as_str());
+        let datagram = Datagram::parse(bytes)
+            .ok()
+            .filter(|datagram| datagram.sender.node == from.node.as_str());
         let Some(datagram) = datagram.filter(|datagram| datagram.sender.boot >= from.boot) else {
             self.refused_datagrams += 1;
             return;
         };
-        let has_left = self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
+        let has_left = self
+            .names
+            .get(&from.node)
+            .is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
         if has_left && datagram.sender.generation != u32::MAX {
             // The sender is recorded as having left but still runs, so its goodbye was forged. Close the link, so that
             // the next handshake makes it raise its boot.
@@ -498,7 +506,11 @@ impl FailureDetector {
         if let Some(boot) = name.up_incarnation {
             name.set_down(self.now);
             let member = Member { node: id.node.clone(), boot };
-            facts.push(if id.has_left() { Fact::MemberLeft(member) } else { Fact::MemberDown(member) });
+            facts.push(if id.has_left() {
+                Fact::MemberLeft(member)
+            } else {
+                Fact::MemberDown(member)
+            });
         }
         if name.link.is_none() && !id.has_left() {
             self.dials.schedule_retry(&id.addr, self.now, &mut self.timers);
@@ -509,7 +521,8 @@ impl FailureDetector {
         // One pending announcement is enough, as it carries the latest identity. An announcement for each change would
         // leave a long backlog after a burst.
         if !core::mem::replace(&mut self.is_announce_scheduled, true) {
-            self.timers.push(self.now.max(self.announced_at + ANNOUNCE_INTERVAL), Due::Announce);
+            self.timers
+                .push(self.now.max(self.announced_at + ANNOUNCE_INTERVAL), Due::Announce);
         }
     }
 

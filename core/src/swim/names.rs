@@ -192,11 +192,18 @@ impl NodeTable {
     }
 
     pub(super) fn has_link(&self, member: &Member) -> bool {
-        self.names.get(&member.node).and_then(|name| name.link.as_ref()).is_some_and(|link| link.boot == member.boot)
+        self.names
+            .get(&member.node)
+            .and_then(|name| name.link.as_ref())
+            .is_some_and(|link| link.boot == member.boot)
     }
 
     pub(super) fn link_mut(&mut self, member: &Member) -> Option<&mut Link> {
-        self.names.get_mut(&member.node)?.link.as_mut().filter(|link| link.boot == member.boot)
+        self.names
+            .get_mut(&member.node)?
+            .link
+            .as_mut()
+            .filter(|link| link.boot == member.boot)
     }
 
     /// Records that `by` has just probed this incarnation of `node` with success.
@@ -244,7 +251,8 @@ impl NodeTable {
             .names
             .iter()
             .filter(|(_, name)| name.up_incarnation.is_none() && name.link.is_none() && name.since < now);
-        idle.min_by_key(|(_, name)| (!name.is_hidden(), name.was_linked, name.since)).map(|(node, _)| node.clone())
+        idle.min_by_key(|(_, name)| (!name.is_hidden(), name.was_linked, name.since))
+            .map(|(node, _)| node.clone())
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) {

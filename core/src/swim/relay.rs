@@ -41,7 +41,11 @@ impl FailureDetector {
         // all relays.
         let relay = relays.min_by_key(|(node, name)| {
             pair[16..].copy_from_slice(&name.hash.to_le_bytes());
-            (target.proven_relay.as_ref() != Some(*node), target.failed_relays.get(*node).copied(), stable_hash(&pair))
+            (
+                target.proven_relay.as_ref() != Some(*node),
+                target.failed_relays.get(*node).copied(),
+                stable_hash(&pair),
+            )
         });
         relay.map_or(Route::Nowhere, |(_, name)| Route::Via(name.id.member()))
     }

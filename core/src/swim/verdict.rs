@@ -38,7 +38,10 @@ pub(super) struct DatagramInspection {
 /// Whether a link to this incarnation is open and has received a frame within `lately`. An open link alone is not
 /// enough: a stuck process may still complete a handshake.
 fn has_live_link(name: &NodeRecord, boot: Boot, lately: Duration, now: Time) -> bool {
-    let link = name.link.as_ref().filter(|link| link.boot == boot && link.received_at > link.since);
+    let link = name
+        .link
+        .as_ref()
+        .filter(|link| link.boot == boot && link.received_at > link.since);
     link.is_some_and(|link| now.since(link.received_at) < lately)
 }
 
@@ -55,7 +58,11 @@ impl FailureDetector {
             if update.id.node == self.me.node.as_str() {
                 let own = self.swim.id();
                 if update.id.boot == own.boot && update.id.generation > own.generation {
-                    let next = update.id.id().ok().and_then(|id| Id { addr: own.addr.clone(), ..id }.next_generation());
+                    let next = update
+                        .id
+                        .id()
+                        .ok()
+                        .and_then(|id| Id { addr: own.addr.clone(), ..id }.next_generation());
                     sifted.new_identity = next.filter(|next| next.generation < FORGED_GENERATION);
                     sifted.must_raise_boot |= sifted.new_identity.is_none() && !is_farewell(update.id.generation);
                 }
@@ -70,7 +77,10 @@ impl FailureDetector {
             } else if self.names.get_str(update.id.node).is_none() && !self.learn_from(&update) {
                 sifted.dropped_updates.push(range);
             } else if update.state != State::Down
-                && self.names.get_str(update.id.node).is_some_and(|name| is_dead_incarnation(name, &update))
+                && self
+                    .names
+                    .get_str(update.id.node)
+                    .is_some_and(|name| is_dead_incarnation(name, &update))
             {
                 sifted.revived.extend(update.id.id().map(|id| id.node));
             }
@@ -85,7 +95,8 @@ impl FailureDetector {
         if room && !id.has_left() {
             // Schedule the dial with the longest delay, since the node may be down. If it comes up, `came_up` dials it
             // sooner.
-            self.dials.schedule_at(&id.addr, self.now + self.config.redial_max, &mut self.timers);
+            self.dials
+                .schedule_at(&id.addr, self.now + self.config.redial_max, &mut self.timers);
         }
         room
     }
@@ -94,7 +105,10 @@ impl FailureDetector {
     /// rejoins them.
     pub(super) fn contest_death(&mut self, id: &Id, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(&id.node) else { return };
-        if name.contested_at.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
+        if name
+            .contested_at
+            .is_some_and(|last| self.now.since(last) < self.config.keepalive)
+        {
             return;
         }
         name.contested_at = Some(self.now);
@@ -122,7 +136,9 @@ impl FailureDetector {
         let Some(relay) = self.names.get(&via.node).map(|name| name.id.clone()) else { return };
         let Some(name) = self.names.get_mut(node) else { return };
         if name.up_incarnation.is_some()
-            || name.contested_at.is_some_and(|last| self.now.since(last) < self.config.keepalive)
+            || name
+                .contested_at
+                .is_some_and(|last| self.now.since(last) < self.config.keepalive)
         {
             return;
         }
@@ -173,8 +189,10 @@ impl FailureDetector {
     /// Suspects a member whose link cannot be reopened, once for each lost link. If the link was closed, half the usual
     /// timeout applies. If it fell silent, the full timeout applies, since the cause may be a brief network outage.
     pub(super) fn suspect(&mut self, node: &NodeId) {
-        let Some(name) =
-            self.names.get_mut(node).filter(|name| name.up_incarnation.is_some() && !name.is_link_loss_suspected)
+        let Some(name) = self
+            .names
+            .get_mut(node)
+            .filter(|name| name.up_incarnation.is_some() && !name.is_link_loss_suspected)
         else {
             return;
         };
@@ -283,19 +301,24 @@ impl FailureDetector {
     /// Declares a member down if its machine has recently refused connections from all other members, not counting
     /// members that are gone too.
     fn count_refusals(&mut self, node: &NodeId) {
-        let Some(name) = self.names.get(node).filter(|name| name.up_incarnation.is_some() && name.link.is_none())
+        let Some(name) = self
+            .names
+            .get(node)
+            .filter(|name| name.up_incarnation.is_some() && name.link.is_none())
         else {
             return;
         };
         let recent = |at: &Time| self.now.since(*at) < self.refusal_ttl();
         let gone = |name: &NodeRecord| name.link.is_none() && name.refused_at.as_ref().is_some_and(recent);
         let mut witnesses = 0;
-        let unanimous = self.names.iter().filter(|(other, name)| *other != node && name.up_incarnation.is_some()).all(
-            |(other, witness)| {
+        let unanimous = self
+            .names
+            .iter()
+            .filter(|(other, name)| *other != node && name.up_incarnation.is_some())
+            .all(|(other, witness)| {
                 witnesses += 1;
                 name.refusal_reports.get(other).is_some_and(recent) || gone(witness)
-            },
-        );
+            });
         // Without other members, or if they are all gone too, the evidence must be a refusal of this node's own dial.
         let witnessed = gone(name) || (witnesses > 0 && name.refusal_reports.values().any(recent));
         if !unanimous || !witnessed {
@@ -324,7 +347,11 @@ fn is_false_death(name: &NodeRecord, update: &RawUpdate<'_>, config: &Membership
     // overdue.
     let is_resting =
         |link: &Link| link.pinged_at.is_some() && link.waiting_since.is_none_or(|since| now.since(since) < lately);
-    let lately = if name.link.as_ref().is_some_and(is_resting) { Duration::MAX } else { lately };
+    let lately = if name.link.as_ref().is_some_and(is_resting) {
+        Duration::MAX
+    } else {
+        lately
+    };
     update.state == State::Down && current && !left && has_live_link(name, update.id.boot, lately, now)
 }
 

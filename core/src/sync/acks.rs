@@ -131,7 +131,9 @@ fn prompt_members(
     if !awaited {
         return Prompt::Nobody;
     }
-    let ready = peers.values().filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has_member(&peer.member));
+    let ready = peers
+        .values()
+        .filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has_member(&peer.member));
     let quickest = ready.min_by_key(|peer| peer.channel.round_trip.estimate(now));
     quickest.map_or(Prompt::All, |peer| Prompt::Only(peer.member.node.clone()))
 }
@@ -177,6 +179,9 @@ impl RoundTrip {
 
     /// The estimate grows while the peer is silent.
     pub(super) fn estimate(&self, now: Time) -> Duration {
-        self.timed_batch.map(|(_, sent)| now.since(sent)).max(self.smoothed).unwrap_or_default()
+        self.timed_batch
+            .map(|(_, sent)| now.since(sent))
+            .max(self.smoothed)
+            .unwrap_or_default()
     }
 }

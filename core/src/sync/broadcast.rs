@@ -185,7 +185,10 @@ impl Synchronizer {
         // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
         self.stream_epoch = self.stream_epoch.max(above.min(u32::MAX / 2)) + 1;
         self.awaiting_listing.insert(peer.member.node.clone());
-        let out = peer.channel.outbound.insert(Outbound::new(self.stream_epoch, own.config.send_window(), step.now));
+        let out = peer
+            .channel
+            .outbound
+            .insert(Outbound::new(self.stream_epoch, own.config.send_window(), step.now));
         self.refill_opening(own, out, opening, (0, 0));
         self.send_opening(step, own, &mut peer.channel, op);
     }
@@ -211,16 +214,18 @@ impl Synchronizer {
         mut opening: Outbox,
         from: (RequestNumber, usize),
     ) {
-        let next = own.requests.list_changes(from, own.config.children_per_slice(), |change| match change {
-            IssuedChange::Start(id, dot) => {
-                let key = Key::new(id);
-                if let Some(start) = own.registry.start(&key, dot) {
-                    self.repeat_stops(own.registry, &mut opening, &key);
-                    opening.add_start_with_attachments(own.registry, start);
+        let next = own
+            .requests
+            .list_changes(from, own.config.children_per_slice(), |change| match change {
+                IssuedChange::Start(id, dot) => {
+                    let key = Key::new(id);
+                    if let Some(start) = own.registry.start(&key, dot) {
+                        self.repeat_stops(own.registry, &mut opening, &key);
+                        opening.add_start_with_attachments(own.registry, start);
+                    }
                 }
-            }
-            IssuedChange::Stop(id, dots) => opening.add_stop(own.registry, id, dots),
-        });
+                IssuedChange::Stop(id, dots) => opening.add_stop(own.registry, id, dots),
+            });
         let part = |(batch, bytes)| (Arc::new(Batch { snapshot: Snapshot::Part, ..batch }), bytes);
         out.open_with(opening.take().into_iter().map(part), next);
     }
@@ -240,9 +245,15 @@ impl Synchronizer {
         let Some(out) = peer.channel.outbound.as_mut().filter(|out| !out.is_opening()) else { return };
         let Some(from) = out.listing_from() else { return };
         let mut part = Outbox::of(own.config);
-        out.unfit_reports_cursor =
-            out.unfit_reports_cursor.take().and_then(|from| own.placement.list_unfit(own, from, &mut part));
-        let most = if out.unfit_reports_cursor.is_some() { 0 } else { own.config.children_per_slice() };
+        out.unfit_reports_cursor = out
+            .unfit_reports_cursor
+            .take()
+            .and_then(|from| own.placement.list_unfit(own, from, &mut part));
+        let most = if out.unfit_reports_cursor.is_some() {
+            0
+        } else {
+            own.config.children_per_slice()
+        };
         let mut last = from;
         let mut count = 0;
         for (sequence, local) in own.supervisor.instances_after(from).take(most) {
@@ -285,6 +296,8 @@ impl Synchronizer {
     /// Whether more of the listing of this node's instances can be sent to some member right now.
     pub(crate) fn has_rows_to_list(&self, peers: &Peers) -> bool {
         let out = |node: &NodeId| peers.get(node)?.channel.outbound();
-        self.awaiting_listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
+        self.awaiting_listing
+            .iter()
+            .any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 }

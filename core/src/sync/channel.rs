@@ -92,20 +92,34 @@ impl Channel {
 
     /// How long the peer takes to answer on its link, with the backlogs of both nodes. Zero without a link.
     pub(crate) fn lag(&self, now: Time) -> Duration {
-        if self.is_linked { self.round_trip.estimate(now).max(self.round_trip.last) } else { Duration::ZERO }
+        if self.is_linked {
+            self.round_trip.estimate(now).max(self.round_trip.last)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// The least time to wait for an answer before a message is repeated. Zero without a link, since a relay may lose
     /// any message. A link reports its losses, so there a late answer means load, to which a repeat would add.
     pub(crate) fn resend_timeout(&self) -> Duration {
-        if self.is_linked { (self.round_trip.last * 2).clamp(MIN_TIMEOUT, MAX_TIMEOUT) } else { Duration::ZERO }
+        if self.is_linked {
+            (self.round_trip.last * 2).clamp(MIN_TIMEOUT, MAX_TIMEOUT)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Until when further changes may gather, since they would only queue behind earlier batches. The pause after a
     /// batch is as long as the oldest acknowledgement was overdue at that batch. `None` if the peer keeps up.
     pub(super) fn coalesce_until(&self) -> Option<Time> {
         let (oldest, newest) = self.outbound().filter(|_| self.is_linked)?.unacked_span()?;
-        Some(newest + newest.since(oldest).checked_sub(self.round_trip.idle_ack_time())?.min(MAX_COALESCE_DELAY))
+        Some(
+            newest
+                + newest
+                    .since(oldest)
+                    .checked_sub(self.round_trip.idle_ack_time())?
+                    .min(MAX_COALESCE_DELAY),
+        )
     }
 
     pub(crate) fn is_congested(&self) -> bool {
@@ -311,7 +325,10 @@ impl Channel {
 
     /// When to retransmit the batches that the peer has not acknowledged.
     fn resend_deadline(&self) -> Option<Time> {
-        self.outbound.as_ref().filter(|_| !self.congested).and_then(|out| out.deadline_after(self.resend_timeout()))
+        self.outbound
+            .as_ref()
+            .filter(|_| !self.congested)
+            .and_then(|out| out.deadline_after(self.resend_timeout()))
     }
 
     /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.

@@ -50,7 +50,10 @@ pub(crate) struct AppliedListing {
 
 /// Whether the digests that this node and `peer` compare include changed metadata.
 pub(crate) fn compares_metadata(membership: &Membership, peer: &NodeId) -> bool {
-    membership.peers.get(peer).is_some_and(|peer| peer.protocol().min(membership.max_protocol) >= METADATA_SINCE)
+    membership
+        .peers
+        .get(peer)
+        .is_some_and(|peer| peer.protocol().min(membership.max_protocol) >= METADATA_SINCE)
 }
 
 pub(crate) fn answer_pull(
@@ -148,10 +151,17 @@ impl Synchronizer {
     /// due one sync interval and `late` from now.
     pub(crate) fn plan_comparisons(&mut self, now: Time, membership: &Membership, late: Duration) {
         // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
-        let sync_interval = membership.config().synchronization.sync_interval().max(Duration::from_millis(1));
+        let sync_interval = membership
+            .config()
+            .synchronization
+            .sync_interval()
+            .max(Duration::from_millis(1));
         self.sync_at = now + sync_interval + late;
-        let accepted =
-            membership.peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
+        let accepted = membership
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_accepted())
+            .map(|(node, _)| (node.clone(), ()));
         let mut accepted: Vec<(NodeId, ())> = accepted.collect();
         let recipients = membership.config().synchronization.recipients();
         if recipients.is_none() && accepted.len() > MAX_COMPARISONS {
@@ -215,8 +225,11 @@ impl Synchronizer {
                     names_of(registry, is_referenced),
                 );
                 cover_starts_at(registry, &mut context, from);
-                let context =
-                    if sabotaged!(membership.config(), ForgetRemoval) { WireContext::default() } else { context };
+                let context = if sabotaged!(membership.config(), ForgetRemoval) {
+                    WireContext::default()
+                } else {
+                    context
+                };
                 HubMessage::PullRange { round, from, to, context }
             }
         };
@@ -226,7 +239,10 @@ impl Synchronizer {
 
     /// Whether a listing of this range answers the last request.
     pub(crate) fn awaits_listing(&self, peer: &NodeId, round: u32, (first, last): (u64, u64)) -> bool {
-        let asked = self.pulls.comparison_with(peer).filter(|asked| asked.number == round && !asked.is_parked);
+        let asked = self
+            .pulls
+            .comparison_with(peer)
+            .filter(|asked| asked.number == round && !asked.is_parked);
         let ends = asked.and_then(|asked| asked.ranges.front().zip(asked.ranges.back()));
         ends.is_some_and(|(front, back)| front.0 == first && first <= last && last <= back.1)
     }
@@ -249,7 +265,9 @@ impl Synchronizer {
         if taken.still_unseen > 0 {
             // The starts that came without specs are the last ones, so request the end of the range again.
             let from = listing.entries.iter().map(|entry| Key::new(&entry.spec.id).hash).max();
-            asked.ranges.push_front((from.unwrap_or(first).clamp(first, taken.to), taken.to));
+            asked
+                .ranges
+                .push_front((from.unwrap_or(first).clamp(first, taken.to), taken.to));
         }
         taken.still_unseen == 0 || taken.still_unseen != taken.unseen_before
     }

@@ -36,7 +36,10 @@ pub(super) fn wire_context<'a>(
     named: impl Iterator<Item = &'a NodeId>,
 ) -> WireContext {
     let known = presence.incarnations();
-    let open = registry.context().iter().map(|(incarnation, ..)| &registry.origin_at(incarnation).node);
+    let open = registry
+        .context()
+        .iter()
+        .map(|(incarnation, ..)| &registry.origin_at(incarnation).node);
     let only = known.is_abridged().then(|| known.names().chain(open).chain(named).collect());
     let tagged = |(incarnation, seen): (Option<u16>, WireSeen)| (incarnation.is_some_and(&wanted), seen);
     let mut seen: Vec<(bool, WireSeen)> = entries(registry, MAX_DOTS_AFTER_GAP, only).map(tagged).collect();
@@ -58,7 +61,10 @@ pub(super) fn wire_context<'a>(
 
 /// The node names of the incarnations whose indices `wanted` accepts.
 pub(super) fn names_of(registry: &Registry, wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &NodeId> {
-    registry.all_origins().filter(move |(_, incarnation)| wanted(*incarnation)).map(|(member, _)| &member.node)
+    registry
+        .all_origins()
+        .filter(move |(_, incarnation)| wanted(*incarnation))
+        .map(|(member, _)| &member.node)
 }
 
 /// This node's whole context, in parts that each fit a message. The first parts also list all nodes' incarnations.
@@ -103,7 +109,10 @@ pub(crate) fn entries<'a>(
 ) -> impl Iterator<Item = (Option<u16>, WireSeen)> {
     let context = registry.context();
     let closed: Vec<(&NodeId, Boot)> = match only {
-        Some(only) => only.into_iter().filter_map(|node| Some((node, context.last_closed_boot(node)?))).collect(),
+        Some(only) => only
+            .into_iter()
+            .filter_map(|node| Some((node, context.last_closed_boot(node)?)))
+            .collect(),
         None => context.all_closed().collect(),
     };
     let closed = closed.into_iter().map(|(node, boot)| {

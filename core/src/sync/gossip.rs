@@ -41,7 +41,11 @@ pub(super) fn spread(
     op: u64,
 ) {
     let synchronization = &own.config.synchronization;
-    let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
+    let most = if synchronization.passes_on() {
+        synchronization.recipients().unwrap_or(0)
+    } else {
+        usize::MAX
+    };
     let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listing_complete);
     let by_gossip = peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
     for Peer { channel, .. } in peers.values_mut() {
@@ -78,7 +82,9 @@ pub(crate) fn receive_rumor(
     };
     if news {
         let (view, bits) = reached;
-        let known = (view == own.view.hash()).then(|| Reached::from_wire(bits, own.view.members().len())).flatten();
+        let known = (view == own.view.hash())
+            .then(|| Reached::from_wire(bits, own.view.members().len()))
+            .flatten();
         let mut reached = reached_so_far(own.view, &[&own.me.node, &from.node, &origin.node]);
         if let Some(known) = known {
             for at in (0..own.view.members().len()).filter(|at| known.has(*at)) {
@@ -132,7 +138,11 @@ fn gossip_targets(
         let most = own.config.synchronization.recipients().unwrap_or(0);
         return choose(candidates, &own.me.node, change, most);
     };
-    let open: Vec<_> = candidates.iter().filter_map(|(node, _)| members.get_key_value(node)).map(candidate).collect();
+    let open: Vec<_> = candidates
+        .iter()
+        .filter_map(|(node, _)| members.get_key_value(node))
+        .map(candidate)
+        .collect();
     let wanted = strategy.recipients(&candidate(me), change, &open);
     candidates.into_iter().filter(|(node, _)| wanted.contains(node)).collect()
 }

@@ -339,7 +339,9 @@ impl Pace {
 
     pub(crate) fn record(&mut self, now: Time) {
         let ahead = BROADCAST_INTERVAL * (MAX_BURST - 1);
-        let begin = self.0.max(Time((now.0).saturating_sub(u64::try_from(ahead.as_micros()).unwrap_or(0))));
+        let begin = self
+            .0
+            .max(Time((now.0).saturating_sub(u64::try_from(ahead.as_micros()).unwrap_or(0))));
         self.0 = begin + BROADCAST_INTERVAL;
     }
 }

@@ -26,7 +26,11 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_PARALLEL_BUCKETS: usize = 32;
 
 fn is_large(ranges: &[(u64, u64)]) -> bool {
-    ranges.iter().map(|(first, last)| Registry::bucket_of(last - first) + 1).sum::<usize>() > MAX_PARALLEL_BUCKETS
+    ranges
+        .iter()
+        .map(|(first, last)| Registry::bucket_of(last - first) + 1)
+        .sum::<usize>()
+        > MAX_PARALLEL_BUCKETS
 }
 
 /// A comparison under way.
@@ -159,7 +163,12 @@ impl Pulls {
     /// a member may have acknowledged a stop of a node that this node never hears from.
     pub(crate) fn recheck_newly_met(&mut self, view: &View) {
         if self.rechecked_view.replace(view.hash()) != Some(view.hash()) {
-            for peer in self.newly_met.clone().into_iter().filter(|peer| view.members().contains_key(peer)) {
+            for peer in self
+                .newly_met
+                .clone()
+                .into_iter()
+                .filter(|peer| view.members().contains_key(peer))
+            {
                 self.take(&peer);
                 self.enqueue(&peer);
                 self.peers_with_gaps.insert(peer);
@@ -190,13 +199,20 @@ impl Pulls {
 
     /// Whether a member of the view may know of a start, stop or pin at this hash that this node has missed.
     pub(crate) fn may_lack_changes_at(&self, view: &View, hash: u64) -> bool {
-        self.gaps_in(view)
-            .any(|peer| !self.comparison_with(peer).is_some_and(|round| round.closes_gap && round.has_compared(hash)))
+        self.gaps_in(view).any(|peer| {
+            !self
+                .comparison_with(peer)
+                .is_some_and(|round| round.closes_gap && round.has_compared(hash))
+        })
     }
 
     /// Records that a start or a pin has arrived for this hash. A peer with a gap may already have replaced either.
     pub(crate) fn note_dirty_hash(&mut self, hash: u64) {
-        for round in self.comparisons.values_mut().filter(|round| round.closes_gap && round.context.is_none()) {
+        for round in self
+            .comparisons
+            .values_mut()
+            .filter(|round| round.closes_gap && round.context.is_none())
+        {
             round.dirty_buckets.insert(Registry::bucket_of(hash));
         }
     }
@@ -214,7 +230,9 @@ impl Pulls {
     /// seen the start, and did not list it.
     pub(crate) fn context_proving_removal(&self, hash: u64, dot: Dot) -> Option<&Context> {
         let compared = self.comparisons.values().filter(|round| round.has_compared(hash));
-        compared.filter_map(|round| round.context.as_ref()).find(|context| context.covers(dot))
+        compared
+            .filter_map(|round| round.context.as_ref())
+            .find(|context| context.covers(dot))
     }
 
     /// Restarts the comparison under way with a peer, if any, because its messages may have been lost. The peer goes to
@@ -239,8 +257,11 @@ impl Pulls {
     /// `decides`, a comparison that closes a gap does not wait for that.
     pub(crate) fn begin(&mut self, now: Time, decides: bool) -> Option<NodeId> {
         if self.expects_listing_until().is_none_or(|until| until <= now) {
-            while let Some(peer) =
-                self.comparisons.values().find(|round| round.is_parked).map(|round| round.peer.clone())
+            while let Some(peer) = self
+                .comparisons
+                .values()
+                .find(|round| round.is_parked)
+                .map(|round| round.peer.clone())
             {
                 self.restart(&peer);
             }
@@ -271,7 +292,10 @@ impl Pulls {
     /// The queue position of the first peer that has no comparison under way. Peers with a gap go first.
     fn next_queue_index(&self) -> Option<usize> {
         let is_idle = |peer: &NodeId| !self.comparisons.contains_key(peer);
-        let urgent = self.queue.iter().position(|peer| self.peers_with_gaps.contains(peer) && is_idle(peer));
+        let urgent = self
+            .queue
+            .iter()
+            .position(|peer| self.peers_with_gaps.contains(peer) && is_idle(peer));
         urgent.or_else(|| self.queue.iter().position(is_idle))
     }
 
@@ -288,8 +312,10 @@ impl Pulls {
 
     /// Gives up a comparison with a joining peer if its first answer shows a large difference. Returns whether it does.
     pub(crate) fn defer(&mut self, peer: &NodeId, number: u32, ranges: &[(u64, u64)]) -> bool {
-        let defers =
-            is_large(ranges) && self.comparison_numbered(peer, number).is_some_and(|round| round.context.is_none());
+        let defers = is_large(ranges)
+            && self
+                .comparison_numbered(peer, number)
+                .is_some_and(|round| round.context.is_none());
         if defers {
             self.take(peer);
             self.queue.shift_remove(peer);
@@ -357,7 +383,8 @@ impl Pulls {
 
     /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
     pub(crate) fn put_back(&mut self, round: Comparison, now: Time) {
-        self.comparisons.insert(round.peer.clone(), Comparison { asked_at: now, is_retry: false, ..round });
+        self.comparisons
+            .insert(round.peer.clone(), Comparison { asked_at: now, is_retry: false, ..round });
     }
 
     /// Waits at least `timeout` for the answer to the last request to a peer, and twice that for a repeated request.
@@ -369,7 +396,10 @@ impl Pulls {
 
     /// Returns the peers whose answers are overdue, and restarts their timers. The caller repeats the requests.
     pub(crate) fn retry_overdue(&mut self, now: Time) -> Vec<NodeId> {
-        let overdue = self.comparisons.values_mut().filter(|round| !round.is_parked && round.overdue_at() <= now);
+        let overdue = self
+            .comparisons
+            .values_mut()
+            .filter(|round| !round.is_parked && round.overdue_at() <= now);
         let repeated = overdue.map(|round| {
             if round.closes_gap && !round.is_retry {
                 tracing::warn!(
@@ -392,9 +422,16 @@ impl Pulls {
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let over = self.unanswered().map(Comparison::overdue_at).min();
-        let silent =
-            self.unanswered().map(Comparison::blocks_until).max().filter(|_| self.next_queue_index().is_some());
-        let unpark = self.comparisons.values().find(|round| round.is_parked).and_then(|_| self.expects_listing_until());
+        let silent = self
+            .unanswered()
+            .map(Comparison::blocks_until)
+            .max()
+            .filter(|_| self.next_queue_index().is_some());
+        let unpark = self
+            .comparisons
+            .values()
+            .find(|round| round.is_parked)
+            .and_then(|_| self.expects_listing_until());
         over.into_iter().chain(silent).chain(unpark).min()
     }
 }

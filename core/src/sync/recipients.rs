@@ -62,7 +62,9 @@ mod tests {
     use super::*;
 
     fn names(count: usize) -> Vec<(NodeId, usize)> {
-        (0..count).map(|n| (NodeId::new(alloc::format!("n{n:03}")).unwrap(), n)).collect()
+        (0..count)
+            .map(|n| (NodeId::new(alloc::format!("n{n:03}")).unwrap(), n))
+            .collect()
     }
 
     #[test]

@@ -30,7 +30,11 @@ pub(crate) fn eligible_members(topology: &Topology, quorum: &Quorum) -> Members 
             members.insert(member.node.clone(), seat);
         }
     }
-    let mine = ViewMember { boot: topology.me.boot, phase: topology.phase, attributes: topology.attributes.clone() };
+    let mine = ViewMember {
+        boot: topology.me.boot,
+        phase: topology.phase,
+        attributes: topology.attributes.clone(),
+    };
     members.insert(topology.me.node.clone(), mine);
     members
 }
@@ -67,7 +71,12 @@ impl View {
             let lag = peers.median_lag(now);
             HoldTimes::new(nodes, lag, super::barrier::stretched_timeout(config, lag))
         });
-        let gone: Vec<NodeId> = self.members.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
+        let gone: Vec<NodeId> = self
+            .members
+            .keys()
+            .filter(|node| !members.contains_key(*node))
+            .cloned()
+            .collect();
         self.install(members, deadline);
         self.debouncer.note_view_change(now, hold_times, stage, &gone);
         if self.is_mark_held() {
@@ -86,8 +95,11 @@ impl View {
     pub(crate) fn build_ring_table(&mut self, has_many_children: bool) {
         if self.ring.needs_table(has_many_children) {
             self.last_tabulated_ring = self.ring.tabulated_from(&self.last_tabulated_ring);
-            for ring in
-                self.ring_history.iter_mut().chain([&mut self.ring]).filter(|ring| **ring == self.last_tabulated_ring)
+            for ring in self
+                .ring_history
+                .iter_mut()
+                .chain([&mut self.ring])
+                .filter(|ring| **ring == self.last_tabulated_ring)
             {
                 ring.clone_from(&self.last_tabulated_ring);
             }
@@ -153,14 +165,17 @@ impl View {
     pub(crate) fn lost_members(&self, members: &Members) -> Vec<Member> {
         let view = self.members().iter();
         let lost = view.filter(|(node, seat)| !members.contains_key(*node) && seat.phase != Phase::Leaving);
-        lost.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
+        lost.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot })
+            .collect()
     }
 
     /// Reports the owners that come or go with `members`, which begins a redistribution.
     pub(crate) fn announce_owner_change(&mut self, step: &mut Step<'_>, members: &Members) {
         let owners = |members: &Members| -> Vec<Member> {
             let owning = members.iter().filter(|(_, seat)| seat.can_own());
-            owning.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
+            owning
+                .map(|(node, seat)| Member { node: node.clone(), boot: seat.boot })
+                .collect()
         };
         let before = owners(self.members());
         let after = owners(members);
@@ -183,7 +198,11 @@ impl View {
     /// Whether the current redistribution is due to owners that joined or to owners that left; `None` if none is in
     /// progress.
     pub(crate) fn topology_change(&self) -> Option<TopologyChange> {
-        let change = if self.joined_owners.is_empty() { TopologyChange::NodeDown } else { TopologyChange::NodeUp };
+        let change = if self.joined_owners.is_empty() {
+            TopologyChange::NodeDown
+        } else {
+            TopologyChange::NodeUp
+        };
         self.is_redistributing().then_some(change)
     }
 

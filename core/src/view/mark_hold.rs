@@ -78,7 +78,11 @@ impl MarkDebouncer {
             }
         }
         let is_close = self.burst_until.replace(now + quiet).is_some_and(|until| now < until);
-        let since = if let Some(MarkHold::Timed { since, .. }) = self.hold { since } else { now };
+        let since = if let Some(MarkHold::Timed { since, .. }) = self.hold {
+            since
+        } else {
+            now
+        };
         self.hold = match stage {
             JoinStage::Joining => Some(MarkHold::WhileJoining),
             _ if self.gone_members.len() == 1 => None,
@@ -93,7 +97,11 @@ impl MarkDebouncer {
 
     /// When the hold ends.
     pub(super) fn deadline(&self) -> Option<Time> {
-        if let Some(MarkHold::Timed { until, .. }) = self.hold { Some(until) } else { None }
+        if let Some(MarkHold::Timed { until, .. }) = self.hold {
+            Some(until)
+        } else {
+            None
+        }
     }
 
     /// Makes the end of the hold due at once.

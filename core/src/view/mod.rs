@@ -315,7 +315,8 @@ impl View {
         }
         if sabotaged!(self.defect, RingInJoinOrder) {
             self.join_order.retain(|node| self.ring.weight(node).is_some());
-            self.join_order.extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
+            self.join_order
+                .extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
         }
         if matches!(self.distribution, Distribution::Custom(_)) {
             self.candidates = members.iter().filter(|(_, seat)| seat.can_own()).map(candidate).collect();
@@ -464,9 +465,17 @@ impl View {
 
     fn ring_owners(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         let Some(requires) = subject.required_labels() else { return self.ring.owners(subject.hash, copies).collect() };
-        let has = |node: &&NodeId| self.members.get(*node).is_some_and(|seat| seat.attributes.labels.cover(requires));
+        let has = |node: &&NodeId| {
+            self.members
+                .get(*node)
+                .is_some_and(|seat| seat.attributes.labels.cover(requires))
+        };
         let first = self.shards.diverted_to(subject);
-        let others = self.ring.owners(subject.hash, usize::MAX).filter(has).filter(|node| Some(*node) != first);
+        let others = self
+            .ring
+            .owners(subject.hash, usize::MAX)
+            .filter(has)
+            .filter(|node| Some(*node) != first);
         first.into_iter().chain(others).take(copies).collect()
     }
 
@@ -479,7 +488,9 @@ impl View {
     pub(crate) fn eligible_owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         let takes = |node: &&NodeId| {
             let fits = |labels| self.members[*node].attributes.labels.cover(labels);
-            self.members.get(*node).is_some_and(|seat| seat.can_own() && !seat.attributes.cordoned)
+            self.members
+                .get(*node)
+                .is_some_and(|seat| seat.can_own() && !seat.attributes.cordoned)
                 && subject.required_labels().is_none_or(fits)
         };
         match self.distribution {
@@ -490,12 +501,17 @@ impl View {
 
     /// Whether `node` could own this child if the child were pinned to it.
     pub(crate) fn can_own(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
-        !self.owners_among(core::slice::from_ref(node), subject.required_labels(), 1).is_empty()
+        !self
+            .owners_among(core::slice::from_ref(node), subject.required_labels(), 1)
+            .is_empty()
     }
 
     /// The first ready member by name, which takes the steps that shrink a quorum.
     pub(crate) fn first_ready(&self) -> Option<&NodeId> {
-        self.members.iter().find(|(_, seat)| seat.phase == Phase::Ready).map(|(node, _)| node)
+        self.members
+            .iter()
+            .find(|(_, seat)| seat.phase == Phase::Ready)
+            .map(|(node, _)| node)
     }
 
     /// The most senior of the members that can own children.
@@ -504,7 +520,9 @@ impl View {
             return None;
         }
         let owning = self.members.iter().filter(|(_, seat)| seat.can_own());
-        owning.min_by_key(|(node, seat)| (seat.attributes.seniority, *node)).map(|(node, _)| node)
+        owning
+            .min_by_key(|(node, seat)| (seat.attributes.seniority, *node))
+            .map(|(node, _)| node)
     }
 
     /// Whether the ring alone determines a child's owners.

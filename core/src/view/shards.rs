@@ -31,9 +31,14 @@ impl Shards {
     /// Records the nodes that speak an older protocol. An incarnation never changes its protocol, and is a member only
     /// after its hello has named that protocol. So nodes with equal views find the same older members.
     pub(super) fn note_protocols(&mut self, me: &NodeId, max_protocol: u16, peers: &Peers) {
-        let protocols = peers.values().map(|peer| (&peer.member.node, peer.protocol())).chain([(me, max_protocol)]);
-        self.older_nodes =
-            protocols.filter(|(_, protocol)| *protocol < SPREAD_SINCE).map(|(node, _)| node.clone()).collect();
+        let protocols = peers
+            .values()
+            .map(|peer| (&peer.member.node, peer.protocol()))
+            .chain([(me, max_protocol)]);
+        self.older_nodes = protocols
+            .filter(|(_, protocol)| *protocol < SPREAD_SINCE)
+            .map(|(node, _)| node.clone())
+            .collect();
     }
 
     /// Spreads each kind over the members with its label. Cordoned members count, so that a cordon moves no shard.
@@ -51,7 +56,8 @@ impl Shards {
             }
         }
         for ((label, kind), hosts) in hosts {
-            self.spreads.insert(label.clone(), Spread::new(ring, kind, |node| hosts.contains(node)));
+            self.spreads
+                .insert(label.clone(), Spread::new(ring, kind, |node| hosts.contains(node)));
         }
     }
 

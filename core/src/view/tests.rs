@@ -53,7 +53,12 @@ fn names(owners: &[&NodeId]) -> Vec<String> {
 }
 
 fn given(by: &str, nodes: &[&str], is_preference: bool) -> Assignment {
-    Assignment { version: 0, by: name(by), nodes: nodes.iter().map(|node| name(node)).collect(), is_preference }
+    Assignment {
+        version: 0,
+        by: name(by),
+        nodes: nodes.iter().map(|node| name(node)).collect(),
+        is_preference,
+    }
 }
 
 #[test]
@@ -70,7 +75,9 @@ fn continuity_requires_an_unchanged_home() {
     assert!(view.was_home_all_along(mine.hash) && view.is_home(mine.hash));
     assert!(!view.was_home_all_along(theirs.hash) && !view.is_home(theirs.hash));
     assert!(view.is_or_was_home(theirs.hash));
-    let few = view.clone().set_complete(&ChildSummary::Few(alloc::vec![mine.hash, theirs.hash]));
+    let few = view
+        .clone()
+        .set_complete(&ChildSummary::Few(alloc::vec![mine.hash, theirs.hash]));
     assert_eq!(few, [(theirs.hash, theirs.hash)]);
     let moved = view.set_complete(&ChildSummary::Many);
     assert!(moved != [(0, u64::MAX)] && moved == view.ring().arcs(&name("b")), "only b's arcs have moved");
@@ -184,9 +191,15 @@ fn ring_fills_in_for_missing_pinned_nodes() {
             let view = view(&config, members.clone());
             let subject = Subject { assigned: Some(&assigned), ..child(1) };
             // Each `*` stands for the next node on the ring that is not pinned.
-            let by_ring = view.ring().owners(1, 9).map(NodeId::as_str).filter(|node| !owners.contains(node));
+            let by_ring = view
+                .ring()
+                .owners(1, 9)
+                .map(NodeId::as_str)
+                .filter(|node| !owners.contains(node));
             let mut by_ring = by_ring.collect::<Vec<_>>().into_iter();
-            let wanted = owners.iter().map(|node| if *node == "*" { by_ring.next().unwrap() } else { *node });
+            let wanted = owners
+                .iter()
+                .map(|node| if *node == "*" { by_ring.next().unwrap() } else { *node });
             assert_eq!(names(&view.owners(&subject)), wanted.collect::<Vec<_>>(), "{nodes:?}");
             assert_eq!(view.owner(&subject), view.owners(&subject).first().copied());
         }

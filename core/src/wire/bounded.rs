@@ -182,7 +182,11 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
 /// Decodes a list of at most [`limits::BATCH`] labels.
 pub(crate) fn labels<'de, D: Deserializer<'de>>(from: D) -> Result<Labels, D::Error> {
     let labels = from.deserialize_seq(List::<SmolStr, { limits::BATCH }>(PhantomData))?;
-    Ok(if labels.is_empty() { Labels::new() } else { labels.into_iter().collect() })
+    Ok(if labels.is_empty() {
+        Labels::new()
+    } else {
+        labels.into_iter().collect()
+    })
 }
 
 /// A spec of at most [`limits::SPEC`] bytes, checked when encoding and when decoding.

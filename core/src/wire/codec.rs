@@ -144,7 +144,10 @@ pub(crate) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut
 
     impl Writer for BoundedWriter<'_> {
         fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-            self.room = self.room.checked_sub(bytes.len()).ok_or(bincode::error::EncodeError::UnexpectedEnd)?;
+            self.room = self
+                .room
+                .checked_sub(bytes.len())
+                .ok_or(bincode::error::EncodeError::UnexpectedEnd)?;
             self.out.extend_from_slice(bytes);
             Ok(())
         }

@@ -72,10 +72,13 @@ impl FrameReader {
     pub fn rest_of_frame(&mut self, least: usize) -> Option<impl BufMut + '_> {
         let len = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize;
         check(len, self.limit).ok()?;
-        let missing = (PREFIX + len).checked_sub(self.buffer.len()).filter(|missing| *missing >= least.max(1))?;
+        let missing = (PREFIX + len)
+            .checked_sub(self.buffer.len())
+            .filter(|missing| *missing >= least.max(1))?;
         // Grow only in proportion to the bytes that have arrived. Growing copies those bytes, so a long frame grows once.
         let arrived = self.buffer.len();
-        self.buffer.reserve(missing.min(if arrived < least { arrived } else { arrived.max(16 * least) }));
+        self.buffer
+            .reserve(missing.min(if arrived < least { arrived } else { arrived.max(16 * least) }));
         Some((&mut self.buffer).limit(missing))
     }
 

@@ -67,10 +67,12 @@ pub(crate) fn encode(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), En
     }
 
     let start = out.len();
-    bincode::serde::encode_into_writer(value, VecWriter(out), bincode_config()).map(|_| ()).map_err(|error| {
-        out.truncate(start);
-        EncodeError::Unsupported(alloc::format!("{error}"))
-    })
+    bincode::serde::encode_into_writer(value, VecWriter(out), bincode_config())
+        .map(|_| ())
+        .map_err(|error| {
+            out.truncate(start);
+            EncodeError::Unsupported(alloc::format!("{error}"))
+        })
 }
 
 pub(crate) fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, usize), DecodeError> {

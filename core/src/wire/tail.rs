@@ -35,7 +35,9 @@ fn tail(message: &mut Message) -> Option<&mut Bytes> {
 /// The bytes with which bincode announces a payload. `None` unless the payload is large and within its limit.
 fn length_prefix(len: usize) -> Option<[u8; LENGTH_PREFIX_LEN]> {
     let [a, b, c, d] = u32::try_from(len).ok()?.to_le_bytes();
-    (MIN_ZERO_COPY_LEN..=limits::PAYLOAD).contains(&len).then_some([252, a, b, c, d])
+    (MIN_ZERO_COPY_LEN..=limits::PAYLOAD)
+        .contains(&len)
+        .then_some([252, a, b, c, d])
 }
 
 /// Appends a frame to `out`. Returns a large payload, which belongs after `out`, instead of appending it.
@@ -61,7 +63,11 @@ pub(crate) fn decode(frame: &Bytes) -> Result<Message, DecodeError> {
 }
 
 fn decode_large(frame: &Bytes) -> Option<Message> {
-    let mut heads = frame.get(..MIN_ZERO_COPY_LEN)?.windows(LENGTH_PREFIX_LEN).take(MAX_HEAD_LEN).enumerate();
+    let mut heads = frame
+        .get(..MIN_ZERO_COPY_LEN)?
+        .windows(LENGTH_PREFIX_LEN)
+        .take(MAX_HEAD_LEN)
+        .enumerate();
     let (at, _) = heads.find(|(at, bytes)| {
         length_prefix(frame.len() - at - LENGTH_PREFIX_LEN).is_some_and(|length| length == *bytes)
     })?;

@@ -253,7 +253,9 @@ impl Message {
             _ => false,
         };
         let call = is_converted.then(|| body.as_call()).flatten();
-        let older = call.map(|call| call.into_message(version)).or_else(|| body.with_batch_in(version));
+        let older = call
+            .map(|call| call.into_message(version))
+            .or_else(|| body.with_batch_in(version));
         let older = older.or_else(|| (version < STATE_IDS_SINCE).then(|| body.without_state_id()).flatten());
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));

@@ -23,10 +23,16 @@ fn migrate(world: &mut World, child: &ChildId, to: &str) {
 fn moving(way: &str, lost: &HandoverStep) -> (World, ChildId) {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("migration", way)]));
     world.states = Some(BTreeMap::new());
-    let child = (0..).map(|at| id(format!("c{at}"))).find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
+    let child = (0..)
+        .map(|at| id(format!("c{at}")))
+        .find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
     let child = child.unwrap();
     world.start("n1", vec![spec(child.as_str())], StartOptions::default()).unwrap();
-    world.states.as_mut().unwrap().insert((child.clone(), node("n1")), "work".into());
+    world
+        .states
+        .as_mut()
+        .unwrap()
+        .insert((child.clone(), node("n1")), "work".into());
     world.loses = Some(match lost {
         HandoverStep::Commit => |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }),
         _ => |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }),
@@ -38,7 +44,12 @@ fn moving(way: &str, lost: &HandoverStep) -> (World, ChildId) {
 
 /// How many states the instances of `n2` and `n3` were given.
 fn received_states(world: &World) -> usize {
-    world.received_states.iter().filter(|((at, _), _)| at.as_str() != "n1").map(|(_, times)| times).sum()
+    world
+        .received_states
+        .iter()
+        .filter(|((at, _), _)| at.as_str() != "n1")
+        .map(|(_, times)| times)
+        .sum()
 }
 
 #[test]

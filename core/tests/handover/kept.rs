@@ -64,7 +64,11 @@ impl Partitioned {
     fn new(before: bool) -> Self {
         let names = ["n1", "n2", "n3"];
         let mut moving = Moving::at_rest(&names, cold());
-        let third = names.into_iter().find(|name| *name != moving.from && *name != moving.to).unwrap().to_owned();
+        let third = names
+            .into_iter()
+            .find(|name| *name != moving.from && *name != moving.to)
+            .unwrap()
+            .to_owned();
         let [old, taker, cut_off] = [&moving.from, &moving.to, &third].map(|name| moving.world.member(name).unwrap());
         moving.partition(&[&old, &taker], &[&cut_off]);
         moving.run();
@@ -197,7 +201,10 @@ fn no_take_back_beside_a_serving_copy() {
     // The standby comes up after its node has learned of the other node's copy, but before any placement decision has
     // arrived.
     let is_known = |moving: &Moving| {
-        moving.world.hubs[&both[1].node].registry().lookup(&id("c")).is_some_and(|found| !found.placements.is_empty())
+        moving.world.hubs[&both[1].node]
+            .registry()
+            .lookup(&id("c"))
+            .is_some_and(|found| !found.placements.is_empty())
     };
     while !is_known(&moving) {
         match moving.world.wires.pop_front() {

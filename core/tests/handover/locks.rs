@@ -37,18 +37,32 @@ fn working(way: &str) -> World {
 
 fn work(world: &mut World) {
     for copy in world.live.keys() {
-        world.states.as_mut().unwrap().insert(copy.clone(), Bytes::from(copy.0.to_string()));
+        world
+            .states
+            .as_mut()
+            .unwrap()
+            .insert(copy.clone(), Bytes::from(copy.0.to_string()));
     }
 }
 
 /// The running children that lack the state which `work` gave them.
 fn children_without_state(world: &World) -> Vec<ChildId> {
     let states = world.states.as_ref().unwrap();
-    world.live.keys().filter(|copy| states[*copy] != copy.0.as_str()).map(|(child, _)| child.clone()).collect()
+    world
+        .live
+        .keys()
+        .filter(|copy| states[*copy] != copy.0.as_str())
+        .map(|(child, _)| child.clone())
+        .collect()
 }
 
 fn on(world: &World, names: &[&str]) -> Vec<ChildId> {
-    world.live.keys().filter(|(_, at)| names.contains(&at.as_str())).map(|(child, _)| child.clone()).collect()
+    world
+        .live
+        .keys()
+        .filter(|(_, at)| names.contains(&at.as_str()))
+        .map(|(child, _)| child.clone())
+        .collect()
 }
 
 /// The number of lost states. Checks that it equals the number of `MigrationFailed` hooks.
@@ -171,7 +185,9 @@ fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
 fn takeover_of_one_child_spares_the_others() {
     let mut world = five_nodes(&[("migration", MIGRATIONS[0]), ("distribution", "guided")]);
     let mapping = children(2).into_iter().map(|child| (child.id, vec![node("n5")])).collect();
-    world.start("n1", children(2), StartOptions { child_mapping: Some(mapping), ..StartOptions::default() }).unwrap();
+    world
+        .start("n1", children(2), StartOptions { child_mapping: Some(mapping), ..StartOptions::default() })
+        .unwrap();
     work(&mut world);
     world.partition(&ALL[..4], &["n5"]);
     world.run_for(12_000);
@@ -250,10 +266,17 @@ fn moves_under_way_keep_their_states() {
         |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }),
         UNSEEN,
     ];
-    for (way, (stage, loses)) in MIGRATIONS.into_iter().flat_map(|way| (0..).zip(stages).map(move |it| (way, it))) {
+    for (way, (stage, loses)) in MIGRATIONS
+        .into_iter()
+        .flat_map(|way| (0..).zip(stages).map(move |it| (way, it)))
+    {
         let (mut world, child) = moving(way, loses);
         let newest = Bytes::from(if stage == 3 { "later work".to_owned() } else { child.to_string() });
-        world.states.as_mut().unwrap().insert((child.clone(), node("n5")), newest.clone());
+        world
+            .states
+            .as_mut()
+            .unwrap()
+            .insert((child.clone(), node("n5")), newest.clone());
         cut_all(&mut world, 10_000);
         world.loses = None;
         connect(&mut world, &ALL[..3]);
@@ -292,7 +315,10 @@ fn snapshot_and_stop_share_the_stop_timeout() {
         };
         effects.into_iter().filter_map(deadline).collect::<Vec<_>>()
     };
-    assert_eq!([0, 2_499, 2_600].map(&mut tick), [vec![("take", 2_500); count], vec![], vec![("stop", 2_400); count]]);
+    assert_eq!(
+        [0, 2_499, 2_600].map(&mut tick),
+        [vec![("take", 2_500); count], vec![], vec![("stop", 2_400); count]]
+    );
     // A snapshot may still arrive, until its instance has ended.
     assert_eq!(hub.lost_states(), 0);
     for sequence in hub.local().map(|(_, sequence)| sequence).collect::<Vec<_>>() {

@@ -99,7 +99,9 @@ fn cast_to_pid_skips_the_successor() {
     assert_eq!(moving.take_effects().last().unwrap(), "old: take");
     let from = moving.from.clone();
     let to = moving.to.clone();
-    let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
+    let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0]
+        .pid
+        .clone();
     for (at, request) in [(&from, 900), (&to, 901)] {
         let to = Target::Pid(id("c"), pid.clone());
         let request = HubInput::Request {
@@ -156,7 +158,13 @@ fn job_finishing_during_move_is_not_restarted() {
         moving.wait(1_000);
         let goes_on = restart == Restart::Permanent;
         assert_eq!(moving.take_effects(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
-        assert!(moving.world.hubs.values().all(|hub| hub.registry().lookup(&id("c")).is_some() == goes_on));
+        assert!(
+            moving
+                .world
+                .hubs
+                .values()
+                .all(|hub| hub.registry().lookup(&id("c")).is_some() == goes_on)
+        );
     }
 }
 
@@ -269,12 +277,20 @@ fn undelivered_offer_does_not_block_a_move() {
     let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
     let at = moving.from.clone();
     moving.world.start_ok_named("n1", "d", 20);
-    let (full, its) = moving.world.live.iter().find(|((name, on), _)| *name != id("c") && on.as_str() == at).unwrap();
+    let (full, its) = moving
+        .world
+        .live
+        .iter()
+        .find(|((name, on), _)| *name != id("c") && on.as_str() == at)
+        .unwrap();
     let full = full.0.clone();
     let its = *its;
     let others = ["n1", "n2", "n3"].into_iter().filter(|name| *name != at);
-    let [one, other]: [_; 2] =
-        others.map(|name| moving.world.member(name).unwrap()).collect::<Vec<_>>().try_into().unwrap();
+    let [one, other]: [_; 2] = others
+        .map(|name| moving.world.member(name).unwrap())
+        .collect::<Vec<_>>()
+        .try_into()
+        .unwrap();
     let token = Token { lineage: 0, counter: 1, node: one.node.clone(), boot: one.boot };
     let offers = |moving: &mut Moving, from: &process_hub_core::id::Member, name, to, len| {
         let step = HandoverStep::Offer { len, checksum: 1, why: StateUse::Merge { token: token.clone() } };
@@ -314,7 +330,11 @@ fn standby_without_a_target_is_stopped() {
 /// A copy that hangs in its start must not block other moves to its node.
 #[test]
 fn hanging_start_does_not_block_other_moves() {
-    let config = HubConfig { migration: Migration::hot_swap(), concurrent_moves: 1, ..HubConfig::new(hub_id()) };
+    let config = HubConfig {
+        migration: Migration::hot_swap(),
+        concurrent_moves: 1,
+        ..HubConfig::new(hub_id())
+    };
     let mut world = World::with(&["n1"], config);
     world.start_ok("n1", 60);
     world.start_duration = Duration::from_secs(1_000_000);
@@ -375,7 +395,9 @@ fn successor_does_not_repeat_a_merge() {
 fn hello_does_not_complete_a_pending_stop() {
     let mut world = World::new(&["n1", "n2"]);
     let mut names = (0..).map(|count| format!("c{count}"));
-    let child = names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();
+    let child = names
+        .find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")))
+        .unwrap();
     world.start_duration = Duration::from_secs(10);
     world.hangs.insert(id(&child));
     let options = StartOptions { wait: false, ..StartOptions::default() };

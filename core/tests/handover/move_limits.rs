@@ -50,7 +50,12 @@ fn refused_snapshot_does_not_block_other_moves() {
     let config = HubConfig { migration, concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut both = World::new(&["n1", "n2"]);
     both.start_ok("n1", 60);
-    let moving: Vec<_> = both.live.keys().filter(|(_, at)| at.as_str() == "n2").map(|(id, _)| id.clone()).collect();
+    let moving: Vec<_> = both
+        .live
+        .keys()
+        .filter(|(_, at)| at.as_str() == "n2")
+        .map(|(id, _)| id.clone())
+        .collect();
     let mut world = World::with(&["n1"], config);
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", 60);
@@ -69,7 +74,11 @@ fn duplicates_stop_regardless_of_move_limit() {
     world.start_ok("n1", 30);
     world.partition(&["n1"], &["n2"]);
     world.run_for(1_000);
-    world.cut.extend(["n1", "n2"].into_iter().flat_map(|name| [(node(name), node("n3")), (node("n3"), node(name))]));
+    world.cut.extend(
+        ["n1", "n2"]
+            .into_iter()
+            .flat_map(|name| [(node(name), node("n3")), (node("n3"), node(name))]),
+    );
     world.join("n3", 1, false);
     world.partition(&["n1", "n2"], &["n3"]);
     world.run_for(20_000);

@@ -277,7 +277,10 @@ fn copy_and_kept_state_never_both_yield() {
         let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
         let from = moving.from.clone();
         let to = moving.to.clone();
-        let third = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
+        let third = ["n1", "n2", "n3"]
+            .into_iter()
+            .find(|name| *name != from && *name != to)
+            .unwrap();
         let [old, taker, cut_off] = [&from, &to, third].map(|name| moving.world.member(name).unwrap());
         moving.partition(&[&old, &taker], &[&cut_off]);
         moving.run();
@@ -308,7 +311,11 @@ fn copy_and_kept_state_never_both_yield() {
         moving.child(third, 1, state(b"another"));
         moving.child(third, 1, ChildEvent::Exited { reason: ExitReason::Shutdown });
         let [begins, ends] = ["old: start standby", if has_begun { "new: stop Moved" } else { "new: stop Superseded" }];
-        let steps = if has_begun { [begins, "new: take", ends] } else { ["new: take", ends, begins] };
+        let steps = if has_begun {
+            [begins, "new: take", ends]
+        } else {
+            ["new: take", ends, begins]
+        };
         assert_eq!(moving.take_effects(), steps);
         moving.child(&from, 4, ChildEvent::Started);
         assert_eq!(moving.take_effects(), ["old: give 5"]);
@@ -355,7 +362,10 @@ fn remote_call_reaches_a_resumed_copy() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], hot());
     let from = moving.from.clone();
     let to = moving.to.clone();
-    let caller = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
+    let caller = ["n1", "n2", "n3"]
+        .into_iter()
+        .find(|name| *name != from && *name != to)
+        .unwrap();
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
     moving.call(caller, "x");
@@ -428,7 +438,9 @@ fn a_frozen_childs_backlog_is_bounded_in_bytes() {
     moving.new_copy(ChildEvent::Started);
     let from = moving.from.clone();
     let large: &str = "x".repeat(limits::PAYLOAD).leak();
-    let calls: Vec<_> = (0..limits::BACKLOG_BYTES / 16 / limits::PAYLOAD).map(|_| moving.call(&from, large)).collect();
+    let calls: Vec<_> = (0..limits::BACKLOG_BYTES / 16 / limits::PAYLOAD)
+        .map(|_| moving.call(&from, large))
+        .collect();
     let last = calls.last().unwrap();
     assert_eq!(moving.world.replies.remove(last), Some(Reply::Call(Err(CallError::Overloaded(id("c"))))));
     assert!(calls.iter().all(|call| !moving.world.replies.contains_key(call)));
@@ -483,7 +495,9 @@ fn queued_calls_expire_after_retention() {
         moving.state(1, b"state", Vec::new());
         let from = moving.from.clone();
         let to = moving.to.clone();
-        let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
+        let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0]
+            .pid
+            .clone();
         let call = moving.call_to(&from, Target::Pid(id("c"), pid), "x");
         moving.world.cut.insert((node(&from), node(&to)));
         moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });

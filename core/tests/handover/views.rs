@@ -23,7 +23,10 @@ fn early_standby_serves_once_view_completes() {
     let (new, old): (Vec<_>, Vec<_>) = world.live.clone().into_iter().partition(|((_, at), _)| at.as_str() == "n3");
     assert!(!new.is_empty());
     // The old copies fail while their successors are still starting.
-    for ((child, at), _) in old.into_iter().filter(|((child, _), _)| new.iter().any(|((id, _), _)| id == child)) {
+    for ((child, at), _) in old
+        .into_iter()
+        .filter(|((child, _), _)| new.iter().any(|((id, _), _)| id == child))
+    {
         world.exit(at.as_str(), child.as_str(), ExitReason::Error("it fails".into()));
     }
     world.run();
@@ -125,7 +128,9 @@ fn reversed_move_keeps_the_successor() {
 fn move_survives_raised_boot_during_commit() {
     let mut world = World::with(&["n1", "n2", "n3"], handing_over());
     world.states = Some(BTreeMap::new());
-    let child = (0..).map(|at| id(format!("c{at}"))).find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
+    let child = (0..)
+        .map(|at| id(format!("c{at}")))
+        .find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
     let child = child.unwrap();
     world.start("n1", vec![spec(child.as_str())], StartOptions::default()).unwrap();
     let migrate = |world: &mut World, to: &str| {
@@ -134,7 +139,11 @@ fn move_survives_raised_boot_during_commit() {
         world.request("n1", steer(Steer::Migrate { id, to, timeout: Duration::from_secs(60) }));
     };
     migrate(&mut world, "n2");
-    world.states.as_mut().unwrap().insert((child.clone(), node("n2")), "work".into());
+    world
+        .states
+        .as_mut()
+        .unwrap()
+        .insert((child.clone(), node("n2")), "work".into());
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }));
     migrate(&mut world, "n1");
     assert_eq!((world.count("n1"), world.count("n2")), (1, 1));

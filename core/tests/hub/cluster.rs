@@ -44,7 +44,11 @@ fn fourth_node_takes_only_its_share() {
     let moved = world.starts - starts;
     assert_eq!(moved, world.count("n4"), "only the joiner starts children");
     assert!((180..330).contains(&moved), "{moved}");
-    let stayed = world.live.iter().filter(|(key, sequence)| before.get(*key) == Some(sequence)).count();
+    let stayed = world
+        .live
+        .iter()
+        .filter(|(key, sequence)| before.get(*key) == Some(sequence))
+        .count();
     assert_eq!(stayed, 1_000 - moved, "nothing else was touched");
 }
 
@@ -80,7 +84,9 @@ fn concurrent_starts_of_one_id_converge_to_one() {
     let mut world = World::new(&["n1", "n2"]);
     world.partition(&["n1"], &["n2"]);
     world.start("n1", vec![spec("c")], StartOptions::default()).unwrap();
-    world.start("n2", vec![spec("c").restart(Restart::Transient)], StartOptions::default()).unwrap();
+    world
+        .start("n2", vec![spec("c").restart(Restart::Transient)], StartOptions::default())
+        .unwrap();
     world.heal();
     world.assert_converged(1);
     world.stop("n2", &["c"]);
@@ -105,7 +111,9 @@ fn batches_are_refused_continued_or_rolled_back() {
     assert_eq!(again, Err(StartError::AlreadyStarted(vec![id("c0")])));
     assert_eq!(world.start("n1", vec![], StartOptions::default()), Err(StartError::NoChildren));
     let lenient = StartOptions { check_existing: false, ..StartOptions::default() };
-    let mixed = world.start("n2", vec![spec("c0"), spec("x"), spec("x")], lenient.clone()).unwrap();
+    let mixed = world
+        .start("n2", vec![spec("c0"), spec("x"), spec("x")], lenient.clone())
+        .unwrap();
     let reasons: Vec<_> = mixed.errors.iter().map(|failure| failure.reason.clone()).collect();
     assert_eq!(reasons, [ChildFailure::AlreadyStarted, ChildFailure::AlreadyStarted]);
     assert_eq!(mixed.cids().map(ChildId::as_str).collect::<Vec<_>>(), ["x"]);
@@ -184,7 +192,10 @@ fn start_waits_for_all_batch_acks() {
     let children = names.iter().map(large).collect();
     let options = StartOptions::default();
     let request = RequestId(1_000);
-    world.input("n1", HubInput::Request { id: request, request: Request::Start { hub: hub_id(), children, options } });
+    world.input(
+        "n1",
+        HubInput::Request { id: request, request: Request::Start { hub: hub_id(), children, options } },
+    );
     while world.wires.is_empty() {
         world.now += Duration::from_millis(1);
         world.input("n1", HubInput::Tick);
@@ -312,7 +323,10 @@ fn joiner_tokens_exceed_those_of_stopped_copies() {
     world.join("n2", 1, false);
     world.start_ok_named("n1", "d", 20);
     let lookups = (0..20).filter_map(|at| world.hubs[&node("n2")].registry().lookup(&id(format!("d{at}"))));
-    let tokens: Vec<u64> = lookups.flat_map(|found| found.placements).map(|placed| placed.token.counter).collect();
+    let tokens: Vec<u64> = lookups
+        .flat_map(|found| found.placements)
+        .map(|placed| placed.token.counter)
+        .collect();
     assert!(tokens.len() == 20 && tokens.iter().all(|token| *token > 20), "{tokens:?}");
 }
 

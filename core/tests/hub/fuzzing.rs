@@ -55,7 +55,9 @@ fn moves_no_state(bytes: &[u8]) {
 
 #[test]
 fn a_failure_shrinks_to_the_acts_that_cause_it() {
-    let failure = (0..30).find_map(|number| shrink(&random_input(number), moves_no_state)).unwrap();
+    let failure = (0..30)
+        .find_map(|number| shrink(&random_input(number), moves_no_state))
+        .unwrap();
     let words = failure.to_string();
     println!("{words}");
     assert!(failure.message().contains("a state has moved") && failure.acts().len() <= 10);
@@ -92,7 +94,11 @@ fn a_panic_prints_its_acts_before_the_fuzzer_ends_the_process() {
     }
     let name = std::thread::current().name().unwrap().to_owned();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    let output = command.args([&name, "--exact", "--nocapture"]).env("AS_A_FUZZER", "1").output().unwrap();
+    let output = command
+        .args([&name, "--exact", "--nocapture"])
+        .env("AS_A_FUZZER", "1")
+        .output()
+        .unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     let lines: Vec<&str> = printed.trim().lines().map(str::trim).collect();
     assert_eq!(output.status.code(), Some(77), "{printed}");

@@ -87,7 +87,12 @@ fn rows_of_a_joining_member_are_ignored() {
         role: Role::Active,
         state: RowState::Running,
     };
-    let batch = Batch { origins: vec![from.clone()], rows: vec![row], snapshot: Snapshot::Last, ..Batch::default() };
+    let batch = Batch {
+        origins: vec![from.clone()],
+        rows: vec![row],
+        snapshot: Snapshot::Last,
+        ..Batch::default()
+    };
     let body = HubMessage::Batch { epoch: 1, number: 0, batch: batch.into() };
     handle(HubInput::Message { from, body });
     assert_eq!(hub.registry().lookup(&id), None);
@@ -105,7 +110,11 @@ fn rows_per_member_are_capped() {
     let mut effects = Effects::new();
     hub.step(now, HubInput::MemberUp(from.clone()), &mut effects);
     let hello = hello(&config, Phase::Ready);
-    hub.step(now, HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) }, &mut effects);
+    hub.step(
+        now,
+        HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) },
+        &mut effects,
+    );
     let role = Role::Active;
     let state = RowState::Running;
     let row = |sequence: u64| WireRow {

@@ -124,14 +124,25 @@ impl Net {
             ("balancer", _) => self.balanced.remove(0),
             _ => to,
         };
-        match self.processes.get_mut(to).and_then(|there| there.links.accepted(self.now, &there.node)) {
-            Some(link) => self.streams.extend([(from.clone(), (to.into(), link)), ((to.into(), link), from)]),
+        match self
+            .processes
+            .get_mut(to)
+            .and_then(|there| there.links.accepted(self.now, &there.node))
+        {
+            Some(link) => self
+                .streams
+                .extend([(from.clone(), (to.into(), link)), ((to.into(), link), from)]),
             None => self.processes.get_mut(&from.0).unwrap().links.refused(from.1),
         }
     }
 
     fn up(&self, addr: &str) -> usize {
-        self.processes[addr].node.members().iter().filter(|info| info.state == MemberState::Up).count()
+        self.processes[addr]
+            .node
+            .members()
+            .iter()
+            .filter(|info| info.state == MemberState::Up)
+            .count()
     }
 
     fn saw(&self, addr: &str, wanted: impl Fn(&LinkEvent) -> bool) -> usize {

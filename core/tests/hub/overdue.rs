@@ -29,7 +29,14 @@ fn unanswered_stop_is_listed_as_overdue() {
     host.run_to(host.now + config.stop_timeout * 2);
     assert_eq!(host.node.overdue_stops(), []);
     host.run_to(host.now + config.synchronization.sync_interval());
-    assert_eq!(host.node.overdue_stops().iter().map(|stop| stop.id.as_str()).collect::<Vec<_>>(), ["forgotten"]);
+    assert_eq!(
+        host.node
+            .overdue_stops()
+            .iter()
+            .map(|stop| stop.id.as_str())
+            .collect::<Vec<_>>(),
+        ["forgotten"]
+    );
     host.answer(forgotten, 0);
     assert_eq!(host.node.overdue_stops(), []);
 }
@@ -66,7 +73,12 @@ fn assert_overdue_until_answered(host: &mut Host, effect: Awaited, seconds: u64)
 }
 
 fn call() -> Request {
-    Request::Call { hub: hub_id(), to: Target::Child(id("c")), payload: "x".into(), timeout: Duration::from_secs(5) }
+    Request::Call {
+        hub: hub_id(),
+        to: Target::Child(id("c")),
+        payload: "x".into(),
+        timeout: Duration::from_secs(5),
+    }
 }
 
 #[test]
@@ -103,7 +115,11 @@ fn unanswered_load_sample_and_dial_are_listed() {
     let mut host = Host::new(NodeConfig { join: vec!["n2".into()], ..NodeConfig::new(node("n1"), "n1") }, 0);
     assert_eq!(overdue_after(&mut host, 29), []);
     assert_eq!(overdue_after(&mut host, 3), [Awaited::Dial]);
-    assert!(host.node.overdue()[0].to_string().starts_with("`Effect::Dial` to \"n2\" still awaits `LinkEvent::Up`"));
+    assert!(
+        host.node.overdue()[0]
+            .to_string()
+            .starts_with("`Effect::Dial` to \"n2\" still awaits `LinkEvent::Up`")
+    );
     host.step(Input::Link(LinkEvent::Failed { addr: "n2".into(), reason: DialFailure::Refused, node: None }));
     assert_eq!(host.node.overdue(), []);
 }
@@ -164,7 +180,11 @@ fn inputs_that_fit_nothing_are_named() {
         assert_eq!(found, Vec::from_iter(kind.map(|kind| (kind, 3))), "{input:?}");
     }
     let host = open(&[], [Input::Disk { hub: other, last: None }]);
-    assert!(host.node.breaches()[0].to_string().starts_with("`Input::Disk` for hub `other` is ignored"));
+    assert!(
+        host.node.breaches()[0]
+            .to_string()
+            .starts_with("`Input::Disk` for hub `other` is ignored")
+    );
 }
 
 #[test]

@@ -34,8 +34,10 @@ fn documented_walks_match_the_code() {
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
     assert_eq!(walks.len(), 8);
     for walk in walks {
-        let stations: Vec<&str> =
-            walk.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())).collect();
+        let stations: Vec<&str> = walk
+            .lines()
+            .filter(|line| line.starts_with(|first: char| first.is_ascii_digit()))
+            .collect();
         assert!(stations.len() >= 3, "{walk}");
         let mut caller = None;
         for station in &stations {
@@ -58,17 +60,27 @@ fn documented_walks_match_the_code() {
 
 /// The names in square brackets that follow `quote`.
 fn names(text: &str, quote: char) -> BTreeSet<String> {
-    let after = text.split(quote).filter_map(|text| Some(text.strip_prefix('[')?.split_once(']')?.0));
+    let after = text
+        .split(quote)
+        .filter_map(|text| Some(text.strip_prefix('[')?.split_once(']')?.0));
     let is_name = |name: &&str| !name.is_empty() && name.chars().all(|it| it.is_ascii_lowercase() || it == '-');
     after.filter(is_name).map(str::to_owned).collect()
 }
 
 fn asserted(path: &Path) -> BTreeSet<String> {
     if path.is_dir() {
-        return path.read_dir().unwrap().flat_map(|entry| asserted(&entry.unwrap().path())).collect();
+        return path
+            .read_dir()
+            .unwrap()
+            .flat_map(|entry| asserted(&entry.unwrap().path()))
+            .collect();
     }
     let source = std::fs::read_to_string(path).unwrap();
-    source.split("invariant!(").skip(1).flat_map(|rest| names(rest.split(");").next().unwrap(), '"')).collect()
+    source
+        .split("invariant!(")
+        .skip(1)
+        .flat_map(|rest| names(rest.split(");").next().unwrap(), '"'))
+        .collect()
 }
 
 #[test]

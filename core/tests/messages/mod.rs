@@ -111,17 +111,29 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
         let claim = Some(claim);
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
-    Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), unreadable, ..Batch::default() }
+    Batch {
+        origins: vec![member("n1"), member("n2")],
+        grants: grants.collect(),
+        unreadable,
+        ..Batch::default()
+    }
 }
 
 /// The batch of `grants`, with all that deferred acknowledgements add.
 fn acks() -> Batch {
     let ack = WireAck { to: member("n2").node, epoch: 3, number: 300 };
-    Batch { prompt: Prompt::Only(ack.to.clone()), acks: vec![ack], ..grants(batch().failures) }
+    Batch {
+        prompt: Prompt::Only(ack.to.clone()),
+        acks: vec![ack],
+        ..grants(batch().failures)
+    }
 }
 
 fn failing() -> Batch {
-    Batch { failing: batch().failures.into_iter().map(|failure| (failure, 300)).collect(), ..grants(batch().failures) }
+    Batch {
+        failing: batch().failures.into_iter().map(|failure| (failure, 300)).collect(),
+        ..grants(batch().failures)
+    }
 }
 
 fn attributes() -> Attributes {
@@ -167,7 +179,11 @@ fn incarnation() -> WireLife {
 fn metadata() -> Vec<WireMetadata> {
     let entry = |key: &str, value| VersionedKey { key: key.into(), version: 300, by: u64::MAX, value };
     let entries = vec![entry("more", None), entry("tag", Some(MetaValue::Text("red".into())))];
-    vec![WireMetadata { id: child("c5"), dot: dot(9), metadata: Arc::new(VersionedMetadata { floor: 2, entries }) }]
+    vec![WireMetadata {
+        id: child("c5"),
+        dot: dot(9),
+        metadata: Arc::new(VersionedMetadata { floor: 2, entries }),
+    }]
 }
 
 fn listing(metadata: Vec<WireMetadata>) -> HubMessage {
@@ -232,7 +248,11 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::PullRange { round: 4, from: 0, to: 1 << 60, context: context() },
         listing(Vec::new()),
         listing(metadata()),
-        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(Batch { metadata: metadata(), ..failing() }) },
+        HubMessage::Batch {
+            epoch: 2,
+            number: 78,
+            batch: Arc::new(Batch { metadata: metadata(), ..failing() }),
+        },
         call,
         reply(Ok(Bytes::from_static(b"3"))),
         reply(Err(CallError::NotFound(child("c1")))),
@@ -297,7 +317,9 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::MailKept { id: child("c1") },
         mail(MailRequest::Parcel {
             kind: Kind::new("counter").unwrap(),
-            casts: [Some(trace()), None].map(|trace| WireCast { payload: "add 3".into(), trace }).to_vec(),
+            casts: [Some(trace()), None]
+                .map(|trace| WireCast { payload: "add 3".into(), trace })
+                .to_vec(),
         }),
         mail(MailRequest::Flush),
         handover(HandoverStep::OfferWhole {
@@ -312,7 +334,10 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
         HubMessage::Watch { boot: Boot(3), sequences: vec![5, 6] },
-        HubMessage::Ended { boot: Boot(3), ends: vec![(5, EndReason::Moved), (6, EndReason::Failed("no".into()))] },
+        HubMessage::Ended {
+            boot: Boot(3),
+            ends: vec![(5, EndReason::Moved), (6, EndReason::Failed("no".into()))],
+        },
     ]
 }
 

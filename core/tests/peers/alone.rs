@@ -45,7 +45,9 @@ fn populate(world: &mut World) {
 /// Opens the hub on n3, which meets no other node until the world is healed.
 fn begin_alone(world: &mut World) {
     let me = Member { node: node("n3"), boot: boot(60) };
-    world.hubs.insert(me.node.clone(), Hub::new(world.config.clone(), me, true, world.now).unwrap());
+    world
+        .hubs
+        .insert(me.node.clone(), Hub::new(world.config.clone(), me, true, world.now).unwrap());
     world.run();
 }
 
@@ -58,7 +60,12 @@ fn start_again(world: &mut World) {
 /// The children that serve without the state that they had in the cluster.
 fn children_without_state(world: &World) -> Vec<&ChildId> {
     let states = world.states.as_ref().unwrap();
-    world.live.keys().filter(|copy| states[*copy] != RUNNING).map(|(id, _)| id).collect()
+    world
+        .live
+        .keys()
+        .filter(|copy| states[*copy] != RUNNING)
+        .map(|(id, _)| id)
+        .collect()
 }
 
 fn meet(world: &mut World) {
@@ -112,7 +119,10 @@ fn without_handover_children_that_stay_keep_their_instance() {
 /// the hub prefers the instances that were already running to the restored ones.
 #[test]
 fn running_instances_win_over_restored_ones() {
-    for (way, names) in MIGRATIONS.into_iter().flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names))) {
+    for (way, names) in MIGRATIONS
+        .into_iter()
+        .flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names)))
+    {
         let mut world = world(names, config(&[("migration", way)]), 4);
         populate(&mut world);
         let mut saving = world.hubs["n1"].begin_saving();

@@ -34,5 +34,8 @@ fn start_that_is_lost_to_a_clock_set_back_is_logged() {
     assert_eq!(return_with(20), (true, String::new()));
     let (survives, warnings) = return_with(5);
     assert!(!survives);
-    assert!(warnings.contains("child=new0 declared_by=n1") && warnings.contains("clock was set back"), "{warnings}");
+    assert!(
+        warnings.contains("child=new0 declared_by=n1") && warnings.contains("clock was set back"),
+        "{warnings}"
+    );
 }

@@ -48,7 +48,11 @@ fn hub<'a>(net: &'a Net, at: &str) -> &'a Hub {
 fn leave_together<'a>(net: &mut Net, names: &[&'a str]) -> Vec<&'a str> {
     let asked: Vec<_> = names.iter().map(|name| (*name, try_leave(net, name, 60))).collect();
     net.0.run(3 * SECOND);
-    asked.into_iter().filter(|(name, id)| net.reply(name, *id) == Some(Reply::Left(0))).map(|(name, _)| name).collect()
+    asked
+        .into_iter()
+        .filter(|(name, id)| net.reply(name, *id) == Some(Reply::Left(0)))
+        .map(|(name, _)| name)
+        .collect()
 }
 
 #[test]

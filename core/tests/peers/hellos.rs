@@ -13,8 +13,12 @@ fn late_hello_does_not_undo_rumors() {
     world.start_ok("n1", 30);
     world.held_links.insert(direction("n2", "n1"));
     world.request("n2", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
-    let (from, _, body) =
-        world.held_messages.iter().find(|(.., body)| matches!(body, HubMessage::Hello(_))).cloned().unwrap();
+    let (from, _, body) = world
+        .held_messages
+        .iter()
+        .find(|(.., body)| matches!(body, HubMessage::Hello(_)))
+        .cloned()
+        .unwrap();
     world.release();
     world.request("n2", steer(Steer::Cordon));
     world.run_for(200);

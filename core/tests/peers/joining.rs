@@ -16,7 +16,9 @@ use crate::world::{World, hub_id, id, node, spec};
 fn last_ready_node_waits_for_joiner() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 40);
-    world.anti_entropy_delays.insert((node("n2"), node("n1")), Duration::from_millis(50));
+    world
+        .anti_entropy_delays
+        .insert((node("n2"), node("n1")), Duration::from_millis(50));
     world.join("n2", 1, false);
     world.input("n1", HubInput::Leave);
     world.run();
@@ -75,7 +77,9 @@ impl TwoJoin {
 #[test]
 fn syncing_with_a_joiner_is_not_enough() {
     let mut two = TwoJoin::new();
-    two.world.anti_entropy_delays.insert((node("n1"), node("n2")), Duration::from_millis(500));
+    two.world
+        .anti_entropy_delays
+        .insert((node("n1"), node("n2")), Duration::from_millis(500));
     two.meet(1, 2);
     two.meet(1, 0);
     two.meet(2, 0);

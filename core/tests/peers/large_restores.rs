@@ -18,7 +18,9 @@ fn running() -> World {
     let config = HubConfig { recovery_grace: Duration::ZERO, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
     let large = |at| ChildSpec::new(id(format!("c{at}")), Kind::new("counter").unwrap(), vec![0; 60 << 10]);
-    world.start("n1", (0..COUNT).map(large).collect(), StartOptions::default()).unwrap();
+    world
+        .start("n1", (0..COUNT).map(large).collect(), StartOptions::default())
+        .unwrap();
     world
 }
 

@@ -42,7 +42,10 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
     for broadcasts in [0, 6] {
         let mut world = World::new(&["n1", "n2"]);
         let theirs = (0..).map(|at| format!("x{at}"));
-        let theirs = theirs.into_iter().find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();
+        let theirs = theirs
+            .into_iter()
+            .find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")))
+            .unwrap();
         world.start_duration = Duration::from_secs(5);
         world.run_for(100);
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
@@ -69,11 +72,17 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
 #[test]
 fn leaving_node_rolls_back_open_starts() {
     let mut world = World::new(&["n1", "n2"]);
-    let theirs = (0..).map(|at| format!("x{at}")).filter(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")));
+    let theirs = (0..)
+        .map(|at| format!("x{at}"))
+        .filter(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")));
     let theirs: Vec<String> = theirs.take(2).collect();
     world.start("n1", vec![spec(&theirs[1])], StartOptions::default()).unwrap();
     world.start_duration = Duration::from_secs(2);
-    let options = StartOptions { on_failure: OnFailure::Rollback, check_existing: false, ..StartOptions::default() };
+    let options = StartOptions {
+        on_failure: OnFailure::Rollback,
+        check_existing: false,
+        ..StartOptions::default()
+    };
     let children = theirs.iter().map(spec).collect();
     let asked = world.request("n1", Request::Start { hub: hub_id(), children, options });
     world.input("n1", HubInput::Leave);
@@ -92,7 +101,9 @@ fn open_call_retains_no_past_incarnation() {
     use process_hub_core::request::Target;
 
     let trial = World::new(&["n1", "n2"]);
-    let slow = (0..).map(|at| format!("s{at}")).find(|name| trial.hubs["n1"].owner(&id(name)) == Some(&node("n1")));
+    let slow = (0..)
+        .map(|at| format!("s{at}"))
+        .find(|name| trial.hubs["n1"].owner(&id(name)) == Some(&node("n1")));
     let slow = slow.unwrap();
     let mut world = World::with(&["n1"], HubConfig { past_lives: 0, ..HubConfig::new(hub_id()) });
     world.start_duration = Duration::from_secs(1_000_000);

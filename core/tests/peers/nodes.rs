@@ -31,14 +31,22 @@ impl Net {
 
     fn host(name: &str, names: &[&str], seed: u64) -> Host {
         let mut config = NodeConfig::new(node(name), name);
-        config.join = names.iter().filter(|other| **other != name).map(|other| (*other).into()).collect();
+        config.join = names
+            .iter()
+            .filter(|other| **other != name)
+            .map(|other| (*other).into())
+            .collect();
         let mut host = Host::new(config, seed);
         host.hangs.insert(id(HANGS));
         host
     }
 
     pub(super) fn index(&self, name: &str) -> usize {
-        self.0.machines.iter().position(|host| host.node.member().node == node(name)).unwrap()
+        self.0
+            .machines
+            .iter()
+            .position(|host| host.node.member().node == node(name))
+            .unwrap()
     }
 
     pub(super) fn node(&self, name: &str) -> &Node {
@@ -143,7 +151,10 @@ fn d22_cluster_size_counts_only_hub_members() {
     assert_eq!(owners(&net), 2);
 
     net.open("n3");
-    assert!(children.iter().all(|child| net.hosts(child.id.as_str()) == ["n1", "n2", "n3"]), "it has the hub now");
+    assert!(
+        children.iter().all(|child| net.hosts(child.id.as_str()) == ["n1", "n2", "n3"]),
+        "it has the hub now"
+    );
     assert_eq!(owners(&net), 3);
 
     // n3 leaves the hub but stays in the cluster.

@@ -18,7 +18,9 @@ fn node_is_ready_after_syncing() {
     let mut world = World::new(&["n1"]);
     assert_eq!(readiness(&world, "n1"), Ok(()));
     world.start_ok("n1", 40);
-    world.anti_entropy_delays.insert((node("n1"), node("n2")), Duration::from_millis(50));
+    world
+        .anti_entropy_delays
+        .insert((node("n1"), node("n2")), Duration::from_millis(50));
     world.join("n2", 1, false);
     assert_eq!(readiness(&world, "n2"), Err(NotReady::Comparing));
     world.run_for(5_000);
@@ -44,7 +46,9 @@ fn readiness_survives_membership_changes() {
     let mut world = World::new(&["n1", "n2"]);
     world.run_for(1_000);
     for (name, others) in [("n3", ["n1", "n2"]), ("n4", ["n1", "n2"])] {
-        world.anti_entropy_delays.insert((node("n1"), node(name)), Duration::from_millis(50));
+        world
+            .anti_entropy_delays
+            .insert((node("n1"), node(name)), Duration::from_millis(50));
         world.join(name, 1, false);
         assert!(others.iter().all(|other| readiness(&world, other).is_ok()));
     }

@@ -58,8 +58,9 @@ fn two_joiners_alone_start_nothing() {
         world.cut.extend([(node("n1"), me.node.clone()), (me.node.clone(), node("n1"))]);
     }
     let all = [&joining[..], &[world.member("n1").unwrap()]].concat();
-    for (at, other) in
-        all.iter().flat_map(|at| all.iter().filter(move |other| *other != at).map(move |other| (at, other)))
+    for (at, other) in all
+        .iter()
+        .flat_map(|at| all.iter().filter(move |other| *other != at).map(move |other| (at, other)))
     {
         world.input(at.node.as_str(), HubInput::MemberUp(other.clone()));
     }
@@ -82,7 +83,9 @@ fn restored_children_wait_beside_mismatched_members() {
     let members = ["n1", "n2"].map(|name| world.member(name).unwrap());
     let config = HubConfig { migration: Migration::hot_swap(), ..world.config.clone() };
     let n3 = Member { node: node("n3"), boot: Boot(2) };
-    world.hubs.insert(n3.node.clone(), Hub::new(config, n3.clone(), false, world.now).unwrap());
+    world
+        .hubs
+        .insert(n3.node.clone(), Hub::new(config, n3.clone(), false, world.now).unwrap());
     for member in &members {
         world.input("n3", HubInput::MemberUp(member.clone()));
         world.input(member.node.as_str(), HubInput::MemberUp(n3.clone()));

@@ -90,7 +90,9 @@ fn an_obstructed_node_starts_nothing() {
         assert!(net.0.machines.iter().all(|host| host.live().count() == 0));
 
         // The leave must not wait for the other joiner.
-        let leave = net.0.with(1, |host, _| host.ask(Request::Leave { deadline: Duration::from_secs(60) }));
+        let leave = net
+            .0
+            .with(1, |host, _| host.ask(Request::Leave { deadline: Duration::from_secs(60) }));
         net.repeat(&input, 1);
         assert_eq!(net.0.machines[1].replies.get(&leave), Some(&Reply::Left(0)));
         assert_eq!(net.readiness(2), Err(why));
@@ -158,7 +160,8 @@ fn first_start_founds_a_cluster_that_others_join() {
 
         // n2 has joined its cluster now, so it may be the first node to open a new hub.
         let later = HubId::new("later").unwrap();
-        net.0.with(2, |host, _| host.ask(Request::open_hub(HubConfig::new(later.clone()))));
+        net.0
+            .with(2, |host, _| host.ask(Request::open_hub(HubConfig::new(later.clone()))));
         net.repeat(&input, 5);
         assert_eq!(net.0.machines[2].node.hub(&later).unwrap().readiness(), Ok(()));
     }

@@ -41,7 +41,9 @@ fn move_to_node_lacking_labels_is_rejected() {
     let mut world = World::new(&["n1", "n2"]);
     steer(&mut world, "n1", Steer::Labels(["gpu"].into_iter().collect::<Labels>()));
     world.run_for(1_000);
-    world.start("n1", vec![spec("c").requires(["gpu"])], StartOptions::default()).unwrap();
+    world
+        .start("n1", vec![spec("c").requires(["gpu"])], StartOptions::default())
+        .unwrap();
     let act = Steer::Migrate { id: id("c"), to: node("n2"), timeout: Duration::from_secs(5) };
     let moved = steer(&mut world, "n2", act);
     assert!(matches!(moved, Some(Err(_))), "{moved:?}");
@@ -59,7 +61,9 @@ fn start_does_not_wait_for_cordoned_node() {
     steer(&mut world, "n1", Steer::Cordon);
     world.run_for(1_000);
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
-    let result = world.start("n2", (0..10).map(|at| spec(format!("c{at}"))).collect(), options).unwrap();
+    let result = world
+        .start("n2", (0..10).map(|at| spec(format!("c{at}"))).collect(), options)
+        .unwrap();
     assert_eq!((result.status, world.count("n2")), (Status::Ok, 10), "{result:?}");
 }
 
@@ -93,7 +97,9 @@ fn exit_after_snapshot_keeps_child_declared() {
         for late in [false, true] {
             let migration = Migration::hot_swap().with_handover();
             let mut world = World::with(&["n1", "n2"], HubConfig { migration, ..HubConfig::new(hub_id()) });
-            world.start("n1", vec![spec("c").restart(restart)], StartOptions::default()).unwrap();
+            world
+                .start("n1", vec![spec("c").restart(restart)], StartOptions::default())
+                .unwrap();
             let from = world.live.keys().next().unwrap().1.clone();
             let to = node(if from == node("n1") { "n2" } else { "n1" });
             steer(&mut world, "n1", Steer::Migrate { id: id("c"), to: to.clone(), timeout: Duration::from_secs(60) });
@@ -113,7 +119,11 @@ fn exit_after_snapshot_keeps_child_declared() {
             world.input(to.as_str(), taken);
             world.run_for(3_000);
             let found = world.hubs[&from].registry().lookup(&id("c")).expect("it is declared");
-            let pids: Vec<_> = found.placements.iter().map(|copy| (&copy.pid.node, copy.pid.sequence)).collect();
+            let pids: Vec<_> = found
+                .placements
+                .iter()
+                .map(|copy| (&copy.pid.node, copy.pid.sequence))
+                .collect();
             assert_eq!(pids, [(&to, sequence)], "{restart:?}, {late}");
             assert!(world.hubs.values().all(|hub| hub.migrations() == 0));
         }

@@ -190,7 +190,9 @@ fn repaired_node_gets_a_try_although_it_once_failed_its_precondition() {
         for name in others(second) {
             world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
         }
-        world.failing.extend(others(second).into_iter().filter(|name| *name != repaired).map(node));
+        world
+            .failing
+            .extend(others(second).into_iter().filter(|name| *name != repaired).map(node));
         world.run_for(61_000);
         assert_eq!(place(&world), second);
         fail(&mut world, 3);

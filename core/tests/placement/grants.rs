@@ -31,8 +31,10 @@ fn guided() -> (World, ChildId) {
 }
 
 fn start_on(world: &mut World, asked: &str, child: &ChildId, on: &str) {
-    let options =
-        StartOptions { child_mapping: Some([(child.clone(), vec![node(on)])].into()), ..StartOptions::default() };
+    let options = StartOptions {
+        child_mapping: Some([(child.clone(), vec![node(on)])].into()),
+        ..StartOptions::default()
+    };
     world.request(asked, Request::Start { hub: hub_id(), children: vec![spec(child.as_str())], options });
 }
 
@@ -115,9 +117,13 @@ fn renamed_starts_are_granted_again() {
         world.crash("n1");
     }
     let me = Member { node: node("n1"), boot: Boot(5) };
-    world.hubs.insert(node("n1"), Hub::new(world.config.clone(), me, true, world.now).unwrap());
+    world
+        .hubs
+        .insert(node("n1"), Hub::new(world.config.clone(), me, true, world.now).unwrap());
     world.request("n1", start(children(20)));
-    world.anti_entropy_delays.insert(direction("n2", "n1"), Duration::from_millis(200));
+    world
+        .anti_entropy_delays
+        .insert(direction("n2", "n1"), Duration::from_millis(200));
     world.input("n1", HubInput::Raised(Member { node: node("n1"), boot: Boot(11) }));
     world.heal();
     world.run_for(20_000);

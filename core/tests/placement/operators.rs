@@ -24,11 +24,19 @@ fn copies(copies: u32, model: Model) -> HubConfig {
 
 fn mapped(child: &str, nodes: &[&str]) -> StartOptions {
     let nodes: Vec<NodeId> = nodes.iter().map(|name| node(name)).collect();
-    StartOptions { child_mapping: Some([(id(child), nodes)].into_iter().collect()), ..StartOptions::default() }
+    StartOptions {
+        child_mapping: Some([(id(child), nodes)].into_iter().collect()),
+        ..StartOptions::default()
+    }
 }
 
 fn hosts(world: &World, child: &str) -> Vec<String> {
-    world.live.keys().filter(|(name, _)| *name == id(child)).map(|(_, at)| at.to_string()).collect()
+    world
+        .live
+        .keys()
+        .filter(|(name, _)| *name == id(child))
+        .map(|(_, at)| at.to_string())
+        .collect()
 }
 
 fn migrate(child: &str, to: &str, seconds: u64) -> Steer {
@@ -90,7 +98,11 @@ fn draining_node_keeps_copies_when_peer_leaves() {
         world.start_ok("n1", 20);
         world.run_for(1_000);
         assert_eq!(world.live.len(), 40);
-        let act = if weightless { Steer::Weight(0) } else { Steer::Drain { deadline: Duration::from_secs(5) } };
+        let act = if weightless {
+            Steer::Weight(0)
+        } else {
+            Steer::Drain { deadline: Duration::from_secs(5) }
+        };
         world.input("n1", HubInput::Request { id: RequestId(901), request: Request::Steer { hub: hub_id(), act } });
         world.input("n2", HubInput::Leave);
         world.run_for(10_000);
@@ -115,7 +127,11 @@ fn one_duplicate_survives_without_owners() {
         world.heal();
         world.run_for(10_000);
         assert_eq!(world.live.len(), 20, "{migration:?}");
-        let superseded = world.hooks.iter().filter(|(_, event)| event.key() == "child_superseded").count();
+        let superseded = world
+            .hooks
+            .iter()
+            .filter(|(_, event)| event.key() == "child_superseded")
+            .count();
         assert_eq!(superseded, 20, "{migration:?}");
     }
 }
@@ -135,7 +151,11 @@ fn one_replica_survives_without_owners() {
         ask(&mut world, "n1", Steer::Drain { deadline: Duration::from_secs(5) });
         world.run_for(10_000);
         assert_eq!(world.live.len(), 20, "{model:?}");
-        let superseded = world.hooks.iter().filter(|(_, event)| event.key() == "child_superseded").count();
+        let superseded = world
+            .hooks
+            .iter()
+            .filter(|(_, event)| event.key() == "child_superseded")
+            .count();
         assert_eq!(superseded, 20, "{model:?}");
     }
 }
@@ -198,8 +218,10 @@ fn joining_node_rejects_pause() {
 #[test]
 fn move_completes_when_target_learns_last() {
     let mut world = World::new(&["n1", "n2", "n3"]);
-    let child =
-        (0..).map(|at| format!("x{at}")).find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n3"))).unwrap();
+    let child = (0..)
+        .map(|at| format!("x{at}"))
+        .find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n3")))
+        .unwrap();
     world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
     world.cut.insert((node("n1"), node("n2")));
     ask(&mut world, "n1", migrate(&child, "n2", 60));

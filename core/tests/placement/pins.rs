@@ -48,7 +48,11 @@ impl World {
     }
 
     fn host_of(&self, child: &str) -> Vec<NodeId> {
-        self.live.keys().filter(|(name, _)| *name == id(child)).map(|(_, node)| node.clone()).collect()
+        self.live
+            .keys()
+            .filter(|(name, _)| *name == id(child))
+            .map(|(_, node)| node.clone())
+            .collect()
     }
 
     fn hosts(&self) -> BTreeMap<ChildId, NodeId> {
@@ -69,7 +73,9 @@ fn guided_start_needs_a_valid_mapping() {
     );
     world.assert_converged(0);
     let mut ring = World::new(&["n1"]);
-    let refused = ring.start("n1", children(), mapped(&[("a", &["n1"]), ("b", &["n1"])])).unwrap_err();
+    let refused = ring
+        .start("n1", children(), mapped(&[("a", &["n1"]), ("b", &["n1"])]))
+        .unwrap_err();
     assert!(matches!(refused, StartError::InvalidChildMapping(_)), "{refused}");
     let redundancy = Redundancy::replication(2);
     let mut twice = HubConfig { redundancy, ..guided() };
@@ -85,7 +91,9 @@ fn guided_start_needs_a_valid_mapping() {
 fn guided_children_wait_for_their_nodes() {
     let mut world = World::with(&["n1", "n2", "n3"], guided());
     let options = mapped(&[("a", &["n1"]), ("b", &["n2"]), ("c", &["n3"]), ("d", &["n3"])]);
-    let result = world.start("n2", vec![spec("a"), spec("b"), spec("c"), spec("d")], options).unwrap();
+    let result = world
+        .start("n2", vec![spec("a"), spec("b"), spec("c"), spec("d")], options)
+        .unwrap();
     assert_eq!(result.status, Status::Ok);
     world.assert_converged(4);
     let expected = [("a", "n1"), ("b", "n2"), ("c", "n3"), ("d", "n3")].map(|(child, at)| (id(child), node(at)));
@@ -149,7 +157,9 @@ fn load_balancer_spreads_by_capacity_without_reshuffling() {
     world.assert_converged(210);
     // Children that are started one at a time are spread too.
     for at in 0..30 {
-        world.start("n4", vec![spec(format!("late{at}"))], StartOptions::default()).unwrap();
+        world
+            .start("n4", vec![spec(format!("late{at}"))], StartOptions::default())
+            .unwrap();
     }
     assert!(world.count("n4") >= 5, "{}", world.count("n4"));
     world.assert_converged(240);
@@ -181,7 +191,10 @@ fn migrated_child_stays_until_node_is_lost() {
     world.start_ok("n1", 30);
     let home = world.host_of("c7")[0].clone();
     let away = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home).unwrap();
-    let other = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home && *name != away).unwrap();
+    let other = ["n1", "n2", "n3"]
+        .into_iter()
+        .find(|name| node(name) != home && *name != away)
+        .unwrap();
     let moved = world.migrate(other, "c7", away);
     assert!(matches!(moved, Ok(Steered::Migrated(pid)) if pid.node == node(away)));
     assert_eq!(world.host_of("c7"), [node(away)]);
@@ -233,7 +246,12 @@ fn cordoned_node_keeps_children_but_gains_none() {
     world.start_ok_named("n1", "new", 60);
     world.assert_converged(120);
     let on_n2 = |world: &World| -> BTreeSet<ChildId> {
-        world.live.keys().filter(|(_, at)| *at == node("n2")).map(|(child, _)| child.clone()).collect()
+        world
+            .live
+            .keys()
+            .filter(|(_, at)| *at == node("n2"))
+            .map(|(child, _)| child.clone())
+            .collect()
     };
     assert!(on_n2(&world).iter().all(|child| before.get(child) == Some(&node("n2"))));
     assert_eq!(on_n2(&world).len(), before.values().filter(|at| **at == node("n2")).count());
@@ -289,7 +307,10 @@ fn pause_blocks_moves_but_not_failover() {
     world.join("n4", 1, false);
     world.run_for(1_000);
     assert_eq!(world.hosts(), before);
-    let moved = before.keys().find(|child| world.hubs[&node("n1")].owner(child) == Some(&node("n4"))).unwrap();
+    let moved = before
+        .keys()
+        .find(|child| world.hubs[&node("n1")].owner(child) == Some(&node("n4")))
+        .unwrap();
     let explained = world.hubs[&node("n4")].explain(moved).unwrap();
     assert!(explained.obstacles.contains(&Obstacle::Paused), "{explained:?}");
     world.crash("n2");
@@ -330,7 +351,9 @@ fn plan_predicts_actual_moves() {
     assert_eq!(plan.moves.iter().map(|planned| &planned.id).collect::<BTreeSet<_>>(), moved);
     assert_eq!(plan.total as usize, moved.len());
     assert!(
-        plan.moves.iter().all(|planned| planned.to == [node("n4")] && planned.from == [before[&planned.id].clone()])
+        plan.moves
+            .iter()
+            .all(|planned| planned.to == [node("n4")] && planned.from == [before[&planned.id].clone()])
     );
     let leave = world.hubs[&node("n2")].plan(&Change::Leave(node("n1"))).unwrap();
     assert_eq!(leave.total as usize, after.values().filter(|at| **at == node("n1")).count());
@@ -408,7 +431,10 @@ fn unacknowledged_move_is_cancelled() {
     world.start_ok("n1", 20);
     let home = world.host_of("c7")[0].clone();
     let away = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home).unwrap();
-    let deaf = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home && *name != away).unwrap();
+    let deaf = ["n1", "n2", "n3"]
+        .into_iter()
+        .find(|name| node(name) != home && *name != away)
+        .unwrap();
     world.cut.insert((node(away), node(deaf)));
     world.cut.insert((node(deaf), node(away)));
     let act = Steer::Migrate { id: id("c7"), to: node(away), timeout: Duration::from_millis(500) };
@@ -471,7 +497,10 @@ fn double_loss_locks_without_starting_children() {
     let hub = world.hubs.get_mut("n3").unwrap();
     hub.step_all(world.now, lost, &mut effects);
     assert!(hub.is_locked());
-    let started: Vec<Effect> = effects.into_iter().filter(|effect| matches!(effect, Effect::Start { .. })).collect();
+    let started: Vec<Effect> = effects
+        .into_iter()
+        .filter(|effect| matches!(effect, Effect::Start { .. }))
+        .collect();
     assert_eq!(started, []);
 }
 
@@ -484,7 +513,10 @@ fn a_mapping_arrives_no_later_than_its_start() {
         let mut world = World::with(&["n1", "n2"], guided());
         world.held_links.insert((node("n1"), node("n2")));
         let names: Vec<String> = (0..4_000).map(|at| format!("c{at}")).collect();
-        let children = names.iter().map(|name| ChildSpec { args: vec![7; args].into(), ..spec(name) }).collect();
+        let children = names
+            .iter()
+            .map(|name| ChildSpec { args: vec![7; args].into(), ..spec(name) })
+            .collect();
         let mapping = names.iter().map(|name| (id(name), vec![node("n2")])).collect();
         let options = StartOptions { wait: false, child_mapping: Some(mapping), ..StartOptions::default() };
         world.request("n1", Request::Start { hub: hub_id(), children, options });

@@ -76,7 +76,10 @@ fn stopped_copy_ends_despite_concurrent_start() {
     world.held_links.insert(direction("n3", "n2"));
     world.request("n3", start(children(20)));
     let here = |world: &World| {
-        first.iter().filter(|(at, sequence)| at.1 == node("n1") && world.live.get(at) == Some(sequence)).count()
+        first
+            .iter()
+            .filter(|(at, sequence)| at.1 == node("n1") && world.live.get(at) == Some(sequence))
+            .count()
     };
     assert!(here(&world) > 0);
     let ids = children(20).into_iter().map(|spec| spec.id).collect();
@@ -92,12 +95,20 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     let mut world = World::with(&["n1", "n2"], HubConfig { restart_backoff, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 60);
     let on = |world: &World, name: &str| -> Vec<ChildId> {
-        world.live.keys().filter(|(_, at)| at.as_str() == name).map(|(child, _)| child.clone()).collect()
+        world
+            .live
+            .keys()
+            .filter(|(_, at)| at.as_str() == name)
+            .map(|(child, _)| child.clone())
+            .collect()
     };
     let before = on(&world, "n1");
     world.join("n3", 1, false);
     world.run_for(1_000);
-    let child = on(&world, "n3").into_iter().find(|child| before.contains(child)).expect("some come from n1");
+    let child = on(&world, "n3")
+        .into_iter()
+        .find(|child| before.contains(child))
+        .expect("some come from n1");
     world.loses = Some(|from, to, body| {
         let gives = |batch: &Batch| !batch.assigns.is_empty();
         from.as_str() == "n3" && to.as_str() == "n1" && matches!(body, HubMessage::Batch { batch, .. } if gives(batch))
@@ -125,7 +136,13 @@ fn a_partly_broadcast_pin_outlives_its_author() {
 fn four_with_a_child_that_was_moved() -> World {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 60);
-    let child = world.live.keys().find(|(_, at)| at.as_str() == "n3").expect("it has some").0.clone();
+    let child = world
+        .live
+        .keys()
+        .find(|(_, at)| at.as_str() == "n3")
+        .expect("it has some")
+        .0
+        .clone();
     world.request("n3", steer(Steer::Migrate { id: child, to: node("n2"), timeout: Duration::from_secs(5) }));
     world
 }
@@ -147,7 +164,12 @@ fn failover_survives_late_answers_and_view_changes() {
 #[test]
 fn continuous_owner_restarts_in_incomplete_view() {
     let mut world = four_with_a_child_that_was_moved();
-    let at = world.live.keys().find(|(_, at)| at.as_str() == "n1").expect("it has some").clone();
+    let at = world
+        .live
+        .keys()
+        .find(|(_, at)| at.as_str() == "n1")
+        .expect("it has some")
+        .clone();
     world.loses =
         Some(|from, to, body| from.as_str() == "n4" && to.as_str() == "n1" && matches!(body, HubMessage::Batch { .. }));
     world.crash("n3");
@@ -231,7 +253,10 @@ fn next_active_copy_has_higher_token() {
     };
     let leader = |world: &World| {
         let copies = world.hubs["n3"].registry().lookup(&id("c")).unwrap().placements;
-        copies.into_iter().find(|copy| copy.role == Role::Active).map(|copy| (copy.pid.node, copy.token.counter))
+        copies
+            .into_iter()
+            .find(|copy| copy.role == Role::Active)
+            .map(|copy| (copy.pid.node, copy.token.counter))
     };
     world.run_for(1_000);
     world.held_links.insert(direction("n1", "n2"));
@@ -279,8 +304,12 @@ fn start_waits_for_copy_of_unseen_start() {
         });
         ask(start(vec![spec("c").requires(["right"])]));
         world.run_for(2_000);
-        let hosts: Vec<&NodeId> =
-            world.live.keys().filter(|(child, _)| *child == id("c")).map(|(_, host)| host).collect();
+        let hosts: Vec<&NodeId> = world
+            .live
+            .keys()
+            .filter(|(child, _)| *child == id("c"))
+            .map(|(_, host)| host)
+            .collect();
         assert_eq!(hosts, [&node(if hangs { "n1" } else { "n2" })]);
     }
 }
@@ -295,8 +324,11 @@ fn restart_elsewhere_waits_for_first_copy() {
     }
     world.run_for(1_000);
     let quick = StartOptions { wait: false, ..StartOptions::default() };
-    let start =
-        |label| Request::Start { hub: hub_id(), children: vec![spec("c").requires([label])], options: quick.clone() };
+    let start = |label| Request::Start {
+        hub: hub_id(),
+        children: vec![spec("c").requires([label])],
+        options: quick.clone(),
+    };
     world.held_links.insert(direction("n3", "n2"));
     world.start_duration = Duration::from_millis(300);
     world.request("n3", start("left"));
@@ -322,8 +354,12 @@ fn restart_elsewhere_waits_for_first_copy() {
     world.release();
     for _ in 0..400 {
         world.run_for(50);
-        let hosts: Vec<&NodeId> =
-            world.live.keys().filter(|(child, _)| *child == id("c")).map(|(_, host)| host).collect();
+        let hosts: Vec<&NodeId> = world
+            .live
+            .keys()
+            .filter(|(child, _)| *child == id("c"))
+            .map(|(_, host)| host)
+            .collect();
         assert!(hosts.len() < 2, "it runs on {hosts:?}");
     }
     assert!(world.live.contains_key(&(id("c"), node("n2"))));

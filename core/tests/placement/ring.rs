@@ -17,8 +17,12 @@ fn ring_of(names: &[&str]) -> Ring {
 
 /// Up to six nodes out of twelve, with weights from 0 to 3.
 fn members() -> impl Strategy<Value = Vec<(NodeId, u32)>> {
-    proptest::collection::btree_map(0..12_u32, 0..4_u32, 0..6)
-        .prop_map(|nodes| nodes.into_iter().map(|(number, weight)| (node(&format!("n{number}")), weight)).collect())
+    proptest::collection::btree_map(0..12_u32, 0..4_u32, 0..6).prop_map(|nodes| {
+        nodes
+            .into_iter()
+            .map(|(number, weight)| (node(&format!("n{number}")), weight))
+            .collect()
+    })
 }
 
 /// The hashes to check: random ones, both ends of the hash space, and the edges and middles of the moved ranges.
@@ -26,7 +30,10 @@ fn probes(ranges: &[MovedRange], random: &[u64]) -> BTreeSet<u64> {
     let edges = ranges.iter().flat_map(|range| {
         [range.from.saturating_sub(1), range.from, range.to, range.to.saturating_add(1), range.from.midpoint(range.to)]
     });
-    edges.chain(random.iter().copied()).chain([0, 1, u64::MAX - 1, u64::MAX]).collect()
+    edges
+        .chain(random.iter().copied())
+        .chain([0, 1, u64::MAX - 1, u64::MAX])
+        .collect()
 }
 
 fn agrees_with_brute_force(old: &Ring, new: &Ring, random: &[u64]) -> Result<(), TestCaseError> {

@@ -18,7 +18,9 @@ fn started(model: Model, signal: Signal) -> World {
     config.redundancy = Redundancy::Replication { factor: Factor::Copies(2), model, signal };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     let children = (0..CHILDREN).map(|at| spec(format!("c{at}"))).collect();
-    let result = world.start("n1", children, process_hub_core::request::StartOptions::default()).unwrap();
+    let result = world
+        .start("n1", children, process_hub_core::request::StartOptions::default())
+        .unwrap();
     assert_eq!((result.errors.len(), result.started.len(), world.live.len()), (0, CHILDREN, 2 * CHILDREN));
     world
 }
@@ -37,7 +39,11 @@ fn roles(world: &World) -> BTreeMap<(String, String), Role> {
     let hub = world.hubs.values().next().unwrap();
     let placements = hub.registry().iter().flat_map(|(id, row)| {
         let placed = |place: &process_hub_core::registry::Placement| (place.pid.node.to_string(), place.role);
-        row.placements.iter().map(placed).map(move |(at, role)| ((id.to_string(), at), role)).collect::<Vec<_>>()
+        row.placements
+            .iter()
+            .map(placed)
+            .map(move |(at, role)| ((id.to_string(), at), role))
+            .collect::<Vec<_>>()
     });
     placements.collect()
 }
@@ -51,7 +57,11 @@ fn active_active_signals_follow_the_setting() {
     for signal in SIGNALS {
         let world = started(Model::ActiveActive, signal);
         assert_eq!(has_role(&world, Role::Active), 2 * CHILDREN);
-        let expected = if matches!(signal, Signal::Active | Signal::All) { 2 * CHILDREN } else { 0 };
+        let expected = if matches!(signal, Signal::Active | Signal::All) {
+            2 * CHILDREN
+        } else {
+            0
+        };
         let signals = role_signals(&world);
         assert_eq!(signals.len(), expected, "{signal:?}");
         assert!(signals.values().all(|roles| *roles == [Role::Active]), "{signal:?}: {signals:?}");
@@ -119,6 +129,10 @@ fn failover_always_signals_promotions() {
             }
         }
         assert_eq!(promoted, orphans.len(), "{signal:?}");
-        assert!(after.keys().all(|(_, at)| NodeId::new(at.as_str()).is_ok_and(|at| at != node("n2"))));
+        assert!(
+            after
+                .keys()
+                .all(|(_, at)| NodeId::new(at.as_str()).is_ok_and(|at| at != node("n2")))
+        );
     }
 }

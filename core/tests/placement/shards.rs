@@ -22,7 +22,9 @@ fn shards() -> impl Iterator<Item = String> {
 fn owners(ring: &Ring) -> Vec<NodeId> {
     let spread = Spread::new(ring, "cart", |_| true);
     let hashes = shards().map(|shard| stable_hash(shard.as_bytes()));
-    hashes.map(|hash| spread.diverted_to(hash).or(ring.owner(hash)).unwrap().clone()).collect()
+    hashes
+        .map(|hash| spread.diverted_to(hash).or(ring.owner(hash)).unwrap().clone())
+        .collect()
 }
 
 fn counts(owners: &[NodeId]) -> BTreeMap<&str, usize> {
@@ -71,7 +73,10 @@ fn the_spread_is_even_and_a_join_moves_few_shards() {
 fn the_spread_never_changes() {
     let spread = Spread::new(&ring_of(&[1; 8]), "cart", |_| true);
     let owner = |shard: String| spread.diverted_to(stable_hash(shard.as_bytes())).map(NodeId::as_str);
-    let diverted: Vec<_> = shards().enumerate().filter_map(|(number, shard)| Some((number, owner(shard)?))).collect();
+    let diverted: Vec<_> = shards()
+        .enumerate()
+        .filter_map(|(number, shard)| Some((number, owner(shard)?)))
+        .collect();
     assert_eq!(diverted, [(233, "n6"), (240, "n3"), (245, "n6"), (249, "n8")]);
 }
 
@@ -109,7 +114,9 @@ fn hosting(label: &str) -> World {
         world.request(name, steer(Steer::Offer { labels: [label].into_iter().collect(), on: true }));
     }
     world.run_for(1_000);
-    world.start("n1", shards().map(|shard| spec(shard).requires([label])).collect(), StartOptions::default()).unwrap();
+    world
+        .start("n1", shards().map(|shard| spec(shard).requires([label])).collect(), StartOptions::default())
+        .unwrap();
     world
 }
 

@@ -28,7 +28,9 @@ fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
 fn announced_early(migration: Migration) -> World {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     let labels = || ["l"].into_iter().collect();
-    let homed = (0..).map(|at| id(format!("c{at}"))).filter(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
+    let homed = (0..)
+        .map(|at| id(format!("c{at}")))
+        .filter(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
     let homed: Vec<ChildId> = homed.take(8).collect();
     world.partition(&["n1"], &["n2", "n3"]);
     world.request("n3", steer(Steer::Labels(labels())));
@@ -46,7 +48,9 @@ fn announced_early(migration: Migration) -> World {
     assert_eq!(world.count("n3"), homed.len());
 
     // n2's announcements reach n1 before the starts, which arrive only through the periodic registry comparison.
-    world.anti_entropy_delays.extend(["n2", "n3"].map(|from| (direction(from, "n1"), Duration::from_millis(100))));
+    world
+        .anti_entropy_delays
+        .extend(["n2", "n3"].map(|from| (direction(from, "n1"), Duration::from_millis(100))));
     world.heal();
     world.run_for(20_000);
     world
@@ -101,10 +105,16 @@ fn kept_state_returns_when_spec_is_unreadable() {
     let children: Vec<ChildId> = (0..8).map(|at| id(format!("c{at}"))).collect();
     let child_mapping = Some(children.iter().map(|child| (child.clone(), vec![node("n1")])).collect());
     let specs = children.iter().map(|child| spec(child.as_str())).collect();
-    world.start("n1", specs, StartOptions { child_mapping, ..StartOptions::default() }).unwrap();
+    world
+        .start("n1", specs, StartOptions { child_mapping, ..StartOptions::default() })
+        .unwrap();
     world.failing.insert(node("n2"));
     for child in &children {
-        world.states.as_mut().unwrap().insert((child.clone(), node("n1")), "work".into());
+        world
+            .states
+            .as_mut()
+            .unwrap()
+            .insert((child.clone(), node("n1")), "work".into());
         let id = child.clone();
         let to = node("n2");
         world.request("n1", steer(Steer::Migrate { id, to, timeout: Duration::from_secs(60) }));
@@ -118,7 +128,11 @@ fn kept_state_returns_when_spec_is_unreadable() {
     world.run_for(5_000);
     assert!(world.starts < 1_000, "{} starts", world.starts);
     assert_eq!(world.count("n1"), children.len());
-    assert!(children.iter().all(|child| world.states.as_ref().unwrap()[&(child.clone(), node("n1"))] == "work"));
+    assert!(
+        children
+            .iter()
+            .all(|child| world.states.as_ref().unwrap()[&(child.clone(), node("n1"))] == "work")
+    );
 }
 
 /// A custom distribution: the first of these nodes that is a member owns all children.

@@ -68,7 +68,11 @@ fn excluded_members_children_run_elsewhere() {
     world.start_ok("a", 40);
     world.partition(&["a"], &["b"]);
     for (name, others) in [("c", ["b", "d"]), ("d", ["a", "c"])] {
-        world.cut.extend(others.into_iter().flat_map(|other| [direction(name, other), direction(other, name)]));
+        world.cut.extend(
+            others
+                .into_iter()
+                .flat_map(|other| [direction(name, other), direction(other, name)]),
+        );
         world.join(name, 1, false);
     }
     world.partition(&["a", "c"], &["b", "d"]);

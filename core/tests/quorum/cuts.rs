@@ -9,7 +9,10 @@ use crate::world::build::direction;
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 fn all_links() -> impl Iterator<Item = (&'static str, &'static str)> {
-    NAMES.into_iter().flat_map(|from| NAMES.map(|to| (from, to))).filter(|(from, to)| from != to)
+    NAMES
+        .into_iter()
+        .flat_map(|from| NAMES.map(|to| (from, to)))
+        .filter(|(from, to)| from != to)
 }
 
 fn reconnect(world: &mut World) {

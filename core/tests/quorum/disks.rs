@@ -9,7 +9,12 @@ use crate::world::{World, node};
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
 fn tokens(world: &World, name: &str) -> Vec<Token> {
-    world.hubs[name].registry().iter().flat_map(|(_, row)| row.placements).map(|place| place.token).collect()
+    world.hubs[name]
+        .registry()
+        .iter()
+        .flat_map(|(_, row)| row.placements)
+        .map(|place| place.token)
+        .collect()
 }
 
 #[test]

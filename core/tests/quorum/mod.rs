@@ -41,7 +41,12 @@ fn leave(world: &mut World, name: &str) {
 
 /// The nodes that are ready.
 fn serving(world: &World) -> Vec<&str> {
-    world.hubs.iter().filter(|(_, hub)| hub.readiness().is_ok()).map(|(name, _)| name.as_str()).collect()
+    world
+        .hubs
+        .iter()
+        .filter(|(_, hub)| hub.readiness().is_ok())
+        .map(|(name, _)| name.as_str())
+        .collect()
 }
 
 /// How often any node has lost its quorum.

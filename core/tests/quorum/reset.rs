@@ -116,7 +116,10 @@ fn loss_expires_on_time_after_restart() {
     assert_eq!(ago, Some(28_500_000));
     n1.advance_time(2);
     let sent = n1.sent_after(HubInput::MemberUp(member("n5")));
-    assert!(sent.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
+    assert!(
+        sent.iter()
+            .any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty()))
+    );
 }
 
 /// The quorum state after an operator's first reset.
@@ -181,10 +184,15 @@ fn only_names_that_were_members_can_be_lost() {
     n1.sent_after(HubInput::MemberUp(member("n2")));
     let hello = n1.hello(Phase::Ready, WireMemory::default());
     n1.receive("n2", hello);
-    let losses = (0..100).map(|at| WireLoss { node: NodeId::new(format!("x{at}")).unwrap(), ago: 0 }).collect();
+    let losses = (0..100)
+        .map(|at| WireLoss { node: NodeId::new(format!("x{at}")).unwrap(), ago: 0 })
+        .collect();
     n1.receive("n2", HubMessage::Memory(WireMemory { losses, ..WireMemory::default() }));
     let sent = n1.sent_after(HubInput::MemberUp(member("n4")));
-    assert!(sent.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
+    assert!(
+        sent.iter()
+            .any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty()))
+    );
 }
 
 /// A hostile member must not be able to make the ballot, the counter in lease requests, wrap around.
@@ -204,7 +212,12 @@ fn ballot_never_wraps_around() {
         }
     }
     let installed = Some(Mark { view: n1.hub.view_hash(), number: 100, ballot: u64::MAX });
-    let batch = Batch { installed, snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
+    let batch = Batch {
+        installed,
+        snapshot: Snapshot::Last,
+        phase: Some(Phase::Ready),
+        ..Batch::default()
+    };
     let sent = n1.receive("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
     let ballots = sent.iter().filter_map(|body| match body {
         HubMessage::LeaseAsk { ballot, .. } => Some(*ballot),

@@ -60,7 +60,12 @@ fn a_node_that_has_left_does_not_count() {
     leave(&mut world, "n2");
     world.join("n3", 1, false);
     world.run_for(10_000);
-    assert!(world.hubs.values().all(|hub| matches!(hub.lock_cause(), Some(Lock::Startup { up: 2, .. }))));
+    assert!(
+        world
+            .hubs
+            .values()
+            .all(|hub| matches!(hub.lock_cause(), Some(Lock::Startup { up: 2, .. })))
+    );
 }
 
 #[test]

@@ -71,7 +71,10 @@ fn early_finished_replica_counts_as_started() {
         if asked == "n2" {
             let slow = world.later.extract_if(.., |(_, at, _)| *at == node("n2")).collect::<Vec<_>>();
             world.run_for(100);
-            world.later.extend(slow.into_iter().map(|(at, name, event)| (at + Duration::from_secs(1), name, event)));
+            world.later.extend(
+                slow.into_iter()
+                    .map(|(at, name, event)| (at + Duration::from_secs(1), name, event)),
+            );
         }
         world.exit("n1", "job", ExitReason::Normal);
         world.release();
@@ -156,7 +159,9 @@ fn paused_start_completes_with_enough_copies() {
     let all = World::with(&["n1", "n2", "n3", "n4"], config.clone());
     let mut world = World::with(&["n1", "n2", "n3"], config);
     let mut names = (0..).map(|at| format!("c{at}"));
-    let child = names.find(|name| all.hubs["n1"].owners(&id(name)).contains(&&node("n4"))).unwrap();
+    let child = names
+        .find(|name| all.hubs["n1"].owners(&id(name)).contains(&&node("n4")))
+        .unwrap();
     world.request("n1", Request::Steer { hub: hub_id(), act: Steer::Pause });
     world.run_for(500);
     world.start_duration = Duration::from_secs(3);

@@ -20,7 +20,10 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     let mut effects = Effects::new();
     let input = HubInput::Message { from: from.clone(), body };
     world.hubs.get_mut(host).unwrap().step(world.now, input, &mut effects);
-    effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
+    effects
+        .into_iter()
+        .filter(|effect| matches!(effect, Effect::Deliver { .. }))
+        .count()
 }
 
 /// A message is handled at most once, even if a relaying node repeats it after the child's node has lost the caller's

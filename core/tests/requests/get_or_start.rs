@@ -23,7 +23,11 @@ fn settled() -> World {
 
 /// A child id for which the node `starter` declares the child on behalf of all get-or-start callers.
 fn child_of(world: &World, starter: &str) -> ChildId {
-    let is_its = |child: &ChildId| world.hubs["n1"].starter(child).is_some_and(|member| member.node == node(starter));
+    let is_its = |child: &ChildId| {
+        world.hubs["n1"]
+            .starter(child)
+            .is_some_and(|member| member.node == node(starter))
+    };
     (0..1_000).map(|number| id(format!("c{number}"))).find(is_its).unwrap()
 }
 
@@ -33,7 +37,10 @@ fn ask(world: &mut World, at: &str, spec: ChildSpec) -> RequestId {
     let id = RequestId(world.next);
     world.input(
         at,
-        HubInput::Request { id, request: Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(2) } },
+        HubInput::Request {
+            id,
+            request: Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(2) },
+        },
     );
     id
 }
@@ -56,8 +63,17 @@ fn concurrent_callers_start_one_instance() {
     let mut world = settled();
     let requests: Vec<_> = NODES.iter().cycle().take(9).map(|at| ask(&mut world, at, spec("c"))).collect();
     world.run_for(100);
-    let outcomes: Vec<_> = requests.into_iter().map(|request| outcome(&mut world, request).unwrap()).collect();
-    assert_eq!(outcomes.iter().filter(|outcome| **outcome == GetOrStartOutcome::Started).count(), 1);
+    let outcomes: Vec<_> = requests
+        .into_iter()
+        .map(|request| outcome(&mut world, request).unwrap())
+        .collect();
+    assert_eq!(
+        outcomes
+            .iter()
+            .filter(|outcome| **outcome == GetOrStartOutcome::Started)
+            .count(),
+        1
+    );
     assert_eq!(world.starts, 1);
     assert!(world.hubs.values().all(|hub| hub.registry().declared(&id("c")).count() == 1));
 }
@@ -83,11 +99,16 @@ fn another_kind_is_an_error() {
 fn a_stopped_instance_is_not_found() {
     let mut world = settled();
     get_or_start(&mut world, "n1", spec("c")).unwrap();
-    let others: Vec<_> = NODES.into_iter().filter(|name| !world.live.contains_key(&(id("c"), node(name)))).collect();
+    let others: Vec<_> = NODES
+        .into_iter()
+        .filter(|name| !world.live.contains_key(&(id("c"), node(name))))
+        .collect();
     let caller = others[0];
     let replacer = others[1];
     // The caller's node receives the stop and the new start, but not the end of the old instance.
-    world.held_links.extend(world.live.keys().map(|(_, owner)| (owner.clone(), node(caller))));
+    world
+        .held_links
+        .extend(world.live.keys().map(|(_, owner)| (owner.clone(), node(caller))));
     let other = ChildSpec::new(id("c"), Kind::new("echo").unwrap(), Vec::new());
     world.request(replacer, Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() });
     let children = vec![other.clone()];
@@ -147,7 +168,9 @@ fn a_start_that_congestion_delays_past_a_view_change_is_dropped() {
     reweigh(&mut later);
     let is_on = |world: &World, child: &ChildId, name| world.hubs["n1"].owner(child) == Some(&node(name));
     let mut ids = (0..).map(|at| id(format!("c{at}")));
-    let child = ids.find(|child| is_on(&world, child, "n2") && is_on(&later, child, "n1")).unwrap();
+    let child = ids
+        .find(|child| is_on(&world, child, "n2") && is_on(&later, child, "n1"))
+        .unwrap();
 
     world.held_links.insert(direction("n2", "n3"));
     let large = |at| ChildSpec::new(id(format!("large{at}")), spec("c").kind, vec![0; limits::SPEC / 2]);
@@ -174,8 +197,12 @@ fn a_repeated_frame_does_not_undo_a_stop() {
     let mut world = settled();
     let child = child_of(&world, "n2");
     ask(&mut world, "n1", spec(&child));
-    let frame =
-        world.wires.back().cloned().filter(|(_, _, body)| matches!(body, HubMessage::StartOnce { .. })).unwrap();
+    let frame = world
+        .wires
+        .back()
+        .cloned()
+        .filter(|(_, _, body)| matches!(body, HubMessage::StartOnce { .. }))
+        .unwrap();
     world.run_for(100);
     world.stop("n1", &[child.as_str()]);
     world.wires.push_back(frame);

@@ -34,7 +34,9 @@ fn start_larger_than_window_completes() {
 #[test]
 fn node_joins_during_large_open_start() {
     let mut world = World::new(&["n1", "n2"]);
-    let children: Vec<ChildSpec> = (0..1_000).map(|at| large(&format!("c{at}"), 12 << 10).requires(["gpu"])).collect();
+    let children: Vec<ChildSpec> = (0..1_000)
+        .map(|at| large(&format!("c{at}"), 12 << 10).requires(["gpu"]))
+        .collect();
     let begun = world.now;
     // No node has the required label, so the request stays open.
     let request = Request::Start { hub: hub_id(), children, options: StartOptions::default() };
@@ -52,7 +54,9 @@ fn silence(world: &mut World, one: &str, other: &str) {
 
 /// Fills the send window to a silent member, by declaring `count` children of 60 KiB each that no node can run.
 fn fill(world: &mut World, at: &str, count: usize) {
-    let children = (0..count).map(|at| large(&format!("fill{at}"), 60 << 10).requires(["gpu"])).collect();
+    let children = (0..count)
+        .map(|at| large(&format!("fill{at}"), 60 << 10).requires(["gpu"]))
+        .collect();
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request(at, Request::Start { hub: hub_id(), children, options });
 }
@@ -92,7 +96,9 @@ fn delayed_stop_reports_its_true_outcome() {
 fn begun_stop_completes_after_timeout() {
     let mut world = World::new(&["n1", "n2"]);
     let name = |at: usize| ChildId::new(format!("{at:0250}")).unwrap();
-    let children = (0..16_000).map(|at| ChildSpec::new(name(at), Kind::new("counter").unwrap(), vec![1])).collect();
+    let children = (0..16_000)
+        .map(|at| ChildSpec::new(name(at), Kind::new("counter").unwrap(), vec![1]))
+        .collect();
     world.start("n1", children, StartOptions::default()).unwrap();
     silence(&mut world, "n1", "n2");
     fill(&mut world, "n1", 30);
@@ -135,7 +141,11 @@ fn thousands_of_concurrent_moves_complete() {
     let mut begun = Vec::new();
     let mut at = 0;
     for name in ["n1", "n2"] {
-        let others = world.live.keys().filter(|(_, at)| at.as_str() != "n3").map(|(child, _)| child.clone());
+        let others = world
+            .live
+            .keys()
+            .filter(|(_, at)| at.as_str() != "n3")
+            .map(|(child, _)| child.clone());
         let some: Vec<ChildId> = others.skip(at).take(2_200).collect();
         at += 2_200;
         for child in some {
@@ -187,8 +197,9 @@ fn send_stops_for_incarnations(world: &mut World, at: &str, incarnations: &[Memb
 /// missed the stop.
 fn stopped_with_many_incarnations() -> World {
     let mut world = World::new(&["n1", "n2"]);
-    let incarnations: Vec<Member> =
-        (0..4_200).map(|at| Member { node: node(&format!("m{}", at % 100)), boot: Boot(1 + at / 100) }).collect();
+    let incarnations: Vec<Member> = (0..4_200)
+        .map(|at| Member { node: node(&format!("m{}", at % 100)), boot: Boot(1 + at / 100) })
+        .collect();
     send_stops_for_incarnations(&mut world, "n1", &incarnations, &[1]);
     send_stops_for_incarnations(&mut world, "n2", &incarnations, &[1]);
     world.join("n3", 1, false);
@@ -235,8 +246,9 @@ fn stop_survives_restart_of_all_witnesses() {
 #[test]
 fn a_context_fits_into_a_message() {
     let mut world = World::new(&["n1"]);
-    let incarnations: Vec<Member> =
-        (0..600).map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) }).collect();
+    let incarnations: Vec<Member> = (0..600)
+        .map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) })
+        .collect();
     let counters: Vec<u64> = (0..600).map(|at| 100_000 + 2 * at).collect();
     send_stops_for_incarnations(&mut world, "n1", &incarnations, &counters);
     // `World` encodes every message that it delivers, so an oversized context would fail here.

@@ -29,7 +29,9 @@ impl Pair {
         world.join("n2", 1, false);
         world.run_for(500);
         let mut names = (0..).map(|count| format!("c{count}"));
-        let child = names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();
+        let child = names
+            .find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")))
+            .unwrap();
         Pair { world, child, owed: Vec::new(), handled: 0 }
     }
 
@@ -183,7 +185,11 @@ fn a_raised_boot_repeats_no_call() {
     pair.deliver();
     let before = pair.world.member("n1").unwrap();
     let raised = Member { boot: Boot(9), ..before.clone() };
-    pair.world.hubs.get_mut("n1").unwrap().step(pair.world.now, HubInput::Raised(raised.clone()), &mut Effects::new());
+    pair.world
+        .hubs
+        .get_mut("n1")
+        .unwrap()
+        .step(pair.world.now, HubInput::Raised(raised.clone()), &mut Effects::new());
     pair.world.down("n2", &before);
     pair.world.input("n2", HubInput::MemberUp(raised));
     pair.world.run_for(1_000);
@@ -209,7 +215,12 @@ fn get_or_start_outlasts_its_link() {
         let asked = RequestId(77);
         let request = Request::GetOrStart { hub: hub_id(), spec: spec(&pair.child), timeout: Duration::from_secs(60) };
         pair.world.input("n1", HubInput::Request { id: asked, request });
-        assert!(pair.world.wires.iter().any(|(.., body)| matches!(body, HubMessage::StartOnce { .. })));
+        assert!(
+            pair.world
+                .wires
+                .iter()
+                .any(|(.., body)| matches!(body, HubMessage::StartOnce { .. }))
+        );
         pair.relink();
         pair.world.run_for(50);
         assert_eq!(pair.world.replies.get(&asked), Some(&Reply::GetOrStart(Ok(GetOrStartOutcome::Started))));
@@ -228,6 +239,9 @@ fn a_lost_decision_is_sent_again() {
     pair.relink();
     pair.world.run();
     let reply = pair.world.replies.get(&asked);
-    assert!(matches!(reply, Some(Reply::GetOrStart(Err(error))) if error.to_string().contains("broken")), "{reply:?}");
+    assert!(
+        matches!(reply, Some(Reply::GetOrStart(Err(error))) if error.to_string().contains("broken")),
+        "{reply:?}"
+    );
     assert_eq!(pair.world.starts, 1);
 }

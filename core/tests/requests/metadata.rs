@@ -35,7 +35,13 @@ fn tag(text: &str) -> Metadata {
 
 /// Starts the child `c` with the tag `red`.
 fn start(world: &mut World) {
-    assert_eq!(world.start("n1", vec![spec("c").metadata(tag("red"))], StartOptions::default()).unwrap().errors, []);
+    assert_eq!(
+        world
+            .start("n1", vec![spec("c").metadata(tag("red"))], StartOptions::default())
+            .unwrap()
+            .errors,
+        []
+    );
 }
 
 fn cluster() -> World {
@@ -62,7 +68,14 @@ fn change(world: &mut World, at: &str, change: MetadataChange) -> Result<(), Met
 }
 
 fn on(world: &World, at: &str) -> Metadata {
-    world.hubs[at].registry().lookup(&id("c")).unwrap().spec.unwrap().metadata.clone()
+    world.hubs[at]
+        .registry()
+        .lookup(&id("c"))
+        .unwrap()
+        .spec
+        .unwrap()
+        .metadata
+        .clone()
 }
 
 fn agreed(world: &World) -> Metadata {
@@ -137,7 +150,10 @@ fn a_new_stream_repeats_an_open_change() {
     let request = begin(&mut world, "n1", set("tag", "blue"));
     world.cut.clear();
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Listing { .. }));
-    world.input("n1", HubInput::Message { from: world.member("n3").unwrap(), body: HubMessage::Resync { epoch: 99 } });
+    world.input(
+        "n1",
+        HubInput::Message { from: world.member("n3").unwrap(), body: HubMessage::Resync { epoch: 99 } },
+    );
     assert_eq!((answer(&mut world, request), on(&world, "n3")), (Ok(()), tag("blue")));
 }
 
@@ -330,7 +346,12 @@ fn a_leaving_node_changes_a_child_until_the_child_has_moved() {
     let request = begin(&mut world, host, set("tag", "blue"));
     world.release();
     assert_eq!(answer(&mut world, request), Ok(()));
-    assert!(NODES.into_iter().filter(|name| *name != host).all(|name| on(&world, name) == tag("blue")));
+    assert!(
+        NODES
+            .into_iter()
+            .filter(|name| *name != host)
+            .all(|name| on(&world, name) == tag("blue"))
+    );
 }
 
 #[test]
@@ -338,7 +359,9 @@ fn a_child_that_started_with_300_keys_can_remove_one() {
     let keys = |from| (from..300).fold(Metadata::new(), |all, key: u32| all.with(&key.to_string(), ""));
     let mut world = World::new(&NODES);
     let warnings = crate::world::log::warnings_during(|| {
-        world.start("n1", vec![spec("c").metadata(keys(0))], StartOptions::default()).unwrap();
+        world
+            .start("n1", vec![spec("c").metadata(keys(0))], StartOptions::default())
+            .unwrap();
     });
     assert!(warnings.contains("too many keys"), "{warnings}");
     assert!(matches!(change(&mut world, "n1", set("more", "")), Err(MetadataError::TooLarge { .. })));

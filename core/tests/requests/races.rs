@@ -26,7 +26,12 @@ fn stop_does_not_confirm_restarted_child() {
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 60);
     let on = |world: &World, name: &str| -> Vec<ChildId> {
-        world.live.keys().filter(|(_, at)| at.as_str() == name).map(|(child, _)| child.clone()).collect()
+        world
+            .live
+            .keys()
+            .filter(|(_, at)| at.as_str() == name)
+            .map(|(child, _)| child.clone())
+            .collect()
     };
     let slow = on(&world, "n3")[0].clone();
     let ended = on(&world, "n2");

@@ -86,7 +86,11 @@ fn stop_reports_lost_node_of_earlier_copy() {
 
 #[test]
 fn new_start_resets_restart_backoff() {
-    let config = HubConfig { max_restarts: 1, restart_window: Duration::from_secs(60), ..HubConfig::new(hub_id()) };
+    let config = HubConfig {
+        max_restarts: 1,
+        restart_window: Duration::from_secs(60),
+        ..HubConfig::new(hub_id())
+    };
     let mut world = World::with(&["n1", "n2"], config);
     let child = child_owned_by(&world, "n2");
     world.request("n1", start(&child, true));
@@ -176,7 +180,10 @@ fn job_started_again(finishes: bool) -> Vec<ChildFailure> {
     }
     world.request("n3", job());
     // `n2` learns of the stop before the start.
-    world.held_messages.make_contiguous().sort_by_key(|(from, ..)| from.node == node("n1"));
+    world
+        .held_messages
+        .make_contiguous()
+        .sort_by_key(|(from, ..)| from.node == node("n1"));
     world.release();
     match world.replies.remove(&first) {
         Some(Reply::Start(Ok(StartOutcome::Done(result)))) => result.errors.into_iter().map(|it| it.reason).collect(),

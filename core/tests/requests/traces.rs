@@ -20,8 +20,13 @@ fn trace(name: &str) -> Trace {
 
 fn call(payload: &'static str, trace: Trace) -> HubInput {
     let to = Target::Child(id("c"));
-    let request =
-        Request::TracedCall { hub: hub_id(), to, payload: payload.into(), timeout: Duration::from_secs(30), trace };
+    let request = Request::TracedCall {
+        hub: hub_id(),
+        to,
+        payload: payload.into(),
+        timeout: Duration::from_secs(30),
+        trace,
+    };
     HubInput::Request { id: RequestId(1_000 + payload.len() as u64), request }
 }
 

@@ -222,7 +222,12 @@ fn invalid_set_suggests_a_remedy() {
     }
     assert_eq!(world.hooks_of(HookKind::SettingsChanged), []);
     set(&mut world, "n1", "partition", "majority:3").unwrap();
-    assert!(set(&mut world, "n1", "lease", "1ms").unwrap_err().to_string().contains("500ms or more"));
+    assert!(
+        set(&mut world, "n1", "lease", "1ms")
+            .unwrap_err()
+            .to_string()
+            .contains("500ms or more")
+    );
 }
 
 #[test]
@@ -246,7 +251,11 @@ fn lone_starter_adopts_cluster_settings() {
     for (ours, theirs) in [("cold", "hot"), ("hot", "cold")] {
         let mut world = running(config(&[("migration", ours)]));
         world.config = config(&[("migration", theirs)]);
-        world.cut.extend(NODES.into_iter().flat_map(|other| [(node("n4"), node(other)), (node(other), node("n4"))]));
+        world.cut.extend(
+            NODES
+                .into_iter()
+                .flat_map(|other| [(node("n4"), node(other)), (node(other), node("n4"))]),
+        );
         world.join("n4", 1, true);
         world.run_for(1_000);
         assert_eq!(world.hubs["n4"].readiness(), Ok(()));
@@ -281,7 +290,10 @@ fn change_waits_for_lost_older_member() {
     let old = config(&[]);
     let new = config(&[("migration", "hot")]);
     let mut world = running(old.clone());
-    world.hubs.entry(node("n3")).and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
+    world
+        .hubs
+        .entry(node("n3"))
+        .and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
     for name in ["n1", "n2"] {
         restart(&mut world, name, &new);
     }
@@ -338,7 +350,10 @@ fn custom_strategy_rolls_in_and_is_replaced() {
     world.run_for(2_000);
     assert_effective(&world, &plain);
     assert!(
-        world.hubs.values().all(|hub| hub.mismatches().is_empty() && hub.wish().migration == Migration::cold_swap())
+        world
+            .hubs
+            .values()
+            .all(|hub| hub.mismatches().is_empty() && hub.wish().migration == Migration::cold_swap())
     );
     world.assert_converged(COUNT);
 }

@@ -17,7 +17,11 @@ fn with_stale_pins(migration: &str) -> World {
     let mut world = running(config(&[("migration", migration)]));
     world.join("n4", 1, false);
     for id in (0..COUNT).map(|at| id(format!("c{at}"))) {
-        let away = if world.hubs["n1"].owner(&id) == Some(&node("n4")) { &["n1", "n4"][..] } else { &["n4"] };
+        let away = if world.hubs["n1"].owner(&id) == Some(&node("n4")) {
+            &["n1", "n4"][..]
+        } else {
+            &["n4"]
+        };
         for to in away {
             world
                 .request("n1", steer(Steer::Migrate { id: id.clone(), to: node(to), timeout: Duration::from_secs(5) }));
@@ -48,7 +52,9 @@ fn stale_pin_is_replaced_by_new_home() {
     let mut world = with_stale_pins("cold");
     let before = world.live.clone();
     // Hold these links back, so that no view completes under `guided` before n5 has joined.
-    world.held_links.extend([direction("n3", "n1"), direction("n3", "n2"), direction("n1", "n3")]);
+    world
+        .held_links
+        .extend([direction("n3", "n1"), direction("n3", "n2"), direction("n1", "n3")]);
     set(&mut world, "n2", "distribution", "guided").unwrap();
     world.join("n5", 1, false);
     world.run_for(100);
@@ -106,7 +112,11 @@ fn guided_rollout_waits_for_last_node() {
 fn partitioned_node_pins_nothing_to_itself() {
     let mut world = running(config(&[]));
     let child = id("c0");
-    let to = if world.hubs["n1"].owner(&child) == Some(&node("n1")) { "n2" } else { "n1" };
+    let to = if world.hubs["n1"].owner(&child) == Some(&node("n1")) {
+        "n2"
+    } else {
+        "n1"
+    };
     world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(5) }));
     world.partition(&["n1", "n2"], &["n3"]);
     set(&mut world, "n1", "distribution", "guided").unwrap();
@@ -159,7 +169,11 @@ fn stale_pin_is_replaced_if_its_stand_in_is_lost() {
 fn pin_to_a_present_node_becomes_its_mapping() {
     let mut world = running(config(&[]));
     let child = id("c0");
-    let to = if world.hubs["n1"].owner(&child) == Some(&node("n2")) { "n3" } else { "n2" };
+    let to = if world.hubs["n1"].owner(&child) == Some(&node("n2")) {
+        "n3"
+    } else {
+        "n2"
+    };
     world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(5) }));
     set(&mut world, "n1", "distribution", "guided").unwrap();
     world.crash(to);

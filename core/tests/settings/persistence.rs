@@ -101,7 +101,12 @@ fn a_withdrawn_order_returns_to_the_configuration() {
         world.run_for(2_000);
     }
     assert_effective(&world, &config(&[HOT]));
-    assert!(world.hubs.values().all(|hub| hub.settings().ordered.is_empty() && hub.settings().overridden.is_empty()));
+    assert!(
+        world
+            .hubs
+            .values()
+            .all(|hub| hub.settings().ordered.is_empty() && hub.settings().overridden.is_empty())
+    );
 }
 
 #[test]
@@ -152,7 +157,11 @@ fn a_lone_node_with_a_disk_does_not_impose_its_configuration() {
     let mut world = with_disks();
     set(&mut world, "n1", HOT.0, HOT.1).unwrap();
     world.crash("n3");
-    world.cut.extend(["n1", "n2"].into_iter().flat_map(|other| [(node("n3"), node(other)), (node(other), node("n3"))]));
+    world.cut.extend(
+        ["n1", "n2"]
+            .into_iter()
+            .flat_map(|other| [(node("n3"), node(other)), (node(other), node("n3"))]),
+    );
     boot(&mut world, &["n3"], 2, &config(&[("migration", "autonomous")]));
     assert_eq!(world.hubs["n3"].readiness(), Ok(()));
     world.heal();
@@ -194,7 +203,11 @@ fn steering_and_its_end_outlast_a_restart() {
 fn offered_labels_outlast_an_operator_but_no_restart() {
     let mut world = with_disks();
     let labels = |world: &World| -> Vec<String> {
-        world.hubs["n1"].steering().nodes[&node("n2")].labels.iter().map(ToString::to_string).collect()
+        world.hubs["n1"].steering().nodes[&node("n2")]
+            .labels
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     };
     let offer = |label, on| Steer::Offer { labels: [label].into_iter().collect(), on };
     for act in

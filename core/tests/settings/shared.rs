@@ -31,7 +31,12 @@ fn waiting(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
         );
     }
     assert!(settings.waiting.keys().all(|node| node.as_str() == "n3"));
-    settings.waiting.into_values().flatten().map(|(name, ..)| name.to_string()).collect()
+    settings
+        .waiting
+        .into_values()
+        .flatten()
+        .map(|(name, ..)| name.to_string())
+        .collect()
 }
 
 #[test]
@@ -50,9 +55,15 @@ fn local_settings_may_differ() {
         (("synchronization", "pubsub"), ("synchronization", "pubsub:sync_interval=1s")),
         (("synchronization", "gossip"), ("synchronization", "gossip:sync_interval=1s:recipients=1")),
         (("migration", "cold:handover"), ("migration", "cold:handover:state_ttl=1s:state_query_timeout=9s")),
-        (("migration", "hot"), ("migration", "hot:child_migration_timeout=1s:retention=1s:state_query_timeout=9s")),
+        (
+            ("migration", "hot"),
+            ("migration", "hot:child_migration_timeout=1s:retention=1s:state_query_timeout=9s"),
+        ),
         (("redundancy", "replication:2"), ("redundancy", "replication:2:signal=all")),
-        (("distribution", "load-balancer"), ("distribution", "load-balancer:push_interval=1s:max_history_size=3")),
+        (
+            ("distribution", "load-balancer"),
+            ("distribution", "load-balancer:push_interval=1s:max_history_size=3"),
+        ),
         (("partition", "dynamic:50"), ("partition", "dynamic:50:threshold_time=1s")),
     ] {
         assert_eq!(waiting(&[ours], &[theirs]), BTreeSet::new(), "{theirs:?}");

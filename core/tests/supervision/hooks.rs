@@ -165,7 +165,10 @@ fn start_failure_hook_fires_on_owner() {
     assert_eq!(fired.len(), 3, "{fired:?}");
     assert_eq!(fired[0], HookEvent::PreChildrenStart { children: vec![id("bad")] });
     let HookEvent::PostChildrenStart { children } = &fired[1] else { unreachable!("{fired:?}") };
-    assert!(matches!(&children[..], [StartedChild { outcome: Err(words), .. }] if words == "broken"), "{children:?}");
+    assert!(
+        matches!(&children[..], [StartedChild { outcome: Err(words), .. }] if words == "broken"),
+        "{children:?}"
+    );
     assert_eq!(fired[2], failed);
     assert_eq!(world.hooks_on(other, of_kinds(&kinds)), []);
 

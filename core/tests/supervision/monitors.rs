@@ -80,7 +80,9 @@ fn a_node_that_has_raised_its_boot_reports_reasons() {
     let (mut world, child, _) = pair(7);
     world.raise("n2", 9);
     world.run_for(1_000);
-    let pid = world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0].pid.clone();
+    let pid = world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0]
+        .pid
+        .clone();
     assert_eq!(pid.boot, Boot(5));
     let monitor = watch(&mut world, "n1", &child, &pid);
     world.stop("n1", &[&child]);
@@ -105,7 +107,9 @@ fn a_pid_that_overtakes_its_row_is_not_reported() {
     world.held_links.insert(direction("n2", "n1"));
     world.exit("n2", &child, ExitReason::Normal);
     world.run();
-    let pid = world.hubs["n2"].registry().lookup(&id(&child)).unwrap().placements[0].pid.clone();
+    let pid = world.hubs["n2"].registry().lookup(&id(&child)).unwrap().placements[0]
+        .pid
+        .clone();
     let monitor = watch(&mut world, "n1", &child, &pid);
     world.run_for(2_500);
     world.release();
@@ -145,7 +149,10 @@ fn cancelling_ends_one_monitor_and_closing_ends_all() {
     let (mut world, child, pid) = pair(7);
     let [first, second] = [(); 2].map(|()| watch(&mut world, "n1", &child, &pid));
     world.input("n1", HubInput::Cancel(first));
-    assert_eq!((&world.replies[&first], reason(&world, second)), (&Reply::Ended(Err(MonitorError::Cancelled)), None));
+    assert_eq!(
+        (&world.replies[&first], reason(&world, second)),
+        (&Reply::Ended(Err(MonitorError::Cancelled)), None)
+    );
     world.input("n1", HubInput::Close);
     assert_eq!(reason(&world, second), Some(EndReason::Lost));
 }
@@ -181,7 +188,9 @@ fn idle_removals_cause_one_warning_in_each_partition() {
     let mut pids = started.iter().map(|(_, pids)| &pids[0]).filter(|pid| pid.node.as_str() == "n2");
     let mut remove_two = |world: &mut World| {
         world.run_for(10_000);
-        warnings_during(|| pids.by_ref().take(2).for_each(|pid| idle(world, pid))).matches("lost=n1").count()
+        warnings_during(|| pids.by_ref().take(2).for_each(|pid| idle(world, pid)))
+            .matches("lost=n1")
+            .count()
     };
     for _ in 0..2 {
         assert_eq!(remove_two(&mut world), 0);

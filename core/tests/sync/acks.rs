@@ -42,7 +42,13 @@ fn frames_in(world: &mut World, millis: u64) -> usize {
 /// A new child that belongs on `owner`.
 fn child_on(world: &World, owner: &str) -> ChildSpec {
     let names = (0..).map(|at| id(format!("c{}-{at}", world.next)));
-    spec(names.into_iter().find(|name| world.hubs["n1"].owner(name) == Some(&node(owner))).unwrap().as_str())
+    spec(
+        names
+            .into_iter()
+            .find(|name| world.hubs["n1"].owner(name) == Some(&node(owner)))
+            .unwrap()
+            .as_str(),
+    )
 }
 
 /// Makes a request on n1, asserts that it is answered as soon as a child can be up, and returns the number of frames.
@@ -59,7 +65,11 @@ fn frames_of_start(world: &mut World, owner: &str) -> usize {
 }
 
 fn initiate(children: Vec<ChildSpec>) -> Request {
-    Request::Start { hub: hub_id(), children, options: StartOptions { wait: false, ..StartOptions::default() } }
+    Request::Start {
+        hub: hub_id(),
+        children,
+        options: StartOptions { wait: false, ..StartOptions::default() },
+    }
 }
 
 /// The declaration and the row take four frames. The caller needs one acknowledgement: it rides on the row of another
@@ -212,7 +222,10 @@ fn nearest_member_is_asked_for_the_acknowledgement() {
 fn broadcast_leaves_no_acknowledgement_deferred() {
     let names: Vec<String> = (1..=11).map(|at| format!("n{at}")).collect();
     let mut world = idle(World::new(&names.iter().map(String::as_str).collect::<Vec<_>>()));
-    let requests: Vec<_> = names[1..].iter().map(|at| world.request(at, start(vec![child_on(&world, "n1")]))).collect();
+    let requests: Vec<_> = names[1..]
+        .iter()
+        .map(|at| world.request(at, start(vec![child_on(&world, "n1")])))
+        .collect();
     frames_in(&mut world, START_TIME + 1);
     assert!(requests.iter().all(|request| world.replies.contains_key(request)));
 }

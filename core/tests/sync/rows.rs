@@ -26,7 +26,11 @@ fn events(hub: &mut Hub, input: HubInput) -> Vec<&'static str> {
         Effect::Hook { event, .. } => Some(event.key()),
         _ => None,
     };
-    effects.into_iter().filter_map(key).filter(|key| key.starts_with("child_")).collect()
+    effects
+        .into_iter()
+        .filter_map(key)
+        .filter(|key| key.starts_with("child_"))
+        .collect()
 }
 
 fn receive(hub: &mut Hub, body: HubMessage) -> Vec<&'static str> {
@@ -61,7 +65,15 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
     let id = ChildId::new("c").unwrap();
     let dot = WireDot { origin: 0, counter: 1 };
     let spec = ChildSpec::new(id.clone(), Kind::new("k").unwrap(), Vec::new());
-    let row = WireRow { id, dot, sequence: 5, lineage: 0, token, role: Role::Active, state: RowState::Running };
+    let row = WireRow {
+        id,
+        dot,
+        sequence: 5,
+        lineage: 0,
+        token,
+        role: Role::Active,
+        state: RowState::Running,
+    };
     let batch = Batch {
         origins: vec![other()],
         starts: vec![WireEntry { dot, spec: Arc::new(spec) }],
@@ -104,7 +116,10 @@ fn new_token_in_listing_is_reported() {
         let mut effects = Effects::new();
         let input = HubInput::Message { from: other(), body: listing(epoch, token) };
         hub.step(Time::from_millis(1), input, &mut effects);
-        effects.into_iter().filter(|effect| matches!(effect, Effect::RegistryChanged { .. })).count()
+        effects
+            .into_iter()
+            .filter(|effect| matches!(effect, Effect::RegistryChanged { .. }))
+            .count()
     };
     assert_eq!(changes(2, 1), 0, "the same as before");
     assert_eq!(changes(3, 2), 1, "registry mirrors must be notified");
@@ -171,14 +186,25 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
 fn row(id: &str, sequence: u64) -> WireRow {
     let dot = WireDot { origin: 0, counter: sequence };
     let id = ChildId::new(id).unwrap();
-    WireRow { id, dot, sequence, lineage: 0, token: sequence, role: Role::Active, state: RowState::Running }
+    WireRow {
+        id,
+        dot,
+        sequence,
+        lineage: 0,
+        token: sequence,
+        role: Role::Active,
+        state: RowState::Running,
+    }
 }
 
 /// A rumor shows a copy as running. An older listing that shows it as still starting must not undo that.
 #[test]
 fn stale_stream_takes_no_copy_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
-    let config = HubConfig { synchronization: Synchronization::gossip(), ..HubConfig::new(HubId::new("h").unwrap()) };
+    let config = HubConfig {
+        synchronization: Synchronization::gossip(),
+        ..HubConfig::new(HubId::new("h").unwrap())
+    };
     let mut hub = Hub::new(config, me, true, Time::ZERO).unwrap();
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
     let origins = vec![other()];
@@ -218,7 +244,11 @@ fn stale_stream_does_not_undo_rumors() {
         assert_eq!(receive(&mut hub, rumor).len(), 1);
     }
     let shown = |hub: &Hub| -> Vec<String> {
-        hub.registry().iter().filter(|(_, row)| !row.placements.is_empty()).map(|(id, _)| id.to_string()).collect()
+        hub.registry()
+            .iter()
+            .filter(|(_, row)| !row.placements.is_empty())
+            .map(|(id, _)| id.to_string())
+            .collect()
     };
     assert_eq!(shown(&hub), ["d"]);
     assert_eq!(receive(&mut hub, listing(2, 1)), [""; 0], "the listing predates the first change");

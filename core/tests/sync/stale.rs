@@ -25,7 +25,12 @@ fn cluster(setting: (&str, &str)) -> (World, Vec<ChildId>) {
 }
 
 fn on_n1(world: &World) -> Vec<ChildId> {
-    world.live.keys().filter(|(_, at)| *at == node("n1")).map(|(child, _)| child.clone()).collect()
+    world
+        .live
+        .keys()
+        .filter(|(_, at)| *at == node("n1"))
+        .map(|(child, _)| child.clone())
+        .collect()
 }
 
 fn cut_off_n1(world: &mut World) {
@@ -39,7 +44,9 @@ fn stop(world: &mut World, at: &str, children: &[ChildId]) {
 
 /// Heals all cuts, but delays the answers to n1's comparisons by a second.
 fn heal_slowly(world: &mut World) {
-    world.anti_entropy_delays.extend(["n2", "n3"].map(|from| (direction(from, "n1"), Duration::from_secs(1))));
+    world
+        .anti_entropy_delays
+        .extend(["n2", "n3"].map(|from| (direction(from, "n1"), Duration::from_secs(1))));
     world.heal();
 }
 
@@ -98,7 +105,9 @@ fn stale_member_brings_no_stopped_child_into_a_compared_range() {
     stop(&mut world, "n3", &(0..COUNT).map(|at| id(format!("c{at}"))).collect::<Vec<_>>());
     world.start_ok_named("n3", "other", 1);
     world.loses = Some(|from, _, body| *from == node("n3") && matches!(body, HubMessage::Listing { .. }));
-    world.anti_entropy_delays.insert(direction("n2", "n1"), Duration::from_millis(100));
+    world
+        .anti_entropy_delays
+        .insert(direction("n2", "n1"), Duration::from_millis(100));
     world.heal();
     world.run_for(5_000);
     assert_eq!(world.hubs["n1"].registry().len(), 0);

@@ -228,7 +228,10 @@ fn calls_and_replies_have_their_own_size_limit() {
         Message::Hub { hub: hub(), body }
     };
     assert!(decode(&encoded(&call_of_len(limits::PAYLOAD))).is_ok());
-    assert!(matches!(encode(&call_of_len(limits::PAYLOAD + 1), &mut Vec::new()), Err(EncodeError::Unsupported(_))));
+    assert!(matches!(
+        encode(&call_of_len(limits::PAYLOAD + 1), &mut Vec::new()),
+        Err(EncodeError::Unsupported(_))
+    ));
     assert!(decode(&encoded(&answered(limits::PAYLOAD))).is_ok());
     assert!(matches!(decode(&encoded(&answered(limits::PAYLOAD + 1))), Err(DecodeError::Malformed(_))));
 }
@@ -291,7 +294,16 @@ fn batch_with_grants_round_trips() {
 
     let dot = WireDot { origin: 0, counter: 1 };
     let act = Some(Act::HandOver(node("n3"), 4));
-    let grant = WireGrant { id: id("c"), dot, to: node("n2"), view: (7, 8), number: 9, token: 3, claim: None, act };
+    let grant = WireGrant {
+        id: id("c"),
+        dot,
+        to: node("n2"),
+        view: (7, 8),
+        number: 9,
+        token: 3,
+        claim: None,
+        act,
+    };
     let failed = vec![WireFailure { id: id("d"), dot, reason: "größer".into() }];
     for pause in [None, Some(Pause { version: 1, by: node("n1"), paused: true })] {
         let failures = failed.clone();
@@ -313,7 +325,9 @@ fn forwarded_start_encodes_as_a_call() {
 
     let spec = crate::messages::spec("c1", &[1, 2, 3]);
     let timeout = std::time::Duration::from_millis(1_500);
-    let payload = bincode::serde::encode_to_vec((&spec, timeout), bincode::config::standard()).unwrap().into();
+    let payload = bincode::serde::encode_to_vec((&spec, timeout), bincode::config::standard())
+        .unwrap()
+        .into();
     let call = HubMessage::Call { number: 7, id: spec.id.clone(), sequence: u64::MAX, reply: true, payload };
     let start = HubMessage::StartOnce { number: 7, spec: spec.into(), timeout };
     let [call, start] = [call, start].map(|body| Message::Hub { hub: crate::messages::hub(), body });

@@ -44,7 +44,11 @@ impl Pair {
 
     fn with_nonces(initiator: HandshakeConfig, responder: HandshakeConfig, nonces: [[u8; 32]; 2]) -> Pair {
         let (initiator, hello) = Handshake::initiator(initiator, nonces[0]).unwrap();
-        Pair { initiator, responder: Handshake::responder(responder, nonces[1]), sent: vec![hello] }
+        Pair {
+            initiator,
+            responder: Handshake::responder(responder, nonces[1]),
+            sent: vec![hello],
+        }
     }
 
     fn run(&mut self) -> (Outcome, Outcome) {
@@ -105,8 +109,11 @@ fn the_handshakes_bytes_never_change() {
     let mut pair = Pair::new(config("n1").versions(2..=2), config("n2").versions(2..=2));
     pair.run().0.unwrap();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/data/handshake.txt");
-    let words: String =
-        pair.sent.iter().map(|sent| sent.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n").collect();
+    let words: String = pair
+        .sent
+        .iter()
+        .map(|sent| sent.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n")
+        .collect();
     // Regenerate the file only for a deliberate change of protocol.
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(file, &words).unwrap();
@@ -219,7 +226,9 @@ fn younger_duplicate_learns_name_is_taken() {
     for boot in [1, 200] {
         let younger_with = |secret| {
             let member = Member { boot: Boot(boot), ..member("n1") };
-            HandshakeConfig::new(member, "n1:7402", "default", &cookie(secret)).unwrap().age(seconds(1))
+            HandshakeConfig::new(member, "n1:7402", "default", &cookie(secret))
+                .unwrap()
+                .age(seconds(1))
         };
         let younger = || younger_with(SECRET);
         let older = || config("n1").age(seconds(2));
@@ -273,7 +282,11 @@ fn misconfiguration_errors_are_flagged() {
         SameName { node, boot: Boot(200) },
     ];
     assert!(settings.iter().all(HandshakeError::is_setting));
-    assert!(![Stranger, Myself, Reflected, Refused, Malformed("?"), Over].iter().any(HandshakeError::is_setting));
+    assert!(
+        ![Stranger, Myself, Reflected, Refused, Malformed("?"), Over]
+            .iter()
+            .any(HandshakeError::is_setting)
+    );
 }
 
 #[test]

@@ -21,7 +21,11 @@ fn link(is_up: bool) -> Input {
 }
 
 fn part(offset: usize, bytes: &[u8], is_last: bool) -> Input {
-    let part = Message::Part { offset: offset.try_into().unwrap(), bytes: Bytes::copy_from_slice(bytes), is_last };
+    let part = Message::Part {
+        offset: offset.try_into().unwrap(),
+        bytes: Bytes::copy_from_slice(bytes),
+        is_last,
+    };
     Input::Message { from: member("n2"), message: Packet(part) }
 }
 

@@ -87,7 +87,12 @@ fn older_versions_omit_new_fields_of_batches() {
         });
         assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
         newest[0] = previous[0];
-        assert!(decode(&newest).unwrap_err().to_string().contains(&format!("protocol version {older} lacks")));
+        assert!(
+            decode(&newest)
+                .unwrap_err()
+                .to_string()
+                .contains(&format!("protocol version {older} lacks"))
+        );
     }
 }
 
@@ -153,7 +158,10 @@ fn max_protocol_must_be_supported() {
         }
     };
     let refused = open(PROTOCOL + 1).unwrap_err().to_string();
-    assert!(refused.contains("max_protocol") && refused.contains(&format!("versions 2 to {PROTOCOL}")), "{refused}");
+    assert!(
+        refused.contains("max_protocol") && refused.contains(&format!("versions 2 to {PROTOCOL}")),
+        "{refused}"
+    );
     assert_eq!(open(OLDEST), Ok(()));
     assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(OLDEST));
 }

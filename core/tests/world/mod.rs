@@ -203,7 +203,10 @@ impl World {
     pub(crate) fn input(&mut self, name: &str, input: HubInput) {
         let Some(hub) = self.hubs.get_mut(name) else { return };
         let mut outputs = Vec::new();
-        self.hosts.entry(node(name)).or_default().step(hub, self.now, input, |output, _| outputs.push(output));
+        self.hosts
+            .entry(node(name))
+            .or_default()
+            .step(hub, self.now, input, |output, _| outputs.push(output));
         let effects = outputs.iter().filter(|output| !matches!(output, Output::Ended(_)));
         self.most_effects = self.most_effects.max(effects.count());
         let Some(me) = self.member(name) else { return };
@@ -279,7 +282,10 @@ impl World {
         let hub = self.hubs.get(name)?;
         // A hub that is not serving has no view, so fall back to the incarnation that joined.
         let joined = || self.joined.get(name).cloned();
-        hub.view().into_iter().find(|member| member.node.as_str() == name).or_else(joined)
+        hub.view()
+            .into_iter()
+            .find(|member| member.node.as_str() == name)
+            .or_else(joined)
     }
 
     /// Delivers the messages that were held back, and unblocks all links.
@@ -354,7 +360,10 @@ impl World {
         let now = self.now;
         let next = self.hubs.values().filter_map(Hub::next_timeout).min();
         self.now = next.filter(|at| *at <= now + Duration::from_millis(1))?.max(now);
-        let due = self.hubs.iter().filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= now));
+        let due = self
+            .hubs
+            .iter()
+            .filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= now));
         Some(due.map(|(name, _)| name.clone()).collect())
     }
 
@@ -499,8 +508,11 @@ impl World {
         }
         let rows = &registries[0].1;
         assert_eq!(rows.len(), declared);
-        let truth: BTreeSet<(ChildId, NodeId, u64)> =
-            self.live.iter().map(|((id, node), sequence)| (id.clone(), node.clone(), *sequence)).collect();
+        let truth: BTreeSet<(ChildId, NodeId, u64)> = self
+            .live
+            .iter()
+            .map(|((id, node), sequence)| (id.clone(), node.clone(), *sequence))
+            .collect();
         let mut registered = BTreeSet::new();
         for (id, lookup) in rows {
             assert_eq!(lookup.placements.len(), 1, "{id} runs {} times", lookup.placements.len());

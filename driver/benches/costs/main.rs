@@ -48,7 +48,12 @@ static COUNTING: Counting = Counting;
 fn processor() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let after = stat.rsplit(')').next().unwrap();
-    let ticks: u64 = after.split_whitespace().skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
+    let ticks: u64 = after
+        .split_whitespace()
+        .skip(11)
+        .take(2)
+        .map(|field| field.parse::<u64>().unwrap())
+        .sum();
     Duration::from_millis(ticks * 10)
 }
 
@@ -155,7 +160,11 @@ async fn calls(hub: &Hub, count: usize) {
     let count = count.min(20_000);
     let meter = Meter::start();
     for n in 0..count {
-        hub.child(&id(&format!("c{n}"))).typed::<Counter>().call(Ask::Get).await.unwrap();
+        hub.child(&id(&format!("c{n}")))
+            .typed::<Counter>()
+            .call(Ask::Get)
+            .await
+            .unwrap();
     }
     meter.print("calls, one after the other", count);
     let meter = Meter::start();
@@ -178,7 +187,11 @@ async fn calls(hub: &Hub, count: usize) {
 async fn monitors(count: usize) {
     println!("-- 3 nodes, {count} children with a monitor each");
     let (nodes, hubs) = nodes(3).await;
-    let started = hubs[0].start_children(specs(0..count)).timeout(Duration::from_secs(120)).await.unwrap();
+    let started = hubs[0]
+        .start_children(specs(0..count))
+        .timeout(Duration::from_secs(120))
+        .await
+        .unwrap();
     seen(&hubs, count).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
@@ -192,7 +205,11 @@ async fn monitors(count: usize) {
     let held = ALLOCATED_BYTES.load(Ordering::Relaxed).saturating_sub(before);
     println!("{:<46} {:>8}  bytes a monitor, all nodes", "held", held / count);
     let meter = Meter::start();
-    hubs[0].stop_children(started.cids().cloned()).timeout(Duration::from_secs(120)).await.unwrap();
+    hubs[0]
+        .stop_children(started.cids().cloned())
+        .timeout(Duration::from_secs(120))
+        .await
+        .unwrap();
     for monitor in monitors {
         assert_eq!(monitor.await, EndReason::Stopped);
     }
@@ -204,9 +221,17 @@ async fn monitors(count: usize) {
 
 fn main() {
     // When run as a test, use few children: the run only checks that the benchmark still works.
-    let usual = if std::env::args().any(|arg| arg == "--bench") { 100_000 } else { 1_000 };
+    let usual = if std::env::args().any(|arg| arg == "--bench") {
+        100_000
+    } else {
+        1_000
+    };
     let count = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(usual);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(async {
         let only = std::env::args().find(|arg| arg == "monitors" || arg == "moves");
         if only.is_none() {

@@ -74,7 +74,10 @@ async fn move_with(sort: &str, count: usize) {
         let hub = hub.resource(go.clone()).child::<Porter>().start().await.unwrap();
         nodes.push((node, hub));
     }
-    until("both are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
+    until("both are ready", || {
+        nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)
+    })
+    .await;
     let host = nodes[0].1.get_or_start::<Porter>("p", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
     let hub = &nodes[0].1;

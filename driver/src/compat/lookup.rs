@@ -44,7 +44,12 @@ impl Hub {
     #[deprecated(note = "use `hub.children().running()` or `hub.children().local().running()`")]
     #[must_use]
     pub fn process_list(&self, scope: ListScope) -> ChildList {
-        if scope == ListScope::Local { self.children().local() } else { self.children() }.running()
+        if scope == ListScope::Local {
+            self.children().local()
+        } else {
+            self.children()
+        }
+        .running()
     }
 
     #[doc(hidden)]

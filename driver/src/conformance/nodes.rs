@@ -48,7 +48,9 @@ pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, runtime: &impl R
     let timer = suite.timer.clone();
     let mut nodes = Vec::new();
     let rule = "two nodes must meet, call each other's children, and hand them over in a leave";
-    suite.check_duty("nodes", rule, run_workload(runtime, &timer, ends, &mut nodes)).await;
+    suite
+        .check_duty("nodes", rule, run_workload(runtime, &timer, ends, &mut nodes))
+        .await;
     for node in nodes {
         let _ = unless(timer.sleep(DUTY_TIMEOUT), node.shutdown()).await;
     }
@@ -76,7 +78,10 @@ async fn run_workload<T: Transport>(
         nodes.push(node.clone());
         hubs.push(node.hub(config.clone()).child::<ByteCounter>().start().await?);
     }
-    while hubs.iter().any(|hub| hub.readiness().is_err() || hub.members().len() < NODES.len()) {
+    while hubs
+        .iter()
+        .any(|hub| hub.readiness().is_err() || hub.members().len() < NODES.len())
+    {
         timer.sleep(Duration::from_millis(10)).await;
     }
     call_all(&hubs[0], 1).await?;

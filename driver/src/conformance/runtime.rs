@@ -21,21 +21,32 @@ pub(super) async fn check<R: Runtime>(suite: &mut DutyRunner, runtime: &R) {
     let timer = &suite.timer.clone();
     let rule = "`now` must count microseconds, never go back, and be the same in all clones";
     let has_clock = suite.check_duty("clock", rule, clock(runtime, timer)).await;
-    suite.check_duty("wall_clock", "`wall_clock_ms` must count milliseconds", wall_clock(runtime, timer)).await;
+    suite
+        .check_duty("wall_clock", "`wall_clock_ms` must count milliseconds", wall_clock(runtime, timer))
+        .await;
     suite
         .check_duty("randomness", "`fill` must set every bit at random, and never repeat", async {
             randomness(runtime)
         })
         .await;
-    if suite.check_duty("spawn", "each spawned task must run, beside all others", spawn(runtime)).await {
-        suite.check_duty("wake_together", "`wake_together` must wake its batch", wake_together(runtime)).await;
+    if suite
+        .check_duty("spawn", "each spawned task must run, beside all others", spawn(runtime))
+        .await
+    {
+        suite
+            .check_duty("wake_together", "`wake_together` must wake its batch", wake_together(runtime))
+            .await;
     }
     let rule = "a sleep must end, and not before `now` has reached its time";
     if has_clock && suite.check_duty("sleep", rule, sleep(runtime)).await {
         let rule = "a sleep whose time has passed must end at once, however late it is polled";
         suite.check_duty("sleep_past", rule, sleep_past(runtime, timer)).await;
-        suite.check_duty("sleep_far", "a sleep until the largest `Time` must wait", sleep_far(runtime, timer)).await;
-        suite.check_duty("sleep_waker", "a sleep must wake the task that polled it last", sleep_waker(runtime)).await;
+        suite
+            .check_duty("sleep_far", "a sleep until the largest `Time` must wait", sleep_far(runtime, timer))
+            .await;
+        suite
+            .check_duty("sleep_waker", "a sleep must wake the task that polled it last", sleep_waker(runtime))
+            .await;
     }
 }
 
@@ -156,7 +167,9 @@ async fn sleep_past(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
 }
 
 async fn sleep_far(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
-    let waits = unless(runtime.sleep_until(Time(u64::MAX)), timer.sleep(PAUSE / 10)).await.is_ok();
+    let waits = unless(runtime.sleep_until(Time(u64::MAX)), timer.sleep(PAUSE / 10))
+        .await
+        .is_ok();
     ensure(waits, "it has ended")
 }
 

@@ -18,20 +18,36 @@ pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, [(host, addr), (
     // All other tests listen and connect.
     let rule = "a connection to a listener's `local_addr` must open, and deliver flushed bytes";
     if !suite.check_duty("connect", rule, async { net.pair().await.map(drop) }).await
-        || !suite.check_duty("listen_again", "a dropped listener must free its address", net.listen_again()).await
+        || !suite
+            .check_duty("listen_again", "a dropped listener must free its address", net.listen_again())
+            .await
     {
         return;
     }
-    suite.check_duty("address_in_use", "`listen` must fail at an address in use", net.address_in_use()).await;
-    suite.check_duty("resolve", "`resolve` must find a listener's address", net.resolve()).await;
-    suite.check_duty("refusal", "a dial without a listener must be `Refused` or `Unreachable`", net.refusal()).await;
+    suite
+        .check_duty("address_in_use", "`listen` must fail at an address in use", net.address_in_use())
+        .await;
+    suite
+        .check_duty("resolve", "`resolve` must find a listener's address", net.resolve())
+        .await;
+    suite
+        .check_duty("refusal", "a dial without a listener must be `Refused` or `Unreachable`", net.refusal())
+        .await;
     suite
         .check_duty("many_streams", "simultaneous connections must all open, and stay apart", net.many_streams())
         .await;
-    suite.check_duty("order", "a stream must deliver all bytes in order, both ways at once", net.order()).await;
-    suite.check_duty("read_waker", "a read must wake the task that polled the stream last", net.read_waker()).await;
-    suite.check_duty("close", "the peer must read a closed stream's last bytes, and then its end", net.close()).await;
-    suite.check_duty("drop", "the peer's read must end when a stream is dropped", net.dropped()).await;
+    suite
+        .check_duty("order", "a stream must deliver all bytes in order, both ways at once", net.order())
+        .await;
+    suite
+        .check_duty("read_waker", "a read must wake the task that polled the stream last", net.read_waker())
+        .await;
+    suite
+        .check_duty("close", "the peer must read a closed stream's last bytes, and then its end", net.close())
+        .await;
+    suite
+        .check_duty("drop", "the peer's read must end when a stream is dropped", net.dropped())
+        .await;
     let rule = "both ends must have one `exporter`, unique unless zero, and `certified` must name the peer";
     suite.check_duty("channel", rule, net.channel()).await;
 }
@@ -48,7 +64,10 @@ type Pair<T> = (Connection<<T as Transport>::Stream>, Connection<<T as Transport
 
 impl<T: Transport> Network<T> {
     async fn listen(&self, addr: &Addr) -> DutyResult<T::Listener> {
-        self.host.listen(addr).await.map_err(|error| DutyError(format!("listening at {addr} failed: {error}")))
+        self.host
+            .listen(addr)
+            .await
+            .map_err(|error| DutyError(format!("listening at {addr} failed: {error}")))
     }
 
     /// Opens a stream, and waits for the echo of `hello`. The dialler speaks first, as a node does.
@@ -122,7 +141,9 @@ impl<T: Transport> Network<T> {
             }
             Ok(open)
         };
-        try_join(try_join_all((0..STREAMS).map(|hello| self.dial(&addr, hello))), answers).await.map(drop)
+        try_join(try_join_all((0..STREAMS).map(|hello| self.dial(&addr, hello))), answers)
+            .await
+            .map(drop)
     }
 
     async fn order(&self) -> DutyResult {
@@ -131,12 +152,16 @@ impl<T: Transport> Network<T> {
         let ((dialled, accepted), _listener) = self.pair().await?;
         let there = pattern(251, LEN);
         let back = pattern(241, LEN);
-        try_join(exchange(dialled.stream, &there, &back), exchange(accepted.stream, &back, &there)).await.map(drop)
+        try_join(exchange(dialled.stream, &there, &back), exchange(accepted.stream, &back, &there))
+            .await
+            .map(drop)
     }
 
     async fn read_waker(&self) -> DutyResult {
         let ((mut dialled, mut accepted), _listener) = self.pair().await?;
-        let is_pending = pin!(accepted.stream.read_u8()).poll(&mut Context::from_waker(Waker::noop())).is_pending();
+        let is_pending = pin!(accepted.stream.read_u8())
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_pending();
         ensure(is_pending, "a read has ended although nothing was written")?;
         let write = async {
             self.timer.sleep(Duration::from_millis(20)).await;

@@ -94,7 +94,11 @@ impl<C: Child> Call<C> {
             return Poll::Ready(Some(answer));
         }
         state.caller = Some(cx.waker().clone());
-        if mem::take(&mut state.is_slow) { Poll::Ready(None) } else { Poll::Pending }
+        if mem::take(&mut state.is_slow) {
+            Poll::Ready(None)
+        } else {
+            Poll::Pending
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {

@@ -64,7 +64,11 @@ pub(crate) struct Ticket {
 
 impl Routes {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, shards: (0..SHARDS).map(|_| Shard::default()).collect(), usable_until: AtomicU64::new(0) }
+        Self {
+            seed,
+            shards: (0..SHARDS).map(|_| Shard::default()).collect(),
+            usable_until: AtomicU64::new(0),
+        }
     }
 
     /// Allows callers to use the routes until `until`.

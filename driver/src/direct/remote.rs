@@ -83,11 +83,18 @@ impl Remote {
     }
 
     pub(crate) fn shortcut(&self, link: LinkId) -> Option<Arc<SharedShortcut>> {
-        self.shortcuts.read().unwrap_or_else(PoisonError::into_inner).get(&link).cloned()
+        self.shortcuts
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&link)
+            .cloned()
     }
 
     pub(crate) fn add(&self, shortcut: Arc<SharedShortcut>) {
-        self.shortcuts.write().unwrap_or_else(PoisonError::into_inner).insert(shortcut.link, shortcut);
+        self.shortcuts
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(shortcut.link, shortcut);
     }
 
     /// Forgets a closed shortcut. Its routes lead nowhere until the driver replaces or closes them.
@@ -143,7 +150,11 @@ impl SharedShortcut {
     /// Wakes the link's writer: at once, or when the other ready tasks have queued their messages too. The present task
     /// never writes by itself, because it may belong to another runtime than the link.
     fn flush(&self, runtime: &AnyRuntime, at_once: bool) {
-        if at_once { self.outbox.flush() } else { runtime.wake_together(self.outbox.clone().into()) }
+        if at_once {
+            self.outbox.flush()
+        } else {
+            runtime.wake_together(self.outbox.clone().into())
+        }
     }
 }
 

@@ -204,7 +204,11 @@ impl Driver {
 
     /// Whether a child belongs to an extension. It may run twice, and has no state to lose.
     fn is_stateless(&self, hub: &HubId, id: &ChildId) -> bool {
-        let hub = self.children.hub(hub).map(|hub| hub.shared()).filter(|hub| !hub.stateless_kinds.is_empty());
+        let hub = self
+            .children
+            .hub(hub)
+            .map(|hub| hub.shared())
+            .filter(|hub| !hub.stateless_kinds.is_empty());
         hub.is_some_and(|hub| hub.view.declared(id).is_some_and(|(spec, _)| hub.is_stateless(&spec)))
     }
 
@@ -312,7 +316,8 @@ impl Driver {
             if let Some(hub) = self.children.hub(&core.config().id) {
                 // Programs wait for `Locked`, also with a store that saves only the children.
                 let as_lock = |why| if why == NotReady::NoDisk { NotReady::Locked } else { why };
-                hub.shared().publish_readiness(self.trials.readiness(self.maintained_at, core, hub).map_err(as_lock));
+                hub.shared()
+                    .publish_readiness(self.trials.readiness(self.maintained_at, core, hub).map_err(as_lock));
                 hub.shared().routes.serve_until(serves_until(core));
             }
         }
@@ -380,7 +385,9 @@ impl Driver {
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
                 // Publish the lock state here: a hub that has no quorum yet is locked (runs no children) from its first
                 // step, and no change of members reports that.
-                hub.shared().view.set_locked(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
+                hub.shared()
+                    .view
+                    .set_locked(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
                 self.mirror_quorum(hub.id());
                 self.publish_readiness();
                 drop(answer.send(Ok(())));

@@ -27,7 +27,10 @@ impl AwaitedHandlers {
     fn of(hub: &Hub) -> Self {
         let hooks = &hub.shared().hooks;
         let limits = HandlerTimeouts::of(hooks);
-        Self { holds_starts: hooks.has_handlers(HookKind::ChildDataAlter) || !limits.for_starts().is_zero(), limits }
+        Self {
+            holds_starts: hooks.has_handlers(HookKind::ChildDataAlter) || !limits.for_starts().is_zero(),
+            limits,
+        }
     }
 }
 
@@ -62,7 +65,13 @@ impl Driver {
     }
 
     pub(super) fn before_start(&mut self, hub: &HubId, sequence: u64, spec: Arc<ChildSpec>) {
-        let nodes = self.node.hub(hub).into_iter().flat_map(|core| core.owners(&spec.id)).cloned().collect();
+        let nodes = self
+            .node
+            .hub(hub)
+            .into_iter()
+            .flat_map(|core| core.owners(&spec.id))
+            .cloned()
+            .collect();
         let arrives = !matches!(self.start_cause(hub, &spec.id, false), StartCause::New | StartCause::Restarted);
         if let Some(hooks) = self.children.hooks(hub) {
             hooks.before_start(NewInstance { sequence, spec, nodes, is_moving_in: arrives });

@@ -117,7 +117,8 @@ impl Inbox {
 
     /// Takes the results of all state writes that have finished, without waiting.
     pub(crate) fn take_write_results(&mut self) -> Vec<WriteResult> {
-        self.write_results.extend(std::iter::from_fn(|| self.from_store.try_recv().ok()));
+        self.write_results
+            .extend(std::iter::from_fn(|| self.from_store.try_recv().ok()));
         std::mem::take(&mut self.write_results)
     }
 
@@ -134,7 +135,10 @@ impl Inbox {
             let signalled =
                 self.ready_channels.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.channels_without_waker);
             let mut any = false;
-            for (source, waker) in Source::ALL.into_iter().zip(&self.wakers).filter(|(it, _)| signalled & it.bit() != 0)
+            for (source, waker) in Source::ALL
+                .into_iter()
+                .zip(&self.wakers)
+                .filter(|(it, _)| signalled & it.bit() != 0)
             {
                 let cx = &mut Context::from_waker(waker);
                 let received = match source {
@@ -194,7 +198,9 @@ mod tests {
         let mut inbox = Inbox::new(from_handles, from_children, mpsc::channel(1).1, mpsc::unbounded_channel().1);
         let dropped = (0..3 * MAX_BATCH as u64).map(|id| Report::MonitorDropped(RequestId(id)));
         for report in dropped.chain([Report::ShortcutUsed]) {
-            reports.send(ChildReport { hub: HubId::new("hub").unwrap(), sequence: 0, report }).unwrap();
+            reports
+                .send(ChildReport { hub: HubId::new("hub").unwrap(), sequence: 0, report })
+                .unwrap();
         }
         commands.try_send(Command::Shutdown).unwrap();
 

@@ -31,7 +31,10 @@ impl DeclaredSpecs {
         if Arc::ptr_eq(declared, current) {
             return;
         }
-        if before.or_else(|| Some(view.declared(child)?.0)).is_some_and(|before| Arc::ptr_eq(&before, declared)) {
+        if before
+            .or_else(|| Some(view.declared(child)?.0))
+            .is_some_and(|before| Arc::ptr_eq(&before, declared))
+        {
             view.replace_spec(current);
         }
         self.0.insert(key, declared.clone());

@@ -229,8 +229,11 @@ impl Driver {
             let recall = self.shortcuts.recall_at;
             let review = self.trials.next_review(self.maintained_at);
             let due = [self.next_timeout(), ends, recall, saves, writes, review].into_iter().flatten();
-            let wake =
-                if self.restores.is_empty() { due.fold(self.journal.next_check_at(), Time::min) } else { Time::ZERO };
+            let wake = if self.restores.is_empty() {
+                due.fold(self.journal.next_check_at(), Time::min)
+            } else {
+                Time::ZERO
+            };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
             self.maintained_at = self.read_clock();
             self.note_running(self.maintained_at, wake);
@@ -260,7 +263,10 @@ impl Driver {
     fn maintain(&mut self) {
         let now = self.recent_time();
         self.shared.stall_guard.record_turn(now);
-        self.shared.stats.longest_turn_us.raise_to(now.since(self.maintained_at).as_micros() as u64);
+        self.shared
+            .stats
+            .longest_turn_us
+            .raise_to(now.since(self.maintained_at).as_micros() as u64);
         self.note_running(now, Time::ZERO);
         self.handle_urgent();
         self.report_live_peers(now);
@@ -310,7 +316,10 @@ impl Driver {
     /// keep coming. A plain yield would not do: tokio then checks its sockets only after dozens of turns, which on a
     /// slow machine outlast a lease.
     async fn yield_to_tasks(&mut self, inbox: &mut Inbox, now: Time) {
-        self.children.wakeups.release_together(&mut inbox.alarm, now + MAX_TURN_TIME).await;
+        self.children
+            .wakeups
+            .release_together(&mut inbox.alarm, now + MAX_TURN_TIME)
+            .await;
         self.yielded_at = self.read_clock();
     }
 
@@ -340,8 +349,10 @@ impl Driver {
     fn confirm_writes(&mut self, written: Vec<WriteResult>) {
         for result in written {
             let now = self.now();
-            if let Some(confirmation) =
-                self.persister.as_mut().and_then(|persister| persister.write_finished(now, result))
+            if let Some(confirmation) = self
+                .persister
+                .as_mut()
+                .and_then(|persister| persister.write_finished(now, result))
             {
                 self.handle(now, confirmation);
             }

@@ -59,7 +59,10 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     config.labels = options.labels.clone();
     let boot = options.boot.unwrap_or_else(|| new_boot(&runtime));
     let seed = runtime.random_u64();
-    let beginning = options.record.is_some().then(|| Beginning { config: config.clone(), boot, seed });
+    let beginning = options
+        .record
+        .is_some()
+        .then(|| Beginning { config: config.clone(), boot, seed });
     let node = Node::new(config, boot, seed)?;
 
     let credentials = Credentials::new(&options, node.member(), &advertises)?;
@@ -102,7 +105,10 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let (written, from_store) = mpsc::unbounded_channel();
     driver.persister = options.store.clone().and_then(|store| Persister::new(store, written));
     driver.saver = options.store.map(Saver::new);
-    driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
+    driver.recorder = options
+        .record
+        .zip(beginning)
+        .and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
     driver.settings_monitor.configured = (options.weight, options.labels.clone());
     driver.hub_options.max_protocol = options.max_protocol;
     driver.begin_search(&options.join);
@@ -114,9 +120,16 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let driver = Movable::new(Box::pin(driver.run(inbox).instrument(span.clone())));
     let late_driver = Arc::downgrade(&driver);
     let accepts = async move {
-        let rescue = || late_driver.upgrade().into_iter().for_each(|driver| driver.spawn(&links.runtime));
-        let guard =
-            links.node.stall_guard.run(&links.runtime, period, rescue, || links.node.stats.keepalives_late.increment());
+        let rescue = || {
+            late_driver
+                .upgrade()
+                .into_iter()
+                .for_each(|driver| driver.spawn(&links.runtime))
+        };
+        let guard = links
+            .node
+            .stall_guard
+            .run(&links.runtime, period, rescue, || links.node.stats.keepalives_late.increment());
         // The stall guard and the survey never complete; they are dropped when the accept loop ends.
         let endless = unless(guard, session::survey(&links));
         let _ = unless(session::accept(links.clone(), listener, stopped), endless).await;

@@ -29,7 +29,9 @@ impl<T> Gathered<T> {
 
     /// The children that did not reply, by name.
     pub fn errors(&self) -> impl Iterator<Item = (&ChildId, &GroupError)> {
-        self.results.iter().filter_map(|(id, result)| Some((id, result.as_ref().err()?)))
+        self.results
+            .iter()
+            .filter_map(|(id, result)| Some((id, result.as_ref().err()?)))
     }
 
     /// Whether every child replied, and the list of children is not stale. Also true for a group without children.

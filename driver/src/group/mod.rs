@@ -87,7 +87,8 @@ impl<C: Child> Group<C> {
     where
         C::Message: Clone,
     {
-        self.gather(message, |child, message| async move { child.call(message).await }).await
+        self.gather(message, |child, message| async move { child.call(message).await })
+            .await
     }
 
     /// Casts to each child once. Returns when all casts are sent, or at the deadline.
@@ -95,17 +96,20 @@ impl<C: Child> Group<C> {
     where
         C::Message: Clone,
     {
-        self.gather(message, |child, message| async move { child.cast(message).await }).await
+        self.gather(message, |child, message| async move { child.cast(message).await })
+            .await
     }
 
     /// [`Group::call`] for a message with its own reply type.
     pub async fn ask<M: MessageFor<C> + Clone>(&self, message: M) -> Gathered<M::Reply> {
-        self.gather(message, |child, message| async move { child.ask(message).await }).await
+        self.gather(message, |child, message| async move { child.ask(message).await })
+            .await
     }
 
     /// [`Group::cast`] for a message with its own reply type.
     pub async fn tell<M: MessageFor<C> + Clone>(&self, message: M) -> Gathered<()> {
-        self.gather(message, |child, message| async move { child.tell(message).await }).await
+        self.gather(message, |child, message| async move { child.tell(message).await })
+            .await
     }
 
     /// The group's children with their nodes, and a `Gathered` that has no results yet.
@@ -159,7 +163,9 @@ impl<C: Child> Group<C> {
             lanes.release(lane);
             gathered.results.insert(id, result.map_err(GroupError::of));
         }
-        gathered.results.extend(lanes.into_waiting().map(|id| (id, Err(GroupError::NotSent))));
+        gathered
+            .results
+            .extend(lanes.into_waiting().map(|id| (id, Err(GroupError::NotSent))));
         gathered
     }
 }
@@ -172,6 +178,9 @@ impl<C> Clone for Group<C> {
 
 impl<C> fmt::Debug for Group<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Group").field("hub", self.hub.id()).field("metadata", &self.metadata).finish_non_exhaustive()
+        f.debug_struct("Group")
+            .field("hub", self.hub.id())
+            .field("metadata", &self.metadata)
+            .finish_non_exhaustive()
     }
 }

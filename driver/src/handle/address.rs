@@ -36,7 +36,15 @@ impl<C: Child> ChildAddress<C> {
     /// # Errors
     /// `UnknownHub` if this node is not in the child's hub.
     pub fn open(&self, hub: &Hub) -> Result<ChildRef<C>, CallError> {
-        let other = || hub.0.node.hubs.read().unwrap_or_else(PoisonError::into_inner).get(&self.hub).cloned();
+        let other = || {
+            hub.0
+                .node
+                .hubs
+                .read()
+                .unwrap_or_else(PoisonError::into_inner)
+                .get(&self.hub)
+                .cloned()
+        };
         let hub = if *hub.id() == self.hub { Some(hub.clone()) } else { other() };
         let mut child = ChildRef::new(hub.ok_or_else(|| CallRefusal::UnknownHub(self.hub.clone()))?, self.id.clone());
         child.pid = self.pid.clone().map(Into::into);
@@ -55,13 +63,23 @@ impl<C: Child> Context<C> {
     /// This child's address, to send to others. The address stays valid when the child restarts or moves.
     #[must_use]
     pub fn address(&self) -> ChildAddress<C> {
-        ChildAddress { hub: self.hub().id().clone(), id: self.id().clone(), pid: None, kind: PhantomData }
+        ChildAddress {
+            hub: self.hub().id().clone(),
+            id: self.id().clone(),
+            pid: None,
+            kind: PhantomData,
+        }
     }
 }
 
 impl<C> Clone for ChildAddress<C> {
     fn clone(&self) -> Self {
-        Self { hub: self.hub.clone(), id: self.id.clone(), pid: self.pid.clone(), kind: PhantomData }
+        Self {
+            hub: self.hub.clone(),
+            id: self.id.clone(),
+            pid: self.pid.clone(),
+            kind: PhantomData,
+        }
     }
 }
 
@@ -75,6 +93,10 @@ impl<C> Eq for ChildAddress<C> {}
 
 impl<C> fmt::Debug for ChildAddress<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChildAddress").field("hub", &self.hub).field("id", &self.id).field("pid", &self.pid).finish()
+        f.debug_struct("ChildAddress")
+            .field("hub", &self.hub)
+            .field("id", &self.id)
+            .field("pid", &self.pid)
+            .finish()
     }
 }

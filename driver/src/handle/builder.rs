@@ -213,7 +213,15 @@ impl HubBuilder {
             self = witness.equip(&self.config.id.clone(), self);
         }
         let Self {
-            node, config, kinds, hooks: changes, children, resources, required_resources: needs, min_nodes, ..
+            node,
+            config,
+            kinds,
+            hooks: changes,
+            children,
+            resources,
+            required_resources: needs,
+            min_nodes,
+            ..
         } = self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
@@ -265,10 +273,17 @@ impl HubBuilder {
         }
         hub.0.hooks.hand_to_driver();
         for extension in &extensions {
-            extension.clone().prepare(Layer::of(&hub)).await.map_err(OpenHubError::Extension)?;
+            extension
+                .clone()
+                .prepare(Layer::of(&hub))
+                .await
+                .map_err(OpenHubError::Extension)?;
         }
         let (answer, opened) = oneshot::channel();
-        hub.commands().send(Command::Open { hub: hub.clone(), answer }).await.map_err(|_| Closed)?;
+        hub.commands()
+            .send(Command::Open { hub: hub.clone(), answer })
+            .await
+            .map_err(|_| Closed)?;
         if children.is_empty() && extensions.is_empty() {
             await_answer(hub.commands(), opened).await??;
             return Ok(hub);
@@ -279,7 +294,9 @@ impl HubBuilder {
         let (_waits, over) = oneshot::channel::<()>();
         let task_hub = hub.clone();
         hub.runtime().spawn(Box::pin(async move {
-            let opened = await_answer(task_hub.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
+            let opened = await_answer(task_hub.commands(), opened)
+                .await
+                .unwrap_or_else(|closed| Err(closed.into()));
             let is_open = opened.is_ok();
             for extension in extensions.into_iter().filter(|_| is_open) {
                 extension.start(Layer::of(&task_hub)).await;

@@ -67,9 +67,12 @@ impl Hub {
             return Box::pin(self.cast_encoded::<C>(Target::Pid(id.clone(), pid.clone()), message, None, resend)).await;
         }
         // A full mailbox drops casts. Once it is half full, casts go through the driver, which slows their sender down.
-        let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, _, message| {
-            mailbox.push_cast(Box::new(Cast::<C>(message)), current_trace(), self.0.node.mailbox_capacity)
-        });
+        let sent = self
+            .0
+            .routes
+            .send::<C, _>(id, self.runtime().now(), message, |mailbox, _, message| {
+                mailbox.push_cast(Box::new(Cast::<C>(message)), current_trace(), self.0.node.mailbox_capacity)
+            });
         let (message, ticket) = match sent {
             Ok(Ok(yields)) => {
                 if yields {
@@ -92,7 +95,10 @@ impl Hub {
     ) -> Result<(), CallError> {
         let payload = codec::encode(&message, C::ENCODING)?;
         let Some((resend, timeout)) = resend else {
-            return self.send(to, payload, from_here(SendOptions::cast(), Some(C::KIND)), ticket).await.map(drop);
+            return self
+                .send(to, payload, from_here(SendOptions::cast(), Some(C::KIND)), ticket)
+                .await
+                .map(drop);
         };
         let sending = PendingSend { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
         Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
@@ -101,12 +107,17 @@ impl Hub {
     /// Fails if this node knows the child as another kind. An encoded message names only its method, which another
     /// kind may have too.
     pub(super) fn expect_kind(&self, id: &ChildId, kind: &str) -> Result<(), CallError> {
-        self.0.view.other_kind(id, kind).map_or(Ok(()), |found| Err(CallError::OtherKind { id: id.clone(), found }))
+        self.0
+            .view
+            .other_kind(id, kind)
+            .map_or(Ok(()), |found| Err(CallError::OtherKind { id: id.clone(), found }))
     }
 
     /// Casts an encoded message, through the driver.
     pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
-        self.send(to, payload, from_here(SendOptions::cast(), None), None).await.map(drop)
+        self.send(to, payload, from_here(SendOptions::cast(), None), None)
+            .await
+            .map(drop)
     }
 
     /// Calls a child, or its instance `pid` only.
@@ -125,7 +136,9 @@ impl Hub {
         if let Some(pid) = pid {
             let to = Target::Pid(id.clone(), pid.clone());
             let result = Box::pin(self.call_encoded::<C>(to, message, deadline, None, resend)).await;
-            self.0.timing.record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
+            self.0
+                .timing
+                .record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
             return result;
         }
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
@@ -177,7 +190,9 @@ impl Hub {
             }
             Err(error) => Err(error),
         };
-        self.0.timing.record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
+        self.0
+            .timing
+            .record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
         result
     }
 
@@ -194,7 +209,9 @@ impl Hub {
             answer @ Poll::Ready(Some(_)) => return answer,
             _ => {}
         }
-        timer.as_mut().map_or(Poll::Pending, |timer| timer.as_mut().poll(cx).map(|()| None))
+        timer
+            .as_mut()
+            .map_or(Poll::Pending, |timer| timer.as_mut().poll(cx).map(|()| None))
     }
 
     async fn call_encoded<C: Child>(
@@ -208,7 +225,10 @@ impl Hub {
         let payload = codec::encode(&message, C::ENCODING)?;
         let timeout = deadline.since(self.runtime().now());
         let reply = match resend {
-            None => self.send(to, payload, from_here(SendOptions::call(timeout), Some(C::KIND)), ticket).await,
+            None => {
+                self.send(to, payload, from_here(SendOptions::call(timeout), Some(C::KIND)), ticket)
+                    .await
+            }
             Some(resend) => {
                 Box::pin(PendingSend { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
             }
@@ -255,8 +275,9 @@ impl Hub {
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
         let (refused, refusal) = CurrentInstance::get().map(|_| oneshot::channel()).unzip();
-        let mailbox_check =
-            CurrentInstance::get().zip(refused).map(|(sender, refused)| MailboxCheck { sender, refused });
+        let mailbox_check = CurrentInstance::get()
+            .zip(refused)
+            .map(|(sender, refused)| MailboxCheck { sender, refused });
         let request = Request::Send { hub: self.id().clone(), to, payload, options };
         permit.send(Command::Message { request, ticket, hold, mailbox_check, answer });
         let reply = await_answer(self.commands(), reply).await;

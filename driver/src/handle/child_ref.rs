@@ -83,7 +83,8 @@ impl<C: Child> ChildRef<C> {
     /// # Errors
     /// See [`CallError`]; each variant documents whether the message may have been handled.
     pub fn call(&self, message: C::Message) -> impl Future<Output = Result<C::Reply, CallError>> + Send {
-        self.hub.call_child::<C>(&self.id, self.pid.as_deref(), message, self.timeout, self.resend.as_deref())
+        self.hub
+            .call_child::<C>(&self.id, self.pid.as_deref(), message, self.timeout, self.resend.as_deref())
     }
 
     /// Sends a message and waits only until it is sent. The message is handled at most once.
@@ -147,12 +148,21 @@ impl<C: Child> ChildRef<C> {
 
 impl<C> Clone for ChildRef<C> {
     fn clone(&self) -> Self {
-        Self { hub: self.hub.clone(), id: self.id.clone(), pid: self.pid.clone(), resend: self.resend.clone(), ..*self }
+        Self {
+            hub: self.hub.clone(),
+            id: self.id.clone(),
+            pid: self.pid.clone(),
+            resend: self.resend.clone(),
+            ..*self
+        }
     }
 }
 
 impl<C> fmt::Debug for ChildRef<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChildRef").field("hub", self.hub.id()).field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("ChildRef")
+            .field("hub", self.hub.id())
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }

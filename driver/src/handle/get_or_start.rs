@@ -99,7 +99,10 @@ impl Hub {
 
     /// Whether the child exists and cannot end by itself, so that a get-or-start only waits for it.
     fn stays_declared(&self, id: &ChildId) -> bool {
-        self.0.view.declared(id).is_some_and(|(spec, _)| spec.restart == Restart::Permanent)
+        self.0
+            .view
+            .declared(id)
+            .is_some_and(|(spec, _)| spec.restart == Restart::Permanent)
     }
 
     /// Whether the child runs, as far as this node knows.

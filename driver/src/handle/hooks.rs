@@ -48,7 +48,8 @@ impl HookHandlers<'_> {
         kind: HookKind,
         ids: impl IntoIterator<Item = I>,
     ) -> Result<(), HookError> {
-        self.change(Change::Cancel(kind, ids.into_iter().map(SmolStr::new).collect())).await
+        self.change(Change::Cancel(kind, ids.into_iter().map(SmolStr::new).collect()))
+            .await
     }
 
     /// The handlers that are registered, by kind, in the order in which they are run.
@@ -64,7 +65,9 @@ impl HookHandlers<'_> {
     /// The hub itself does not act on the event, and [`Hub::events`] does not show it. Handlers may be running for other
     /// events at the same time.
     pub async fn dispatch<E: Any + Clone + Send + Sync>(self, event: E) {
-        let kind = (&event as &dyn Any).downcast_ref::<HookEvent>().map_or(HookKind::Custom, HookEvent::kind);
+        let kind = (&event as &dyn Any)
+            .downcast_ref::<HookEvent>()
+            .map_or(HookKind::Custom, HookEvent::kind);
         run_handlers(self.hub, kind, &event, |_| true).await;
     }
 

@@ -74,7 +74,10 @@ impl Hub {
     /// When the node leaves or is shut down before it has joined.
     pub async fn joined(&self) -> Result<(), Closed> {
         let mut phase = self.0.phase.subscribe();
-        let known = phase.wait_for(|phase| *phase != Some(Phase::Joining)).await.map_err(|_| Closed)?;
+        let known = phase
+            .wait_for(|phase| *phase != Some(Phase::Joining))
+            .await
+            .map_err(|_| Closed)?;
         if known == Some(Phase::Ready) { Ok(()) } else { Err(Closed) }
     }
 

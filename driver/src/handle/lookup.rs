@@ -104,7 +104,10 @@ impl<'a> ChildQuery<'a> {
     /// no quorum).
     #[must_use]
     pub fn running(&self) -> ChildList {
-        self.hub.0.view.list(self.local.then(|| self.hub.member()), |spec| self.matches(spec))
+        self.hub
+            .0
+            .view
+            .list(self.local.then(|| self.hub.member()), |spec| self.matches(spec))
     }
 
     /// The children that should run or do run, with their specs and copies. Each is marked as stale while the hub is
@@ -118,7 +121,9 @@ impl<'a> ChildQuery<'a> {
         if self.local {
             let member = self.hub.member();
             children.retain(|_, child| {
-                child.placements.retain(|copy| copy.pid.node == member.node && copy.pid.boot == member.boot);
+                child
+                    .placements
+                    .retain(|copy| copy.pid.node == member.node && copy.pid.boot == member.boot);
                 !child.placements.is_empty()
             });
         }
@@ -129,7 +134,11 @@ impl<'a> ChildQuery<'a> {
     /// registry.
     #[must_use]
     pub fn count(&self) -> usize {
-        if self.is_filtered() { self.lookups().len() } else { self.hub.0.view.len() }
+        if self.is_filtered() {
+            self.lookups().len()
+        } else {
+            self.hub.0.view.len()
+        }
     }
 
     /// How many copies of children run on each node; nodes without any are left out. This is cheap without filters;
@@ -137,7 +146,14 @@ impl<'a> ChildQuery<'a> {
     #[must_use]
     pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
         if !self.is_filtered() {
-            return self.hub.0.view.copy_counts().into_iter().map(|(member, count)| (member.node, count)).collect();
+            return self
+                .hub
+                .0
+                .view
+                .copy_counts()
+                .into_iter()
+                .map(|(member, count)| (member.node, count))
+                .collect();
         }
         let mut counts = BTreeMap::new();
         for copy in self.lookups().into_values().flat_map(|child| child.placements) {

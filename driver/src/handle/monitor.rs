@@ -62,7 +62,8 @@ impl Hub {
     /// # Errors
     /// When the child has no serving instance, and as [`Hub::monitor_pid`].
     pub async fn monitor(&self, id: &ChildId) -> Result<Monitor, MonitorError> {
-        self.monitor_pid(id, self.child(id).pid().ok_or_else(|| MonitorError::NotRunning(id.clone()))?).await
+        self.monitor_pid(id, self.child(id).pid().ok_or_else(|| MonitorError::NotRunning(id.clone()))?)
+            .await
     }
 
     /// Watches one instance of a child. The instance may have ended already, or may still be starting.

@@ -79,7 +79,13 @@ impl NodeHandle {
     /// The hub with this name, if the node runs it.
     #[must_use]
     pub fn get_hub(&self, id: &HubId) -> Option<Hub> {
-        self.0.hubs.read().unwrap_or_else(PoisonError::into_inner).get(id).filter(|_| self.is_alive()).cloned()
+        self.0
+            .hubs
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(id)
+            .filter(|_| self.is_alive())
+            .cloned()
     }
 
     /// A new hub on this node: register its kinds of children on the returned value, then start it.
@@ -202,6 +208,8 @@ impl NodeHandle {
 
 impl fmt::Debug for NodeHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeHandle").field("member", self.member()).finish_non_exhaustive()
+        f.debug_struct("NodeHandle")
+            .field("member", self.member())
+            .finish_non_exhaustive()
     }
 }

@@ -174,7 +174,9 @@ impl Operator<'_> {
     /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed. `NotSaved`: the setting has changed, but could
     /// not be saved to disk.
     pub async fn change_setting(self, name: &str, value: &str) -> Result<(), SteerError> {
-        self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
+        self.steer(Steer::Set { name: name.into(), value: value.into() })
+            .await
+            .map(drop)
     }
 
     /// Removes the override of [`Operator::change_setting`], if there is one. The configured value takes effect once

@@ -15,7 +15,11 @@ impl Hub {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.is_alive() { *self.shared().readiness.borrow() } else { Err(NotReady::Leaving) }
+        if self.is_alive() {
+            *self.shared().readiness.borrow()
+        } else {
+            Err(NotReady::Leaving)
+        }
     }
 
     /// Waits until this node is [ready](Hub::readiness).

@@ -93,7 +93,10 @@ impl PendingSend<'_> {
         let Some(spec) = &self.resend.spec else {
             return Ok(hub.0.view.declared(id).is_some() || hub.readiness() == Err(NotReady::Joining));
         };
-        match hub.get_or_start_spec::<C>(spec.clone(), self.deadline.since(hub.runtime().now())).await {
+        match hub
+            .get_or_start_spec::<C>(spec.clone(), self.deadline.since(hub.runtime().now()))
+            .await
+        {
             Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub).into()),
             Err(GetOrStartError::OtherKind { id, found, .. }) => Err(CallError::OtherKind { id, found }),
             Err(GetOrStartError::Failed { id, reason }) => Err(CallError::StartFailed { id, reason }),
@@ -109,7 +112,11 @@ impl PendingSend<'_> {
 impl Hub {
     /// The receiver's node, if casts reach its mailboxes by offers.
     fn node_for_offer(&self, to: &Target) -> Option<NodeId> {
-        let node = if let Target::Pid(_, pid) = to { pid.node.clone() } else { self.0.view.pid(to.id())?.node };
+        let node = if let Target::Pid(_, pid) = to {
+            pid.node.clone()
+        } else {
+            self.0.view.pid(to.id())?.node
+        };
         let protocols = self.0.view.protocols();
         let me = &self.member().node;
         let takes_offers = protocols.get(&node).min(protocols.get(me)) == Some(&OFFERS_SINCE);

@@ -24,7 +24,10 @@ impl Hub {
         // The mutex only makes this future `Sync`, as `Pending` requires.
         let mut sleep = Mutex::new(self.runtime().sleep_until(self.runtime().now() + timeout));
         let deadline = poll_fn(move |cx| sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx));
-        self.commands().send(Command::Save { hub: self.id().clone(), answer }).await.map_err(|_| Closed)?;
+        self.commands()
+            .send(Command::Save { hub: self.id().clone(), answer })
+            .await
+            .map_err(|_| Closed)?;
         unless(deadline, await_answer(self.commands(), saved))
             .await
             .map_err(|()| SaveError::Timeout(self.id().clone()))??

@@ -42,7 +42,10 @@ impl HandlerTimeouts {
     pub(crate) fn of(hooks: &Hooks) -> Self {
         let sum = |kinds: &[HookKind]| {
             let all: Vec<_> = kinds.iter().map(|kind| hooks.of(*kind)).collect();
-            let before = all.iter().flat_map(|handlers| handlers.iter()).filter(|handler| handler.is_before);
+            let before = all
+                .iter()
+                .flat_map(|handlers| handlers.iter())
+                .filter(|handler| handler.is_before);
             before.map(|handler| handler.timeout).reduce(Duration::saturating_add)
         };
         Self {
@@ -148,8 +151,11 @@ impl Dispatcher {
     /// Runs the handlers that precede the move of these instances.
     pub(crate) fn before_move(&mut self, event: HookEvent, sequences: Vec<u64>) {
         let hub = self.queue.hub.clone();
-        let allow =
-            move || sequences.into_iter().for_each(|sequence| hub.shared().report(sequence, ChildEvent::MayMove));
+        let allow = move || {
+            sequences
+                .into_iter()
+                .for_each(|sequence| hub.shared().report(sequence, ChildEvent::MayMove))
+        };
         self.run_after_handlers(event, self.has_pending_jobs(), allow);
     }
 
@@ -159,7 +165,11 @@ impl Dispatcher {
         let hub = self.queue.hub.clone();
         let turn = self.queued_jobs;
         let mut ended = self.ended_jobs.subscribe();
-        let until = self.limits.members.filter(|_| after_members).map(|limit| hub.runtime().now() + limit);
+        let until = self
+            .limits
+            .members
+            .filter(|_| after_members)
+            .map(|limit| hub.runtime().now() + limit);
         let Some(room) = self.reserve_slot() else { return action() };
         room.send(Box::pin(async move {
             if let Some(until) = until {
@@ -194,7 +204,10 @@ impl Dispatcher {
         let jobs = self.jobs.get_or_insert_with(|| {
             let (jobs, mut waiting) = mpsc::channel::<BoxFuture<()>>(MAX_QUEUED);
             let waiting = stream::poll_fn(move |cx| waiting.poll_recv(cx));
-            queue.hub.runtime().spawn(Box::pin(waiting.for_each_concurrent(MAX_QUEUED, std::convert::identity)));
+            queue
+                .hub
+                .runtime()
+                .spawn(Box::pin(waiting.for_each_concurrent(MAX_QUEUED, std::convert::identity)));
             jobs
         });
         jobs.try_reserve().inspect_err(|_| queue.note_dropped()).ok()

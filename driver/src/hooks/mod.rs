@@ -162,7 +162,10 @@ impl HookHandler {
 
 impl fmt::Debug for HookHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HookHandler").field("id", &self.id).field("priority", &self.priority).finish_non_exhaustive()
+        f.debug_struct("HookHandler")
+            .field("id", &self.id)
+            .field("priority", &self.priority)
+            .finish_non_exhaustive()
     }
 }
 

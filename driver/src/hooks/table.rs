@@ -75,7 +75,11 @@ impl Hooks {
         }
         let mut all = self.of(kind).to_vec();
         let mut taken: BTreeSet<_> = all.iter().map(|handler| handler.id.clone()).collect();
-        let ids: Vec<_> = group.iter().map(|handler| &handler.id).filter(|id| !taken.insert((*id).clone())).collect();
+        let ids: Vec<_> = group
+            .iter()
+            .map(|handler| &handler.id)
+            .filter(|id| !taken.insert((*id).clone()))
+            .collect();
         if !ids.is_empty() {
             return Err(HookError::AlreadyRegistered { kind, ids: ids.into_iter().cloned().collect() });
         }
@@ -137,8 +141,12 @@ mod tests {
         let hooks = Hooks::default();
         let kind = HookKind::ChildRegistered;
         assert!(!hooks.has_handlers(kind));
-        hooks.change(Change::Register(kind, vec![handler("b", 0), handler("low", -1), handler("a", 0)])).unwrap();
-        hooks.change(Change::Register(kind, vec![handler("high", 9), handler("c", 0)])).unwrap();
+        hooks
+            .change(Change::Register(kind, vec![handler("b", 0), handler("low", -1), handler("a", 0)]))
+            .unwrap();
+        hooks
+            .change(Change::Register(kind, vec![handler("high", 9), handler("c", 0)]))
+            .unwrap();
         assert_eq!(ids(&hooks, kind), ["high", "b", "a", "c", "low"]);
         assert!(hooks.has_handlers(kind) && !hooks.has_handlers(HookKind::ChildUnregistered));
     }
@@ -154,7 +162,9 @@ mod tests {
         assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["c".into()] }));
         assert_eq!(ids(&hooks, kind), ["a"]);
         // The same id is allowed for another kind.
-        hooks.change(Change::Register(HookKind::PreNodeJoin, vec![handler("a", 0)])).unwrap();
+        hooks
+            .change(Change::Register(HookKind::PreNodeJoin, vec![handler("a", 0)]))
+            .unwrap();
         assert_eq!(hooks.list().len(), 2);
     }
 
@@ -163,7 +173,9 @@ mod tests {
         let hooks = Hooks::default();
         let kind = HookKind::ChildRegistered;
         hooks.change(Change::Cancel(kind, vec!["nobody".into()])).unwrap();
-        hooks.change(Change::Register(kind, vec![handler("a", 0), handler("b", 0)])).unwrap();
+        hooks
+            .change(Change::Register(kind, vec![handler("a", 0), handler("b", 0)]))
+            .unwrap();
         hooks.change(Change::Cancel(kind, vec!["a".into(), "nobody".into()])).unwrap();
         assert_eq!(ids(&hooks, kind), ["b"]);
         hooks.change(Change::Cancel(kind, vec!["b".into()])).unwrap();

@@ -206,7 +206,10 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
         // Most handlers finish at once, so create the timer only for one that waits.
         let runtime = hub.runtime();
         let sleep = sleep.get_or_insert_with(|| runtime.sleep_until(runtime.now() + limit));
-        sleep.as_mut().poll(cx).map(|()| Err(smol_str::format_smolstr!("it took longer than {limit:?}")))
+        sleep
+            .as_mut()
+            .poll(cx)
+            .map(|()| Err(smol_str::format_smolstr!("it took longer than {limit:?}")))
     })
     .await;
     // Dropping an aborted handler also runs user code, which may panic.
@@ -224,7 +227,10 @@ fn report_skip(hub: &Hub, cause: &str, message: &str) {
     // Finding `handler_skipped` (warning): for ten minutes after a child started without the changes of an
     //   [alter handler](../children/hooks.md#altering-a-spec), or a hook event was dropped
     let symptom = Symptom::new("handler_skipped", cause, message, remedy);
-    hub.shared().timing.vitals.report(hub.runtime().now(), SKIP_FINDING_TTL, symptom);
+    hub.shared()
+        .timing
+        .vitals
+        .report(hub.runtime().now(), SKIP_FINDING_TTL, symptom);
 }
 
 fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {

@@ -110,8 +110,9 @@ impl<C: Child> Background<C> {
     /// Takes the waiting handover once all deferred replies are sent or the wait has timed out.
     pub(crate) fn due_handover(&mut self, cx: &mut task::Context<'_>) -> Option<Freeze> {
         let deferred = self.deferred.as_ref()?;
-        let due =
-            self.handover.take_if(|it| deferred.poll_answered(cx).is_ready() || it.1.as_mut().poll(cx).is_ready());
+        let due = self
+            .handover
+            .take_if(|it| deferred.poll_answered(cx).is_ready() || it.1.as_mut().poll(cx).is_ready());
         due.map(|handover| handover.0)
     }
 }
@@ -212,7 +213,9 @@ impl<C: Child> SelfSender<C> {
         let Ok(Ok(permit)) = unless(self.0.closed(), self.1.clone().acquire_owned()).await else {
             return Err(InstanceEnded);
         };
-        self.0.send((Event::Run(Box::new(run)), Some(permit))).map_err(|_| InstanceEnded)
+        self.0
+            .send((Event::Run(Box::new(run)), Some(permit)))
+            .map_err(|_| InstanceEnded)
     }
 }
 

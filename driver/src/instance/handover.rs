@@ -97,7 +97,9 @@ pub(super) async fn accept_state<C: Child>(
                 Err(error) if state.is_undecodable() => Trial::Undecodable(error.clone()),
                 _ => Trial::Inconclusive,
             };
-            ctx.hub().shared().report(ctx.sequence(), Report::StateTried(ctx.id().clone(), trial));
+            ctx.hub()
+                .shared()
+                .report(ctx.sequence(), Report::StateTried(ctx.id().clone(), trial));
             (result, cut)
         }
         StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),

@@ -21,7 +21,10 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
     let mailbox = mailbox.clone();
     let at = ctx.now() + period;
     let tick = move |_: &mut C, ctx: &mut Context<C>| {
-        let streams = ctx.background.as_ref().is_some_and(|background| background.streamed_replies > 0);
+        let streams = ctx
+            .background
+            .as_ref()
+            .is_some_and(|background| background.streamed_replies > 0);
         let owes_replies = streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
         mailbox.count_idle_tick(owes_replies || ctx.named_timer_count() > 0);
         if mailbox.is_idle() {
@@ -29,5 +32,8 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
         }
         set_timer(ctx, &mailbox);
     };
-    ctx.background.get_or_insert_default().timers.set_idle(at, Event::Run(Box::new(tick)));
+    ctx.background
+        .get_or_insert_default()
+        .timers
+        .set_idle(at, Event::Run(Box::new(tick)));
 }

@@ -364,7 +364,11 @@ impl Mailbox {
     pub(super) fn count_idle_tick(&self, is_busy: bool) {
         // Without the lock, this count could overwrite the reset of `set_role`.
         let _state = self.state();
-        let looks = if is_busy { 0 } else { self.idle_ticks.load(Ordering::Relaxed).saturating_add(1) };
+        let looks = if is_busy {
+            0
+        } else {
+            self.idle_ticks.load(Ordering::Relaxed).saturating_add(1)
+        };
         self.idle_ticks.store(looks, Ordering::Relaxed);
     }
 

@@ -327,7 +327,11 @@ impl<C: Child> LiveInstance<C> {
                     }
                     self.show_trace(&todo);
                     self.running = self.callback_of(&todo);
-                    if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
+                    if crate::spans::are_on() {
+                        self.traced_callback(todo)
+                    } else {
+                        self.callback(todo)
+                    }
                 }
             };
             let outcome = outcome.await;
@@ -345,7 +349,13 @@ impl<C: Child> LiveInstance<C> {
     /// messages nor events are handled, except that events still run while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self {
-            ctx, mailbox, is_serving: serving, last_was_message, callbacks_since_yield: turn, should_park, ..
+            ctx,
+            mailbox,
+            is_serving: serving,
+            last_was_message,
+            callbacks_since_yield: turn,
+            should_park,
+            ..
         } = self;
         if std::mem::take(should_park) {
             *turn = 0;
@@ -383,8 +393,11 @@ impl<C: Child> LiveInstance<C> {
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
-                let interruption =
-                    mailbox.blocking.timed(|| catch_panic(|| run(child, ctx))).err().map(Interruption::Panicked);
+                let interruption = mailbox
+                    .blocking
+                    .timed(|| catch_panic(|| run(child, ctx)))
+                    .err()
+                    .map(Interruption::Panicked);
                 Box::pin(ready(outcome(ctx, interruption)))
             }
             Todo::Background(Event::WatchEnded(end)) => Box::pin(watches::report(child, ctx, mailbox, end)),
@@ -557,7 +570,9 @@ fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &Co
         let reply = Err(truncated(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
         report(ctx, ChildEvent::Replied { call, reply });
     } else {
-        ctx.hub().shared().report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Encoding, 1));
+        ctx.hub()
+            .shared()
+            .report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Encoding, 1));
     }
 }
 
@@ -569,7 +584,12 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
         if mailbox.is_killed() {
             return Poll::Ready(Err(Interruption::Killed { panicked: false }));
         }
-        let step = || callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
+        let step = || {
+            callback
+                .as_mut()
+                .as_pin_mut()
+                .map_or(Poll::Pending, |callback| callback.poll(cx))
+        };
         match current::CurrentInstance::of(mailbox).during(|| mailbox.blocking.timed(|| catch_panic(step))) {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Interruption::Killed { panicked: false })),
@@ -594,7 +614,10 @@ async fn guarded_until<T>(
     let mut callback = pin!(Some(guarded(mailbox, callback)));
     let mut end = pin!(end);
     let result = poll_fn(|cx| {
-        let polled = callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
+        let polled = callback
+            .as_mut()
+            .as_pin_mut()
+            .map_or(Poll::Pending, |callback| callback.poll(cx));
         match polled {
             Poll::Ready(called) => Poll::Ready(called.map(Some)),
             Poll::Pending => end.as_mut().poll(cx).map(|()| Ok(None)),
@@ -618,7 +641,10 @@ pub(crate) fn catch_panic<T>(body: impl FnOnce() -> T) -> Result<T, SmolStr> {
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> SmolStr {
-    let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    let text = panic
+        .downcast_ref::<&str>()
+        .copied()
+        .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     truncated(&format!("panicked: {}", text.unwrap_or("(no text)")))
 }
 

@@ -44,7 +44,10 @@ pub(super) fn end_or_retry<C: Child>(
     alive: Option<LiveInstance<C>>,
     reason: ExitReason,
 ) -> Option<Boxed<'static, Option<LiveInstance<C>>>> {
-    let snapshot = alive.as_ref().filter(|it| it.ctx.may_retry).and_then(|it| it.mailbox.take_snapshot());
+    let snapshot = alive
+        .as_ref()
+        .filter(|it| it.ctx.may_retry)
+        .and_then(|it| it.mailbox.take_snapshot());
     match (alive, snapshot, reason) {
         (Some(failed), Some(snapshot), ExitReason::Error(error)) => {
             let LiveInstance { child, ctx, mailbox, .. } = failed;

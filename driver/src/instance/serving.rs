@@ -24,7 +24,10 @@ impl<C: Child> Context<C> {
         stream: impl Stream<Item = T> + Send + 'static,
         then: impl Fn(&mut C, Option<T>, &mut Self) + Clone + Send + 'static,
     ) -> TaskKey {
-        let events = stream.map(Some).chain(stream::once(ready(None))).map(move |item| run(item, then.clone()));
+        let events = stream
+            .map(Some)
+            .chain(stream::once(ready(None)))
+            .map(move |item| run(item, then.clone()));
         self.sources().insert(Source::Stream(Box::pin(events)))
     }
 
@@ -96,7 +99,10 @@ impl<C: Child> Context<C> {
     }
 
     fn queued_results(&self) -> usize {
-        self.background.as_ref().and_then(|it| it.tasks.as_ref()).map_or(0, |tasks| tasks.events.len())
+        self.background
+            .as_ref()
+            .and_then(|it| it.tasks.as_ref())
+            .map_or(0, |tasks| tasks.events.len())
     }
 }
 
@@ -145,7 +151,10 @@ pub(super) async fn drain<C: Child>(
     deadline: process_hub_core::Time,
 ) -> Option<Outcome> {
     let until = ctx.now() + deadline.since(ctx.now()) / 2;
-    let finished: Vec<_> = ctx.used_sources().map(|it| it.finished().map(Some).collect()).unwrap_or_default();
+    let finished: Vec<_> = ctx
+        .used_sources()
+        .map(|it| it.finished().map(Some).collect())
+        .unwrap_or_default();
     let has_keyed_results = !finished.is_empty();
     // A task has sent its closures before it has finished.
     for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
@@ -159,7 +168,15 @@ pub(super) async fn drain<C: Child>(
         }
         let event = match task {
             Some(key) => ctx.used_sources()?.take_result(key),
-            None => ctx.background.as_mut()?.tasks.as_mut()?.events.try_recv().ok().map(|(event, _)| event),
+            None => ctx
+                .background
+                .as_mut()?
+                .tasks
+                .as_mut()?
+                .events
+                .try_recv()
+                .ok()
+                .map(|(event, _)| event),
         };
         let handled = match event {
             _ if mailbox.is_killed() => outcome(ctx, Some(Interruption::Killed { panicked: false })),

@@ -88,7 +88,8 @@ impl<E> Sources<E> {
         // Keys fall, so a chain of sources that each add the next cannot keep the turn from the older sources.
         let key = u64::MAX - 1 - self.inserted;
         self.inserted += 1;
-        self.open.insert(key, (source, Arc::new(SourceWaker(key, self.woken.clone())).into()));
+        self.open
+            .insert(key, (source, Arc::new(SourceWaker(key, self.woken.clone())).into()));
         self.woken.keys().insert(key);
         TaskKey(key)
     }
@@ -152,7 +153,11 @@ impl<E> Sources<E> {
     /// The tasks whose results wait for the instance.
     pub(super) fn finished(&self) -> impl Iterator<Item = TaskKey> {
         let has_result = |source: &Source<E>| matches!(source, Source::Task(task) if !task.result.is_empty());
-        self.open.iter().rev().filter(move |(_, (source, _))| has_result(source)).map(|(key, _)| TaskKey(*key))
+        self.open
+            .iter()
+            .rev()
+            .filter(move |(_, (source, _))| has_result(source))
+            .map(|(key, _)| TaskKey(*key))
     }
 
     pub(super) fn take_result(&mut self, key: TaskKey) -> Option<E> {

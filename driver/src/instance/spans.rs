@@ -65,7 +65,11 @@ impl<C: Child> LiveInstance<C> {
             Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() => Callback::PrepareHandover,
             Todo::Prepare(_) => Callback::PrepareHandover,
             Todo::Inbox(NextAction::AcceptState(AcceptState { state, why, .. })) if !state.is_empty() => {
-                if *why == StateUse::Handover { Callback::AcceptHandover } else { Callback::Merge }
+                if *why == StateUse::Handover {
+                    Callback::AcceptHandover
+                } else {
+                    Callback::Merge
+                }
             }
             Todo::Inbox(NextAction::Stop(_)) => Callback::Stop,
             _ => return None,
@@ -75,7 +79,11 @@ impl<C: Child> LiveInstance<C> {
     /// Like [`LiveInstance::callback`], but runs the callback inside its tracing span.
     pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
         let Some(callback) = self.running else { return self.callback(todo) };
-        let sender = if let Todo::Inbox(NextAction::Message(letter)) = &mut todo { letter.take_trace() } else { None };
+        let sender = if let Todo::Inbox(NextAction::Message(letter)) = &mut todo {
+            letter.take_trace()
+        } else {
+            None
+        };
         let mut scope = scope::<C>(self.ctx.hub(), self.ctx.id(), callback, sender);
         // `callback` itself runs a child's closure or decodes a message, so call it inside the span too.
         let future = scope.run(|| self.callback(todo));

@@ -223,8 +223,9 @@ async fn timers_fire_in_order() {
 async fn due_timers_alternate_with_queued_messages() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Well);
-    for (number, order) in
-        [Order::Later(0, 7), Order::Later(0, 8), Order::Note(1), Order::Note(2), Order::Read].iter().enumerate()
+    for (number, order) in [Order::Later(0, 7), Order::Later(0, 8), Order::Note(1), Order::Note(2), Order::Read]
+        .iter()
+        .enumerate()
     {
         alone.call::<Puppet>(&mailbox, number as u64, order);
     }
@@ -247,7 +248,10 @@ async fn killed_callbacks_are_not_polled_again() {
         super::yield_now().await;
         steps += 1;
     };
-    assert!(matches!(super::guarded(&mailbox, callback).await, Err(super::Interruption::Killed { panicked: false })));
+    assert!(matches!(
+        super::guarded(&mailbox, callback).await,
+        Err(super::Interruption::Killed { panicked: false })
+    ));
     assert_eq!(steps, 1);
 }
 
@@ -267,7 +271,10 @@ async fn a_drop_panic_still_counts_as_killed() {
         mailbox.kill();
         std::future::pending::<()>().await;
     };
-    assert!(matches!(super::guarded(&mailbox, callback).await, Err(super::Interruption::Killed { panicked: true })));
+    assert!(matches!(
+        super::guarded(&mailbox, callback).await,
+        Err(super::Interruption::Killed { panicked: true })
+    ));
 }
 
 #[tokio::test(start_paused = true)]

@@ -80,7 +80,8 @@ impl<M> Timers<M> {
     }
 
     pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
-        self.narrator.note(format_args!("sets timer {} for every {period:?}", self.next));
+        self.narrator
+            .note(format_args!("sets timer {} for every {period:?}", self.next));
         self.insert(now + period, TimerKind::Every(period, make))
     }
 
@@ -94,7 +95,9 @@ impl<M> Timers<M> {
 
     fn has_late_one_shot(&self) -> bool {
         let late = self.first_late..IDLE_TIMER;
-        self.due.iter().any(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
+        self.due
+            .iter()
+            .any(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
     }
 
     fn insert(&mut self, at: Time, due: TimerKind<M>) -> TimerKey {
@@ -178,6 +181,8 @@ impl<M> Timers<M> {
 
 impl<M> fmt::Debug for Timers<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Timers").field("pending", &self.due.len()).finish_non_exhaustive()
+        f.debug_struct("Timers")
+            .field("pending", &self.due.len())
+            .finish_non_exhaustive()
     }
 }

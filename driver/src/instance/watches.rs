@@ -33,7 +33,12 @@ impl<C: Child> Context<C> {
         }
         if !self.watches().open.contains_key(&name) {
             // The instance that serves now may end before the core hears of the watch.
-            let copies = other.hub.child(other.id()).lookup().map(|found| found.placements).unwrap_or_default();
+            let copies = other
+                .hub
+                .child(other.id())
+                .lookup()
+                .map(|found| found.placements)
+                .unwrap_or_default();
             let oldest = copies.iter().map(|copy| WatchMark::from(&copy.token)).min();
             self.open_watch(name, oldest.map_or(WatchFrom::Now, WatchFrom::Mark));
         }
@@ -58,7 +63,11 @@ impl<C: Child> Context<C> {
         Narrator::of(self).note(format_args!("watches {}", name.1));
         let own = self.hub().clone();
         let is_own = *self.hub().id() == name.0;
-        let mark = Arc::new(if let WatchFrom::Mark(mark) = from { OnceLock::from(mark) } else { OnceLock::new() });
+        let mark = Arc::new(if let WatchFrom::Mark(mark) = from {
+            OnceLock::from(mark)
+        } else {
+            OnceLock::new()
+        });
         let key = name.clone();
         let shared_mark = mark.clone();
         let ended = async move {
@@ -91,11 +100,20 @@ impl<C: Child> Context<C> {
 /// Waits 30 s for another hub of this node, since a watcher may move in while a new node still starts its hubs.
 async fn other_hub(own: &Hub, id: &HubId) -> Option<Hub> {
     for _ in 0..300 {
-        let hub = own.shared().node.hubs.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        let hub = own
+            .shared()
+            .node
+            .hubs
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(id)
+            .cloned();
         if hub.is_some() {
             return hub;
         }
-        own.runtime().sleep_until(own.runtime().now() + Duration::from_millis(100)).await;
+        own.runtime()
+            .sleep_until(own.runtime().now() + Duration::from_millis(100))
+            .await;
     }
     None
 }
@@ -110,7 +128,9 @@ pub(super) async fn report<C: Child>(
     let (name, reason) = *report;
     Narrator::of(ctx).note(format_args!("ends its watch of {} with {reason:?}", name.1));
     ctx.close_watch(&name);
-    let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await }).await.err();
+    let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await })
+        .await
+        .err();
     outcome(ctx, interruption)
 }
 

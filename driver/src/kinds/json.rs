@@ -64,16 +64,28 @@ impl Kinds {
 
 impl KindJson<'_> {
     pub(crate) fn args_from(&self, json: &Value) -> Result<Bytes, JsonError> {
-        self.typed.json().args_from(json).map_err(|problem| self.error("arguments", problem))
+        self.typed
+            .json()
+            .args_from(json)
+            .map_err(|problem| self.error("arguments", problem))
     }
     pub(crate) fn args_to(&self, args: &[u8]) -> Result<Value, JsonError> {
-        self.typed.json().args_to(args).map_err(|problem| self.error("arguments", problem))
+        self.typed
+            .json()
+            .args_to(args)
+            .map_err(|problem| self.error("arguments", problem))
     }
     pub(crate) fn message_from(&self, json: &Value) -> Result<Bytes, JsonError> {
-        self.typed.json().message_from(json).map_err(|problem| self.error("message", problem))
+        self.typed
+            .json()
+            .message_from(json)
+            .map_err(|problem| self.error("message", problem))
     }
     pub(crate) fn reply_to(&self, reply: &[u8]) -> Result<Value, JsonError> {
-        self.typed.json().reply_to(reply).map_err(|problem| self.error("reply", problem))
+        self.typed
+            .json()
+            .reply_to(reply)
+            .map_err(|problem| self.error("reply", problem))
     }
 
     fn error(&self, subject: &'static str, problem: ConversionError) -> JsonError {

@@ -103,7 +103,8 @@ impl Kinds {
 
     /// Like [`Kinds::get`], but an unknown kind is an error that lists the known kinds.
     pub(crate) fn find(&self, kind: &Kind) -> Result<&dyn AnyKind, SmolStr> {
-        self.get(kind).ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.format_known()))
+        self.get(kind)
+            .ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.format_known()))
     }
 
     pub(crate) fn position(&self, kind: &Kind) -> u32 {

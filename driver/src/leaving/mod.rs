@@ -169,6 +169,9 @@ impl IntoFuture for LeaveOnSignal {
 impl fmt::Debug for LeaveOnSignal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Options { node, timeout, .. } = &self.options;
-        f.debug_struct("LeaveOnSignal").field("node", node.member()).field("timeout", timeout).finish_non_exhaustive()
+        f.debug_struct("LeaveOnSignal")
+            .field("node", node.member())
+            .field("timeout", timeout)
+            .finish_non_exhaustive()
     }
 }

@@ -97,7 +97,12 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
                 if has_begun(node) && node.last_copies().await.unwrap_or_default().is_empty() {
                     return stop_at_once(node, again).await;
                 }
-                broken.extend(node.hubs().iter().filter(|hub| is_needed_for_quorum(hub)).map(|hub| hub.id().clone()));
+                broken.extend(
+                    node.hubs()
+                        .iter()
+                        .filter(|hub| is_needed_for_quorum(hub))
+                        .map(|hub| hub.id().clone()),
+                );
                 for hub in node.hubs().iter() {
                     Layer::of(hub).hurry_leave();
                 }
@@ -110,7 +115,9 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
         leave.report_leaving();
     }
     // Waiting for activities and then for a quorum can use up part of the reserve.
-    let deadline = leave.reserved_time().clamp(leave.remaining(), leave.remaining().saturating_add(MAX_OVERRUN));
+    let deadline = leave
+        .reserved_time()
+        .clamp(leave.remaining(), leave.remaining().saturating_add(MAX_OVERRUN));
     match unless(node.leave(deadline), signals.urgent()).await {
         Err(left) => outcome(left.map_err(Into::into), &broken),
         Ok(again) => stop_at_once(node, again).await,
@@ -119,7 +126,10 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
 
 /// The answers of the extensions of all hubs.
 fn ask_extensions<T>(node: &NodeHandle, ask: impl Fn(&dyn Extension, &Hub) -> Option<T>) -> Vec<T> {
-    node.hubs().iter().flat_map(|hub| hub.shared().extensions.iter().filter_map(|it| ask(it.as_ref(), hub))).collect()
+    node.hubs()
+        .iter()
+        .flat_map(|hub| hub.shared().extensions.iter().filter_map(|it| ask(it.as_ref(), hub)))
+        .collect()
 }
 
 impl Leave<'_> {
@@ -172,8 +182,9 @@ impl Leave<'_> {
     async fn finish_attempts(&mut self) {
         if !self.options.has_custom_timeout {
             let attempts: Vec<_>;
-            (self.wind_down_guards, attempts) =
-                ask_extensions(self.node, |extension, hub| extension.wind_down(hub)).into_iter().unzip();
+            (self.wind_down_guards, attempts) = ask_extensions(self.node, |extension, hub| extension.wind_down(hub))
+                .into_iter()
+                .unzip();
             self.paused_at = Some(self.clock.now());
             join_all(attempts).await;
             self.resume_timeout();

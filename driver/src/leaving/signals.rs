@@ -55,8 +55,9 @@ impl Signals {
 async fn first_of<const N: usize>(mut signals: [(&mut Option<Signal>, &'static str); N]) -> &'static str {
     use std::task::Poll;
     std::future::poll_fn(|cx| {
-        let received =
-            signals.iter_mut().find_map(|(signal, name)| signal.as_mut()?.poll_recv(cx).is_ready().then_some(*name));
+        let received = signals
+            .iter_mut()
+            .find_map(|(signal, name)| signal.as_mut()?.poll_recv(cx).is_ready().then_some(*name));
         received.map_or(Poll::Pending, Poll::Ready)
     })
     .await

@@ -126,8 +126,11 @@ mod tests {
         let args = if large { 60 << 10 } else { 3 };
         let child = |name| ChildSpec::new(ChildId::new(name).unwrap(), Kind::new("k").unwrap(), vec![1; args]);
         let children = ["a", "b", "c", "d", "e", "f", "g", "h"].map(child).to_vec();
-        let request =
-            Request::Start { hub: id, children, options: StartOptions { wait: false, ..StartOptions::default() } };
+        let request = Request::Start {
+            hub: id,
+            children,
+            options: StartOptions { wait: false, ..StartOptions::default() },
+        };
         hub.step(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut Effects::new());
         let mut saving = hub.begin_saving();
         let parts: Vec<SavedPart> = std::iter::from_fn(|| hub.save_part(&mut saving)).collect();

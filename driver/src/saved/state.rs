@@ -65,7 +65,9 @@ impl StateWrite {
     /// the machine. On `Err`, the driver logs the error and repeats the write.
     pub fn finish(self, result: io::Result<()>) {
         // Ignore a failure to send: the node may have ended meanwhile.
-        let _ = self.results.send(WriteResult { hub: self.state.hub().clone(), number: self.number, result });
+        let _ = self
+            .results
+            .send(WriteResult { hub: self.state.hub().clone(), number: self.number, result });
     }
 }
 

@@ -95,7 +95,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     /// How much longer than `hello_timeout` a handshake may take, because this node is slow itself.
     pub(super) fn handshake_extension(&self) -> Duration {
         let factor = u32::try_from(self.node.stats.snapshot().timeout_factor).unwrap_or(u32::MAX);
-        self.limits.hello_timeout.saturating_mul(factor.clamp(1, MAX_TIMEOUT_FACTOR) - 1)
+        self.limits
+            .hello_timeout
+            .saturating_mul(factor.clamp(1, MAX_TIMEOUT_FACTOR) - 1)
     }
 
     pub(super) fn survey(&self) -> MutexGuard<'_, Survey> {
@@ -116,10 +118,19 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     pub(super) fn log_rejection(&self, addr: &Addr, summary: &str, why: &str) {
         let Some(times) = self.count_failure(addr, why) else { return tracing::debug!(%addr, why, "{summary}") };
         // A handshake's error may begin with the peer's name, which is no part of the cause.
-        let cause = why.strip_prefix("node `").and_then(|rest| rest.split_once('`')).map_or(why, |(_, cause)| cause);
+        let cause = why
+            .strip_prefix("node `")
+            .and_then(|rest| rest.split_once('`'))
+            .map_or(why, |(_, cause)| cause);
         let now = self.now();
         let any = &self.node.listen_addr;
-        if self.rejection_log.lock().unwrap_or_else(PoisonError::into_inner).happened(now, any, cause).is_some() {
+        if self
+            .rejection_log
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .happened(now, any, cause)
+            .is_some()
+        {
             tracing::warn!(%addr, why, times, "{summary}");
         } else {
             tracing::info!(%addr, why, times, "{summary}");
@@ -140,7 +151,10 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     /// Counts a failure, and returns the count if it is time to log it.
     pub(crate) fn count_failure(&self, addr: &Addr, why: &str) -> Option<u64> {
-        self.failure_log.lock().unwrap_or_else(PoisonError::into_inner).happened(self.now(), addr, why)
+        self.failure_log
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .happened(self.now(), addr, why)
     }
 
     /// Offers an authenticated link to the driver, and runs it if the driver keeps it.
@@ -213,7 +227,9 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
         match accepted {
             Ok((incoming, peer)) => match admission.admit(links.now(), &peer) {
                 Ok((ticket, eviction)) => {
-                    links.runtime.spawn(serve_inbound(links.clone(), incoming, peer, ticket, eviction));
+                    links
+                        .runtime
+                        .spawn(serve_inbound(links.clone(), incoming, peer, ticket, eviction));
                 }
                 Err(limit) => {
                     links.node.stats.strangers_refused.increment();

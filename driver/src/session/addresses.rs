@@ -88,7 +88,10 @@ impl Addresses {
     /// Marks a DNS look-up of `addr` as running, or returns `None` if one already is. This keeps look-ups from piling
     /// up: they may take a long time, and cannot always be cancelled.
     pub(crate) fn begin_lookup(&self, addr: &Addr) -> Option<LookupGuard<'_>> {
-        self.state().running_lookups.insert(addr.clone()).then(|| LookupGuard { addresses: self, addr: addr.clone() })
+        self.state()
+            .running_lookups
+            .insert(addr.clone())
+            .then(|| LookupGuard { addresses: self, addr: addr.clone() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

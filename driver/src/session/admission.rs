@@ -76,7 +76,10 @@ impl Admission {
         let network = ip.map(Peer::network);
         let mut state = self.state();
         state.advance_window(now);
-        let share = network.and_then(|network| state.accepted_by_network.get(&network)).copied().unwrap_or_default();
+        let share = network
+            .and_then(|network| state.accepted_by_network.get(&network))
+            .copied()
+            .unwrap_or_default();
         if state.accepted >= limits.accepts_per_second || share >= limits.accepts_per_second.div_ceil(2) {
             return Err("accepts_per_second");
         }
@@ -95,8 +98,18 @@ impl Admission {
         state.tickets += 1;
         let number = state.tickets;
         let (slot, eviction) = oneshot::channel();
-        state.unauthenticated.insert(number, Unauthenticated { ip, admitted_at: now, _slot: slot });
-        Ok((Ticket { admission: self.clone(), number, network, window_started_at: state.window_started_at }, eviction))
+        state
+            .unauthenticated
+            .insert(number, Unauthenticated { ip, admitted_at: now, _slot: slot });
+        Ok((
+            Ticket {
+                admission: self.clone(),
+                number,
+                network,
+                window_started_at: state.window_started_at,
+            },
+            eviction,
+        ))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -107,7 +120,10 @@ impl Admission {
 impl State {
     /// Starts a new rate window once a second has passed.
     fn advance_window(&mut self, now: Time) {
-        if self.window_started_at.is_none_or(|since| now.since(since) >= Duration::from_secs(1)) {
+        if self
+            .window_started_at
+            .is_none_or(|since| now.since(since) >= Duration::from_secs(1))
+        {
             self.window_started_at = Some(now);
             self.accepted = 0;
             self.accepted_by_network.clear();
@@ -205,8 +221,11 @@ mod tests {
             LinkLimits { accepts_per_second: 20, ..LinkLimits::default() },
         ] {
             let admission = Admission::new(limits);
-            let admit =
-                |network| (0..100).filter_map(|host| admission.admit(Time::ZERO, &from(network, host)).ok()).collect();
+            let admit = |network| {
+                (0..100)
+                    .filter_map(|host| admission.admit(Time::ZERO, &from(network, host)).ok())
+                    .collect()
+            };
             let tickets: [Vec<_>; 3] = [1, 2, 3].map(admit);
             assert_eq!(tickets.each_ref().map(Vec::len), [10, 10, 0]);
             drop(tickets);
@@ -222,7 +241,9 @@ mod tests {
         let mut open = [admit(0, 2), admit(0, 1), admit(500, 1)].map(Result::unwrap);
         assert_eq!(admit(999, 1).err(), Some("strangers_per_ip"));
         let _member = admit(1_000, 1).unwrap();
-        let is_evicted = open.each_mut().map(|(_, eviction)| eviction.try_recv() == Err(TryRecvError::Closed));
+        let is_evicted = open
+            .each_mut()
+            .map(|(_, eviction)| eviction.try_recv() == Err(TryRecvError::Closed));
         assert_eq!(is_evicted, [false, true, false]);
         assert_eq!(admit(1_001, 1).err(), Some("strangers_per_ip"), "a handshake under way keeps its slot");
     }

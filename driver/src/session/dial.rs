@@ -120,7 +120,9 @@ async fn dial_all<R: Runtime, T: Transport>(
 ) -> Result<(), NoLinkReason> {
     if found == [addr.clone()] {
         let (stream, proved) = open(links, addr, addr).await?;
-        links.offer_and_run(stream, proved, Some(Dialled { requested: addr.clone(), reached: addr.clone() })).await;
+        links
+            .offer_and_run(stream, proved, Some(Dialled { requested: addr.clone(), reached: addr.clone() }))
+            .await;
         return Ok(());
     }
     let (strangers, failure) = choose_addresses(links, addr, found);
@@ -186,7 +188,9 @@ async fn dial_one<R: Runtime, T: Transport>(
             // Report the rejection in a separate event: the dial has only one overall result, which would hide the
             // rejection if another of the name's addresses has a link.
             if reason == NoLinkReason::Rejected {
-                links.report(SearchEvent::Rejected { seed: dialled.requested, at: dialled.reached }).await;
+                links
+                    .report(SearchEvent::Rejected { seed: dialled.requested, at: dialled.reached })
+                    .await;
             }
             let _ = outcome.send(Err(reason));
         }
@@ -241,7 +245,11 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     at: &Addr,
 ) -> Result<(T::Stream, Proved), NoLinkReason> {
     let Links { runtime, transport, limits, .. } = links;
-    let named = if addr == at { addr.clone() } else { Addr::new(format!("{addr} ({at})")) };
+    let named = if addr == at {
+        addr.clone()
+    } else {
+        Addr::new(format!("{addr} ({at})"))
+    };
     let connection = connect(links, &named, at).await?;
     // A certificate is an answer too.
     let mut stream = connection.stream;
@@ -277,7 +285,9 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         }
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {
             links.addresses.record_answer(at, &links.node.member);
-            links.report_answered(addr, at, &[&links.node.advertised_addr, &links.node.listen_addr]).await;
+            links
+                .report_answered(addr, at, &[&links.node.advertised_addr, &links.node.listen_addr])
+                .await;
             return Err(NoLinkReason::Myself);
         }
         Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
@@ -396,8 +406,12 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         }
         let seed = name.clone();
         let is_resolved = found.as_ref().is_ok_and(|found| !found.is_empty());
-        self.report(if is_resolved { SearchEvent::Resolved { seed } } else { SearchEvent::LookUpFailed { seed } })
-            .await;
+        self.report(if is_resolved {
+            SearchEvent::Resolved { seed }
+        } else {
+            SearchEvent::LookUpFailed { seed }
+        })
+        .await;
     }
 
     /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.

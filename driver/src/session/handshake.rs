@@ -113,7 +113,9 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     channel: Channel,
     has_answered: &mut bool,
 ) -> Result<Proved, Refusal> {
-    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started_at));
+    let config = credentials
+        .config(&node.current_member(), channel)?
+        .age(runtime.now().since(node.started_at));
     let mut hello = Vec::new();
     let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
     if let Err(unsent) = send(stream, &hello).await {
@@ -142,7 +144,9 @@ pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     channel: Channel,
     on_proof: impl Fn(),
 ) -> Result<Proved, Refusal> {
-    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started_at));
+    let config = credentials
+        .config(&node.current_member(), channel)?
+        .age(runtime.now().since(node.started_at));
     let mut opening = Opening::accepted(config, nonce(runtime));
     let first = receive(stream).await.map_err(|_| Refusal::Silent)?;
     let proved = run_handshake(&mut opening, node, stream, first, on_proof).await;
@@ -173,7 +177,9 @@ async fn run_handshake<S: AsyncRead + AsyncWrite + Unpin>(
         if let Some(proved) = proved {
             return Ok(proved);
         }
-        piece = receive(stream).await.map_err(|why| if opening.is_authenticated() { Refusal::NotKept } else { why })?;
+        piece = receive(stream)
+            .await
+            .map_err(|why| if opening.is_authenticated() { Refusal::NotKept } else { why })?;
     }
 }
 

@@ -124,7 +124,11 @@ impl<R: Runtime> Link<R> {
         bytes: usize,
         shortcuts: &mut shortcuts::Receiver<'_>,
     ) -> bool {
-        if self.urgent.pulse().answer_pings(&mut messages, || self.node.stall_guard.stall(self.runtime.now())) {
+        if self
+            .urgent
+            .pulse()
+            .answer_pings(&mut messages, || self.node.stall_guard.stall(self.runtime.now()))
+        {
             self.outbox.push(Lane::Probe, Packet::KEEPALIVE);
             self.outbox.flush();
         }

@@ -53,7 +53,11 @@ impl Outbox {
     /// next [`Outbox::flush`].
     pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
-        if state.is_closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
+        if state.is_closing {
+            Pushed::Dropped
+        } else {
+            state.queue.enqueue(lane, message)
+        }
     }
 
     /// Appends a shortcut's message, and returns whether the writer is due. `None` if the queue is closed or half full.

@@ -42,7 +42,14 @@ type HubShortcut = (Hub, Arc<SharedShortcut>);
 impl<'a> Receiver<'a> {
     pub(super) fn new(node: &'a NodeShared, link: LinkId) -> Self {
         let wakeups = Wakeups::new(node.runtime.clone());
-        Self { node, link, wakeups, alarm: Alarm::default(), handled: None, cooldown_until: Time::ZERO }
+        Self {
+            node,
+            link,
+            wakeups,
+            alarm: Alarm::default(),
+            handled: None,
+            cooldown_until: Time::ZERO,
+        }
     }
 
     /// Removes the messages that the shortcuts take. If later messages must stay behind the remaining ones, returns a
@@ -115,18 +122,23 @@ impl<'a> Receiver<'a> {
         let shortcut = &found.1;
         let mut waker = None;
         let taken =
-            shortcut.lock().receive(message, |id, sequence, kind, QueuedMessage { call, payload, trace, .. }| {
-                let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
-                let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
-                let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
-                let pushed = shared.routes.deliver(id, sequence, now, envelope, node.mailbox_capacity, accepts);
-                let Some(woken) = pushed else { return false };
-                if let Some((witness, payload)) = seen {
-                    witness.delivered(hub, sequence, &payload);
-                }
-                waker = woken;
-                true
-            });
+            shortcut
+                .lock()
+                .receive(message, |id, sequence, kind, QueuedMessage { call, payload, trace, .. }| {
+                    let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
+                    let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
+                    let accepts =
+                        |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
+                    let pushed = shared
+                        .routes
+                        .deliver(id, sequence, now, envelope, node.mailbox_capacity, accepts);
+                    let Some(woken) = pushed else { return false };
+                    if let Some((witness, payload)) = seen {
+                        witness.delivered(hub, sequence, &payload);
+                    }
+                    waker = woken;
+                    true
+                });
         match taken? {
             Taken::Delivered => {
                 shared.ask_for_recall();

@@ -43,13 +43,17 @@ async fn visit<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>, seed: Addr, a
     match opened {
         Ok((stream, proved)) if !links.addresses.is_linked(&proved.peer.member) => {
             let own = links.clone();
-            let link =
-                async move { own.offer_and_run(stream, proved, Some(Dialled { requested: seed, reached: at })).await };
+            let link = async move {
+                own.offer_and_run(stream, proved, Some(Dialled { requested: seed, reached: at }))
+                    .await
+            };
             links.runtime.spawn(link.in_current_span());
         }
         // The core drops a rejection once its address gives another answer, but here that may come from another node.
         Err(NoLinkReason::Rejected) => {
-            links.report(SearchEvent::Rejected { seed, at: Addr::new(format!("a node behind {at}")) }).await;
+            links
+                .report(SearchEvent::Rejected { seed, at: Addr::new(format!("a node behind {at}")) })
+                .await;
         }
         _ => {}
     }

@@ -31,7 +31,10 @@ impl Writer {
     /// Polls the future on the calling task instead of waking the writer's task. If the future has to wait, it later
     /// wakes the writer's task through `waker`.
     pub(crate) fn poll_inline(&self, waker: Waker) {
-        let polled = self.future.try_lock().map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
+        let polled = self
+            .future
+            .try_lock()
+            .map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
         if !matches!(polled, Ok(Poll::Pending)) {
             waker.wake();
         }

@@ -90,7 +90,10 @@ pub(crate) struct ReadinessObstacles {
 impl HubShared {
     /// Sends an instance's report to the driver. The report is dropped if the node has ended.
     pub(crate) fn report(&self, sequence: u64, report: impl Into<Report>) {
-        let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
+        let _ = self
+            .node
+            .reports
+            .send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
     }
 
     /// Whether any instance has begun to exit by itself but may still be shown as running in the read view.
@@ -192,7 +195,10 @@ impl Hub {
 
 impl fmt::Debug for Hub {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hub").field("id", self.id()).field("member", self.member()).finish_non_exhaustive()
+        f.debug_struct("Hub")
+            .field("id", self.id())
+            .field("member", self.member())
+            .finish_non_exhaustive()
     }
 }
 

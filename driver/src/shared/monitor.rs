@@ -29,7 +29,11 @@ pub(crate) struct AwaitedEnd {
 impl AwaitedEnd {
     /// Wraps a request that the core has just handled.
     pub(crate) fn new(hub: Hub, request: RequestId, mut reply: oneshot::Receiver<Reply>) -> Result<Self, MonitorError> {
-        let reason = if let Ok(Reply::Ended(outcome)) = reply.try_recv() { Some(outcome?) } else { None };
+        let reason = if let Ok(Reply::Ended(outcome)) = reply.try_recv() {
+            Some(outcome?)
+        } else {
+            None
+        };
         Ok(Self { hub, request, reply, reason })
     }
 
@@ -37,7 +41,11 @@ impl AwaitedEnd {
         if self.reason.is_none()
             && let Poll::Ready(reply) = Pin::new(&mut self.reply).poll(cx)
         {
-            self.reason = Some(if let Ok(Reply::Ended(Ok(reason))) = reply { reason } else { EndReason::Lost });
+            self.reason = Some(if let Ok(Reply::Ended(Ok(reason))) = reply {
+                reason
+            } else {
+                EndReason::Lost
+            });
         }
         self.reason.clone().map_or(Poll::Pending, Poll::Ready)
     }

@@ -69,6 +69,8 @@ impl NodeShared {
 
 impl fmt::Debug for NodeShared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeShared").field("member", &self.member).finish_non_exhaustive()
+        f.debug_struct("NodeShared")
+            .field("member", &self.member)
+            .finish_non_exhaustive()
     }
 }

@@ -153,7 +153,10 @@ impl Scope {
         if let Some(context) = sender.and_then(Trace::context) {
             set_parent(&span, context, caller.is_none());
         }
-        Self { span, running: RunningCallback::AtDepth(caller.map_or(0, |caller| caller.depth) + 1) }
+        Self {
+            span,
+            running: RunningCallback::AtDepth(caller.map_or(0, |caller| caller.depth) + 1),
+        }
     }
 
     /// A scope without a span, in which [`current_trace`] returns `sender`.

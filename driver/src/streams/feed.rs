@@ -44,7 +44,8 @@ pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
         Some(topic) => Box::new(StoredFollower::new(topic.clone())),
         None => Box::new(InstanceFollower::new()),
     };
-    hub.runtime().spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, check)));
+    hub.runtime()
+        .spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, check)));
     reader
 }
 
@@ -55,7 +56,8 @@ pub(super) fn start_private(hub: &Hub, child: ChildId, follower: Box<dyn Followe
     let key = (child, None, port.number());
     let reader = ring.reader();
     lock(&hub.0.streams.feeds).insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
-    hub.runtime().spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, None)));
+    hub.runtime()
+        .spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, None)));
     reader
 }
 
@@ -85,7 +87,10 @@ impl Feed {
                 }
             }
             // Without a deadline, wake after `REFETCH_PERIOD` anyway, to check whether the feed still has readers.
-            let mut timer = self.hub.runtime().sleep_until(follower.deadline().unwrap_or(now + REFETCH_PERIOD));
+            let mut timer = self
+                .hub
+                .runtime()
+                .sleep_until(follower.deadline().unwrap_or(now + REFETCH_PERIOD));
             next = poll_fn(|cx| {
                 if let Some(Poll::Ready(stored)) = checking.as_mut().map(|check| check.as_mut().poll(cx)) {
                     checking = None;
@@ -109,7 +114,11 @@ impl Feed {
     }
 
     fn locate(&self) -> Input {
-        let redirect = self.key.1.as_ref().and_then(|_| lock(&self.hub.0.streams.redirects).get(&self.key.0).cloned());
+        let redirect = self
+            .key
+            .1
+            .as_ref()
+            .and_then(|_| lock(&self.hub.0.streams.redirects).get(&self.key.0).cloned());
         match redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(&self.key.0)) {
             None if self.key.1.is_none() && self.hub.0.view.declared(&self.key.0).is_some() => Input::Awaited,
             pid => Input::Located(pid),

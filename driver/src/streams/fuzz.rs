@@ -63,7 +63,10 @@ fn publish(arrivals: &[Arrival]) {
             published = logs.publish(*now, STREAM_EPOCH, Some(payload(published + 1)), &mut answers);
         }
         if let Body::Fetch { topic, after } = body {
-            answers.extend(logs.fetch(*now, from.clone(), topic.clone(), *after).map(|batch| (from.clone(), batch)));
+            answers.extend(
+                logs.fetch(*now, from.clone(), topic.clone(), *after)
+                    .map(|batch| (from.clone(), batch)),
+            );
         }
     }
     for (_, Batch { before, events, .. }) in answers {

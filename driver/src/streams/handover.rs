@@ -37,8 +37,11 @@ impl<C: Child> Context<C> {
         let published = epoch.map(|epoch| with_logs(self.hub(), |logs, _, _| logs.hand_over(epoch)));
         let all = self.background.as_ref().and_then(|it| it.subscriptions.as_deref());
         let mut room = MAX_UNREAD_BYTES;
-        let subscriptions: Vec<_> =
-            all.into_iter().flat_map(|all| &all.open).map(|(key, it)| (key.clone(), it.bookmark(&mut room))).collect();
+        let subscriptions: Vec<_> = all
+            .into_iter()
+            .flat_map(|all| &all.open)
+            .map(|(key, it)| (key.clone(), it.bookmark(&mut room)))
+            .collect();
         let closed: Vec<_> = all
             .into_iter()
             .flat_map(|all| all.from_start.iter().filter(|key| !all.open.contains_key(*key)))

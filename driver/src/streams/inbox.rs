@@ -190,7 +190,9 @@ impl<C: Child> Context<C> {
             Poll::Ready(Some(Event::<C>::Run(Box::new(move |child, ctx| ctx.handle_update(child, &from, item)))))
         });
         let source = self.sources().insert(Source::Subscription(Box::pin(updates)));
-        self.subscriptions().open.insert(key, Subscribed { inbox, handler, source, _feed: feed });
+        self.subscriptions()
+            .open
+            .insert(key, Subscribed { inbox, handler, source, _feed: feed });
     }
 
     pub(super) fn close_inbox(&mut self, key: &Key) -> Option<Handler<C>> {

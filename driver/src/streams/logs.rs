@@ -192,7 +192,9 @@ impl Logs {
             };
             let includes = |it: &Position| it.epoch == foreign.epoch && it.number >= foreign.number;
             let continues = lineage.is_some_and(|it| it.ancestors.iter().any(includes)).then_some(foreign);
-            let after = continues.filter(|it| it.number < head.number).map(|it| Position { epoch: head.epoch, ..it });
+            let after = continues
+                .filter(|it| it.number < head.number)
+                .map(|it| Position { epoch: head.epoch, ..it });
             Some(Batch { continues, ..log.batch(head, after)? })
         });
         if let Some(last) = batch.as_mut().filter(|batch| batch.is_last) {
@@ -251,6 +253,11 @@ impl Log {
         let newer = self.events.range(self.events.len() - kept..).map(|(event, _)| event);
         let events: Vec<_> = newer.take(MAX_BATCH).take_while(fits).cloned().collect();
         let before = Position { number: head.number - kept as u64, ..head };
-        Some(Batch { before, is_last: self.has_ended && events.len() == kept, events, ..Batch::default() })
+        Some(Batch {
+            before,
+            is_last: self.has_ended && events.len() == kept,
+            events,
+            ..Batch::default()
+        })
     }
 }

@@ -72,7 +72,10 @@ pub(crate) struct Streams {
 
 impl Streams {
     pub(crate) fn new(resources: &Resources) -> Self {
-        let observer = resources.get::<Arc<dyn Observer>>("").ok().map(|observer| Arc::clone(&*observer));
+        let observer = resources
+            .get::<Arc<dyn Observer>>("")
+            .ok()
+            .map(|observer| Arc::clone(&*observer));
         Self {
             logs: Mutex::default(),
             feeds: Mutex::default(),

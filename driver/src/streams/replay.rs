@@ -58,9 +58,14 @@ impl FromStr for EventId {
     type Err = EventIdError;
 
     fn from_str(text: &str) -> Result<Self, EventIdError> {
-        let (epoch, number) = text.split_once('-').map_or((None, text), |(epoch, number)| (Some(epoch), number));
+        let (epoch, number) = text
+            .split_once('-')
+            .map_or((None, text), |(epoch, number)| (Some(epoch), number));
         let epoch = epoch.map(|epoch| u64::from_str_radix(epoch, 16)).transpose();
-        Ok(Self { stream_epoch: epoch.map_err(|_| EventIdError)?, number: number.parse().map_err(|_| EventIdError)? })
+        Ok(Self {
+            stream_epoch: epoch.map_err(|_| EventIdError)?,
+            number: number.parse().map_err(|_| EventIdError)?,
+        })
     }
 }
 

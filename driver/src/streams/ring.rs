@@ -28,7 +28,13 @@ pub(super) struct Event {
 
 impl Chunk {
     pub(super) fn new(before: Position, events: Vec<Bytes>) -> Self {
-        Self { before, events: events.into_iter().map(|bytes| Event { bytes, decoded: OnceLock::new() }).collect() }
+        Self {
+            before,
+            events: events
+                .into_iter()
+                .map(|bytes| Event { bytes, decoded: OnceLock::new() })
+                .collect(),
+        }
     }
 
     /// How much of the ring's capacity this chunk takes, in events and in bytes.
@@ -76,7 +82,11 @@ impl Ring {
         let mut state = lock(&self.0);
         state.readers += 1;
         state.last_reader += 1;
-        Reader { ring: self.clone(), id: state.last_reader, next: state.first_index + state.chunks.len() as u64 }
+        Reader {
+            ring: self.clone(),
+            id: state.last_reader,
+            next: state.first_index + state.chunks.len() as u64,
+        }
     }
 
     pub(super) fn has_readers(&self) -> bool {

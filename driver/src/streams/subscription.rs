@@ -106,7 +106,12 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         if !has_begun.ok_or_else(|| Refusal::Timeout(child.clone()))? || !hub.is_alive() {
             return Err(Closed.into());
         }
-        let observed = hub.0.streams.observer.as_ref().map(|it| (it.clone(), it.subscribed(kind, child)));
+        let observed = hub
+            .0
+            .streams
+            .observer
+            .as_ref()
+            .map(|it| (it.clone(), it.subscribed(kind, child)));
         Ok(Self {
             child: child.clone(),
             reader,
@@ -225,7 +230,9 @@ impl<E> Drop for Subscription<E> {
 
 impl<E> fmt::Debug for Subscription<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").field("child", &self.child).finish_non_exhaustive()
+        f.debug_struct("Subscription")
+            .field("child", &self.child)
+            .finish_non_exhaustive()
     }
 }
 

@@ -135,7 +135,9 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
         assert_eq!(step(follower, 0, Input::Awaited), []);
         assert_eq!(step(follower, 20_000, Input::Tick), []);
         assert_eq!(step(follower, 20_001, Input::Located(Some(pid(4)))), []);
-        let answer = logs.fetch(Time::ZERO, from.clone(), Topic::Instance(third), Some(position)).unwrap();
+        let answer = logs
+            .fetch(Time::ZERO, from.clone(), Topic::Instance(third), Some(position))
+            .unwrap();
         assert_eq!(step(follower, 20_002, Input::Batch(answer.clone())), expected);
         assert_eq!(step(follower, 20_003, Input::Batch(answer)), []);
     }
@@ -149,12 +151,16 @@ fn logs_are_bounded_and_forget_idle_children() {
     for _ in 0..2 * CAPACITY {
         _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers);
     }
-    let oldest = logs.fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0))).unwrap();
+    let oldest = logs
+        .fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0)))
+        .unwrap();
     assert_eq!((oldest.before, oldest.events.len()), (at(7, CAPACITY as u64), 1_024));
     assert_eq!(logs.fetch(Time::ZERO, from.clone(), room(), Some(at(0, 0))), None);
     logs.sweep(Time::ZERO + RETENTION);
     assert!(logs.is_empty());
-    let late = logs.fetch(Time::ZERO + RETENTION, from, Topic::Instance(7), Some(at(7, 0))).unwrap();
+    let late = logs
+        .fetch(Time::ZERO + RETENTION, from, Topic::Instance(7), Some(at(7, 0)))
+        .unwrap();
     assert_eq!((late.before, late.events.len()), (at(7, 2 * CAPACITY as u64), 0));
 }
 
@@ -216,9 +222,12 @@ fn datagram() -> impl Strategy<Value = Datagram> {
     let body = (0..32, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
     let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
         0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },
-        6..16 => {
-            Body::Batch(Batch { before: at(epoch, number), events: events(count), is_last: rare, ..Batch::default() })
-        }
+        6..16 => Body::Batch(Batch {
+            before: at(epoch, number),
+            events: events(count),
+            is_last: rare,
+            ..Batch::default()
+        }),
         16..22 => Body::Pull { next: number, has_room: !rare },
         22..28 => Body::Part(Part { number, items: events(count), end: rare.then_some(Ok(())) }),
         28 => Body::Fetch { topic: room(), after: None },

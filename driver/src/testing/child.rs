@@ -95,8 +95,16 @@ impl<C: Child> TestChild<C> {
             Ok(fakes) => executor.spawn(fakes.serve(commands)),
             Err(_) => drop(commands),
         }
-        let mut host =
-            Host { executor, hub, spec, reports, answer: None, belongings: None, exits: BTreeMap::new(), count: 0 };
+        let mut host = Host {
+            executor,
+            hub,
+            spec,
+            reports,
+            answer: None,
+            belongings: None,
+            exits: BTreeMap::new(),
+            count: 0,
+        };
         Ok(Self {
             instance: host.start(StartCause::New)?,
             host,
@@ -128,7 +136,9 @@ impl<C: Child> TestChild<C> {
     pub fn with<T: Send + 'static>(&mut self, run: impl FnOnce(&mut C, &mut Context<C>) -> T + Send + 'static) -> T {
         let sender = self.instance.sender.clone();
         let (done, mut value) = oneshot::channel();
-        self.host.executor.spawn(async move { _ = sender.send(|child, ctx| drop(done.send(run(child, ctx)))).await });
+        self.host
+            .executor
+            .spawn(async move { _ = sender.send(|child, ctx| drop(done.send(run(child, ctx)))).await });
         or_panic(
             "the closure has not returned",
             self.host.wait(self.instance.sequence, |_| value.try_recv().ok().map(Ok)),
@@ -171,7 +181,9 @@ impl<C: Child> TestChild<C> {
         C: crate::Publisher,
     {
         let events = std::iter::from_fn(|| self.published.try_recv().ok());
-        events.map(|event| or_panic("an event cannot be read", codec::decode::<C::Event>(&event))).collect()
+        events
+            .map(|event| or_panic("an event cannot be read", codec::decode::<C::Event>(&event)))
+            .collect()
     }
 
     #[track_caller]
@@ -196,7 +208,8 @@ impl<C: Child> TestChild<C> {
             }
         }
         self.serve();
-        self.host.stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });
+        self.host
+            .stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });
         moved
     }
 
@@ -232,7 +245,10 @@ impl<C: Child> TestChild<C> {
 
     #[track_caller]
     fn push(&self, payload: bytes::Bytes, call: Option<CallKey>) {
-        let pushed = self.instance.mailbox.push(Envelope { payload, call, trace: None, shortcut: None }, usize::MAX);
+        let pushed = self
+            .instance
+            .mailbox
+            .push(Envelope { payload, call, trace: None, shortcut: None }, usize::MAX);
         assert!(pushed.is_ok(), "the mailbox is full: let the child work with `advance`");
         pushed.into_iter().flatten().for_each(Waker::wake);
     }
@@ -264,9 +280,19 @@ impl Host {
         let mailbox = Arc::<Mailbox>::default();
         let token = token(sequence);
         let standby = cause == StartCause::Moved;
-        let job = Job { hub, spec, sequence, token, role: Role::Active, mailbox: mailbox.clone(), standby, cause };
+        let job = Job {
+            hub,
+            spec,
+            sequence,
+            token,
+            role: Role::Active,
+            mailbox: mailbox.clone(),
+            standby,
+            cause,
+        };
         let (started, mut sender) = oneshot::channel();
-        self.executor.spawn(run_observed::<C>(job, |ctx| drop(started.send(ctx.self_sender()))));
+        self.executor
+            .spawn(run_observed::<C>(job, |ctx| drop(started.send(ctx.self_sender()))));
         let sender = self.wait(sequence, |answer| match answer {
             Some(ChildEvent::StartFailed { reason }) => Some(Err(ChildError::new(reason))),
             _ => sender.try_recv().ok().map(Ok),
@@ -331,6 +357,9 @@ impl Drop for Host {
 
 impl<C: Child> fmt::Debug for TestChild<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TestChild").field("kind", &C::KIND).field("id", &self.host.spec.id).finish_non_exhaustive()
+        f.debug_struct("TestChild")
+            .field("kind", &C::KIND)
+            .field("id", &self.host.spec.id)
+            .finish_non_exhaustive()
     }
 }

@@ -67,7 +67,11 @@ impl Executor {
     /// Moves the clock to the end of the next sleep. Returns false if the clock reaches `limit` first.
     pub(super) fn wake_next(&self, limit: Time) -> bool {
         let mut state = self.state();
-        let due = state.sleeps.first_entry().filter(|sleep| sleep.key().0 <= limit).map(|sleep| sleep.remove_entry());
+        let due = state
+            .sleeps
+            .first_entry()
+            .filter(|sleep| sleep.key().0 <= limit)
+            .map(|sleep| sleep.remove_entry());
         state.now = due.as_ref().map_or(limit, |((at, _), _)| *at);
         drop(state);
         due.map(|(_, waker)| waker.wake()).is_some()
@@ -84,7 +88,9 @@ impl Runtime for Executor {
     fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
         let number = self.next_number();
         let mut state = self.state();
-        state.tasks.insert(number, (Box::pin(future), Arc::new(TaskWaker(number, Arc::downgrade(&self.0))).into()));
+        state
+            .tasks
+            .insert(number, (Box::pin(future), Arc::new(TaskWaker(number, Arc::downgrade(&self.0))).into()));
         state.woken.push_back(number);
     }
 

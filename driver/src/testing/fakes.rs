@@ -35,7 +35,8 @@ impl FakeChildren {
             let reply = handle(or_panic("a fake cannot read its message", codec::decode::<C::Message>(payload)));
             reply.map(|reply| or_panic("a fake's reply cannot be sent", codec::encode(&reply, C::ENCODING)))
         });
-        self.0.insert(or_panic("the fake's id is invalid", ChildId::new(id)), (C::KIND, Mutex::new(handler)));
+        self.0
+            .insert(or_panic("the fake's id is invalid", ChildId::new(id)), (C::KIND, Mutex::new(handler)));
         self
     }
 
@@ -52,7 +53,11 @@ impl FakeChildren {
                 }
                 _ => Err(CallRefusal::NotFound(to.id().clone())),
             };
-            let _ = answer.send(if options.is_call { Reply::Call(reply) } else { Reply::Cast(reply.map(drop)) });
+            let _ = answer.send(if options.is_call {
+                Reply::Call(reply)
+            } else {
+                Reply::Cast(reply.map(drop))
+            });
         }
     }
 }

@@ -34,7 +34,10 @@ fn or_panic<T>(problem: &str, result: Result<T, impl Display>) -> T {
 }
 
 pub(crate) fn member(name: &str, boot: u64) -> Member {
-    Member { node: or_panic("the node's name is invalid", NodeId::new(name)), boot: Boot(boot) }
+    Member {
+        node: or_panic("the node's name is invalid", NodeId::new(name)),
+        boot: Boot(boot),
+    }
 }
 
 pub(crate) fn token(counter: u64) -> Token {

@@ -41,8 +41,15 @@ struct Series {
 
 impl Calls {
     pub(super) fn new(labels: [Label; 2], kinds: &Kinds, vitals: Arc<Vitals>) -> Self {
-        let registered = kinds.names().map(|kind| (kind.as_str().into(), Series::new(&labels, &vitals, kind.as_str())));
-        Self { registered: registered.collect(), labels, vitals, unregistered: RwLock::default() }
+        let registered = kinds
+            .names()
+            .map(|kind| (kind.as_str().into(), Series::new(&labels, &vitals, kind.as_str())));
+        Self {
+            registered: registered.collect(),
+            labels,
+            vitals,
+            unregistered: RwLock::default(),
+        }
     }
 
     pub(super) fn record_reply(&self, position: u32, span: Range<Time>, id: &ChildId) {
@@ -64,7 +71,10 @@ impl Calls {
         }
         let mut others = self.unregistered.write().unwrap_or_else(PoisonError::into_inner);
         let kind = if others.len() < MAX_UNREGISTERED { kind } else { "" };
-        others.entry(kind.into()).or_insert_with(|| Arc::new(Series::new(&self.labels, &self.vitals, kind))).clone()
+        others
+            .entry(kind.into())
+            .or_insert_with(|| Arc::new(Series::new(&self.labels, &self.vitals, kind)))
+            .clone()
     }
 }
 

@@ -176,7 +176,10 @@ impl ReadView {
         let old = shard.get_mut(hash, id);
         update_copy_counts(old.as_deref(), row.as_ref());
         let known = old.as_ref().and_then(|old| old.spec.as_ref()).map(Arc::as_ptr);
-        let new_spec = row.as_ref().and_then(|row| row.spec.as_ref()).filter(|spec| known != Some(Arc::as_ptr(spec)));
+        let new_spec = row
+            .as_ref()
+            .and_then(|row| row.spec.as_ref())
+            .filter(|spec| known != Some(Arc::as_ptr(spec)));
         let mut applied = RowChange { came_from: None, new_spec: new_spec.cloned() };
         match (old, row) {
             (Some(old), Some(mut new)) => {
@@ -196,7 +199,12 @@ impl ReadView {
     /// Replaces a child's spec with another spec of the same start.
     pub(crate) fn replace_spec(&self, spec: &Arc<ChildSpec>) {
         let hash = self.hash(&spec.id);
-        if let Some(row) = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner).get_mut(hash, &spec.id) {
+        if let Some(row) = self
+            .shard(hash)
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get_mut(hash, &spec.id)
+        {
             row.spec = Some(spec.clone());
         }
     }
@@ -320,7 +328,13 @@ impl ReadView {
         let known = shard.get(hash, id)?.copies.iter().filter(|placed| !placed.is_of_earlier_start);
         let all_run = known.clone().count() >= self.wanted_copies.load(Ordering::Relaxed);
         let replaced = known.filter(|placed| all_run || !placed.is_live());
-        Some(replaced.min_by_key(|placed| (*placed.node() != self.local, placed.is_live()))?.member.member.clone())
+        Some(
+            replaced
+                .min_by_key(|placed| (*placed.node() != self.local, placed.is_live()))?
+                .member
+                .member
+                .clone(),
+        )
     }
 
     pub(crate) fn pids(&self, id: &ChildId) -> Vec<Pid> {
@@ -398,7 +412,9 @@ impl ReadView {
             }
             rows
         });
-        rows.into_iter().map(|(id, lookup)| (id, with_stale_flag(lookup, stale))).collect()
+        rows.into_iter()
+            .map(|(id, lookup)| (id, with_stale_flag(lookup, stale)))
+            .collect()
     }
 
     /// Runs `read`, and also returns whether the hub was locked at any time during it. The driver updates
@@ -413,12 +429,17 @@ impl ReadView {
     /// The number of running copies on each current member. Members without copies are omitted.
     pub(crate) fn copy_counts(&self) -> BTreeMap<Member, usize> {
         let cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = cells.values().map(|cell| (cell.member.clone(), cell.copy_count.load(Ordering::Relaxed)));
+        let counts = cells
+            .values()
+            .map(|cell| (cell.member.clone(), cell.copy_count.load(Ordering::Relaxed)));
         counts.filter(|(_, count)| *count > 0).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.shards.iter().map(|shard| shard.read().unwrap_or_else(PoisonError::into_inner).len()).sum()
+        self.shards
+            .iter()
+            .map(|shard| shard.read().unwrap_or_else(PoisonError::into_inner).len())
+            .sum()
     }
 
     pub(crate) fn members(&self) -> Arc<[Member]> {
@@ -496,14 +517,18 @@ impl Row {
             return None;
         }
         let replaced = self.copies.iter().find(|placed| !next.is_on(placed.node()));
-        replaced.or_else(|| self.copies.first().filter(|_| wanted == 1)).map(|placed| placed.node().clone())
+        replaced
+            .or_else(|| self.copies.first().filter(|_| wanted == 1))
+            .map(|placed| placed.node().clone())
     }
 
     /// `before` is the previous version of this row. If the child has since been stopped or declared again, sets
     /// `is_of_earlier_start` on the copies of the old declaration, in both versions of the row.
     fn flag_earlier_starts(&mut self, before: &mut Row) {
-        let removed =
-            before.spec.as_ref().is_some_and(|old| self.spec.as_ref().is_none_or(|new| !Arc::ptr_eq(old, new)));
+        let removed = before
+            .spec
+            .as_ref()
+            .is_some_and(|old| self.spec.as_ref().is_none_or(|new| !Arc::ptr_eq(old, new)));
         for old in before.copies.iter_mut().filter(|old| removed || old.is_of_earlier_start) {
             old.is_of_earlier_start = true;
             for new in &mut self.copies {
@@ -549,8 +574,12 @@ impl PlacedCopy {
 
     fn placement(&self) -> Placement {
         let issuer = self.issuer.as_deref().unwrap_or(&self.member.member);
-        let token =
-            Token { lineage: self.lineage, counter: self.token_counter, node: issuer.node.clone(), boot: issuer.boot };
+        let token = Token {
+            lineage: self.lineage,
+            counter: self.token_counter,
+            node: issuer.node.clone(),
+            boot: issuer.boot,
+        };
         Placement { pid: self.pid(), role: self.role, token }
     }
 }

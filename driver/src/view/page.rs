@@ -82,7 +82,11 @@ impl ReadView {
             }
         });
         rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        let children = rows.into_iter().take(limit).map(|(id, lookup)| (id, with_stale_flag(lookup, stale))).collect();
+        let children = rows
+            .into_iter()
+            .take(limit)
+            .map(|(id, lookup)| (id, with_stale_flag(lookup, stale)))
+            .collect();
         RegistryPage { children, before, total }
     }
 }

@@ -43,7 +43,8 @@ impl Table {
     /// Adds the row of a child that has none.
     pub(super) fn insert(&mut self, hash: u64, row: Row) {
         let entry = (hash as u32, self.rows.len() as u32);
-        self.index.insert_unique(widen_hash(entry.0), entry, |(hash, _)| widen_hash(*hash));
+        self.index
+            .insert_unique(widen_hash(entry.0), entry, |(hash, _)| widen_hash(*hash));
         self.rows.push(row);
     }
 
@@ -56,8 +57,9 @@ impl Table {
         }
         self.rows.swap_remove(at);
         if let Some(moved) = self.rows.get(at)
-            && let Some(entry) =
-                self.index.find_mut(widen_hash(hash_of(&moved.id) as u32), |it| it.1 as usize == self.rows.len())
+            && let Some(entry) = self
+                .index
+                .find_mut(widen_hash(hash_of(&moved.id) as u32), |it| it.1 as usize == self.rows.len())
         {
             entry.1 = at as u32;
         }
@@ -81,10 +83,22 @@ impl ReadView {
     /// lookups.
     pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a ChildId>) {
         let hashes: Vec<u64> = ids.map(|id| self.hash(id)).collect();
-        let tables: Vec<_> = self.shards.iter().map(|it| it.read().unwrap_or_else(PoisonError::into_inner)).collect();
-        let rows: Vec<&Row> = hashes.iter().filter_map(|hash| tables[shard_of(*hash)].probable_row(*hash)).collect();
+        let tables: Vec<_> = self
+            .shards
+            .iter()
+            .map(|it| it.read().unwrap_or_else(PoisonError::into_inner))
+            .collect();
+        let rows: Vec<&Row> = hashes
+            .iter()
+            .filter_map(|hash| tables[shard_of(*hash)].probable_row(*hash))
+            .collect();
         black_box(rows.iter().map(|row| row.copies.len() + row.id.as_str().len()).sum::<usize>());
-        black_box(rows.iter().filter_map(|row| row.spec.as_ref()).map(Arc::strong_count).sum::<usize>());
+        black_box(
+            rows.iter()
+                .filter_map(|row| row.spec.as_ref())
+                .map(Arc::strong_count)
+                .sum::<usize>(),
+        );
     }
 }
 

@@ -118,7 +118,11 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     view.install_members(members.to_vec(), &members);
     view.set_wanted_copies(wanted);
     let apply = |on: &&[&str]| {
-        let on: Vec<_> = members.iter().filter(|member| on.contains(&member.node.as_str())).map(|on| (on, 7)).collect();
+        let on: Vec<_> = members
+            .iter()
+            .filter(|member| on.contains(&member.node.as_str()))
+            .map(|on| (on, 7))
+            .collect();
         let from = view.apply(&id("a"), lookup("a", &on), true).came_from;
         assert_eq!(view.pids(&id("a")).len(), on.len(), "ended copies must be hidden");
         from.map(|node| node.to_string())
@@ -162,7 +166,11 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
         let name = format!("c{n}");
         view.apply(&id(&name), lookup(&name, &[(if n % 3 == 0 { &n2 } else { &n1 }, 7)]), true);
     }
-    let wanted = Vec::from_iter(view.dump().into_iter().filter(|(_, child)| child.placements[0].pid.node == n1.node));
+    let wanted = Vec::from_iter(
+        view.dump()
+            .into_iter()
+            .filter(|(_, child)| child.placements[0].pid.node == n1.node),
+    );
     for limit in [1, 7, 200, usize::MAX] {
         let mut listed: Vec<(ChildId, ChildLookup)> = Vec::new();
         while listed.len() < wanted.len() {

@@ -82,7 +82,13 @@ impl Traffic {
 impl Meter {
     pub(super) fn new(is_on: bool) -> Self {
         let (period, sample_shift, history) = Default::default();
-        Self { is_on: is_on.into(), period, sample_shift, buckets: [const { AtomicU32::new(0) }; BUCKETS], history }
+        Self {
+            is_on: is_on.into(),
+            period,
+            sample_shift,
+            buckets: [const { AtomicU32::new(0) }; BUCKETS],
+            history,
+        }
     }
 
     pub(super) fn start(&self) {
@@ -113,7 +119,9 @@ impl Meter {
                 history.last_error = Some(truncated(&error.to_string()));
             }
         }
-        history.sample.extend((rank >= self.sample_shift.load(Relaxed)).then(|| (rank, id.clone())));
+        history
+            .sample
+            .extend((rank >= self.sample_shift.load(Relaxed)).then(|| (rank, id.clone())));
         while history.sample.len() > MAX_SAMPLES {
             let dropped = self.sample_shift.fetch_add(1, Relaxed);
             history.sample.retain(|(rank, _)| *rank > dropped);
@@ -128,10 +136,18 @@ impl Meter {
         }
         let history = &mut *lock(&self.history);
         for _ in (self.period.fetch_max(period, Relaxed)..period).take(Traffic::PERIODS + 1) {
-            let counts = self.buckets.iter().zip(0..).map(|(count, at)| (upper_bound(at), count.swap(0, Relaxed)));
+            let counts = self
+                .buckets
+                .iter()
+                .zip(0..)
+                .map(|(count, at)| (upper_bound(at), count.swap(0, Relaxed)));
             let durations = counts.filter(|(_, count)| *count > 0).collect();
-            history.periods.push_front(Period { durations, errors: std::mem::take(&mut history.errors) });
-            history.samples.push_front((self.sample_shift.swap(0, Relaxed), std::mem::take(&mut history.sample)));
+            history
+                .periods
+                .push_front(Period { durations, errors: std::mem::take(&mut history.errors) });
+            history
+                .samples
+                .push_front((self.sample_shift.swap(0, Relaxed), std::mem::take(&mut history.sample)));
             history.periods.truncate(Traffic::PERIODS);
             history.samples.truncate(Traffic::RECENT);
         }
@@ -155,7 +171,10 @@ impl Meter {
         busiest.sort_by_key(|(_, calls)| Reverse(*calls));
         busiest.truncate(MAX_BUSIEST);
         let periods = Vec::from_iter(history.periods.range(..=oldest).cloned());
-        let last_error = history.last_error.clone().filter(|_| periods.iter().any(|period| period.errors > 0));
+        let last_error = history
+            .last_error
+            .clone()
+            .filter(|_| periods.iter().any(|period| period.errors > 0));
         Some(Traffic { periods, busiest, last_error })
     }
 }

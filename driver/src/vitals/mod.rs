@@ -99,7 +99,12 @@ impl Vitals {
 
     /// Whether a log line about this symptom is due.
     pub(crate) fn should_log(&self, now: Time, Symptom { check, cause, .. }: &Symptom) -> bool {
-        lock(&self.0).log_backoffs.entry((check.clone(), cause.clone())).or_default().happened(now).is_some()
+        lock(&self.0)
+            .log_backoffs
+            .entry((check.clone(), cause.clone()))
+            .or_default()
+            .happened(now)
+            .is_some()
     }
 
     /// Exempts a kind from `start_hanging`, because the kind reports the waits of its starts by itself.
@@ -118,7 +123,12 @@ impl Vitals {
 
     /// The symptoms that have not expired.
     pub fn symptoms(&self, now: Time) -> Vec<Symptom> {
-        lock(&self.0).symptoms.values().filter(|(until, _)| now < *until).map(|(_, it)| it.clone()).collect()
+        lock(&self.0)
+            .symptoms
+            .values()
+            .filter(|(until, _)| now < *until)
+            .map(|(_, it)| it.clone())
+            .collect()
     }
 }
 

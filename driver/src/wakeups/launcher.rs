@@ -48,7 +48,9 @@ impl Launcher {
     fn next_burst(&self) -> Option<Vec<BoxFuture<()>>> {
         let mut waiting = self.waiting();
         waiting.take_if(|tasks| tasks.is_empty());
-        waiting.as_mut().map(|tasks| tasks.drain(..MAX_BURST.min(tasks.len())).collect())
+        waiting
+            .as_mut()
+            .map(|tasks| tasks.drain(..MAX_BURST.min(tasks.len())).collect())
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<VecDeque<BoxFuture<()>>>> {

@@ -81,7 +81,11 @@ impl Wakeups {
     /// Spawns an instance's task with the other wake-ups or, if these are many, through the launcher.
     pub(crate) fn spawn(&mut self, task: BoxFuture<()>) {
         let has_room = self.pending.len() < MAX_BURST && self.launcher.is_idle();
-        let task = if has_room { Some(task) } else { self.launcher.push(&self.runtime, task) };
+        let task = if has_room {
+            Some(task)
+        } else {
+            self.launcher.push(&self.runtime, task)
+        };
         self.pending.extend(task.map(Wakeup::Spawn));
     }
 
@@ -126,7 +130,8 @@ impl Wakeups {
             }
             // Insert this task's own waker second to last, because tokio runs the most recently woken task ahead of
             // the others.
-            self.pending.insert(self.pending.len().saturating_sub(1), Wakeup::Wake(cx.waker().clone()));
+            self.pending
+                .insert(self.pending.len().saturating_sub(1), Wakeup::Wake(cx.waker().clone()));
             *batch.wakeups() = mem::take(&mut self.pending);
             self.runtime.wake_together(batch.clone().into());
             if alarm.poll(cx).is_ready() {

@@ -56,7 +56,11 @@ impl Network {
     }
 
     fn connection(&self, stream: DuplexStream) -> Connection<DuplexStream> {
-        Connection { stream, peer: Peer { addr: Addr::new("memory"), ip: None }, channel: self.channel.clone() }
+        Connection {
+            stream,
+            peer: Peer { addr: Addr::new("memory"), ip: None },
+            channel: self.channel.clone(),
+        }
     }
 
     /// Opens a raw stream to the listener at `addr`.
@@ -124,7 +128,9 @@ impl Transport for Network {
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<DuplexStream>, ConnectError> {
-        self.open(addr).map(|stream| self.connection(stream)).ok_or(ConnectError::Refused)
+        self.open(addr)
+            .map(|stream| self.connection(stream))
+            .ok_or(ConnectError::Refused)
     }
 
     async fn establish(&self, incoming: DuplexStream) -> io::Result<Connection<DuplexStream>> {

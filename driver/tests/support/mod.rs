@@ -86,7 +86,9 @@ pub fn options(name: &str, join: &[&str]) -> NodeOptions {
 
 /// Starts a node on `network`. Its name is also its listen address.
 pub async fn node(network: &Network, name: &str, join: &[&str]) -> NodeHandle {
-    driver::start(options(name, join), TestRuntime::current(), network.clone()).await.unwrap()
+    driver::start(options(name, join), TestRuntime::current(), network.clone())
+        .await
+        .unwrap()
 }
 
 /// The default configuration of the hub `demo`.
@@ -130,8 +132,12 @@ pub async fn cluster_of<C: Child>(network: &Network, size: usize, config: HubCon
         let hub = node.hub(config.clone()).child::<C>().start().await.unwrap();
         nodes.push((node, hub));
     }
-    until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == size))
-        .await;
+    until("all are ready", || {
+        nodes
+            .iter()
+            .all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == size)
+    })
+    .await;
     nodes
 }
 

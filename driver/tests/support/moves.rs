@@ -73,13 +73,17 @@ async fn send(hub: Hub, seed: u64, first: u64, over: Arc<AtomicBool>) -> Vec<u64
 /// Checks that every call is answered and no note is handled twice. Returns how many notes were lost.
 pub async fn lost_notes(migration: Migration, seed: u64) -> usize {
     let config = HubConfig { migration: migration.with_handover(), ..config() };
-    let hubs: Vec<_> =
-        cluster_of::<Notes>(&Network::default(), 3, config).await.into_iter().map(|(_, hub)| hub).collect();
+    let hubs: Vec<_> = cluster_of::<Notes>(&Network::default(), 3, config)
+        .await
+        .into_iter()
+        .map(|(_, hub)| hub)
+        .collect();
     let child = hubs[0].get_or_start::<Notes>("c", ()).await.unwrap();
     until("all know the child", || hubs.iter().all(|hub| hub.child(child.id()).pid().is_some())).await;
     let over = Arc::new(AtomicBool::new(false));
-    let senders: Vec<_> =
-        (0..9).map(|n| tokio::spawn(send(hubs[n % 3].clone(), seed, (n as u64) << 32, over.clone()))).collect();
+    let senders: Vec<_> = (0..9)
+        .map(|n| tokio::spawn(send(hubs[n % 3].clone(), seed, (n as u64) << 32, over.clone())))
+        .collect();
     for nth in 0..6 {
         sleep(Duration::from_millis(20 + draw(seed, nth, 40))).await;
         let others: Vec<_> = hubs[0]
@@ -103,6 +107,9 @@ pub async fn lost_notes(migration: Migration, seed: u64) -> usize {
     let notes = child.call(None).await.unwrap();
     let handled: BTreeSet<u64> = notes.iter().map(|(number, _)| *number).collect();
     assert_eq!(handled.len(), notes.len(), "seed {seed}: a note was handled twice");
-    assert!(notes.iter().filter(|(_, direct)| *direct).count() > 20, "seed {seed}: few notes came the direct way");
+    assert!(
+        notes.iter().filter(|(_, direct)| *direct).count() > 20,
+        "seed {seed}: few notes came the direct way"
+    );
     sent.difference(&handled).count()
 }

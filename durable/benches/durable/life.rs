@@ -93,7 +93,13 @@ impl Store {
         budget.bytes = 64 << 20;
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let hub = process_hub_durable::simulation::without_audit(node.hub(config));
-        let hub = hub.state_store(store).durable_budget(budget).durable::<D>().start().await.unwrap();
+        let hub = hub
+            .state_store(store)
+            .durable_budget(budget)
+            .durable::<D>()
+            .start()
+            .await
+            .unwrap();
         while hub.children().running().len() < 256 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -120,7 +126,10 @@ impl Store {
         };
         // The log is emptied, and then only grows while this connection reads.
         let reader = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-        while reader.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |is_busy| is_busy.get(0)).unwrap() {}
+        while reader
+            .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |is_busy| is_busy.get(0))
+            .unwrap()
+        {}
         reader.execute_batch("BEGIN").unwrap();
         reader.query_row("SELECT 1 FROM sqlite_master", [], |_| Ok(())).unwrap();
         work.await;
@@ -167,8 +176,12 @@ pub(super) async fn life(store: Store) {
     )
     .await;
     stage("a log of 1 GiB");
-    run(256, |id| id < SENDERS, with!(hub, |id| counter(&hub, &id.to_string()).call(Change::Notify).await.unwrap()))
-        .await;
+    run(
+        256,
+        |id| id < SENDERS,
+        with!(hub, |id| counter(&hub, &id.to_string()).call(Change::Notify).await.unwrap()),
+    )
+    .await;
     while old.query(()).await.unwrap() < APPENDS + SENDERS {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -84,8 +84,12 @@ impl Durable for Document {
 async fn database(name: &str, connections: usize) -> (String, Pool) {
     let server = std::env::var("TEST_POSTGRES").unwrap_or_else(|_| panic!("run this through `.ci/servers`"));
     let name = format!("{name}_{}", std::process::id());
-    let pool =
-        |url: &str| Pool::builder(Manager::new(url.parse().unwrap(), NoTls)).max_size(connections).build().unwrap();
+    let pool = |url: &str| {
+        Pool::builder(Manager::new(url.parse().unwrap(), NoTls))
+            .max_size(connections)
+            .build()
+            .unwrap()
+    };
     pool(&format!("{server}/postgres"))
         .get()
         .await
@@ -112,10 +116,20 @@ impl Cluster {
         let join = self.0.first().map(|(node, _)| node.listens_at().clone());
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
         config.first_start = join.is_none();
-        let node = Node::builder(format!("n{}", self.0.len())).listen("127.0.0.1:0").join(join).start().await.unwrap();
+        let node = Node::builder(format!("n{}", self.0.len()))
+            .listen("127.0.0.1:0")
+            .join(join)
+            .start()
+            .await
+            .unwrap();
         let hub = node.hub(config);
         let hub = process_hub_durable::simulation::without_audit(hub);
-        let hub = hub.state_store(AnyStore::from_url(url).unwrap()).durable::<Document>().start().await.unwrap();
+        let hub = hub
+            .state_store(AnyStore::from_url(url).unwrap())
+            .durable::<Document>()
+            .start()
+            .await
+            .unwrap();
         hub.ready().await.unwrap();
         for id in (0..256).map(|shard| format!("document.shard.{shard}").parse().unwrap()) {
             let is_placed = |why: driver::core::steering::Explanation| {
@@ -134,7 +148,10 @@ impl Cluster {
 
     /// A handle to a document, through a node that is chosen by the document's id.
     fn document(&self, id: u64) -> DurableRef<Document> {
-        self.0[scatter(!id, self.0.len() as u64) as usize].1.durable_ref(id.to_string()).unwrap()
+        self.0[scatter(!id, self.0.len() as u64) as usize]
+            .1
+            .durable_ref(id.to_string())
+            .unwrap()
     }
 }
 
@@ -142,7 +159,10 @@ impl Cluster {
 async fn plain_call(pool: &Pool, id: u64) {
     let mut client = pool.get().await.unwrap();
     let id = id.to_string();
-    let select = client.prepare_cached("SELECT body FROM plain WHERE id = $1 FOR UPDATE").await.unwrap();
+    let select = client
+        .prepare_cached("SELECT body FROM plain WHERE id = $1 FOR UPDATE")
+        .await
+        .unwrap();
     let update = client.prepare_cached("UPDATE plain SET body = $2 WHERE id = $1").await.unwrap();
     let transaction = client.transaction().await.unwrap();
     let mut body: Vec<u8> = transaction.query_one(&select, &[&id]).await.unwrap().get(0);
@@ -154,7 +174,15 @@ async fn plain_call(pool: &Pool, id: u64) {
 async fn plain_read(pool: &Pool, id: u64) {
     let client = pool.get().await.unwrap();
     let select = client.prepare_cached("SELECT body FROM plain WHERE id = $1").await.unwrap();
-    assert_eq!(client.query_one(&select, &[&id.to_string()]).await.unwrap().get::<_, &[u8]>(0).len(), STATE);
+    assert_eq!(
+        client
+            .query_one(&select, &[&id.to_string()])
+            .await
+            .unwrap()
+            .get::<_, &[u8]>(0)
+            .len(),
+        STATE
+    );
 }
 
 /// Runs operations 0, 1, and so on with this many callers, while `more` returns true. Returns the sorted latencies.
@@ -178,7 +206,11 @@ async fn run<F: Future<Output = ()> + Send>(
             latencies
         })
     };
-    let mut latencies: Vec<_> = join_all((0..callers).map(caller)).await.into_iter().flat_map(Result::unwrap).collect();
+    let mut latencies: Vec<_> = join_all((0..callers).map(caller))
+        .await
+        .into_iter()
+        .flat_map(Result::unwrap)
+        .collect();
     latencies.sort();
     latencies
 }
@@ -272,7 +304,9 @@ async fn calls() {
             wakes.push((wake, latency(2_000, with!(pool, |id| plain_read(&pool, first + id).await)).await));
         }
         Arc::into_inner(cluster).unwrap().stop().await;
-        for (at, what) in ["calls a second", "µs for the median call", "µs for the 99th percentile"].iter().enumerate()
+        for (at, what) in ["calls a second", "µs for the median call", "µs for the 99th percentile"]
+            .iter()
+            .enumerate()
         {
             let mut pairs: Vec<_> = loads.iter().map(|(ours, plain)| (ours[at], plain[at])).collect();
             report(&format!("{nodes} nodes, {what} of {CALLERS} callers"), &mut pairs);
@@ -292,8 +326,12 @@ async fn rates(store: &str) {
     let cluster = Arc::new(Cluster::start(&url, 1).await);
     let edit =
         |ids| with!(cluster, |number| cluster.document(scatter(number, ids)).call(Change::Edit(0)).await.unwrap());
-    run(CALLERS, |id| id < CHILDREN, with!(cluster, |id| cluster.document(id).call(Change::Edit(0)).await.unwrap()))
-        .await;
+    run(
+        CALLERS,
+        |id| id < CHILDREN,
+        with!(cluster, |id| cluster.document(id).call(Change::Edit(0)).await.unwrap()),
+    )
+    .await;
     let spread = rate(edit(CHILDREN)).await;
     let hot = rate(edit(1)).await;
     println!("{store}, calls a second: {spread:.0} on {CHILDREN} children, {hot:.0} on one");
@@ -304,8 +342,12 @@ async fn alarms() {
     let (url, pool) = database("alarms", 1).await;
     let cluster = Arc::new(Cluster::start(&url, 3).await);
     let due = SystemTime::now() + Duration::from_secs(25);
-    run(CALLERS, |id| id < ALARMS, with!(cluster, |id| cluster.document(id).call(Change::RingAt(due)).await.unwrap()))
-        .await;
+    run(
+        CALLERS,
+        |id| id < ALARMS,
+        with!(cluster, |id| cluster.document(id).call(Change::RingAt(due)).await.unwrap()),
+    )
+    .await;
     Arc::into_inner(cluster).unwrap().stop().await;
     let cluster = Arc::new(Cluster::start(&url, 3).await);
     let is_over = Arc::new(AtomicBool::new(false));
@@ -400,7 +442,11 @@ async fn main() {
     if is_wanted("alarms") {
         alarms().await;
     }
-    let store = if named.iter().any(|name| name == "sqlite") { "sqlite" } else { "postgres" };
+    let store = if named.iter().any(|name| name == "sqlite") {
+        "sqlite"
+    } else {
+        "postgres"
+    };
     for name in &named {
         match name.as_str() {
             "rates" => rates(store).await,

@@ -47,7 +47,10 @@ async fn filled(store: &str, size: u64) -> (Hub, NodeHandle, Store) {
     match &store {
         Store::Sqlite(dir) => {
             let heads = rows("process_hub_indexed", "1") + &rows("process_hub_children", "0, '', NULL, false, ''");
-            rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(&(heads + &values)).unwrap();
+            rusqlite::Connection::open(dir.path().join("store.db"))
+                .unwrap()
+                .execute_batch(&(heads + &values))
+                .unwrap();
         }
         Store::Postgres(_, pool) => {
             let heads = rows("process_hub_children", "0, '', NULL, false, '', 1");

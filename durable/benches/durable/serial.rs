@@ -89,7 +89,9 @@ fn measure(title: &str, children: u64, budget: Budget) {
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
         config.first_start = true;
         let node = Node::builder("n0").listen("127.0.0.1:0").start().await.unwrap();
-        let hub = without_audit(node.hub(config)).state_store(Delayed(Memory::default())).durable_budget(budget);
+        let hub = without_audit(node.hub(config))
+            .state_store(Delayed(Memory::default()))
+            .durable_budget(budget);
         let hub = hub.durable::<Document>().start().await.unwrap();
         hub.ready().await.unwrap();
         (node, hub)
@@ -111,7 +113,10 @@ fn measure(title: &str, children: u64, budget: Budget) {
     let [most, median, least] = [0, ROUNDS / 2, ROUNDS - 1].map(|at| 1e3 / longest(&rounds[at]));
     println!("{title}: at most {median:.0} k calls a second ({least:.0} to {most:.0})");
     let host = rounds[ROUNDS / 2].iter().filter(|(name, _)| name.ends_with("::Stripe"));
-    println!("  one lock for all stripes would allow {:.0} k", 1e3 / host.map(|(_, share)| share.sum).sum::<f64>());
+    println!(
+        "  one lock for all stripes would allow {:.0} k",
+        1e3 / host.map(|(_, share)| share.sum).sum::<f64>()
+    );
     for (name, Share { micros, holds, instances, .. }) in rounds[ROUNDS / 2].iter().filter(|(_, it)| it.micros >= 0.005)
     {
         let name = name.replace("process_hub_durable::", "");

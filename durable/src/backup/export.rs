@@ -65,7 +65,11 @@ fn digest(id: &ChildId, version: Version) -> u64 {
 /// How many records to load next for a page of `bytes`, whose largest record has `largest`. Records beyond the page's end
 /// would take memory, and would be loaded again for the next page.
 fn batch_len(bytes: usize, largest: usize) -> usize {
-    if largest == 0 { FIRST_BATCH } else { PAGE_BYTES.saturating_sub(bytes).div_ceil(largest).clamp(1, BATCH) }
+    if largest == 0 {
+        FIRST_BATCH
+    } else {
+        PAGE_BYTES.saturating_sub(bytes).div_ceil(largest).clamp(1, BATCH)
+    }
 }
 
 fn changed() -> DurableError {
@@ -84,8 +88,10 @@ impl Archive {
         if kind == INBOX {
             return self.export_inbox(next).await;
         }
-        let cursor =
-            next.map(decode_value::<Cursor>).transpose().map_err(|_| invalid("that is no place in an export"))?;
+        let cursor = next
+            .map(decode_value::<Cursor>)
+            .transpose()
+            .map_err(|_| invalid("that is no place in an export"))?;
         self.require_kind(kind).await?;
         let (ListPage { ids, next }, mut mark) = match cursor {
             Some(Cursor(id, Some(mark))) => (ListPage { ids: vec![id.clone()], next: Some(id) }, Some(mark)),
@@ -102,7 +108,11 @@ impl Archive {
             let (ids, later) = unread.split_at(batch_len(bytes, largest).min(unread.len()));
             unread = later;
             let loaded = self.load(kind, ids).await?;
-            let small = if mark.is_none() { self.small_records(kind, ids, &loaded).await? } else { vec![None] };
+            let small = if mark.is_none() {
+                self.small_records(kind, ids, &loaded).await?
+            } else {
+                vec![None]
+            };
             for ((id, found), small) in ids.iter().zip(loaded).zip(small) {
                 let unbegun = found.as_ref().filter(|_| mark.is_none()).map(|(version, _)| *version);
                 let is_alone = small.is_none();
@@ -122,7 +132,8 @@ impl Archive {
                 };
                 bytes = bytes + record.len();
                 largest = record.len().max(largest);
-                page.records.push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));
+                page.records
+                    .push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));
                 page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
                 if rest.is_some() || bytes >= PAGE_BYTES || (is_alone || ids.last() == Some(id)) && is_late() {
                     return Ok(RecordPage { next: cursor(id, rest), ..page });
@@ -146,7 +157,9 @@ impl Archive {
         let is_late = self.timer();
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
-                page.digest = page.digest.wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
+                page.digest = page
+                    .digest
+                    .wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
                 page.ids.extend(found.map(|_| id.clone()));
             }
             if is_late() {
@@ -164,8 +177,10 @@ impl Archive {
         let mut bytes = 0;
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
-                let record =
-                    self.plain_record(kind, id, found).await.map_err(|error| error.about(kind, id.as_str()))?;
+                let record = self
+                    .plain_record(kind, id, found)
+                    .await
+                    .map_err(|error| error.about(kind, id.as_str()))?;
                 bytes += record.as_ref().map_or(0, Bytes::len);
                 page.records.extend(record.map(|record| (id.clone(), record)));
                 if bytes >= PAGE_BYTES || is_late() {
@@ -238,7 +253,10 @@ impl Archive {
             if mark.is_none() && head.is_whole() {
                 return Ok(Some((version, body, None)));
             }
-            if let Some(part) = self.read_part(kind, id, (version, &head), mark.clone().unwrap_or(first)).await? {
+            if let Some(part) = self
+                .read_part(kind, id, (version, &head), mark.clone().unwrap_or(first))
+                .await?
+            {
                 return Ok(Some((
                     version,
                     part.encode(),
@@ -294,8 +312,13 @@ impl Archive {
         let key = self.key(kind, id);
         let mut collector = Collector::new(self.terms(), stored, start);
         while let Some(read) = collector.as_mut().and_then(|collector| collector.read(&key)) {
-            let store = self.store.rows().ok_or_else(|| invalid("it has rows, but `StateStore::rows` gives none"))?;
-            let page = one_each(self.ask(store.read(std::slice::from_ref(&read))).await?, 1)?.pop().unwrap_or_default();
+            let store = self
+                .store
+                .rows()
+                .ok_or_else(|| invalid("it has rows, but `StateStore::rows` gives none"))?;
+            let page = one_each(self.ask(store.read(std::slice::from_ref(&read))).await?, 1)?
+                .pop()
+                .unwrap_or_default();
             collector = collector.and_then(|collector| collector.with(&read, page));
         }
         Ok(collector.map(Collector::finish))

@@ -102,7 +102,8 @@ impl Archive {
     }
 
     fn is_restoring(&self) -> bool {
-        self.node().is_some_and(|node| node.state.condition.maintenance() == Some(Maintenance::Restore))
+        self.node()
+            .is_some_and(|node| node.state.condition.maintenance() == Some(Maintenance::Restore))
     }
 
     async fn parts(
@@ -133,7 +134,10 @@ impl Archive {
             terms.fit(part).map_err(invalid)
         };
         let about = |id: &ChildId, error: DurableError| error.about(kind, id.as_str());
-        records.iter().map(|(id, bytes)| Ok((id.clone(), read(id, bytes).map_err(|error| about(id, error))?))).collect()
+        records
+            .iter()
+            .map(|(id, bytes)| Ok((id.clone(), read(id, bytes).map_err(|error| about(id, error))?)))
+            .collect()
     }
 
     /// Gives the heads this node's index if they lack it, and takes theirs away if the store cannot hold one.
@@ -141,7 +145,10 @@ impl Archive {
         let terms = self.terms();
         let rows = self.store.rows();
         let mut has_index = false;
-        let store = rows.as_ref().and_then(|rows| rows.index()).filter(|_| terms.has_rows && terms.may_extend());
+        let store = rows
+            .as_ref()
+            .and_then(|rows| rows.index())
+            .filter(|_| terms.has_rows && terms.may_extend());
         let known = self.node().and_then(|node| Some((node, node.kind(kind).ok()?)));
         for (_, part) in parts {
             let End::Head(head, _) = &mut part.end else { continue };
@@ -217,7 +224,10 @@ impl Archive {
         let mut wanted = data(&part.rows);
         while let Some(mark) = start.take().filter(|Mark { from, .. }| is_within(from)) {
             let Some(own) = self.read_part(kind, id, stored, mark).await? else { return Ok(false) };
-            if !data(&own.rows).filter(|(name, ..)| is_within(name)).all(|row| wanted.next() == Some(row)) {
+            if !data(&own.rows)
+                .filter(|(name, ..)| is_within(name))
+                .all(|row| wanted.next() == Some(row))
+            {
                 return Ok(false);
             }
             start = if let End::More(mark) = own.end { Some(mark) } else { None };
@@ -248,8 +258,11 @@ impl Archive {
                 }
             };
             let unknown = |error| DurableError::from(error).perhaps(true);
-            let written =
-                self.ask(request).await.and_then(|written| one_each(written, writes.len())).map_err(unknown)?;
+            let written = self
+                .ask(request)
+                .await
+                .and_then(|written| one_each(written, writes.len()))
+                .map_err(unknown)?;
             for (child, written) in children.iter_mut().zip(written) {
                 match written {
                     Written::Done => {}

@@ -26,10 +26,14 @@ fn encode(message: &InboxMessage) -> Bytes {
 }
 
 pub(super) fn decode(record: &[u8]) -> Result<InboxMessage, DurableError> {
-    let intact = record.split_last_chunk().filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
+    let intact = record
+        .split_last_chunk()
+        .filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
     let message = intact.and_then(|(hashed, _)| decode_value::<InboxMessage>(hashed.strip_prefix(HEADER)?).ok());
     let problem = "a message of the inbox is damaged, or is from a later release: take another backup, or upgrade";
-    message.filter(|it| (1..LATEST / 2).contains(&it.number)).ok_or_else(|| invalid(problem))
+    message
+        .filter(|it| (1..LATEST / 2).contains(&it.number))
+        .ok_or_else(|| invalid(problem))
 }
 
 fn number(id: &[u8]) -> Result<u64, DurableError> {
@@ -41,8 +45,14 @@ impl Archive {
     async fn read_inbox(&self, after: u64, limit: usize) -> Result<Vec<InboxMessage>, DurableError> {
         let rows = self.store.rows();
         let Some(inbox) = rows.as_deref().and_then(|rows| rows.inbox()) else { return Ok(Vec::new()) };
-        let read =
-            InboxRead::List { after, kind: None, prefix: String::new(), only_parked: false, limit, bytes: 4 << 20 };
+        let read = InboxRead::List {
+            after,
+            kind: None,
+            prefix: String::new(),
+            only_parked: false,
+            limit,
+            bytes: 4 << 20,
+        };
         Ok(self.ask(inbox.messages(&self.hub, &read)).await?)
     }
 
@@ -87,7 +97,10 @@ impl Archive {
             return Ok(Imported { written: 0, differing: kept.clone(), kept });
         }
         self.change_inbox(InboxChange::Open).await?;
-        Ok(Imported { written: self.change_inbox(InboxChange::Put(messages)).await?, ..Imported::default() })
+        Ok(Imported {
+            written: self.change_inbox(InboxChange::Put(messages)).await?,
+            ..Imported::default()
+        })
     }
 
     pub(super) async fn erase_inbox(&self, ids: &[ChildId]) -> Result<(), DurableError> {

@@ -42,9 +42,15 @@ impl Archive {
     /// # Errors
     /// When a node has the kind or may have it, the hub is in maintenance, a child changes meanwhile, or the store fails.
     pub async fn purge(&self, kind: &str, after: Option<&ChildId>) -> Result<Option<ChildId>, DurableError> {
-        let node = self.node().ok_or_else(|| invalid("only a node purges a kind: start one on this store"))?;
+        let node = self
+            .node()
+            .ok_or_else(|| invalid("only a node purges a kind: start one on this store"))?;
         require_own_store(node)?;
-        node.layer.hub().joined().await.map_err(|_| invalid("this node has left the hub: ask another node"))?;
+        node.layer
+            .hub()
+            .joined()
+            .await
+            .map_err(|_| invalid("this node has left the hub: ask another node"))?;
         require_unused(node.layer.hub(), kind)?;
         require_known_kinds(node).await?;
         if after.is_none() {
@@ -121,14 +127,24 @@ impl Archive {
                 }
                 None => {
                     let heads = self.load(kind, &ids).await?.into_iter();
-                    heads.map(|found| RowPage::new(found.map(|(version, _)| version), Vec::new())).collect()
+                    heads
+                        .map(|found| RowPage::new(found.map(|(version, _)| version), Vec::new()))
+                        .collect()
                 }
             };
             let mut writes = Vec::new();
-            for (id, page) in std::mem::take(&mut ids).into_iter().zip(pages).filter(|(_, page)| page.version.is_some())
+            for (id, page) in std::mem::take(&mut ids)
+                .into_iter()
+                .zip(pages)
+                .filter(|(_, page)| page.version.is_some())
             {
                 let row = unfinished.clone().filter(|_| page.entries.len() == limit);
-                let head = Write { key: self.key(kind, &id), expected: page.version, version: node.new_version(), row };
+                let head = Write {
+                    key: self.key(kind, &id),
+                    expected: page.version,
+                    version: node.new_version(),
+                    row,
+                };
                 ids.extend(head.row.is_some().then_some(id));
                 let removals = page.entries.into_iter().map(|entry| entry.key).collect();
                 writes.push(RowWrite { removals, index: index.clone(), ..head.into() });
@@ -157,11 +173,18 @@ impl Archive {
 pub async fn retire(hub: &Hub, kind: &str) -> Result<usize, DurableError> {
     require_unused(hub, kind)?;
     let ids = (0..=u8::MAX).filter_map(|number| ChildId::new(format!("{kind}.shard.{number}")).ok());
-    let is_declared = |id: &ChildId| hub.child(id).lookup().and_then(|it| it.spec).is_some_and(|spec| is_shard(&spec));
+    let is_declared = |id: &ChildId| {
+        hub.child(id)
+            .lookup()
+            .and_then(|it| it.spec)
+            .is_some_and(|spec| is_shard(&spec))
+    };
     let shards: Vec<_> = ids.filter(is_declared).collect();
     let count = shards.len();
     if count > 0 {
-        hub.stop_children(shards).await.map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
+        hub.stop_children(shards)
+            .await
+            .map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
     }
     Ok(count)
 }
@@ -204,7 +227,10 @@ fn require_unused(hub: &Hub, kind: &str) -> Result<(), DurableError> {
     let steering = hub.operator().steering();
     // In maintenance no node has the labels that show its kinds.
     durables.maintenance().map(Maintenance::error).map_or(Ok(()), Err)?;
-    let offers = steering.nodes.iter().find(|(_, it)| it.labels.iter().any(|label| is_label_of(label, kind)));
+    let offers = steering
+        .nodes
+        .iter()
+        .find(|(_, it)| it.labels.iter().any(|label| is_label_of(label, kind)));
     let own = durables.kinds().contains(&kind).then(|| &hub.member().node);
     own.or(offers.map(|(node, _)| node)).map_or(Ok(()), |node| {
         Err(invalid(format!("node {node} has the kind `{kind}`: first restart every node without that kind")))

@@ -124,8 +124,11 @@ impl Durables {
             if host.is_none() && node.layer.now().since(began) >= wait_for_unseen(node, purpose) {
                 let kinds = Archive::of(node).kinds_with(&control).await?;
                 let declared = declared_kinds(node);
-                let retired =
-                    kinds.iter().filter(|kind| !declared.contains(*kind) && *kind != INBOX).cloned().collect();
+                let retired = kinds
+                    .iter()
+                    .filter(|kind| !declared.contains(*kind) && *kind != INBOX)
+                    .cloned()
+                    .collect();
                 self.hold_maintenance(token, Maintenance::Backup).await?;
                 return Ok(Pause { token, kinds, retired, origin: encode_value(&Origin::new(node, control)) });
             }
@@ -151,7 +154,11 @@ impl Durables {
     /// When the store fails, or the token no longer holds the maintenance.
     pub async fn hold_maintenance(&self, token: u64, reason: Maintenance) -> Result<(), DurableError> {
         let node = self.open_node()?;
-        if !node.change_control(|control| control.hold_maintenance(token, reason)).await?.is_held_by(token) {
+        if !node
+            .change_control(|control| control.hold_maintenance(token, reason))
+            .await?
+            .is_held_by(token)
+        {
             return Err(refusal("the maintenance has ended, or another command has taken it over: begin again"));
         }
         if reason == Maintenance::Restore {
@@ -166,7 +173,11 @@ impl Durables {
     /// # Errors
     /// When the store fails.
     pub async fn end_maintenance(&self, token: Option<u64>) -> Result<(), DurableError> {
-        Ok(self.open_node()?.change_control(|control| control.end_maintenance(token)).await.map(drop)?)
+        Ok(self
+            .open_node()?
+            .change_control(|control| control.end_maintenance(token))
+            .await
+            .map(drop)?)
     }
 }
 
@@ -175,13 +186,20 @@ async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
     let members = node.layer.hub().members();
     let may_extend = node.terms().may_extend();
     let checkup = node.layer.checkup().await;
-    let older = checkup.iter().flat_map(|checkup| checkup.nodes_below(Mark::Rows.protocol()).cloned());
-    let older: Vec<_> = older.filter(|name| !may_extend || members.iter().any(|member| member.node == *name)).collect();
+    let older = checkup
+        .iter()
+        .flat_map(|checkup| checkup.nodes_below(Mark::Rows.protocol()).cloned());
+    let older: Vec<_> = older
+        .filter(|name| !may_extend || members.iter().any(|member| member.node == *name))
+        .collect();
     if older.is_empty() {
         return Ok(());
     }
     let names = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
-    if checkup.iter().all(|checkup| older.iter().all(|name| !checkup.older_nodes.contains(name))) {
+    if checkup
+        .iter()
+        .all(|checkup| older.iter().all(|name| !checkup.older_nodes.contains(name)))
+    {
         return Err(refusal(format!(
             "nodes have been down since the store was set up ({names}): start or forget them"
         )));

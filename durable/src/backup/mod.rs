@@ -73,7 +73,13 @@ impl Archive {
     pub(crate) fn of(node: &DurableLayer) -> Self {
         let store = node.state.storage.heads().clone();
         let hub = node.layer.hub().id().to_string();
-        Self { store, hub, via: Via::Node(node.clone()), takes_any_kind: false, keeps_events: false }
+        Self {
+            store,
+            hub,
+            via: Via::Node(node.clone()),
+            takes_any_kind: false,
+            keeps_events: false,
+        }
     }
 
     /// The identity of a node's store, which a backup can name. `None` until all nodes speak protocol 6, because earlier
@@ -122,7 +128,10 @@ impl Archive {
 
     async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<ListPage, DurableError> {
         if kind == INBOX {
-            return self.inbox_versions(after).await.map(|VersionPage { ids, next, .. }| ListPage { ids, next });
+            return self
+                .inbox_versions(after)
+                .await
+                .map(|VersionPage { ids, next, .. }| ListPage { ids, next });
         }
         self.require_kind(kind).await?;
         let listing = Listing { space: space(&self.hub, kind), after: after.cloned(), limit, with_deleted: true };
@@ -131,8 +140,17 @@ impl Archive {
 
     async fn load(&self, kind: &str, ids: &[ChildId]) -> Result<Vec<Found>, DurableError> {
         let reads: Vec<_> = ids.iter().map(|id| Read { key: self.key(kind, id), known: None }).collect();
-        let found = |loaded| if let Loaded::Found(version, body) = loaded { Some((version, body)) } else { None };
-        Ok(one_each(self.ask(self.store.load(&reads)).await?, reads.len())?.into_iter().map(found).collect())
+        let found = |loaded| {
+            if let Loaded::Found(version, body) = loaded {
+                Some((version, body))
+            } else {
+                None
+            }
+        };
+        Ok(one_each(self.ask(self.store.load(&reads)).await?, reads.len())?
+            .into_iter()
+            .map(found)
+            .collect())
     }
 }
 
@@ -147,5 +165,9 @@ fn invalid(text: impl ToString) -> DurableError {
 }
 
 fn refused(refusal: Refusal) -> DurableError {
-    if refusal.why == Why::BadMessage { invalid(refusal.text) } else { crate::handle::unreadable(refusal) }
+    if refusal.why == Why::BadMessage {
+        invalid(refusal.text)
+    } else {
+        crate::handle::unreadable(refusal)
+    }
 }

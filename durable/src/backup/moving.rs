@@ -29,7 +29,12 @@ pub(super) struct Origin {
 impl Origin {
     pub(super) fn new(node: &DurableLayer, control: Control) -> Self {
         let store = node.state.condition.identity().map_or(0, |identity| identity.0);
-        Self { cluster: node.layer.cluster().to_owned(), hub: node.layer.hub().id().to_string(), store, control }
+        Self {
+            cluster: node.layer.cluster().to_owned(),
+            hub: node.layer.hub().id().to_string(),
+            store,
+            control,
+        }
     }
 }
 
@@ -82,7 +87,10 @@ impl Archive {
                 )));
             }
         }
-        archive.write_control(expected, &control.for_move(former)).await.map(|()| archive)
+        archive
+            .write_control(expected, &control.for_move(former))
+            .await
+            .map(|()| archive)
     }
 
     /// Makes exports include stored events, and imports keep their ids, so that subscribers get no gap. Use this on both
@@ -108,14 +116,23 @@ impl Archive {
     }
 
     pub(super) async fn control(&self) -> Result<(Option<Version>, Control), DurableError> {
-        let found = self.load(CONTROL.0, &[CONTROL.1.parse().map_err(invalid)?]).await?.pop().flatten();
+        let found = self
+            .load(CONTROL.0, &[CONTROL.1.parse().map_err(invalid)?])
+            .await?
+            .pop()
+            .flatten();
         let (version, body) = found.unzip();
         Ok((version, body.and_then(|body| decode_value(&body).ok()).unwrap_or_default()))
     }
 
     async fn write_control(&self, expected: Option<Version>, control: &Control) -> Result<(), DurableError> {
         let key = self.key(CONTROL.0, &CONTROL.1.parse().map_err(invalid)?);
-        let write = Write { key, expected, version: Version(self.random().to_le_bytes()), row: Some(control.row()) };
+        let write = Write {
+            key,
+            expected,
+            version: Version(self.random().to_le_bytes()),
+            row: Some(control.row()),
+        };
         match one_each(self.store.write(&[write]).await, 1)?.pop() {
             Some(Written::Done) => Ok(()),
             Some(Written::Unknown(error)) => Err(error.into()),

@@ -29,8 +29,10 @@ impl OperatorSettings {
     /// The error names the kind or the activity.
     pub fn check(&self) -> Result<(), DurableError> {
         let kind = self.keep_keys_ms.iter().find(|(_, keep_ms)| **keep_ms < millis(SHORTEST_KEYS));
-        let activity =
-            self.limits.iter().find(|(_, it)| it.rate.map(Rate::hourly) == Some(0) || it.concurrency == Some(0));
+        let activity = self
+            .limits
+            .iter()
+            .find(|(_, it)| it.rate.map(Rate::hourly) == Some(0) || it.concurrency == Some(0));
         let name = kind.map(|(name, _)| name).or(activity.map(|(name, _)| name));
         name.map_or(Ok(()), |name| Err(invalid(format!("the setting of `{name}` is too low: raise or remove it"))))
     }
@@ -54,10 +56,14 @@ impl Archive {
     /// # Errors
     /// When the store fails.
     pub async fn settings(&self) -> Result<Option<OperatorSettings>, DurableError> {
-        if self
-            .node()
-            .is_some_and(|node| node.layer.hub().operator().protocols().values().any(|it| *it < HELD_RESTORES_SINCE))
-        {
+        if self.node().is_some_and(|node| {
+            node.layer
+                .hub()
+                .operator()
+                .protocols()
+                .values()
+                .any(|it| *it < HELD_RESTORES_SINCE)
+        }) {
             return Ok(None);
         }
         let (_, control) = self.control().await?;
@@ -70,7 +76,9 @@ impl Archive {
     /// When a value is too low, or the store fails.
     pub async fn add_settings(&self, settings: &OperatorSettings) -> Result<(), DurableError> {
         settings.check()?;
-        let node = self.node().ok_or_else(|| invalid("a move copies the settings by itself: omit this step"))?;
+        let node = self
+            .node()
+            .ok_or_else(|| invalid("a move copies the settings by itself: omit this step"))?;
         Ok(node.change_control(|control| settings.complete(control)).await.map(drop)?)
     }
 }
@@ -91,12 +99,16 @@ impl PendingWork {
     /// Counts the work in an exported record. Returns whether the record is the last of a child that has a state.
     pub fn add(&mut self, kind: &str, id: &str, record: &[u8]) -> bool {
         self.messages = self.messages.saturating_add((kind == INBOX).into());
-        let part = unseal(kind, id, record).ok().and_then(|sealed| Part::decode(sealed.unwrap_or(record)).ok());
+        let part = unseal(kind, id, record)
+            .ok()
+            .and_then(|sealed| Part::decode(sealed.unwrap_or(record)).ok());
         let Some(head) = part.as_ref().and_then(Part::head) else { return false };
         let own = [head.alarms.len(), head.pending.len(), head.outbox.messages.len()];
         let spilled = head.spilled.as_ref().map_or([0; 3], |it| [it.alarms, it.requests, it.messages]);
-        for ((sum, own), spilled) in
-            [&mut self.alarms, &mut self.requests, &mut self.messages].into_iter().zip(own).zip(spilled)
+        for ((sum, own), spilled) in [&mut self.alarms, &mut self.requests, &mut self.messages]
+            .into_iter()
+            .zip(own)
+            .zip(spilled)
         {
             *sum = sum.saturating_add(own as u64).saturating_add(spilled);
         }

@@ -40,7 +40,11 @@ impl Content {
     /// A child as it is stored. A damaged one counts as absent.
     #[must_use]
     pub fn stored(tables: &Tables, key: &Key) -> Self {
-        let head = tables.heads.get(key).and_then(|(_, row)| Record::decode(&row.body).ok()).unwrap_or_default();
+        let head = tables
+            .heads
+            .get(key)
+            .and_then(|(_, row)| Record::decode(&row.body).ok())
+            .unwrap_or_default();
         let mut rows = Vec::new();
         if let Some((prefix, table)) = head.rows.key_in(Area::Data, &[]).zip(tables.rows.get(key)) {
             let current = table.entries().filter(|entry| entry.key.starts_with(&prefix));

@@ -116,7 +116,11 @@ impl Fields {
         let has_weekday = is_in(self.weekdays)
             || is_in(self.nth_weekdays[(day as usize - 1) / 7])
             || day + 7 > last && is_in(self.last_weekdays);
-        if self.needs_both_days { has_day && has_weekday } else { has_day || has_weekday }
+        if self.needs_both_days {
+            has_day && has_weekday
+        } else {
+            has_day || has_weekday
+        }
     }
 }
 
@@ -138,8 +142,12 @@ const MONTHS: Field = Field {
     max: 12,
     names: &["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"],
 };
-const WEEKDAYS: Field =
-    Field { name: "weekday", min: 0, max: 7, names: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"] };
+const WEEKDAYS: Field = Field {
+    name: "weekday",
+    min: 0,
+    max: 7,
+    names: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
+};
 
 impl Field {
     /// Passes each item of a list to `add`, and adds the field and the item to an error.
@@ -171,16 +179,21 @@ impl Field {
     fn value(&self, text: &str) -> Result<i8, String> {
         let Self { min, max, names, .. } = *self;
         let named = names.iter().zip(min..).find(|(name, _)| name.eq_ignore_ascii_case(text));
-        named.map(|(_, value)| value).or_else(|| number(text, min, max)).ok_or_else(|| match names {
-            [first, .., last] => format!("a value must be from {min} to {max}, or from `{first}` to `{last}`"),
-            _ => format!("a value must be from {min} to {max}"),
-        })
+        named
+            .map(|(_, value)| value)
+            .or_else(|| number(text, min, max))
+            .ok_or_else(|| match names {
+                [first, .., last] => format!("a value must be from {min} to {max}, or from `{first}` to `{last}`"),
+                _ => format!("a value must be from {min} to {max}"),
+            })
     }
 }
 
 fn number(text: &str, min: i8, max: i8) -> Option<i8> {
     // `parse` alone would accept a sign.
-    text.parse().ok().filter(|number| (min..=max).contains(number) && !text.starts_with(['+', '-']))
+    text.parse()
+        .ok()
+        .filter(|number| (min..=max).contains(number) && !text.starts_with(['+', '-']))
 }
 
 /// A set of numbers from 0 to 63.

@@ -27,7 +27,12 @@ type Field = (&'static str, Value);
 type Lines<Next> = (Vec<Value>, Option<Next>);
 
 fn line(fields: impl IntoIterator<Item = Field>) -> Value {
-    Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>())
+    Value::Object(
+        fields
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect::<Map<_, _>>(),
+    )
 }
 
 fn failure(error: &impl ToString) -> Field {
@@ -66,7 +71,9 @@ fn map_key(bytes: &[u8], of_type: &str) -> Value {
         "u128" => bytes.try_into().ok().map(|it| Value::from(u128::from_be_bytes(it).to_string())),
         _ => None,
     };
-    number.or_else(|| str::from_utf8(bytes).ok().map(Value::from)).unwrap_or_else(|| Value::from(bytes.to_vec()))
+    number
+        .or_else(|| str::from_utf8(bytes).ok().map(Value::from))
+        .unwrap_or_else(|| Value::from(bytes.to_vec()))
 }
 
 /// The line for a row of a map or log. `None` for an entry that was trimmed.
@@ -147,7 +154,10 @@ impl Durables {
             if start >= end {
                 continue;
             }
-            let rows = node.read_rows(&address, Select::Ascending(start, end), PAGE_ROWS).await?.entries;
+            let rows = node
+                .read_rows(&address, Select::Ascending(start, end), PAGE_ROWS)
+                .await?
+                .entries;
             if let Some(last) = rows.last() {
                 let lines = rows.iter().filter_map(|row| row_line(&head.rows, row)).collect();
                 return Ok(Some((lines, Some([&last.key[PREFIX..], &[0][..]].concat()))));
@@ -217,7 +227,10 @@ impl Durables {
                 Ok(_) if message.is_none() => fields.push(("deleted", true.into())),
                 Ok(reply) => {
                     // A reply without a JSON form does not undo its call.
-                    let json = typed.reply_as_json(&reply).or_else(|_| any_json::decode(&reply)).unwrap_or_default();
+                    let json = typed
+                        .reply_as_json(&reply)
+                        .or_else(|_| any_json::decode(&reply))
+                        .unwrap_or_default();
                     if typed.is_rolled_back(&reply) {
                         fields.push(failure(&format!("the call was rolled back, with the reply {json}")));
                     }

@@ -118,13 +118,23 @@ impl DurableLayer {
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
-        let request =
-            Request { is_strict, is_brief, origin, principal, must_exist, ..Request::new(address.id.clone(), op) };
+        let request = Request {
+            is_strict,
+            is_brief,
+            origin,
+            principal,
+            must_exist,
+            ..Request::new(address.id.clone(), op)
+        };
         let answer = self.repeat(address.kind, &request, timeout).await;
-        let result = answer.map_err(|error| self.explain_misfit(address, &request.op, error)).and_then(|it| match it {
-            Answer::Done(outcome) => Ok(outcome),
-            _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
-        });
+        let result = answer
+            .map_err(|error| self.explain_misfit(address, &request.op, error))
+            .and_then(|it| match it {
+                Answer::Done(outcome) => Ok(outcome),
+                _ => {
+                    Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true))
+                }
+            });
         drop(awaited);
         if let Some((observer, number)) = observed {
             let failed = |error: &DurableError| Ended::Error(error.to_string(), error.may_have_taken_effect());
@@ -192,7 +202,9 @@ impl DurableLayer {
         } else if self.state.kinds[address.kind].can_read(Payload::Reply, reply) {
             DurableError::new(ErrorKind::Invalid, problem)
         } else {
-            self.state.reporter.other_release(self.layer.now(), address, Payload::Reply, problem)
+            self.state
+                .reporter
+                .other_release(self.layer.now(), address, Payload::Reply, problem)
         };
         error.about(self.state.names[address.kind], address.id.as_str())
     }
@@ -205,7 +217,11 @@ impl Caller for DurableLayer {
 
     fn key_retention(&self, kind: usize, is_named: bool) -> Duration {
         let config = &self.state.config;
-        if is_named { self.state.condition.keep_keys(config, kind) } else { config.kinds[kind].keep_keys }
+        if is_named {
+            self.state.condition.keep_keys(config, kind)
+        } else {
+            config.kinds[kind].keep_keys
+        }
     }
 
     fn maintenance_reason(&self) -> Option<Maintenance> {
@@ -222,7 +238,11 @@ impl Caller for DurableLayer {
 
     fn outage(&self) -> Option<DurableError> {
         let health = self.state.condition.health();
-        health.failure().cloned().map(DurableError::from).or(health.maintenance.map(Maintenance::error))
+        health
+            .failure()
+            .cloned()
+            .map(DurableError::from)
+            .or(health.maintenance.map(Maintenance::error))
     }
 }
 

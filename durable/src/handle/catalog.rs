@@ -99,7 +99,10 @@ impl Durables {
     #[doc(hidden)]
     #[must_use]
     pub fn store_risks(&self) -> Vec<driver::layer::Symptom> {
-        self.0.as_ref().map(|node| node.state.storage.heads().risks()).unwrap_or_default()
+        self.0
+            .as_ref()
+            .map(|node| node.state.storage.heads().risks())
+            .unwrap_or_default()
     }
 
     /// See [`StateStore::bloat`].
@@ -181,7 +184,8 @@ impl Durables {
     pub fn shard(&self, kind: &str, id: &ChildId) -> Result<ChildId, DurableError> {
         let node = self.0.as_ref().ok_or_else(|| DurableError::unknown_kind(kind, &[]))?;
         node.kind(kind)?;
-        node.shard_id(kind, id).map_err(|error| DurableError::new(ErrorKind::Invalid, error))
+        node.shard_id(kind, id)
+            .map_err(|error| DurableError::new(ErrorKind::Invalid, error))
     }
 
     /// The node to which this one sends a child's calls, while they cannot go through its shard.
@@ -242,7 +246,10 @@ impl Durables {
     /// The node, if its store is open.
     pub(crate) fn open_node(&self) -> Result<&DurableLayer, DurableError> {
         let lacks = || DurableError::new(ErrorKind::UnknownKind, "the hub has no store: give it one");
-        self.0.as_ref().ok_or_else(lacks).and_then(|node| require_open(node).map(|()| node))
+        self.0
+            .as_ref()
+            .ok_or_else(lacks)
+            .and_then(|node| require_open(node).map(|()| node))
     }
 
     pub(super) fn address(&self, kind: &str, id: &str) -> Result<(DurableLayer, Address), DurableError> {
@@ -256,7 +263,10 @@ impl Durables {
         let (_, address) = self.address(kind, id)?;
         require_own_store(node)?;
         let found = load(node, address.kind, &[address.id]).await?.pop().flatten();
-        found.map(|(_, body)| read_head(&body)).transpose().map_err(|error| error.about(kind, id))
+        found
+            .map(|(_, body)| read_head(&body))
+            .transpose()
+            .map_err(|error| error.about(kind, id))
     }
 
     /// A child's record with the items that its summary lists.
@@ -285,7 +295,10 @@ impl Durables {
             }
         }
         // The queues may have returned to the head meanwhile.
-        Ok(self.record(kind, id).await?.map(|later| if later.spilled.is_some() { record } else { later }))
+        Ok(self
+            .record(kind, id)
+            .await?
+            .map(|later| if later.spilled.is_some() { record } else { later }))
     }
 
     /// The node and the index of a kind, if the node's store is open.
@@ -305,7 +318,10 @@ impl fmt::Debug for Durables {
 
 fn require_open(node: &DurableLayer) -> Result<(), DurableError> {
     let health = node.state.condition.health();
-    health.failure().filter(|_| health.identity().is_none()).map_or(Ok(()), |error| Err(error.clone().into()))
+    health
+        .failure()
+        .filter(|_| health.identity().is_none())
+        .map_or(Ok(()), |error| Err(error.clone().into()))
 }
 
 /// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
@@ -318,11 +334,20 @@ pub(crate) fn read_head(body: &[u8]) -> Result<Record, DurableError> {
     let unfinished = || {
         DurableError::new(ErrorKind::Unreadable, "its import has not finished: import it again, or delete the child")
     };
-    Some(Record::decode(body).map_err(unreadable)?).filter(|head| !head.is_importing).ok_or_else(unfinished)
+    Some(Record::decode(body).map_err(unreadable)?)
+        .filter(|head| !head.is_importing)
+        .ok_or_else(unfinished)
 }
 
 pub(crate) fn unreadable(refusal: Refusal) -> DurableError {
-    DurableError::new(if refusal.why == Why::Newer { ErrorKind::Newer } else { ErrorKind::Unreadable }, refusal.text)
+    DurableError::new(
+        if refusal.why == Why::Newer {
+            ErrorKind::Newer
+        } else {
+            ErrorKind::Unreadable
+        },
+        refusal.text,
+    )
 }
 
 fn key(node: &DurableLayer, kind: usize, id: &ChildId) -> Key {
@@ -339,5 +364,12 @@ pub(super) async fn load(
         Loaded::Found(version, body) => Some((version, body)),
         Loaded::Absent | Loaded::Unchanged => None,
     };
-    Ok(node.state.storage.load(&node.layer, &reads).await?.into_iter().map(found).collect())
+    Ok(node
+        .state
+        .storage
+        .load(&node.layer, &reads)
+        .await?
+        .into_iter()
+        .map(found)
+        .collect())
 }

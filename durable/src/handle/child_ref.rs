@@ -38,7 +38,14 @@ pub struct DurableRef<D> {
 
 impl<D: Durable> DurableRef<D> {
     pub(super) fn new(node: DurableLayer, address: Address) -> Self {
-        Self { node, address, timeout: TIMEOUT, request: None, extras: Extras::default(), kind: PhantomData }
+        Self {
+            node,
+            address,
+            timeout: TIMEOUT,
+            request: None,
+            extras: Extras::default(),
+            kind: PhantomData,
+        }
     }
 
     /// The child's id.
@@ -58,7 +65,10 @@ impl<D: Durable> DurableRef<D> {
     /// Calls under one key are then the same call if their requests are equal, even if their messages differ.
     #[must_use]
     pub fn for_request(self, route: &str, body: &impl Serialize) -> Self {
-        Self { request: layer::encode(body, usize::MAX).ok().map(|body| request_digest(route, &body)), ..self }
+        Self {
+            request: layer::encode(body, usize::MAX).ok().map(|body| request_digest(route, &body)),
+            ..self
+        }
     }
 
     /// Names the user for whom this handle calls, whom the handler gets from [`Turn::principal`](crate::Turn::principal).
@@ -194,7 +204,9 @@ impl<D: Durable> DurableRef<D> {
             let update = self.node.layer.within(left, updates.next()).await.filter(|_| !left.is_zero());
             let late =
                 || fails(ErrorKind::Timeout, "it has not reached the outcome yet: wait longer with `with_timeout`");
-            update.ok_or_else(late)?.ok_or_else(|| fails(ErrorKind::Closed, "this node has left the hub"))?;
+            update
+                .ok_or_else(late)?
+                .ok_or_else(|| fails(ErrorKind::Closed, "this node has left the hub"))?;
         }
     }
 
@@ -241,7 +253,9 @@ impl<D: Durable> DurableRef<D> {
             let durables = Durables::new(Some(self.node.clone()));
             Box::pin(durables.require_state(D::KIND, self.address.id.as_str(), key)).await?;
         }
-        self.node.request_with(&self.address, ask, self.timeout, self.extras.clone()).await
+        self.node
+            .request_with(&self.address, ask, self.timeout, self.extras.clone())
+            .await
     }
 
     async fn request(&self, ask: Ask<'_>) -> Result<D::Reply, DurableError> {
@@ -266,7 +280,12 @@ impl<D: Durable> DurableRef<D> {
 
 impl<D> Clone for DurableRef<D> {
     fn clone(&self) -> Self {
-        Self { node: self.node.clone(), address: self.address.clone(), extras: self.extras.clone(), ..*self }
+        Self {
+            node: self.node.clone(),
+            address: self.address.clone(),
+            extras: self.extras.clone(),
+            ..*self
+        }
     }
 }
 

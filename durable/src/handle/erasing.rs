@@ -51,7 +51,11 @@ impl Erasure {
     #[doc(hidden)]
     #[must_use]
     pub fn selector(&self) -> Selector<'_> {
-        if self.exact { Selector::Id(&self.prefix) } else { Selector::Prefix(&self.prefix) }
+        if self.exact {
+            Selector::Id(&self.prefix)
+        } else {
+            Selector::Prefix(&self.prefix)
+        }
     }
 
     fn check(&self) -> Result<(), DurableError> {
@@ -198,7 +202,11 @@ impl Durables {
         let is_erased = head.as_ref().is_some_and(Record::is_erased);
         let head = head.unwrap_or_default();
         let Ok(address) = node.kind(kind).map(|kind| Address::new(kind, id.clone())) else {
-            return Ok(if is_erased && !head.rows.exists() { ErasurePage::default() } else { found });
+            return Ok(if is_erased && !head.rows.exists() {
+                ErasurePage::default()
+            } else {
+                found
+            });
         };
         // The child's host removes garbage by itself.
         let has_garbage = head.rows.garbage().is_some();
@@ -210,7 +218,11 @@ impl Durables {
             }
         }
         let has_keys = (erases || !needs_step) && find_key_rows(node, &address, &head, erases).await?;
-        Ok(if needs_step || has_garbage || has_keys { found } else { ErasurePage::default() })
+        Ok(if needs_step || has_garbage || has_keys {
+            found
+        } else {
+            ErasurePage::default()
+        })
     }
 
     async fn drop_messages(&self, kind: &str, id: &str) -> Result<(), DurableError> {
@@ -228,7 +240,9 @@ impl Durables {
 }
 
 async fn erase_step(node: &DurableLayer, address: &Address, rows: Vec<Bytes>) -> Result<(), DurableError> {
-    node.request_with(address, Ask::Erase(rows), TIMEOUT, Extras::BRIEF).await.map(drop)
+    node.request_with(address, Ask::Erase(rows), TIMEOUT, Extras::BRIEF)
+        .await
+        .map(drop)
 }
 
 /// Whether a deleted child has stored events, as after a deletion under protocol 5.

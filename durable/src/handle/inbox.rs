@@ -14,7 +14,9 @@ impl Durables {
     /// When the store fails, or has no inbox.
     pub async fn inbox_backlog(&self) -> Result<Vec<InboxBacklog>, DurableError> {
         let node = self.inbox_node()?;
-        Ok(node.ask_store(node.state.storage.inbox()?.backlog(node.layer.hub().id().as_str())).await?)
+        Ok(node
+            .ask_store(node.state.storage.inbox()?.backlog(node.layer.hub().id().as_str()))
+            .await?)
     }
 
     /// The first flaw of the inbox's schema, and the SQL that mends all flaws.
@@ -43,7 +45,11 @@ impl Durables {
     /// When the store fails, or has no inbox.
     pub async fn retry_inbox_messages(&self, numbers: &[u64]) -> Result<usize, DurableError> {
         let node = self.inbox_node()?;
-        Ok(node.state.storage.change_inbox(&node.layer, &InboxChange::Retry(numbers.to_vec())).await?)
+        Ok(node
+            .state
+            .storage
+            .change_inbox(&node.layer, &InboxChange::Retry(numbers.to_vec()))
+            .await?)
     }
 
     /// Removes these messages from the inbox. Returns how many were still there. Those never take effect.
@@ -52,7 +58,11 @@ impl Durables {
     /// When the store fails, or has no inbox.
     pub async fn drop_inbox_messages(&self, numbers: &[u64]) -> Result<usize, DurableError> {
         let node = self.inbox_node()?;
-        Ok(node.state.storage.change_inbox(&node.layer, &InboxChange::Drop(numbers.to_vec())).await?)
+        Ok(node
+            .state
+            .storage
+            .change_inbox(&node.layer, &InboxChange::Drop(numbers.to_vec()))
+            .await?)
     }
 
     fn inbox_node(&self) -> Result<&DurableLayer, DurableError> {
@@ -68,8 +78,17 @@ async fn inbox_page(
     after: u64,
 ) -> Result<Vec<InboxMessage>, DurableError> {
     let kind = kind.map(str::to_owned);
-    let read = InboxRead::List { after, kind, prefix: prefix.to_owned(), only_parked, limit: 1_000, bytes: 1 << 20 };
-    Ok(node.ask_store(node.state.storage.inbox()?.messages(node.layer.hub().id().as_str(), &read)).await?)
+    let read = InboxRead::List {
+        after,
+        kind,
+        prefix: prefix.to_owned(),
+        only_parked,
+        limit: 1_000,
+        bytes: 1 << 20,
+    };
+    Ok(node
+        .ask_store(node.state.storage.inbox()?.messages(node.layer.hub().id().as_str(), &read))
+        .await?)
 }
 
 /// Counts the waiting and parked messages to the children that an erasure selects, and drops them if it is confirmed.
@@ -90,7 +109,10 @@ pub(crate) async fn erase_inbox(node: &DurableLayer, kind: &str, erasure: &Erasu
         let numbers: Vec<_> = page.iter().map(|it| it.number).collect();
         count += numbers.len() as u64;
         if erasure.confirmed && !numbers.is_empty() {
-            node.state.storage.change_inbox(&node.layer, &InboxChange::Drop(numbers)).await?;
+            node.state
+                .storage
+                .change_inbox(&node.layer, &InboxChange::Drop(numbers))
+                .await?;
         }
     }
 }

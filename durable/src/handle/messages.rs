@@ -56,7 +56,9 @@ impl Durables {
     #[must_use]
     pub fn backlog(&self) -> MessageBacklog {
         let Some(node) = self.node() else { return MessageBacklog::default() };
-        let sum = node.gauges().fold(Backlog::default(), |sum, Gauges { backlog, .. }| sum.plus(backlog));
+        let sum = node
+            .gauges()
+            .fold(Backlog::default(), |sum, Gauges { backlog, .. }| sum.plus(backlog));
         MessageBacklog::new(sum, node.layer.wall_clock_ms())
     }
 
@@ -68,17 +70,26 @@ impl Durables {
     pub async fn senders(&self, kind: &str, after: Option<Due>) -> Result<SenderPage, DurableError> {
         let (node, kind) = self.with_store(kind)?;
         require_own_store(node)?;
-        let until_ms = node.layer.wall_clock_ms().saturating_add(millis(REMIND_EVERY + REMIND_EVERY / 4));
+        let until_ms = node
+            .layer
+            .wall_clock_ms()
+            .saturating_add(millis(REMIND_EVERY + REMIND_EVERY / 4));
         let space = node.state.config.kinds[kind].space.clone();
         let shards = (0..=u8::MAX).collect();
         let due = node
-            .ask_store(node.state.storage.heads().due(&Scan { space, shards, until_ms, after, limit: PAGE }))
+            .ask_store(
+                node.state
+                    .storage
+                    .heads()
+                    .due(&Scan { space, shards, until_ms, after, limit: PAGE }),
+            )
             .await?;
         let mut page = SenderPage { next: due.last().filter(|_| due.len() == PAGE).cloned(), ..SenderPage::default() };
         for ids in due.into_iter().map(|Due(_, id)| id).collect::<Vec<_>>().chunks(BATCH) {
             let found = ids.iter().zip(load(node, kind, ids).await?);
             let infos = found.filter_map(|(id, found)| Some((id.clone(), Record::decode(&found?.1).ok()?.info())));
-            page.senders.extend(infos.filter(|(_, info)| info.unsent > 0 || info.parked > 0));
+            page.senders
+                .extend(infos.filter(|(_, info)| info.unsent > 0 || info.parked > 0));
         }
         Ok(page)
     }
@@ -97,8 +108,14 @@ impl Durables {
         // The page ends where the first read of rows has ended.
         let ends = [&outbox.messages, &outbox.parked].map(|read| read.keys().next_back().copied().unwrap_or(u64::MAX));
         let end = if record.spilled.is_some() { ends[0].min(ends[1]) } else { u64::MAX };
-        let unsent = outbox.messages.range(from..).map(|(number, sent)| SentMessage::new(*number, sent, false));
-        let parked = outbox.parked.range(from..).map(|(number, sent)| SentMessage::new(*number, sent, true));
+        let unsent = outbox
+            .messages
+            .range(from..)
+            .map(|(number, sent)| SentMessage::new(*number, sent, false));
+        let parked = outbox
+            .parked
+            .range(from..)
+            .map(|(number, sent)| SentMessage::new(*number, sent, true));
         let mut messages = unsent.chain(parked).collect::<Vec<_>>();
         let mut last = u64::MAX;
         let key = |number| record.rows.key(&rows::parked_key(number)).filter(|_| outbox.parked_rows > 0);
@@ -137,6 +154,8 @@ impl Durables {
 
     async fn unpark(&self, kind: &str, id: &str, number: u64, redeliver: bool) -> Result<bool, DurableError> {
         let (node, address) = self.address(kind, id)?;
-        node.request(&address, Ask::Unpark { number, redeliver }, TIMEOUT).await.map(|reply| !reply.is_empty())
+        node.request(&address, Ask::Unpark { number, redeliver }, TIMEOUT)
+            .await
+            .map(|reply| !reply.is_empty())
     }
 }

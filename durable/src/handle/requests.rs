@@ -72,7 +72,10 @@ impl Durables {
             let text = "this release cannot pass the request's failure to `handle`: add `on.unreadable(…)` to `results`, or drop the request";
             return Err(about(DurableError::new(ErrorKind::Invalid, text)));
         }
-        let is_found = !node.request(&address, Ask::Dismiss { request, fails }, TIMEOUT).await?.is_empty();
+        let is_found = !node
+            .request(&address, Ask::Dismiss { request, fails }, TIMEOUT)
+            .await?
+            .is_empty();
         if is_found {
             let hub = node.layer.hub().id();
             let request = pending.name.as_str();
@@ -89,5 +92,9 @@ fn request_id(text: &str) -> Result<RequestId, DurableError> {
 
 pub(super) fn require_protocol_6(node: &DurableLayer) -> Result<(), DurableError> {
     let problem = "this needs protocol 6 on all nodes: upgrade or forget the other nodes";
-    if node.terms().mark < Mark::Six { Err(DurableError::new(ErrorKind::Store, problem)) } else { Ok(()) }
+    if node.terms().mark < Mark::Six {
+        Err(DurableError::new(ErrorKind::Store, problem))
+    } else {
+        Ok(())
+    }
 }

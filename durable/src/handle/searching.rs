@@ -49,7 +49,11 @@ impl Durables {
         let mut read = read.map_err(|problem| DurableError::new(ErrorKind::Invalid, problem))?;
         let busy =
             || DurableError::new(ErrorKind::Overloaded, "too many searches wait on this node: send fewer at once");
-        let _permit = node.layer.within(TIMEOUT / 3, node.state.side_reads.permit_search()).await.ok_or_else(busy)?;
+        let _permit = node
+            .layer
+            .within(TIMEOUT / 3, node.state.side_reads.permit_search())
+            .await
+            .ok_or_else(busy)?;
         let name = node.state.names[kind];
         let declared = node.state.kinds[kind].declared_index();
         read.versions = IndexVersions::default().alike(name, declared, &read.name);
@@ -111,7 +115,9 @@ pub(crate) async fn newer_index(node: &DurableLayer, kind: usize, head: &Record)
     let is_indexed = node.state.config.kinds[kind].index_version > 0;
     let Some(state) = head.state.clone().filter(|_| is_indexed) else { return Ok(None) };
     let index = node.layer.guard(TIMEOUT, async { node.state.kinds[kind].index(state) }).await;
-    Ok(index.map_err(|error| error.to_string())??.filter(|index| Some(index) != head.index.as_ref()))
+    Ok(index
+        .map_err(|error| error.to_string())??
+        .filter(|index| Some(index) != head.index.as_ref()))
 }
 
 /// Rewrites the heads that lack the index. To an awake child that is a conflict like any other (rules 2 and 5).
@@ -128,7 +134,9 @@ async fn reindex(
         for (id, (expected, body)) in ids.drain(..).zip(found).filter_map(|(id, found)| Some((id, found?))) {
             let indexed = async {
                 let head = Record::decode(&body).map_err(|refusal| refusal.text)?;
-                Ok(newer_index(node, kind, &head).await?.map(|index| Record { index: Some(index), ..head }))
+                Ok(newer_index(node, kind, &head)
+                    .await?
+                    .map(|index| Record { index: Some(index), ..head }))
             };
             match indexed.await {
                 Ok(Some(record)) => {
@@ -142,7 +150,11 @@ async fn reindex(
             }
         }
         let tried = Vec::from_iter(writes.iter().map(|write| write.head.key.id.clone()));
-        let written = if writes.is_empty() { Vec::new() } else { node.state.storage.write(&node.layer, writes).await };
+        let written = if writes.is_empty() {
+            Vec::new()
+        } else {
+            node.state.storage.write(&node.layer, writes).await
+        };
         for (id, written) in tried.into_iter().zip(written) {
             match written {
                 Written::Done => step.written += 1,

@@ -70,8 +70,9 @@ where
 {
     let kind = node.state.names[address.kind];
     let about = |error: DurableError| error.about(kind, address.id.as_str());
-    let shard =
-        node.shard_id(kind, &address.id).map_err(|error| about(DurableError::new(ErrorKind::Invalid, error)))?;
+    let shard = node
+        .shard_id(kind, &address.id)
+        .map_err(|error| about(DurableError::new(ErrorKind::Invalid, error)))?;
     let owned = node.clone();
     let child = address.clone();
     let known = Arc::new(Mutex::new(Known::None));
@@ -97,14 +98,19 @@ where
                 let child = child.clone();
                 Box::pin(async move { persist(&node, || stored_events(&node, &child, after)).await })
             };
-            return head.map(|head| subscription.replaying(head, after, read)).ok_or_else(|| about(slow()));
+            return head
+                .map(|head| subscription.replaying(head, after, read))
+                .ok_or_else(|| about(slow()));
         }
         Err(CallError::Closed(_)) => {
             DurableError::new(ErrorKind::Closed, "this node has left the hub: ask another node")
         }
         // Read the store once more, to find out why subscribing failed.
         Err(_) => {
-            let read = node.layer.within(timeout / 4, stored_position(node, address, &Mutex::default())).await;
+            let read = node
+                .layer
+                .within(timeout / 4, stored_position(node, address, &Mutex::default()))
+                .await;
             read.and_then(Result::err).unwrap_or_else(slow)
         }
     };

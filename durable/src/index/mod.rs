@@ -51,7 +51,9 @@ impl Index {
         }
         let mut index = Self::new(D::INDEX_VERSION);
         child.index(&mut index);
-        index.check().map_err(|problem| format!("its index cannot be stored: {problem}"))?;
+        index
+            .check()
+            .map_err(|problem| format!("its index cannot be stored: {problem}"))?;
         Ok(Some(Arc::new(index)))
     }
 
@@ -91,7 +93,10 @@ impl Index {
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.values.iter().map(|(name, value)| ENTRY + name.len() + value.as_text().map_or(0, str::len)).sum()
+        self.values
+            .iter()
+            .map(|(name, value)| ENTRY + name.len() + value.as_text().map_or(0, str::len))
+            .sum()
     }
 
     fn check(&self) -> Result<(), String> {

@@ -121,7 +121,9 @@ impl Search {
     /// The request to the store. It asks for one more child than the page holds, to learn whether another follows.
     pub(crate) fn read(&self, space: SmolStr, version: u32) -> Result<IndexRead, String> {
         check_name(&self.name)?;
-        Selector::Prefix(&self.id_prefix).first().map_err(|problem| format!("in `id_prefix`, {problem}"))?;
+        Selector::Prefix(&self.id_prefix)
+            .first()
+            .map_err(|problem| format!("in `id_prefix`, {problem}"))?;
         let limit = self.limit.unwrap_or(DEFAULT_PAGE);
         if !(1..=LONGEST_PAGE).contains(&limit) {
             return Err(format!("a page cannot have {limit} children: ask for 1 to {LONGEST_PAGE}"));
@@ -158,7 +160,11 @@ impl Search {
     /// The places that meet all conditions: from the first to below the second.
     fn bounds(&self) -> Result<(Place, Place), String> {
         let prefix = self.prefix.clone().map(Text);
-        let given = || [&self.equal, &prefix, &self.from, &self.above, &self.to, &self.below].into_iter().flatten();
+        let given = || {
+            [&self.equal, &prefix, &self.from, &self.above, &self.to, &self.below]
+                .into_iter()
+                .flatten()
+        };
         given().try_for_each(|value| value.check(&self.name))?;
         let (least, most) = match given().filter_map(IndexValue::as_text).count() {
             0 => (Integer(i64::MIN), Integer(i64::MAX)),
@@ -174,7 +180,10 @@ impl Search {
         let end_of_prefix = self.prefix.as_deref().map(beyond).map(Text);
         let lower = [&self.equal, &prefix, &self.from].into_iter().flatten().map(first).chain(above);
         let upper = [&self.equal, &end_of_prefix, &self.to].into_iter().flatten().map(last);
-        Ok((lower.fold(first(&least), Ord::max), upper.chain(self.below.iter().map(first)).fold(last(&most), Ord::min)))
+        Ok((
+            lower.fold(first(&least), Ord::max),
+            upper.chain(self.below.iter().map(first)).fold(last(&most), Ord::min),
+        ))
     }
 
     /// The page for the store's answer to [`Search::read`].
@@ -209,7 +218,11 @@ impl Search {
 fn place(cursor: &str, like: &IndexValue) -> Option<Place> {
     let (len, rest) = cursor.split_once(':')?;
     let (id, value) = rest.split_at_checked(len.parse().ok()?)?;
-    let value = if like.as_text().is_some() { value.into() } else { Integer(value.parse().ok()?) };
+    let value = if like.as_text().is_some() {
+        value.into()
+    } else {
+        Integer(value.parse().ok()?)
+    };
     (value.check("").is_ok() && ChildId::new(id).is_ok()).then(|| (value, id.to_owned()))
 }
 

@@ -24,14 +24,21 @@ pub(crate) struct IndexVersions(BTreeMap<String, BTreeMap<u32, BTreeMap<String, 
 impl Declared {
     /// The version in which the values of a name have last changed.
     pub(crate) fn since(self, name: &str) -> u32 {
-        self.names.iter().filter(|(listed, _)| *listed == name).map(|(_, since)| *since).max().unwrap_or(self.version)
+        self.names
+            .iter()
+            .filter(|(listed, _)| *listed == name)
+            .map(|(_, since)| *since)
+            .max()
+            .unwrap_or(self.version)
     }
 
     pub(crate) fn check(self) -> Result<(), String> {
-        self.names.iter().try_for_each(|(name, since)| match (1..=self.version).contains(since) {
-            true => check_name(name),
-            false => Err(format!("`{name}` has the version {since}: give it one from 1 to `INDEX_VERSION`")),
-        })
+        self.names
+            .iter()
+            .try_for_each(|(name, since)| match (1..=self.version).contains(since) {
+                true => check_name(name),
+                false => Err(format!("`{name}` has the version {since}: give it one from 1 to `INDEX_VERSION`")),
+            })
     }
 }
 
@@ -57,7 +64,12 @@ impl IndexVersions {
 
     /// The versions that derive the same values for a name as this release does.
     pub(crate) fn alike(&self, kind: &str, release: Declared, name: &str) -> RangeInclusive<u32> {
-        let later = self.0.get(kind).into_iter().flatten().filter(|(version, _)| **version > release.version);
+        let later = self
+            .0
+            .get(kind)
+            .into_iter()
+            .flatten()
+            .filter(|(version, _)| **version > release.version);
         let alike = later.take_while(|(_, names)| names.get(name).is_some_and(|since| *since <= release.version));
         release.since(name)..=alike.last().map_or(release.version, |(version, _)| *version)
     }

@@ -56,7 +56,11 @@ impl Config {
     }
 
     pub(crate) fn kinds_with_activities(&self) -> impl Iterator<Item = usize> {
-        self.kinds.iter().enumerate().filter(|(_, kind)| !kind.activities.is_empty()).map(|(at, _)| at)
+        self.kinds
+            .iter()
+            .enumerate()
+            .filter(|(_, kind)| !kind.activities.is_empty())
+            .map(|(at, _)| at)
     }
 
     pub(crate) fn policies(&self) -> impl Iterator<Item = &Policy> {
@@ -169,7 +173,9 @@ impl Settings {
     /// The time from which a new key or event is kept. A node whose clock jumps back takes the store's clock back only
     /// with its next probe, and may crash before that. Its own time would then make them expire at once.
     pub(crate) fn kept_from_ms(&self, now: Now) -> u64 {
-        self.clock.map_or(0, |(clock_ms, _)| clock_ms.saturating_sub(millis(SLACK))).max(now.wall_ms)
+        self.clock
+            .map_or(0, |(clock_ms, _)| clock_ms.saturating_sub(millis(SLACK)))
+            .max(now.wall_ms)
     }
 
     pub(crate) fn overrides(&self, activity: &str) -> Limits {
@@ -178,6 +184,10 @@ impl Settings {
 
     pub(crate) fn keep_keys(&self, config: &Config, kind: usize) -> Duration {
         let own = config.kinds[kind].keep_keys;
-        self.keep_keys.get(kind).copied().flatten().map_or(own, |lowered| lowered.min(own))
+        self.keep_keys
+            .get(kind)
+            .copied()
+            .flatten()
+            .map_or(own, |lowered| lowered.min(own))
     }
 }

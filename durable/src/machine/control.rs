@@ -127,7 +127,11 @@ pub(crate) struct Control {
 
 impl Control {
     pub(crate) fn mark(&self) -> Mark {
-        Mark::Plain.later().filter(|mark| *mark as u8 <= self.format).last().unwrap_or_default()
+        Mark::Plain
+            .later()
+            .filter(|mark| *mark as u8 <= self.format)
+            .last()
+            .unwrap_or_default()
     }
 
     /// Whether a later release has raised the mark beyond those that this release knows.
@@ -162,7 +166,9 @@ impl Control {
     pub(crate) fn change_limits(&mut self, activity: &str, change: impl FnOnce(&mut Limits)) {
         let mut limits = self.limits.activities.remove(activity).unwrap_or_default();
         change(&mut limits);
-        self.limits.activities.extend((!is_default(&limits)).then(|| (activity.to_owned(), limits)));
+        self.limits
+            .activities
+            .extend((!is_default(&limits)).then(|| (activity.to_owned(), limits)));
         self.limits.revision = self.limits.revision.saturating_add(1);
     }
 
@@ -195,7 +201,8 @@ impl Control {
     }
 
     pub(crate) fn end_lease(&mut self, token: u64) {
-        self.maintenance.take_if(|held| held.token == token && held.reason == Maintenance::Backup);
+        self.maintenance
+            .take_if(|held| held.token == token && held.reason == Maintenance::Backup);
     }
 
     pub(crate) fn end_maintenance(&mut self, token: Option<u64>) {
@@ -209,7 +216,13 @@ impl Control {
     /// The record for a store to which the children begin to move from this record's store, `former`.
     pub(crate) fn for_move(self, former: u64) -> Self {
         let maintenance = Some(Held { reason: Maintenance::Restore, token: 0, renewals: 0 });
-        Self { maintenance, finishing: None, moved_from: Some(former), writer: String::new(), ..self }
+        Self {
+            maintenance,
+            finishing: None,
+            moved_from: Some(former),
+            writer: String::new(),
+            ..self
+        }
     }
 
     /// Whether this store's children may be replaced by a move from `former`: they have moved away, or are an unfinished
@@ -271,7 +284,10 @@ impl Controller {
     }
 
     pub(crate) fn read(&self) -> Read {
-        Read { key: self.key.clone(), known: self.seen.as_ref().and_then(|(version, ..)| *version) }
+        Read {
+            key: self.key.clone(),
+            known: self.seen.as_ref().and_then(|(version, ..)| *version),
+        }
     }
 
     /// A record that is absent or damaged counts as new, with this node's clock.
@@ -289,7 +305,11 @@ impl Controller {
             self.stranger = (String::new(), 0, true);
         }
         // A node of protocol 5 that starts after the mark drops the limits, which would end a pause.
-        let known = self.control().map(|it| &it.limits).filter(|it| it.revision > control.limits.revision).cloned();
+        let known = self
+            .control()
+            .map(|it| &it.limits)
+            .filter(|it| it.revision > control.limits.revision)
+            .cloned();
         self.has_lost_limits = known.is_some();
         if let Some(known) = known {
             control.limits = known;
@@ -367,12 +387,21 @@ impl Controller {
     /// `None` before the first read.
     pub(crate) fn settings(&self, config: &Config, has_rows: bool) -> Option<Settings> {
         let (_, control, at) = self.seen.as_ref()?;
-        let keep_keys =
-            config.kinds.iter().map(|kind| control.keep_keys.get(kind.name).copied().map(Duration::from_millis));
+        let keep_keys = config
+            .kinds
+            .iter()
+            .map(|kind| control.keep_keys.get(kind.name).copied().map(Duration::from_millis));
         let clock = Some((control.clock_ms.saturating_add(millis(SLACK)), *at));
         let limits = control.limits().clone();
         let holds_attempts = control.finishing.is_some();
-        Some(Settings { mark: control.mark(), has_rows, clock, keep_keys: keep_keys.collect(), limits, holds_attempts })
+        Some(Settings {
+            mark: control.mark(),
+            has_rows,
+            clock,
+            keep_keys: keep_keys.collect(),
+            limits,
+            holds_attempts,
+        })
     }
 
     pub(crate) fn warning(&self, now: Now) -> Option<Warning> {

@@ -56,7 +56,10 @@ impl Health {
     }
 
     pub(crate) fn failure(&self) -> Option<&StoreError> {
-        self.failure.as_ref().map(|(_, error)| error).or(self.writes.as_ref().and_then(|writes| writes.as_ref().err()))
+        self.failure
+            .as_ref()
+            .map(|(_, error)| error)
+            .or(self.writes.as_ref().and_then(|writes| writes.as_ref().err()))
     }
 
     /// Whether the node should host the shards of its store. It does if only writes fail, since it still answers queries.
@@ -74,6 +77,10 @@ impl Health {
 
     /// The wait until the next probe.
     pub(crate) fn interval(&self) -> Duration {
-        if self.failure().is_some() || self.maintenance.is_some() { PROBE_FAILING_EVERY } else { PROBE_EVERY }
+        if self.failure().is_some() || self.maintenance.is_some() {
+            PROBE_FAILING_EVERY
+        } else {
+            PROBE_EVERY
+        }
     }
 }

@@ -130,7 +130,15 @@ impl Job {
         let state = record.state.clone();
         let published = record.position().number;
         let logs = record.rows.logs.clone();
-        Self { state, published, logs, layouts: record.rows.layouts.clone(), work, call: None, principal: None }
+        Self {
+            state,
+            published,
+            logs,
+            layouts: record.rows.layouts.clone(),
+            work,
+            call: None,
+            principal: None,
+        }
     }
 }
 

@@ -31,7 +31,11 @@ impl Page {
         };
         let mut merged: Changes = self.entries.into_iter().map(|entry| (entry.key.clone(), Some(entry))).collect();
         for layer in layers {
-            merged.extend(layer.range::<Bytes, _>(covered).map(|(key, change)| (key.clone(), change.clone())));
+            merged.extend(
+                layer
+                    .range::<Bytes, _>(covered)
+                    .map(|(key, change)| (key.clone(), change.clone())),
+            );
         }
         let mut entries: Vec<_> = merged.into_values().flatten().collect();
         if !is_ascending {

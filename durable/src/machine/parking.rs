@@ -21,7 +21,11 @@ pub(super) fn next_attempt(mut retry: Schedule, wall_ms: u64) -> Schedule {
 /// Brings a repeated retry forward by up to an eighth of its pause, by a hash of its message. Deliveries that
 /// have competed for a node's budget would otherwise meet again at each retry.
 pub(super) fn staggered(retry: Schedule, wall_ms: u64, hash: u64) -> Schedule {
-    let most = if retry.attempts > 1 { retry.at_ms.saturating_sub(wall_ms) / 8 } else { 0 };
+    let most = if retry.attempts > 1 {
+        retry.at_ms.saturating_sub(wall_ms) / 8
+    } else {
+        0
+    };
     Schedule { at_ms: retry.at_ms - hash % (most + 1), ..retry }
 }
 

@@ -156,9 +156,16 @@ impl Permits {
     }
 
     pub(super) fn set_hosted(&mut self, kind: usize, shard: u8, is_hosted: bool) {
-        let has_changed =
-            if is_hosted { self.hosted.insert((kind, shard)) } else { self.hosted.remove(&(kind, shard)) };
-        for (_, pool) in self.activities.iter_mut().filter(|(_, pool)| has_changed && pool.kinds.contains(&kind)) {
+        let has_changed = if is_hosted {
+            self.hosted.insert((kind, shard))
+        } else {
+            self.hosted.remove(&(kind, shard))
+        };
+        for (_, pool) in self
+            .activities
+            .iter_mut()
+            .filter(|(_, pool)| has_changed && pool.kinds.contains(&kind))
+        {
             pool.shards = if is_hosted { pool.shards + 1 } else { pool.shards - 1 };
             pool.share_rate();
         }
@@ -170,12 +177,20 @@ impl Permits {
 
     /// How many attempts one child may run at once. A child leaves half of the permits to others.
     pub(super) fn for_one_child(&self, name: &str, at_once: usize) -> usize {
-        self.activities.get(name).map_or(at_once, |pool| pool.share().min(at_once)).div_ceil(2)
+        self.activities
+            .get(name)
+            .map_or(at_once, |pool| pool.share().min(at_once))
+            .div_ceil(2)
     }
 
     /// Rule 54: takes a permit that no waiting child needs.
     pub(super) fn take(&mut self, name: &'static str) -> Option<Permit> {
-        Some(self.activities.get_mut(name).filter(|pool| pool.admits(pool.queued.len()))?.take(name, true))
+        Some(
+            self.activities
+                .get_mut(name)
+                .filter(|pool| pool.admits(pool.queued.len()))?
+                .take(name, true),
+        )
     }
 
     /// The attempt of this permit begins.
@@ -190,7 +205,10 @@ impl Permits {
         let Some(pool) = self.activities.get_mut(name) else { return };
         reached!(PermitQueue, if pool.queued.len() >= most);
         if pool.queued.len() < most && pool.queued.insert(child.clone()) {
-            pool.queues.entry(child.kind).or_default().push_back(Waiter { child: child.clone(), joined_ms, ready_ms });
+            pool.queues
+                .entry(child.kind)
+                .or_default()
+                .push_back(Waiter { child: child.clone(), joined_ms, ready_ms });
         }
     }
 
@@ -234,7 +252,13 @@ impl Permits {
 
     /// Since when the oldest queued activity of this kind and name has been ready for an attempt.
     pub(super) fn queued_since_ms(&self, kind: usize, name: &str) -> Option<u64> {
-        self.activities.get(name)?.queues.get(&kind)?.iter().map(|waiter| waiter.ready_ms).min()
+        self.activities
+            .get(name)?
+            .queues
+            .get(&kind)?
+            .iter()
+            .map(|waiter| waiter.ready_ms)
+            .min()
     }
 
     /// Rule 90: puts the children that have moved first, where a stop or a limit of the cluster holds up those that stay.
@@ -242,9 +266,14 @@ impl Permits {
     pub(super) fn prefer_moved(&mut self, kind: usize) {
         let is_stopping = self.runners.stopping.contains(&kind);
         let hosted = &self.hosted;
-        let held = self.activities.iter_mut().filter(|(_, pool)| is_stopping || pool.limits != Limits::default());
+        let held = self
+            .activities
+            .iter_mut()
+            .filter(|(_, pool)| is_stopping || pool.limits != Limits::default());
         for queue in held.filter_map(|(_, pool)| pool.queues.get_mut(&kind)) {
-            queue.make_contiguous().sort_by_key(|waiter| hosted.contains(&(kind, waiter.child.shard)));
+            queue
+                .make_contiguous()
+                .sort_by_key(|waiter| hosted.contains(&(kind, waiter.child.shard)));
         }
     }
 
@@ -254,7 +283,9 @@ impl Permits {
 
     /// For each activity, how many permits are taken, and how many children wait for one.
     pub(super) fn usage(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
-        self.activities.iter().map(|(name, pool)| (*name, pool.taken, pool.queued.len()))
+        self.activities
+            .iter()
+            .map(|(name, pool)| (*name, pool.taken, pool.queued.len()))
     }
 }
 

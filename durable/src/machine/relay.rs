@@ -101,7 +101,10 @@ impl Relay {
     pub(crate) fn polled(&mut self, now: Now, firsts: &[First], hosts: impl Fn(usize, &str) -> bool) -> Vec<Recipient> {
         let mut begun = Vec::new();
         for (kind, lane) in self.lanes.iter_mut().enumerate() {
-            let page: Vec<_> = firsts.iter().filter(|first| first.kind == self.config.kinds[kind].name).collect();
+            let page: Vec<_> = firsts
+                .iter()
+                .filter(|first| first.kind == self.config.kinds[kind].name)
+                .collect();
             let mut bytes = lane.rounds.values().sum::<usize>();
             let mut has_more = page.len() >= self.config.sizes.page;
             for first in page {
@@ -130,11 +133,17 @@ impl Relay {
 
     /// The rounds that begin together share half of their kinds' spare memory.
     pub(crate) fn read(&self, children: &[Recipient]) -> InboxRead {
-        let lanes = self.lanes.iter().enumerate().filter(|(kind, _)| children.iter().any(|child| child.0 == *kind));
+        let lanes = self
+            .lanes
+            .iter()
+            .enumerate()
+            .filter(|(kind, _)| children.iter().any(|child| child.0 == *kind));
         let used = lanes.map(|(_, lane)| lane.rounds.values().sum::<usize>()).max().unwrap_or(0);
         let share = KIND_BYTES.saturating_sub(used) / 2 / children.len().max(1);
         let bytes = (ROUND.1 + share / 2).min(self.config.sizes.batch_bytes);
-        let children = children.iter().map(|(kind, id)| (self.config.kinds[*kind].name.to_owned(), id.clone()));
+        let children = children
+            .iter()
+            .map(|(kind, id)| (self.config.kinds[*kind].name.to_owned(), id.clone()));
         InboxRead::Next { children: children.collect(), limit: ROUND.0.min(self.config.sizes.batch), bytes }
     }
 
@@ -150,10 +159,17 @@ impl Relay {
             all.entry((it.kind.clone(), it.id.clone())).or_default().push(it);
         }
         let round = |(kind, id): &Recipient| -> Vec<InboxMessage> {
-            let own = all.remove(&(self.config.kinds[*kind].name.to_owned(), id.clone())).unwrap_or_default();
+            let own = all
+                .remove(&(self.config.kinds[*kind].name.to_owned(), id.clone()))
+                .unwrap_or_default();
             invariant!(own.is_sorted_by_key(|it| it.number), "rule 103: the messages to {id} are out of order");
             if let Some(reserved) = self.lanes[*kind].rounds.get_mut(id) {
-                *reserved += 2 * own.iter().skip(1).map(|it| it.message.len()).sum::<usize>().saturating_sub(ROUND.1);
+                *reserved += 2 * own
+                    .iter()
+                    .skip(1)
+                    .map(|it| it.message.len())
+                    .sum::<usize>()
+                    .saturating_sub(ROUND.1);
             }
             own.into_iter().take_while(|it| is_due(now, it.retry_ms)).collect()
         };
@@ -172,7 +188,9 @@ impl Relay {
 
     pub(crate) fn counted(&mut self, now: Time, backlog: &[InboxBacklog]) {
         for (kind, lane) in self.config.kinds.iter().zip(&mut self.lanes) {
-            let is_full = backlog.iter().any(|it| it.kind == kind.name && it.parked >= self.config.sizes.parked);
+            let is_full = backlog
+                .iter()
+                .any(|it| it.kind == kind.name && it.parked >= self.config.sizes.parked);
             lane.full_until = is_full.then(|| now + COUNT_EVERY * 2);
         }
     }
@@ -234,6 +252,9 @@ impl Relay {
             return SHORTEST_PAUSE;
         }
         let quiet = self.active_at.map_or(Duration::MAX, |at| now.since(at));
-        PAUSES.into_iter().find(|(within, _)| quiet <= *within).map_or(LONGEST_PAUSE, |(_, pause)| pause)
+        PAUSES
+            .into_iter()
+            .find(|(within, _)| quiet <= *within)
+            .map_or(LONGEST_PAUSE, |(_, pause)| pause)
     }
 }

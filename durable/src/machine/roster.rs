@@ -37,7 +37,11 @@ impl View {
     /// Whether the node that serves a shard is failing.
     pub(crate) fn fails(&self, server: &Server, placed: &Placed) -> bool {
         let host = if let Placed::On(host) = placed { Some(host) } else { None };
-        server.node().or(host).and_then(|node| self.seats.get(node)).is_some_and(|seat| seat.is_failing)
+        server
+            .node()
+            .or(host)
+            .and_then(|node| self.seats.get(node))
+            .is_some_and(|seat| seat.is_failing)
     }
 }
 
@@ -100,7 +104,10 @@ impl Roster {
         let host = match placed {
             Placed::Undeclared => return Server::Missing,
             Placed::Nowhere => None,
-            Placed::On(node) => view.seats.get_key_value(node).filter(|(_, seat)| seat.is_upgraded || !view.is_locked),
+            Placed::On(node) => view
+                .seats
+                .get_key_value(node)
+                .filter(|(_, seat)| seat.is_upgraded || !view.is_locked),
         };
         let Some((host, seat)) = host else {
             let ends = vacancy.unwrap_or(if matches!(before, Server::StandIn(_)) { now } else { now + VACANCY });
@@ -112,7 +119,12 @@ impl Roster {
             };
         };
         // If the store fails for all nodes, the host keeps its children, which can still answer from memory.
-        match seat.is_failing.then(|| self.best(view, shard)).flatten().filter(|node| !view.seats[node].is_failing) {
+        match seat
+            .is_failing
+            .then(|| self.best(view, shard))
+            .flatten()
+            .filter(|node| !view.seats[node].is_failing)
+        {
             Some(node) => Server::StandIn(node),
             None if view.is_locked => Server::Host(host.clone()),
             None => Server::Shard,
@@ -136,10 +148,17 @@ impl Roster {
         }
         let hash = stable_hash(shard.as_str().as_bytes());
         let ranked = || {
-            let nodes = self.spread.diverted_to(hash).into_iter().chain(self.ring.owners(hash, view.seats.len()));
+            let nodes = self
+                .spread
+                .diverted_to(hash)
+                .into_iter()
+                .chain(self.ring.owners(hash, view.seats.len()));
             nodes.filter(|node| view.seats[*node].weight > 0)
         };
-        ranked().find(|node| !view.seats[*node].is_failing).or_else(|| ranked().next()).cloned()
+        ranked()
+            .find(|node| !view.seats[*node].is_failing)
+            .or_else(|| ranked().next())
+            .cloned()
     }
 }
 

@@ -70,7 +70,12 @@ impl Scanner {
 
     /// Whether the next page may hold a record that was due before `at_ms`.
     pub(super) fn may_find_before(&self, at_ms: u64) -> bool {
-        self.is_outdated || self.pass.as_ref().and_then(|pass| pass.after.as_ref()).is_none_or(|after| after.0 < at_ms)
+        self.is_outdated
+            || self
+                .pass
+                .as_ref()
+                .and_then(|pass| pass.after.as_ref())
+                .is_none_or(|after| after.0 < at_ms)
     }
 
     /// The bounds of the page to ask for now, if one is wanted.
@@ -108,6 +113,7 @@ impl Scanner {
 
     /// For how long the oldest record had been due at the last pass. It grows while scans fail.
     pub(super) fn overdue_ms(&self, now: Now) -> u64 {
-        self.oldest.map_or(0, |(at_ms, seen_ms)| seen_ms.unwrap_or(now.wall_ms).saturating_sub(at_ms))
+        self.oldest
+            .map_or(0, |(at_ms, seen_ms)| seen_ms.unwrap_or(now.wall_ms).saturating_sub(at_ms))
     }
 }

@@ -94,7 +94,10 @@ impl Bench {
     }
 
     fn wait(&mut self, millis: u64) {
-        self.now = Now { time: self.now.time + Duration::from_millis(millis), wall_ms: self.now.wall_ms + millis };
+        self.now = Now {
+            time: self.now.time + Duration::from_millis(millis),
+            wall_ms: self.now.wall_ms + millis,
+        };
         self.input(Input::Tick);
     }
 
@@ -172,13 +175,23 @@ impl Bench {
     }
 
     fn last_delivery(&self) -> Delivery {
-        let delivery = |effect: &Effect| if let Effect::Deliver(_, it) = effect { Some(it.clone()) } else { None };
+        let delivery = |effect: &Effect| {
+            if let Effect::Deliver(_, it) = effect {
+                Some(it.clone())
+            } else {
+                None
+            }
+        };
         self.effects.iter().rev().find_map(delivery).unwrap()
     }
 
     fn last_write(&self) -> Write {
         let write = |effect: &Effect| {
-            if let Effect::Write(_, writes) = effect { writes.last().map(|write| write.head.clone()) } else { None }
+            if let Effect::Write(_, writes) = effect {
+                writes.last().map(|write| write.head.clone())
+            } else {
+                None
+            }
         };
         self.effects.iter().rev().find_map(write).unwrap()
     }
@@ -356,10 +369,13 @@ fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
     bench.ran("a", 1, vec![send("b", "1"), send("b", "2"), send("c", "3")]);
     assert_eq!(bench.take(), ["run a", "write a"]);
     bench.written(&["a"], &Written::Done);
-    let first = bench
-        .effects
-        .iter()
-        .find_map(|effect| if let Effect::Deliver(_, it) = effect { Some(it.clone()) } else { None });
+    let first = bench.effects.iter().find_map(|effect| {
+        if let Effect::Deliver(_, it) = effect {
+            Some(it.clone())
+        } else {
+            None
+        }
+    });
     assert_eq!(bench.take(), ["answer 1", "deliver 2 to b", "deliver 1 to c"]);
     bench.input(Input::Delivered(address("a"), first.unwrap(), Receipt { applied: 1, stop: None, reply: None }));
     assert_eq!(bench.take(), ["deliver 1 to b"], "the acknowledgement rides on a later write");
@@ -428,7 +444,11 @@ fn a_record_without_any_room_still_parks_and_drops_messages() {
     bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
     bench.found("a", &record);
     bench.written(&["a"], &Written::Done);
-    let receipt = Receipt { applied: 0, stop: Some((Stop::Failed, "it has panicked".to_owned())), reply: None };
+    let receipt = Receipt {
+        applied: 0,
+        stop: Some((Stop::Failed, "it has panicked".to_owned())),
+        reply: None,
+    };
     bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
     let outbox = Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox;
     assert_eq!((outbox.messages.len(), outbox.parked_len()), (2, 1));
@@ -448,7 +468,11 @@ fn a_parked_ask_is_neither_reported_nor_redelivered() {
     bench.query(1, "a");
     bench.found("a", &record);
     bench.ran("a", 0, Vec::new());
-    let receipt = Receipt { applied: 0, stop: Some((Stop::Failed, "it has panicked".to_owned())), reply: None };
+    let receipt = Receipt {
+        applied: 0,
+        stop: Some((Stop::Failed, "it has panicked".to_owned())),
+        reply: None,
+    };
     bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
     assert!(Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox.parked[&0].is_reported);
     bench.written(&["a"], &Written::Done);
@@ -502,8 +526,19 @@ fn a_sender_stores_its_acknowledgements_before_it_sleeps() {
     bench.call(2, "a", "y");
     bench.ran("a", 1, vec![send("c", 1)]);
     bench.written(&["a"], &Written::Done);
-    bench.input(Input::Delivered(address("a"), bench.last_delivery(), Receipt { applied: 1, stop: None, reply: None }));
-    assert_eq!(Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox.messages.len(), 1);
+    bench.input(Input::Delivered(
+        address("a"),
+        bench.last_delivery(),
+        Receipt { applied: 1, stop: None, reply: None },
+    ));
+    assert_eq!(
+        Record::decode(&bench.last_write().row.unwrap().body)
+            .unwrap()
+            .outbox
+            .messages
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -591,7 +626,13 @@ fn a_write_removes_a_page_more_than_it_appends() {
     let append = |number| Order::Row { key: crate::record::rows::log_key("log", number), value: Some("v".into()) };
     let trim = Order::Log { name: "log".into(), first: 5_000, next: 5_003 };
     bench.ran("a", 1, (5_000..5_003).map(append).chain([trim]).collect());
-    let write = |effect| if let Effect::Write(_, mut writes) = effect { writes.pop() } else { None };
+    let write = |effect| {
+        if let Effect::Write(_, mut writes) = effect {
+            writes.pop()
+        } else {
+            None
+        }
+    };
     let write = bench.effects.drain(..).find_map(write).unwrap();
     assert_eq!((write.puts.len(), write.removals.len()), (3, Sizes::REAL.page + 3));
 }

@@ -50,7 +50,9 @@ impl Throttle {
 
     /// When the next token is free. `None` if one is, or if time alone frees none.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let speed = self.speed.filter(|speed| *speed > 0 && self.credit < TOKEN && self.capacity() >= TOKEN)?;
+        let speed = self
+            .speed
+            .filter(|speed| *speed > 0 && self.credit < TOKEN && self.capacity() >= TOKEN)?;
         Some(self.at + Duration::from_micros(u64::try_from((TOKEN - self.credit).div_ceil(speed)).ok()?))
     }
 

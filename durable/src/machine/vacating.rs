@@ -20,7 +20,12 @@ pub(crate) struct Vacating {
 impl Vacating {
     /// The state after `before`, now that this many shards run here.
     pub(crate) fn after(before: Option<Self>, now: Time, shards: usize) -> Self {
-        Self { shards, since: before.filter(|before| before.shards <= shards).map_or(now, |before| before.since) }
+        Self {
+            shards,
+            since: before
+                .filter(|before| before.shards <= shards)
+                .map_or(now, |before| before.since),
+        }
     }
 
     pub(crate) fn has_stalled(self, now: Time) -> bool {

@@ -34,7 +34,10 @@ pub(super) struct Probe<'a> {
 /// The name of a type without the wrappers that have no part in its encoding.
 fn bare(name: &'static str) -> &'static str {
     let wrappers = ["core::option::Option<", "alloc::boxed::Box<", "alloc::sync::Arc<"];
-    wrappers.iter().find_map(|wrapper| name.strip_prefix(wrapper)?.strip_suffix('>')).map_or(name, bare)
+    wrappers
+        .iter()
+        .find_map(|wrapper| name.strip_prefix(wrapper)?.strip_suffix('>'))
+        .map_or(name, bare)
 }
 
 impl<'a> Probe<'a> {
@@ -104,7 +107,11 @@ impl<'a> Probe<'a> {
     }
 
     fn at(self, step: Step) -> Self {
-        Self { path: self.path.and_then(|path| path.strip_prefix(&[step])), depth: self.depth + 1, ..self }
+        Self {
+            path: self.path.and_then(|path| path.strip_prefix(&[step])),
+            depth: self.depth + 1,
+            ..self
+        }
     }
 
     fn choose(self, choices: Names) -> Result<&'static str, Halt> {
@@ -274,7 +281,8 @@ impl<'a> EnumAccess<'a> for Variant<'a> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'a>>(self, seed: S) -> Result<(S::Value, Self), Halt> {
-        seed.deserialize(BorrowedStrDeserializer::new(self.0)).map(|variant| (variant, self))
+        seed.deserialize(BorrowedStrDeserializer::new(self.0))
+            .map(|variant| (variant, self))
     }
 }
 

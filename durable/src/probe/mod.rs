@@ -159,7 +159,11 @@ pub(crate) fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
     let mut words = String::new();
     while let Some(path) = paths.pop() {
         let form = prober.look::<T>(&path).map_or(Form::Opaque, |(form, _)| form);
-        words += &if form == Form::Opaque { format!("{versions:?}") } else { format!("{form:?}") };
+        words += &if form == Form::Opaque {
+            format!("{versions:?}")
+        } else {
+            format!("{form:?}")
+        };
         let steps = match form {
             Form::Option => vec![Step::Some],
             Form::List => vec![Step::Item],

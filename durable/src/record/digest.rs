@@ -31,10 +31,12 @@ pub(crate) type Identity = (u64, Option<Origin>);
 /// as the same call.
 pub(crate) fn is_another_call((first, first_origin): Identity, (digest, origin): Identity) -> bool {
     first != digest
-        && first_origin.zip(origin).is_none_or(|(first, origin)| match first.request.zip(origin.request) {
-            Some((first, request)) => first != request,
-            None => first.form == origin.form,
-        })
+        && first_origin
+            .zip(origin)
+            .is_none_or(|(first, origin)| match first.request.zip(origin.request) {
+                Some((first, request)) => first != request,
+                None => first.form == origin.form,
+            })
 }
 
 /// The order within a body's lists counts, because equal requests override different messages.

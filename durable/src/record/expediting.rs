@@ -16,9 +16,10 @@ impl Record {
     /// The order that makes the work due. `None` if the record has no such alarm, or no such request in a back-off.
     pub(crate) fn expedite(&self, work: &Scheduled, wall_ms: u64) -> Option<Order> {
         match work {
-            Scheduled::Alarm(name) => {
-                self.alarms.contains_key(name).then(|| Order::SetAlarm { name: name.clone(), at_ms: wall_ms })
-            }
+            Scheduled::Alarm(name) => self
+                .alarms
+                .contains_key(name)
+                .then(|| Order::SetAlarm { name: name.clone(), at_ms: wall_ms }),
             Scheduled::Request(id) => {
                 let pending = self.pending.get(id)?;
                 (pending.awaits_attempt() || pending.has_failed_handler()).then_some(Order::Retry(*id))

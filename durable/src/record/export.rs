@@ -84,14 +84,21 @@ impl Part {
         if *format > FORMAT {
             return Err(Refusal::new(Why::Newer, "a later release has exported it: upgrade this node"));
         }
-        let intact =
-            bytes.split_last_chunk().filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
-        let body = intact.and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..)).ok_or_else(damaged)?;
+        let intact = bytes
+            .split_last_chunk()
+            .filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
+        let body = intact
+            .and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..))
+            .ok_or_else(damaged)?;
         let part: Self = decode_value(body).map_err(unless_newer)?;
         let (End::More(Mark { rows: count, .. }) | End::Head(_, count)) = part.end;
         let fits = |(name, _, expires_ms): &Exported| name.len() <= LONGEST_NAME && *expires_ms <= Some(LATEST);
         let is_counted = part.start.rows.checked_add(part.rows.len() as u64) == Some(count);
-        if is_counted && part.rows.iter().all(fits) { Ok(part) } else { Err(damaged()) }
+        if is_counted && part.rows.iter().all(fits) {
+            Ok(part)
+        } else {
+            Err(damaged())
+        }
     }
 
     /// Drops the fields that nodes of protocol 5 refuse, and that a child can do without.
@@ -152,7 +159,10 @@ pub(crate) fn seal(kind: &str, id: &str, record: &[u8]) -> Bytes {
 pub(crate) fn unseal<'a>(kind: &str, id: &str, bytes: &'a [u8]) -> Result<Option<&'a [u8]>, &'static str> {
     let problem =
         "its record was exported under another kind or id: import it under its own, or copy its state with a call";
-    bytes.strip_prefix(SEALED).map(|rest| rest.strip_prefix(&name_hash(kind, id)).ok_or(problem)).transpose()
+    bytes
+        .strip_prefix(SEALED)
+        .map(|rest| rest.strip_prefix(&name_hash(kind, id)).ok_or(problem))
+        .transpose()
 }
 
 /// Collects the rows of one part, which has room for all rows of a child that would fit one record. Rule 43: all rows of
@@ -217,10 +227,15 @@ impl<'a> Collector<'a> {
         let from = self.next.take()?;
         let last = page.entries.last().filter(|_| read.is_full(&page.entries));
         self.next = self.after(&from, last.map(|entry| &*entry.key));
-        for entry in page.entries.into_iter().filter(|entry| self.terms.keeps_events || is_counted(entry)) {
+        for entry in page
+            .entries
+            .into_iter()
+            .filter(|entry| self.terms.keeps_events || is_counted(entry))
+        {
             let key = entry.key.clone();
             self.bytes += ENTRY / 4 + key.len() + entry.value.len();
-            self.rows.extend(self.head.readable_event(&entry).or_else(|| self.head.exported(entry)));
+            self.rows
+                .extend(self.head.readable_event(&entry).or_else(|| self.head.exported(entry)));
             if self.bytes >= self.room() {
                 self.next = self.after(&from, Some(&key));
                 break;
@@ -254,7 +269,9 @@ impl Record {
     pub(crate) fn exported(&self, Entry { key, value, expires_ms }: Entry) -> Option<Exported> {
         let name = key.slice(PREFIX.min(key.len())..);
         let is_kept = |(log, number): (&[u8], &[u8; 8])| {
-            let bounds = str::from_utf8(log.strip_suffix(b"\0")?).ok().and_then(|log| self.rows.logs.get(log))?;
+            let bounds = str::from_utf8(log.strip_suffix(b"\0")?)
+                .ok()
+                .and_then(|log| self.rows.logs.get(log))?;
             Some(u64::from_be_bytes(*number) >= bounds.first)
         };
         let is_trimmed = name.strip_prefix(b"l").and_then(<[u8]>::split_last_chunk).and_then(is_kept) == Some(false);

@@ -114,9 +114,12 @@ impl Record {
         if bytes.len() > limit {
             return Err(damaged(&format!("has {} bytes, and the limit is {limit}", bytes.len())));
         }
-        let intact =
-            bytes.split_last_chunk().filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
-        let body = intact.and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..)).ok_or_else(|| damaged("is damaged"))?;
+        let intact = bytes
+            .split_last_chunk()
+            .filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
+        let body = intact
+            .and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..))
+            .ok_or_else(|| damaged("is damaged"))?;
         // The limit is well above `MAX_RECORD`, because bincode counts numbers by their size in memory, not their
         // encoded size.
         let config = bincode::config::standard().with_limit::<{ 32 * MAX_RECORD }>();
@@ -140,7 +143,10 @@ impl Record {
             named: keys.1.into_iter().map(named).collect(),
             at_most: None,
         };
-        let messages = messages.into_iter().map(|(number, (to, message))| (number, Sent::new(to, message))).collect();
+        let messages = messages
+            .into_iter()
+            .map(|(number, (to, message))| (number, Sent::new(to, message)))
+            .collect();
         let outbox = Outbox { sender, next, resend, messages, ..Outbox::default() };
         Self { state, alarms, keys, outbox, published, ..Self::default() }
     }

@@ -102,7 +102,10 @@ impl Terms {
             false => "it needs record format 3, which is not enabled: upgrade or forget the nodes that `doctor` names",
         };
         let (true, End::Head(mut head, _)) = (part.is_first(), part.end) else { return Err(problem) };
-        let head = head.fold(&part.rows, self.expiry_ms, self.sizes.record).then(|| head.folded()).ok_or(problem)?;
+        let head = head
+            .fold(&part.rows, self.expiry_ms, self.sizes.record)
+            .then(|| head.folded())
+            .ok_or(problem)?;
         if head.is_extended() && !self.may_extend() {
             return Err(problem);
         }
@@ -178,7 +181,12 @@ impl Terms {
             rows = RowIndex::default();
         }
         rows.keys_until_ms = 0;
-        Record { rows, outbox: Outbox { next: outbox.next, ..Outbox::default() }, published, ..Record::default() }
+        Record {
+            rows,
+            outbox: Outbox { next: outbox.next, ..Outbox::default() },
+            published,
+            ..Record::default()
+        }
     }
 
     /// The exported head, with the rows of `emptied`. Rule 41: it gets a new epoch, and numbers above all that the child
@@ -213,12 +221,20 @@ impl Terms {
         }
         if self.keeps_events {
             // The move has held these activities back, and the restarted nodes have empty queues.
-            for pending in head.pending.values_mut().filter(|it| it.stage == Stage::Queued && head.spilled.is_none()) {
+            for pending in head
+                .pending
+                .values_mut()
+                .filter(|it| it.stage == Stage::Queued && head.spilled.is_none())
+            {
                 pending.retry.at_ms = pending.retry.at_ms.min(self.wall_ms);
             }
             return head;
         }
-        let further = head.published.into_iter().chain(emptied.published).max_by_key(|published| published.count);
+        let further = head
+            .published
+            .into_iter()
+            .chain(emptied.published)
+            .max_by_key(|published| published.count);
         head.published = further.map(|published| Published { epoch: (random as u64).max(1), ..published });
         head
     }
@@ -243,9 +259,19 @@ impl Record {
     /// may be in rows count as present.
     pub(crate) fn matches(&self, exported: &Self, expiry_ms: u64) -> bool {
         let content = |head: &Self| {
-            let unsent = head.outbox.messages.iter().map(|(number, Sent { to, message, .. })| (*number, to, message));
-            let logs = head.rows.logs.iter().map(|(name, bounds)| (name.clone(), bounds.first, bounds.next));
-            let unsent: Vec<_> = unsent.map(|(number, to, message)| (number, to.clone(), message.clone())).collect();
+            let unsent = head
+                .outbox
+                .messages
+                .iter()
+                .map(|(number, Sent { to, message, .. })| (*number, to, message));
+            let logs = head
+                .rows
+                .logs
+                .iter()
+                .map(|(name, bounds)| (name.clone(), bounds.first, bounds.next));
+            let unsent: Vec<_> = unsent
+                .map(|(number, to, message)| (number, to.clone(), message.clone()))
+                .collect();
             (head.state.clone(), head.alarms.clone(), unsent, head.outbox.parked_len(), logs.collect::<Vec<_>>())
         };
         let mut keys = exported.keys.clone();
@@ -261,7 +287,8 @@ impl Record {
 
 /// The rows of maps, logs and alarms among these. An import changes those of requests.
 pub(crate) fn data(rows: &[Exported]) -> impl Iterator<Item = &Exported> {
-    rows.iter().filter(|(name, ..)| Area::of(name) == Area::Data && (!is_queued(name) || name.starts_with(b"a")))
+    rows.iter()
+        .filter(|(name, ..)| Area::of(name) == Area::Data && (!is_queued(name) || name.starts_with(b"a")))
 }
 
 #[cfg(test)]
@@ -269,8 +296,14 @@ mod tests {
     use super::*;
     use crate::record::Order;
 
-    const TERMS: Terms =
-        Terms { wall_ms: 5, expiry_ms: 5, mark: Mark::Six, has_rows: true, keeps_events: false, sizes: Sizes::REAL };
+    const TERMS: Terms = Terms {
+        wall_ms: 5,
+        expiry_ms: 5,
+        mark: Mark::Six,
+        has_rows: true,
+        keeps_events: false,
+        sizes: Sizes::REAL,
+    };
 
     /// A child that has sent and published this many times.
     fn child(times: u64) -> Record {
@@ -286,7 +319,9 @@ mod tests {
     fn an_import_keeps_the_sender_and_reuses_no_number() {
         for (present, next, count) in [(Present::Absent, 5_000, 1), (Present::Found(child(9_000).into()), 9_000, 9_000)]
         {
-            let steps = TERMS.import(Part::decode(&child(1).encode(true)).unwrap(), present, &mut || 8).unwrap();
+            let steps = TERMS
+                .import(Part::decode(&child(1).encode(true)).unwrap(), present, &mut || 8)
+                .unwrap();
             let head = Record::decode(&steps[0].0.as_ref().unwrap().body).unwrap();
             assert_eq!((head.outbox.sender, head.outbox.next), (7, next));
             assert_eq!((head.position().epoch, head.position().number), (8, count));

@@ -158,7 +158,8 @@ impl Keys {
     pub(crate) fn expire(&mut self, expiry_ms: u64, early_ms: u64) {
         invariant!(self.at_most.is_none_or(|bytes| self.size() <= bytes), "the keys have outgrown their bound");
         self.callers.retain(|_, caller| caller.expires_ms > expiry_ms);
-        self.named.retain(|_, named| named.expires_ms.saturating_sub(early_ms) > expiry_ms);
+        self.named
+            .retain(|_, named| named.expires_ms.saturating_sub(early_ms) > expiry_ms);
     }
 
     /// Makes the named keys expire by `latest_ms`, and returns whether any would have lasted longer.
@@ -177,7 +178,11 @@ impl Keys {
     /// Takes out the keys that may move, if they have more than `room` bytes, and returns their rows. All move together,
     /// so that most writes have no rows, and the rows of the others share pages of the store.
     pub(crate) fn move_out(&mut self, room: usize, must_stay: impl Fn(&u128) -> bool) -> Vec<Entry> {
-        let moving = self.callers.iter().filter(|(id, _)| !must_stay(id)).map(|(_, caller)| caller.size());
+        let moving = self
+            .callers
+            .iter()
+            .filter(|(id, _)| !must_stay(id))
+            .map(|(_, caller)| caller.size());
         if moving.sum::<usize>() + self.named_size() <= room {
             return Vec::new();
         }
@@ -209,7 +214,13 @@ impl Keys {
     #[cfg(feature = "json")]
     pub(crate) fn named_replies(&self, expiry_ms: u64) -> impl Iterator<Item = &Bytes> {
         let kept = self.named.values().filter(move |named| named.expires_ms > expiry_ms);
-        kept.filter_map(|named| if let Outcome::Reply(reply) = &named.outcome { Some(reply) } else { None })
+        kept.filter_map(|named| {
+            if let Outcome::Reply(reply) = &named.outcome {
+                Some(reply)
+            } else {
+                None
+            }
+        })
     }
 
     /// Drops the fields that nodes of protocol 5 refuse.
@@ -221,7 +232,10 @@ impl Keys {
 
     /// When each entry expires, by the name that its row would have.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = (Bytes, u64)> {
-        let callers = self.callers.iter().map(|(id, caller)| (rows::caller_key(*id), caller.expires_ms));
+        let callers = self
+            .callers
+            .iter()
+            .map(|(id, caller)| (rows::caller_key(*id), caller.expires_ms));
         callers.chain(self.named.iter().map(|(name, named)| (rows::named_key(name), named.expires_ms)))
     }
 
@@ -258,7 +272,9 @@ impl Keys {
 
     /// Whether formats 1 and 2 would drop a digest or a count of attempts.
     pub(super) fn has_details(&self) -> bool {
-        self.named.values().any(|named| named.digest.is_some() || named.origin.is_some())
+        self.named
+            .values()
+            .any(|named| named.digest.is_some() || named.origin.is_some())
             || self.callers.values().any(|it| it.failing.is_some())
     }
 }

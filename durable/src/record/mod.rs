@@ -157,13 +157,17 @@ impl Schedule {
     /// How long a postponed attempt still has to wait. A time beyond the longest back-off comes from a wrong clock, and
     /// counts as reached.
     pub(crate) fn wait_ms(self, wall_ms: u64) -> u64 {
-        Some(self.at_ms.saturating_sub(wall_ms)).filter(|wait| *wait <= millis(LONGEST_RETRY)).unwrap_or(0)
+        Some(self.at_ms.saturating_sub(wall_ms))
+            .filter(|wait| *wait <= millis(LONGEST_RETRY))
+            .unwrap_or(0)
     }
 
     /// How long it is until a delivery with this schedule needs its sender awake. One whose time has come is under way,
     /// so its stored time only matters if its node crashes.
     pub(crate) fn resend_ms(self, wall_ms: u64) -> u64 {
-        Some(self.wait_ms(wall_ms)).filter(|wait| *wait > 0).unwrap_or(millis(FIRST_RETRY))
+        Some(self.wait_ms(wall_ms))
+            .filter(|wait| *wait > 0)
+            .unwrap_or(millis(FIRST_RETRY))
     }
 }
 
@@ -245,7 +249,12 @@ impl Record {
 
     /// The size of the head's account of maps and logs. Like the state, it ends with a deletion.
     pub(crate) fn names_size(&self) -> usize {
-        self.rows.logs.keys().chain(self.rows.layouts.keys()).map(|name| ENTRY + name.len()).sum()
+        self.rows
+            .logs
+            .keys()
+            .chain(self.rows.layouts.keys())
+            .map(|name| ENTRY + name.len())
+            .sum()
     }
 
     /// The size that counts towards [`MAX_RECORD`], in bytes.
@@ -258,12 +267,14 @@ impl Record {
 
     /// The child's position in its sequence of events: the epoch, and how many events it has published.
     pub(crate) fn position(&self) -> Position {
-        self.published.map_or_else(Position::default, |it| Position { epoch: it.epoch, number: it.count })
+        self.published
+            .map_or_else(Position::default, |it| Position { epoch: it.epoch, number: it.count })
     }
 
     /// Forgets the event numbering of a deleted child once it has expired.
     pub(crate) fn expire_published(&mut self, expiry_ms: u64) {
-        self.published.take_if(|published| self.state.is_none() && published.expires_ms <= expiry_ms);
+        self.published
+            .take_if(|published| self.state.is_none() && published.expires_ms <= expiry_ms);
     }
 
     /// Applies the part of an order that concerns the head. `random` is called if the child needs a new sender id, a
@@ -295,7 +306,9 @@ impl Record {
             Order::Layout(label, layout) => drop(self.rows.layouts.insert(label, layout)),
             Order::DropMessage(number) => self.outbox.remove(number),
             Order::Dismiss { request, fails: true } => {
-                self.pending.entry(request).and_modify(|pending| pending.fail_by_operator(wall_ms));
+                self.pending
+                    .entry(request)
+                    .and_modify(|pending| pending.fail_by_operator(wall_ms));
             }
             Order::Dismiss { request, fails: false } => drop(self.pending.remove(&request)),
             Order::Retry(request) => _ = self.pending.entry(request).and_modify(|it| it.retry_now(wall_ms)),
@@ -308,11 +321,24 @@ impl Record {
     /// after a deletion. Expiry follows a clock that is `lag_ms` behind the wall clock.
     pub(crate) fn due_ms(&self, lag_ms: u64) -> Option<u64> {
         let late = |at_ms: u64| at_ms.saturating_add(lag_ms);
-        let alarms = self.alarms.values().map(|it| it.at_ms).chain(self.pending.values().map(Pending::due_ms));
+        let alarms = self
+            .alarms
+            .values()
+            .map(|it| it.at_ms)
+            .chain(self.pending.values().map(Pending::due_ms));
         let spilled = self.spilled.as_ref().map(|spilled| spilled.due_ms);
-        let work = alarms.chain(self.outbox.due_ms()).chain(spilled).chain(self.rows.clean_at_ms.map(late)).min();
-        let expiry = || self.keys.last_expiry().max(self.published.map(|published| published.expires_ms));
-        work.or_else(|| self.state.is_none().then(expiry).flatten().map(late)).map(|at| at.min(LATEST))
+        let work = alarms
+            .chain(self.outbox.due_ms())
+            .chain(spilled)
+            .chain(self.rows.clean_at_ms.map(late))
+            .min();
+        let expiry = || {
+            self.keys
+                .last_expiry()
+                .max(self.published.map(|published| published.expires_ms))
+        };
+        work.or_else(|| self.state.is_none().then(expiry).flatten().map(late))
+            .map(|at| at.min(LATEST))
     }
 
     /// The record as a store takes it. `None` if it holds nothing and has no rows, so that it can be removed.

@@ -19,7 +19,9 @@ pub(crate) struct Notice {
 impl Pending {
     /// The schedule of the handler, if the request has a notice or a result for it. Rule 99: the notice comes first.
     pub(crate) fn handling(&self) -> Option<Schedule> {
-        self.notice.map(|notice| notice.retry).or(self.has_ended().then_some(self.retry))
+        self.notice
+            .map(|notice| notice.retry)
+            .or(self.has_ended().then_some(self.retry))
     }
 
     /// The schedule of the request's next step.

@@ -97,7 +97,17 @@ impl Backlog {
 impl Sent {
     pub(super) fn new(to: Receiver, message: Bytes) -> Self {
         let (retry, error, ask) = Default::default();
-        Self { to, message, since_ms: 0, until_ms: 0, retry, error, has_failed: false, is_reported: false, ask }
+        Self {
+            to,
+            message,
+            since_ms: 0,
+            until_ms: 0,
+            retry,
+            error,
+            has_failed: false,
+            is_reported: false,
+            ask,
+        }
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -128,7 +138,8 @@ impl Outbox {
         let error = Some(error).filter(|error| !error.is_empty());
         // Rule 92: the asker gets its result, and a report would make it undo the ask a second time.
         let is_reported = sent.ask.is_some();
-        self.parked.insert(number, Sent { retry: Schedule::default(), error, has_failed, is_reported, ..sent });
+        self.parked
+            .insert(number, Sent { retry: Schedule::default(), error, has_failed, is_reported, ..sent });
     }
 
     /// Drops the field that nodes of protocol 5 refuse.
@@ -140,20 +151,32 @@ impl Outbox {
 
     /// An empty B-tree keeps its last node, which would double the memory of a small child.
     pub(crate) fn shrink(&mut self) {
-        [&mut self.messages, &mut self.parked].into_iter().filter(|it| it.is_empty()).for_each(BTreeMap::clear);
+        [&mut self.messages, &mut self.parked]
+            .into_iter()
+            .filter(|it| it.is_empty())
+            .for_each(BTreeMap::clear);
     }
 
     /// The oldest message for each receiver.
     pub(crate) fn firsts(&self) -> impl Iterator<Item = (u64, &Sent)> {
         let mut seen = BTreeSet::new();
-        self.messages.iter().filter(move |(_, sent)| seen.insert(&sent.to)).map(|(number, sent)| (*number, sent))
+        self.messages
+            .iter()
+            .filter(move |(_, sent)| seen.insert(&sent.to))
+            .map(|(number, sent)| (*number, sent))
     }
 
     /// The parked message whose report to the sender's code comes first, with its time. A first report has the time 0,
     /// so that an alarm which is always overdue cannot starve it.
     pub(crate) fn next_report(&self, wall_ms: u64) -> Option<(u64, u64)> {
         let unreported = self.parked.iter().filter(|(_, sent)| !sent.is_reported);
-        let at_ms = |retry: Schedule| if retry.wait_ms(wall_ms) == 0 { retry.at_ms.min(wall_ms) } else { retry.at_ms };
+        let at_ms = |retry: Schedule| {
+            if retry.wait_ms(wall_ms) == 0 {
+                retry.at_ms.min(wall_ms)
+            } else {
+                retry.at_ms
+            }
+        };
         unreported.map(|(number, sent)| (at_ms(sent.retry), *number)).min()
     }
 
@@ -162,8 +185,9 @@ impl Outbox {
         if self.due_ms().is_some() {
             let waits = self.firsts().map(|(_, sent)| sent.retry.resend_ms(wall_ms));
             let at_ms = wall_ms.saturating_add(waits.fold(millis(REMIND_EVERY), u64::min));
-            self.resend.at_ms =
-                self.next_report(wall_ms).map_or(at_ms, |(report_ms, _)| report_ms.clamp(wall_ms, at_ms));
+            self.resend.at_ms = self
+                .next_report(wall_ms)
+                .map_or(at_ms, |(report_ms, _)| report_ms.clamp(wall_ms, at_ms));
         }
     }
 

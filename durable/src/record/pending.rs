@@ -136,7 +136,11 @@ impl Pending {
 
     /// The number of the message whose reply this ask still awaits.
     pub(crate) fn awaited_message(&self) -> Option<u64> {
-        if let (Target::Child(_, number), Stage::Waiting) = (&self.target, &self.stage) { Some(*number) } else { None }
+        if let (Target::Child(_, number), Stage::Waiting) = (&self.target, &self.stage) {
+            Some(*number)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -145,7 +149,9 @@ impl Pending {
 
     /// When the child must next look at the request.
     pub(crate) fn due_ms(&self) -> u64 {
-        self.runner.map_or(u64::MAX, |runner| runner.check_ms).min(self.handling().unwrap_or(self.retry).at_ms)
+        self.runner
+            .map_or(u64::MAX, |runner| runner.check_ms)
+            .min(self.handling().unwrap_or(self.retry).at_ms)
     }
 
     /// Lets an activity wait for its next attempt.
@@ -206,7 +212,11 @@ impl Pending {
 
     /// The [`Pending::growth`] from its own output.
     pub(crate) fn output_size(&self) -> usize {
-        if let Stage::Ended(Ok(output)) = &self.stage { Self::growth(output) } else { 0 }
+        if let Stage::Ended(Ok(output)) = &self.stage {
+            Self::growth(output)
+        } else {
+            0
+        }
     }
 
     pub(crate) fn size(&self) -> usize {

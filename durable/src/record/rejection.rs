@@ -16,7 +16,11 @@ pub(crate) fn is_rejection(error: &str) -> bool {
 
 /// The error of any other failure. The user's code chooses the text, and may repeat the error of a rejection.
 pub(crate) fn unlabelled(error: String) -> String {
-    if is_rejection(&error) { format!("the handler has failed: {error}") } else { error }
+    if is_rejection(&error) {
+        format!("the handler has failed: {error}")
+    } else {
+        error
+    }
 }
 
 impl Sent {

@@ -105,7 +105,11 @@ impl Area {
     pub(crate) const ALL: [Self; 2] = [Self::Data, Self::System];
 
     pub(crate) fn of(name: &[u8]) -> Self {
-        if matches!(name.first(), Some(b'm' | b'l' | b'a' | b'r' | b'k' | b't')) { Self::Data } else { Self::System }
+        if matches!(name.first(), Some(b'm' | b'l' | b'a' | b'r' | b'k' | b't')) {
+            Self::Data
+        } else {
+            Self::System
+        }
     }
 
     fn key(self, generation: u64, name: &[u8]) -> Bytes {
@@ -230,7 +234,9 @@ impl RowIndex {
 
     /// The number of the first event of this epoch that subscribers may read.
     pub(crate) fn first_event(&self, epoch: u64) -> u64 {
-        self.ended_events.filter(|ended| ended.0 == epoch).map_or(0, |(_, last)| last.saturating_add(1))
+        self.ended_events
+            .filter(|ended| ended.0 == epoch)
+            .map_or(0, |(_, last)| last.saturating_add(1))
     }
 
     pub(super) fn set_log(&mut self, name: SmolStr, first: u64, next: u64) {

@@ -315,7 +315,10 @@ impl Record {
     /// How many alarms, requests and unsent messages the child has, also in rows.
     pub(crate) fn queued(&self) -> u64 {
         let own = (self.alarms.len() + self.pending.len() + self.outbox.messages.len()) as u64;
-        self.spilled.iter().flat_map(|it| [it.alarms, it.requests, it.messages]).fold(own, u64::saturating_add)
+        self.spilled
+            .iter()
+            .flat_map(|it| [it.alarms, it.requests, it.messages])
+            .fold(own, u64::saturating_add)
     }
 
     pub(crate) fn backlog(&self) -> Backlog {
@@ -325,15 +328,26 @@ impl Record {
 
     /// Whether the record holds a request that has this time or an earlier one in this agenda.
     pub(crate) fn has_request_by(&self, agenda: &Agenda, at_ms: u64) -> bool {
-        self.pending.values().map(Pending::agenda).any(|(own, own_ms)| own == *agenda && own_ms <= at_ms)
+        self.pending
+            .values()
+            .map(Pending::agenda)
+            .any(|(own, own_ms)| own == *agenda && own_ms <= at_ms)
     }
 
     /// The items that the record holds itself. It never holds lanes.
     pub(crate) fn items(&self) -> impl Iterator<Item = Item> {
         let alarms = self.alarms.iter().map(|(name, alarm)| Item::Alarm(name.clone(), *alarm));
         let requests = self.pending.iter().map(|(id, pending)| Item::Request(*id, pending.clone()));
-        let messages = self.outbox.messages.iter().map(|(number, sent)| Item::Message(*number, sent.clone()));
-        let reports = self.outbox.parked.iter().map(|(number, sent)| Item::Report(*number, sent.clone()));
+        let messages = self
+            .outbox
+            .messages
+            .iter()
+            .map(|(number, sent)| Item::Message(*number, sent.clone()));
+        let reports = self
+            .outbox
+            .parked
+            .iter()
+            .map(|(number, sent)| Item::Report(*number, sent.clone()));
         alarms.chain(requests).chain(messages).chain(reports)
     }
 

@@ -15,7 +15,9 @@ fn whole() -> Record {
     let state = State { version: 3, bytes: driver::layer::encode(&("tea", 2), 99).unwrap() };
     let mut record = Record { state: Some(state), ..Record::default() };
     record.keys.insert(&numbered(5, 4), Outcome::Reply("yes".into()), None, 9_000);
-    record.keys.insert(&CallKey::Named("order-17".into()), Outcome::Failed("no".into()), None, 8_000);
+    record
+        .keys
+        .insert(&CallKey::Named("order-17".into()), Outcome::Failed("no".into()), None, 8_000);
     record.apply(Order::SetAlarm { name: "abandoned".into(), at_ms: 7_000 }, 0, || 0);
     record.apply(
         Order::Send { kind: "mailer".into(), id: ChildId::new("m").unwrap(), message: "hi".into() },
@@ -54,11 +56,21 @@ fn extended() -> Record {
     let mut record = whole();
     let retry = Schedule { at_ms: 6_500, attempts: 2 };
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
-    record.keys.insert(&CallKey::Named("order-18".into()), Outcome::Reply("ok".into()), Some((77, None)), 8_500);
-    record.keys.set_failing(9, Failing { number: 3, retry, error: "it has panicked".into() }, 9_900);
+    record
+        .keys
+        .insert(&CallKey::Named("order-18".into()), Outcome::Reply("ok".into()), Some((77, None)), 8_500);
+    record
+        .keys
+        .set_failing(9, Failing { number: 3, retry, error: "it has panicked".into() }, 9_900);
     record.apply(Order::Send { kind: "mailer".into(), id: ChildId::new("n").unwrap(), message: "ho".into() }, 0, || 0);
     for sent in record.outbox.messages.values_mut() {
-        *sent = Sent { since_ms: 1_000, until_ms: 99_000, retry, error: Some("busy".into()), ..sent.clone() };
+        *sent = Sent {
+            since_ms: 1_000,
+            until_ms: 99_000,
+            retry,
+            error: Some("busy".into()),
+            ..sent.clone()
+        };
     }
     record.outbox.park(1, "no".into(), true);
     for sent in record.outbox.parked.values_mut() {
@@ -100,13 +112,19 @@ fn an_index_keeps_its_bytes() {
 fn pending_requests_keep_their_bytes() {
     use crate::FailureKind::{Cancelled, Failed, Rejected, TimedOut};
     let failures = [Rejected, Failed, TimedOut, Cancelled].map(|kind| Stage::Ended(Err(kind)));
-    let stages = [Stage::Queued, Stage::Running(5), Stage::Ended(Ok("paid".into()))].into_iter().chain(failures);
+    let stages = [Stage::Queued, Stage::Running(5), Stage::Ended(Ok("paid".into()))]
+        .into_iter()
+        .chain(failures);
     let mut record = whole();
     let asked = Target::Child(ChildId::new("m").unwrap(), 0);
-    record.pending.insert(1 << 100, Pending::new("mailer", "hi".into(), asked, 1_000, 9_000));
+    record
+        .pending
+        .insert(1 << 100, Pending::new("mailer", "hi".into(), asked, 1_000, 9_000));
     for (id, stage) in (1..).zip(stages) {
         let new = Pending::new("charge", "card".into(), Target::Outside("k1".into()), 1_000, u64::MAX);
-        record.pending.insert(id, Pending { stage, error: "busy".into(), perhaps: true, is_cancelled: true, ..new });
+        record
+            .pending
+            .insert(id, Pending { stage, error: "busy".into(), perhaps: true, is_cancelled: true, ..new });
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-pending.bin");
     assert_fixture(path, record);
@@ -117,7 +135,9 @@ fn origins_keep_their_bytes() {
     let mut record = extended();
     for (key, request) in [("typed", None), ("posted", Some(5))] {
         let identity = Some((77, Some(Origin { form: 4, request, principal: None })));
-        record.keys.insert(&CallKey::Named(key.into()), Outcome::Reply("ok".into()), identity, 8_500);
+        record
+            .keys
+            .insert(&CallKey::Named(key.into()), Outcome::Reply("ok".into()), identity, 8_500);
     }
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-origin.bin"), record);
 }
@@ -126,7 +146,9 @@ fn origins_keep_their_bytes() {
 fn principals_keep_their_bytes() {
     let mut record = extended();
     let origin = Origin { form: 4, request: None, principal: Some(6) };
-    record.keys.insert(&CallKey::Named("own".into()), Outcome::Reply("ok".into()), Some((77, Some(origin))), 8_500);
+    record
+        .keys
+        .insert(&CallKey::Named("own".into()), Outcome::Reply("ok".into()), Some((77, Some(origin))), 8_500);
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-principal.bin"), record);
 }
 
@@ -147,9 +169,20 @@ fn an_import_for_protocol_5_drops_origins_and_layouts() {
         let mut head = extended();
         let named = CallKey::Named("k".into());
         head.keys.insert(&named, Outcome::Reply("ok".into()), Some((77, origin)), 8_500);
-        let rows = head.keys.clone().move_out(0, |_| false).into_iter().map(|it| (it.key, it.value, it.expires_ms));
-        head.rows.layouts.extend(origin.map(|_| ("log/lines".into(), Layout { version: 1, ..Layout::default() })));
-        export::Part { start: export::Mark::default(), rows: rows.collect(), end: export::End::Head(head.into(), 0) }
+        let rows = head
+            .keys
+            .clone()
+            .move_out(0, |_| false)
+            .into_iter()
+            .map(|it| (it.key, it.value, it.expires_ms));
+        head.rows
+            .layouts
+            .extend(origin.map(|_| ("log/lines".into(), Layout { version: 1, ..Layout::default() })));
+        export::Part {
+            start: export::Mark::default(),
+            rows: rows.collect(),
+            end: export::End::Head(head.into(), 0),
+        }
     };
     let terms = import::Terms {
         wall_ms: 5,
@@ -169,7 +202,9 @@ fn a_record_that_is_full_of_the_smallest_keys_can_be_read() {
     let name = |number: usize| CallKey::Named(format!("{number:04x}").into());
     let identity = (u64::MAX, Some(origin));
     for number in 0..2 * MAX_RECORD / (ENTRY + 4) {
-        record.keys.insert(&name(number), Outcome::Reply("".into()), Some(identity), u64::MAX);
+        record
+            .keys
+            .insert(&name(number), Outcome::Reply("".into()), Some(identity), u64::MAX);
     }
     assert!(record.encode(true).len() <= MAX_ENCODED);
 }
@@ -212,7 +247,9 @@ fn a_runner_keeps_its_bytes() {
     let new = Pending::new("charge", "card".into(), Target::Outside("k1".into()), 1_000, u64::MAX);
     let mut record = whole();
     let runner = Some(Runner { id: u64::MAX - 1, check_ms: 6_000 });
-    record.pending.insert(1, Pending { stage: Stage::Running(5), runner, abandoned_ms: 5_000, ..new });
+    record
+        .pending
+        .insert(1, Pending { stage: Stage::Running(5), runner, abandoned_ms: 5_000, ..new });
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-runner.bin"), record);
 }
 
@@ -308,8 +345,11 @@ fn spilled_queues_keep_their_bytes() {
     let mut text = String::new();
     for item in &items {
         assert_eq!(decode_value::<spill::Item>(&encode_value(item)).as_ref(), Ok(item));
-        let more =
-            if let spill::Item::Lane(to, lane) = item { lane.more.map(|at| spill::more_names(to, at).0) } else { None };
+        let more = if let spill::Item::Lane(to, lane) = item {
+            lane.more.map(|at| spill::more_names(to, at).0)
+        } else {
+            None
+        };
         let names: Vec<_> = item.names().chain(item.key_name()).chain(more).map(|name| hex(&name)).collect();
         text += &format!("{} [{}]\n", names.join(" "), hex(&encode_value(item)));
     }
@@ -323,7 +363,10 @@ fn spilled_queues_keep_their_bytes() {
 #[test]
 fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
     let (head, items) = spilled();
-    let rows = items.iter().flat_map(|item| item.names().map(move |name| (name, encode_value(item), None))).collect();
+    let rows = items
+        .iter()
+        .flat_map(|item| item.names().map(move |name| (name, encode_value(item), None)))
+        .collect();
     let part = export::Part { start: export::Mark::default(), rows, end: export::End::Head(head.into(), 0) };
     let terms = import::Terms {
         wall_ms: 5,
@@ -403,7 +446,12 @@ fn any_damage_is_noticed() {
         assert_eq!(Record::decode(&flipped).unwrap_err().why, why, "byte {at}");
         assert_eq!(Record::decode(&bytes[..at]).unwrap_err().why, Why::Unreadable, "{at} bytes");
     }
-    assert!(Record::decode(&[&bytes[..], &[0; 2 * MAX_RECORD]].concat()).unwrap_err().text.contains("the limit is"));
+    assert!(
+        Record::decode(&[&bytes[..], &[0; 2 * MAX_RECORD]].concat())
+            .unwrap_err()
+            .text
+            .contains("the limit is")
+    );
 }
 
 #[test]
@@ -439,7 +487,11 @@ fn a_tombstone_is_due_when_its_last_key_expires() {
     record.outbox.messages.clear();
     assert_eq!(record.due_ms(0), Some(7_000));
     record.apply(Order::Delete, 0, || 0);
-    assert!(record.row(false, 0).is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000)));
+    assert!(
+        record
+            .row(false, 0)
+            .is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000))
+    );
     record.keys.expire(9_000, 0);
     assert_eq!(record.row(false, 0), None);
 }

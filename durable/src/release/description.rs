@@ -45,7 +45,10 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
+    (0..text.len())
+        .step_by(2)
+        .filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
+        .collect()
 }
 
 impl Described {
@@ -54,7 +57,11 @@ impl Described {
     }
 
     fn recorded<'a>(&'a self, place: &'a str) -> Recorded<'a> {
-        Recorded { place, shape: &self.shape, values: self.values.keys().map(|value| unhex(value)).collect() }
+        Recorded {
+            place,
+            shape: &self.shape,
+            values: self.values.keys().map(|value| unhex(value)).collect(),
+        }
     }
 }
 
@@ -67,7 +74,13 @@ impl Part {
     /// `None` if the kind has no index, or cannot index this invented state.
     fn index(&self, version: u32, bytes: &[u8]) -> Option<Indexed> {
         let (_, index) = self.index?;
-        Some(catch_unwind(AssertUnwindSafe(|| index(version, bytes))).ok()?.ok()??.values().clone())
+        Some(
+            catch_unwind(AssertUnwindSafe(|| index(version, bytes)))
+                .ok()?
+                .ok()??
+                .values()
+                .clone(),
+        )
     }
 }
 
@@ -156,7 +169,9 @@ impl Release {
     pub fn assert_follows(&self, file: impl AsRef<Path>) {
         let file = file.as_ref();
         let checked = match std::env::var_os(RECORD) {
-            Some(_) => self.describe().map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok)),
+            Some(_) => self
+                .describe()
+                .map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok)),
             None => std::fs::read_to_string(file).map(|last| self.check_with_leftovers(&last)),
         };
         match checked {
@@ -178,8 +193,16 @@ impl Release {
                 )
             }));
             let version = part.stored.as_ref().map_or(0, |stored| stored.version);
-            let repeats = found.values.iter().filter_map(|it| part.rewrite(version, &with_repeats(it)?)?.ok());
-            let values = found.values.iter().cloned().chain(repeats).map(|it| (hex(&it), part.index(version, &it)));
+            let repeats = found
+                .values
+                .iter()
+                .filter_map(|it| part.rewrite(version, &with_repeats(it)?)?.ok());
+            let values = found
+                .values
+                .iter()
+                .cloned()
+                .chain(repeats)
+                .map(|it| (hex(&it), part.index(version, &it)));
             parts.insert(place.clone(), Described { shape, stored: part.stored.clone(), values: values.collect() });
         }
         Problems::of(problems).map(|()| Description { format: FORMAT, parts })
@@ -191,11 +214,16 @@ fn add_losses(found: &mut Vec<Finding>, place: &str, last: &Described, this: &De
     // A type may misread its own values, such as an invalid default. That is no change of this release.
     let rewrite = |bytes: &[u8]| match this.values.contains_key(&hex(bytes)) {
         true => Ok(Bytes::copy_from_slice(bytes)),
-        false => part.rewrite(last.version(), bytes).unwrap_or_else(|| Err("the value causes a panic".to_owned())),
+        false => part
+            .rewrite(last.version(), bytes)
+            .unwrap_or_else(|| Err("the value causes a panic".to_owned())),
     };
     let recorded = last.recorded(place);
     for new in [recorded.unreadable(&rewrite), recorded.lost(&rewrite, this.stored.is_some())].concat() {
-        if !found.iter().any(|(_, old)| is_within(&old.place, &new.place) || is_within(&new.place, &old.place)) {
+        if !found
+            .iter()
+            .any(|(_, old)| is_within(&old.place, &new.place) || is_within(&new.place, &old.place))
+        {
             found.push((Fault::Forward, new));
         }
     }
@@ -209,8 +237,11 @@ fn conversion(
     part: &Part,
 ) -> Vec<Finding> {
     let is_state = part.index.is_some();
-    let [version, reads, migrate] =
-        if is_state { ["VERSION", "READS", "migrate_state"] } else { ["version", "reads", "migrate"] };
+    let [version, reads, migrate] = if is_state {
+        ["VERSION", "READS", "migrate_state"]
+    } else {
+        ["version", "reads", "migrate"]
+    };
     let recorded = last.recorded(place);
     let values = &recorded.values;
     let read = |version: u32, bytes: &[u8]| {
@@ -234,7 +265,9 @@ fn conversion(
         found.push((Fault::Forward, Problem::new(&field, text)));
     }
     let result = |version: u32, bytes: &[u8]| read(version, bytes).ok().map(|value| digest(&value));
-    let converts = values.iter().any(|value| result(old.version, value) != result(new.version, value));
+    let converts = values
+        .iter()
+        .any(|value| result(old.version, value) != result(new.version, value));
     if !converts {
         add_losses(&mut found, place, last, this, part);
     }
@@ -253,8 +286,11 @@ fn conversion(
         }
     } else if is_state || old.has_own_version || new.has_own_version {
         // Maps and logs without a version of their own share the state's, so only the state is reported.
-        let earlier =
-            if misfits.is_empty() { format!("raise `{reads}` one release earlier, or ") } else { String::new() };
+        let earlier = if misfits.is_empty() {
+            format!("raise `{reads}` one release earlier, or ")
+        } else {
+            String::new()
+        };
         let text = format!(
             "the last release refuses version {}: {earlier}give up the rollback with `.one_way({place:?})`",
             new.version
@@ -309,7 +345,13 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
     let mut changed = BTreeSet::new();
     for (value, before) in &last.values {
         let Some((before, now)) = before.as_ref().zip(part.index(old.version, &unhex(value))) else { continue };
-        changed.extend(before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name)).cloned());
+        changed.extend(
+            before
+                .keys()
+                .chain(now.keys())
+                .filter(|name| before.get(*name) != now.get(*name))
+                .cloned(),
+        );
         names.extend(now.into_keys());
     }
     for name in names {

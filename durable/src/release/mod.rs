@@ -113,8 +113,10 @@ impl Release {
             .map(|it| format!("{}/activity/{}", D::KIND, it.policy.name))
             .collect::<Vec<_>>();
         let unlisted = places.iter().filter(|place| !types.parts.contains_key(*place));
-        self.mistakes.extend(unlisted.map(|place| Problem::new(place, "list it with `Types::activity`".to_owned())));
-        self.mistakes.extend(Typed::<D>(PhantomData).check().err().map(|text| Problem::new(D::KIND, text)));
+        self.mistakes
+            .extend(unlisted.map(|place| Problem::new(place, "list it with `Types::activity`".to_owned())));
+        self.mistakes
+            .extend(Typed::<D>(PhantomData).check().err().map(|text| Problem::new(D::KIND, text)));
         self.kinds.push(D::KIND);
         for (place, part) in types.parts {
             self.parts.insert(place, part);
@@ -127,13 +129,15 @@ impl Release {
     /// compared.
     pub fn sample<T: Serialize + DeserializeOwned>(mut self, value: &T) -> Self {
         let rewrite: fn(&serde_json::Value) -> _ = |json| serde_json::to_value(T::deserialize(json)?);
-        let samples =
-            self.samples.entry(type_name::<T>()).or_insert(Samples { values: Vec::new(), rewrite: Some(rewrite) });
+        let samples = self
+            .samples
+            .entry(type_name::<T>())
+            .or_insert(Samples { values: Vec::new(), rewrite: Some(rewrite) });
         match serde_json::to_value(value) {
             Ok(json) => samples.values.push(json),
-            Err(error) => {
-                self.mistakes.push(Problem::new(type_name::<T>(), format!("a sample has no JSON form: {error}")))
-            }
+            Err(error) => self
+                .mistakes
+                .push(Problem::new(type_name::<T>(), format!("a sample has no JSON form: {error}"))),
         }
         self
     }
@@ -164,7 +168,10 @@ impl Release {
 
 impl Waiver {
     fn excuses(&self, fault: Fault, place: &str) -> bool {
-        let request = self.place.split_once("/message::").or_else(|| self.place.split_once("/query::"));
+        let request = self
+            .place
+            .split_once("/message::")
+            .or_else(|| self.place.split_once("/query::"));
         let is_reply = |(kind, method)| fault == Fault::New && is_within(place, &format!("{kind}/reply::{method}"));
         self.faults.contains(&fault) && (is_within(place, &self.place) || request.is_some_and(is_reply))
     }
@@ -194,10 +201,13 @@ impl<D: Durable> Types<D> {
             ..Part::of::<D>()
         };
         let types = Self { parts: LiteMap::new(), kind: PhantomData }.with("state", state);
-        let types = types.with("message", Part::of::<D::Message>()).with("query", Part::of::<D::Query>());
+        let types = types
+            .with("message", Part::of::<D::Message>())
+            .with("query", Part::of::<D::Query>());
         let types = types.with("reply", Part::of::<D::Reply>());
-        let types =
-            D::ALARM_NAMES.iter().fold(types, |types, name| types.with(&format!("alarm/{name}"), Part::of::<()>()));
+        let types = D::ALARM_NAMES
+            .iter()
+            .fold(types, |types, name| types.with(&format!("alarm/{name}"), Part::of::<()>()));
         Results::<D>::declared()
             .asked_kinds()
             .fold(types, |types, kind| types.with(&format!("ask/{kind}"), Part::of::<()>()))
@@ -215,7 +225,10 @@ impl<D: Durable> Types<D> {
 
     /// Adds an activity, if [`Durable::results`] declares it.
     pub fn activity<A: Activity>(self) -> Self {
-        if !Results::<D>::declared().activities().any(|it| it.type_id == std::any::TypeId::of::<A>()) {
+        if !Results::<D>::declared()
+            .activities()
+            .any(|it| it.type_id == std::any::TypeId::of::<A>())
+        {
             return self;
         }
         let types = self.with(&format!("activity/{}", A::NAME), Part::of::<A>());
@@ -245,7 +258,9 @@ impl<D: Durable> Types<D> {
             let decoded = layout
                 .check_key(key)
                 .and_then(|()| table.decode(&[&version.to_be_bytes(), bytes].concat(), kind, layout));
-            decoded.map(|value| encode_value(&value)).map_err(|refusal| format!("a row {}", refusal.text))
+            decoded
+                .map(|value| encode_value(&value))
+                .map_err(|refusal| format!("a row {}", refusal.text))
         });
         self.with(&table.label(), Part { read, has_key, stored: Some(stored), ..Part::of::<V>() })
     }
@@ -264,10 +279,19 @@ impl<D: Durable> Default for Types<D> {
 
 impl Part {
     fn of<T: Serialize + DeserializeOwned>() -> Self {
-        let decode: fn(&[u8]) -> _ =
-            |bytes| layer::decode::<T>(bytes).map(|it| encode_value(&it)).map_err(|error| error.to_string());
+        let decode: fn(&[u8]) -> _ = |bytes| {
+            layer::decode::<T>(bytes)
+                .map(|it| encode_value(&it))
+                .map_err(|error| error.to_string())
+        };
         let read: Read = Box::new(move |_, bytes, _| decode(bytes));
-        Self { describe: shape::describe::<T>, read, has_key: |_| true, stored: None, index: None }
+        Self {
+            describe: shape::describe::<T>,
+            read,
+            has_key: |_| true,
+            stored: None,
+            index: None,
+        }
     }
 }
 
@@ -291,7 +315,9 @@ impl Problems {
 
 impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|Problem { place, text }| writeln!(f, "{place}: {text}"))
+        self.0
+            .iter()
+            .try_for_each(|Problem { place, text }| writeln!(f, "{place}: {text}"))
     }
 }
 

@@ -62,7 +62,9 @@ pub(super) type Given = BTreeMap<&'static str, Samples>;
 
 impl Members {
     pub(super) fn reading(&self, name: &str) -> Option<&Member> {
-        self.members.get(name).or_else(|| self.members.values().find(|it| it.aliases.iter().any(|alias| alias == name)))
+        self.members
+            .get(name)
+            .or_else(|| self.members.values().find(|it| it.aliases.iter().any(|alias| alias == name)))
     }
 }
 
@@ -127,7 +129,9 @@ impl Walk<'_> {
         for sample in samples.values.iter().rev() {
             self.prober.samples.insert(name, sample.clone());
             let value = self.prober.build::<T>(path).ok();
-            self.found.values.extend(value.and_then(|value| layer::encode(&value, usize::MAX).ok()));
+            self.found
+                .values
+                .extend(value.and_then(|value| layer::encode(&value, usize::MAX).ok()));
         }
         Shape::Samples(samples.clone())
     }
@@ -195,12 +199,13 @@ fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> LiteMap<S
 
 /// The part of a value at the end of a path, in JSON, which has the same names as the stored form.
 fn part(value: &impl Serialize, path: &[Step]) -> Option<Value> {
-    path.iter().try_fold(serde_json::to_value(value).ok()?, |json, step| match step {
-        Step::Some => Some(json),
-        Step::Item => json.get(0).cloned(),
-        Step::Element(at) => json.get(at).cloned(),
-        Step::Field(name) | Step::Twice(name) => json.get(name).cloned(),
-        Step::Key => Some(json.as_object()?.keys().next()?.as_str().into()),
-        Step::Value | Step::Variant(_) => json.as_object()?.values().next().cloned(),
-    })
+    path.iter()
+        .try_fold(serde_json::to_value(value).ok()?, |json, step| match step {
+            Step::Some => Some(json),
+            Step::Item => json.get(0).cloned(),
+            Step::Element(at) => json.get(at).cloned(),
+            Step::Field(name) | Step::Twice(name) => json.get(name).cloned(),
+            Step::Key => Some(json.as_object()?.keys().next()?.as_str().into()),
+            Step::Value | Step::Variant(_) => json.as_object()?.values().next().cloned(),
+        })
 }

@@ -60,8 +60,10 @@ impl Release {
             let mut listing = Listing { space: space(hub, kind), after: None, limit: BATCH, with_deleted: true };
             loop {
                 let ListPage { ids, next } = store.list_page(&listing).await?;
-                let reads: Vec<_> =
-                    ids.into_iter().map(|id| Read { key: Key { space: space(hub, kind), id }, known: None }).collect();
+                let reads: Vec<_> = ids
+                    .into_iter()
+                    .map(|id| Read { key: Key { space: space(hub, kind), id }, known: None })
+                    .collect();
                 for (Read { key, .. }, loaded) in reads.iter().zip(one_each(store.load(&reads).await?, reads.len())?) {
                     let Loaded::Found(_, body) = loaded else { continue };
                     records += 1;
@@ -79,7 +81,11 @@ impl Release {
         let problem = |(place, (count, first)): (String, _)| {
             Problem::new(&place, format!("{count} unreadable, such as in {first}"))
         };
-        Ok(StoreCheck { records, rows, result: Problems::of(scan.failures.into_iter().map(problem).collect()) })
+        Ok(StoreCheck {
+            records,
+            rows,
+            result: Problems::of(scan.failures.into_iter().map(problem).collect()),
+        })
     }
 }
 
@@ -99,7 +105,10 @@ impl Scan<'_> {
             if let Some(select) = head.rows_from(&from) {
                 let read = [RowRead { key: key.clone(), select, limit: ROWS_PER_READ, value_bytes: Some(MAX_RECORD) }];
                 let entries = one_each(rows.read(&read).await?, 1)?.pop().unwrap_or_default().entries;
-                last = entries.last().filter(|_| read[0].is_full(&entries)).map(|entry| entry.key.clone());
+                last = entries
+                    .last()
+                    .filter(|_| read[0].is_full(&entries))
+                    .map(|entry| entry.key.clone());
                 for (name, value, _) in entries.into_iter().filter_map(|entry| head.exported(entry)) {
                     self.row((kind, &key.id), head, &name, &value);
                     count += 1;
@@ -200,6 +209,9 @@ impl Scan<'_> {
     }
 
     fn fail(&mut self, (kind, id): Child<'_>, place: String, text: &str) {
-        self.failures.entry(place).or_insert_with(|| (0, format!("{kind} `{id}`: {text}"))).0 += 1;
+        self.failures
+            .entry(place)
+            .or_insert_with(|| (0, format!("{kind} `{id}`: {text}")))
+            .0 += 1;
     }
 }

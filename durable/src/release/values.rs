@@ -54,28 +54,33 @@ fn walk<'a>(tree: &'a Tree, path: &[Branch<'a>], visit: &mut dyn FnMut(&[Branch<
 }
 
 fn without_options(shape: &Shape) -> &Shape {
-    if let Shape::Option(inner) = shape { without_options(inner) } else { shape }
+    if let Shape::Option(inner) = shape {
+        without_options(inner)
+    } else {
+        shape
+    }
 }
 
 impl Recorded<'_> {
     /// The place and the shape at the end of a path. `None` for a part that the last release did not read.
     fn follow(&self, path: &[Branch<'_>]) -> Option<(String, &Shape)> {
-        path.iter().try_fold((self.place.to_owned(), without_options(self.shape)), |(place, shape), branch| {
-            let (place, inner) = match (shape, branch) {
-                (Shape::List(inner) | Shape::Map(_, inner), _) => (format!("{place}[]"), &**inner),
-                (Shape::Tuple(elements), Branch::Item(at)) => (format!("{place}.{at}"), elements.get(*at)?),
-                (Shape::Enum(of), Branch::Key(Tree::Text(name))) => {
-                    (format!("{place}::{name}"), &of.reading(name)?.shape)
-                }
-                (Shape::Struct(of), Branch::Key(Tree::Text(name))) => {
-                    (format!("{place}.{name}"), &of.reading(name)?.shape)
-                }
-                (Shape::Samples(_), Branch::Item(_)) => (format!("{place}[]"), shape),
-                (Shape::Samples(_), Branch::Key(Tree::Text(name))) => (format!("{place}.{name}"), shape),
-                _ => return None,
-            };
-            Some((place, without_options(inner)))
-        })
+        path.iter()
+            .try_fold((self.place.to_owned(), without_options(self.shape)), |(place, shape), branch| {
+                let (place, inner) = match (shape, branch) {
+                    (Shape::List(inner) | Shape::Map(_, inner), _) => (format!("{place}[]"), &**inner),
+                    (Shape::Tuple(elements), Branch::Item(at)) => (format!("{place}.{at}"), elements.get(*at)?),
+                    (Shape::Enum(of), Branch::Key(Tree::Text(name))) => {
+                        (format!("{place}::{name}"), &of.reading(name)?.shape)
+                    }
+                    (Shape::Struct(of), Branch::Key(Tree::Text(name))) => {
+                        (format!("{place}.{name}"), &of.reading(name)?.shape)
+                    }
+                    (Shape::Samples(_), Branch::Item(_)) => (format!("{place}[]"), shape),
+                    (Shape::Samples(_), Branch::Key(Tree::Text(name))) => (format!("{place}.{name}"), shape),
+                    _ => return None,
+                };
+                Some((place, without_options(inner)))
+            })
     }
 
     /// The place of a part, which for a variant without content includes its name.
@@ -99,7 +104,12 @@ impl Recorded<'_> {
     /// The outermost fields that a conversion never reads: it succeeds although their values fit no type.
     pub(super) fn ignored(&self, rewrite: Rewrite<'_>) -> BTreeSet<String> {
         let mut ignored = BTreeSet::new();
-        for tree in self.values.iter().filter(|value| rewrite(value).is_ok()).filter_map(|value| Tree::of(value)) {
+        for tree in self
+            .values
+            .iter()
+            .filter(|value| rewrite(value).is_ok())
+            .filter_map(|value| Tree::of(value))
+        {
             walk(&tree, &[], &mut |path, _| {
                 let Some((place, _)) = self.follow(path) else { return false };
                 let is_field = matches!(path.last(), Some(Branch::Key(_)));
@@ -130,7 +140,11 @@ impl Recorded<'_> {
     pub(super) fn lost(&self, rewrite: Rewrite<'_>, is_stored: bool) -> Vec<Problem> {
         let mut sources = BTreeMap::<_, Vec<_>>::new();
         let mut lost = BTreeSet::new();
-        for (old, new) in self.values.iter().filter_map(|it| Tree::of(it).zip(Tree::of(&rewrite(it).ok()?))) {
+        for (old, new) in self
+            .values
+            .iter()
+            .filter_map(|it| Tree::of(it).zip(Tree::of(&rewrite(it).ok()?)))
+        {
             sources.entry(new).or_default().push(old);
         }
         for (new, olds) in &sources {

@@ -127,7 +127,10 @@ impl Attempt {
 
 impl fmt::Debug for Attempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Attempt").field("key", &self.key).field("number", &self.number).finish_non_exhaustive()
+        f.debug_struct("Attempt")
+            .field("key", &self.key)
+            .field("number", &self.number)
+            .finish_non_exhaustive()
     }
 }
 
@@ -236,8 +239,10 @@ async fn run<A: Activity>(request: Bytes, attempt: Attempt) -> Result<Bytes, Act
     let misfit = |error| ActivityError::unavailable(format!("it does not fit the type of this release: {error}"));
     let output = layer::decode::<A>(&request).map_err(misfit)?.run(&attempt).await?;
     let bytes = layer::encode(&output, MAX_ACTIVITY);
-    bytes.and_then(|bytes| layer::decode::<A::Output>(&bytes).map(|_| bytes)).map_err(|error| ActivityError {
-        end: Some(FailureKind::Failed),
-        ..ActivityError::unknown(format!("it has succeeded, but its output cannot be stored: {error}"))
-    })
+    bytes
+        .and_then(|bytes| layer::decode::<A::Output>(&bytes).map(|_| bytes))
+        .map_err(|error| ActivityError {
+            end: Some(FailureKind::Failed),
+            ..ActivityError::unknown(format!("it has succeeded, but its output cannot be stored: {error}"))
+        })
 }

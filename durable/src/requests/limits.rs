@@ -63,6 +63,10 @@ pub struct Limits {
 impl Limits {
     /// An operator's limits, completed by the activity's own.
     pub(crate) fn or(self, own: Self) -> Self {
-        Self { rate: self.rate.or(own.rate), concurrency: self.concurrency.or(own.concurrency), ..self }
+        Self {
+            rate: self.rate.or(own.rate),
+            concurrency: self.concurrency.or(own.concurrency),
+            ..self
+        }
     }
 }

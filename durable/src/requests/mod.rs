@@ -92,7 +92,10 @@ impl<D: Durable> Results<D> {
         self.activities().try_for_each(|activity| activity.check())?;
         let activities = self.activities().map(|activity| ("the activity", activity.policy.name));
         let notices = self.notices.iter().map(|(name, _)| ("failed attempts of", *name));
-        let all: Vec<_> = activities.chain(notices).chain(self.asked_kinds().map(|kind| ("asks of", kind))).collect();
+        let all: Vec<_> = activities
+            .chain(notices)
+            .chain(self.asked_kinds().map(|kind| ("asks of", kind)))
+            .collect();
         if let Some((name, _)) = self.notices.iter().find(|(name, _)| !all.contains(&("the activity", *name))) {
             return Err(format!("kind `{}` takes failed attempts of `{name}`: add `on.activity(…)` for it", D::KIND));
         }
@@ -108,19 +111,27 @@ impl<D: Durable> Results<D> {
     pub(crate) fn message(&self, pending: &Pending) -> Result<Option<D::Message>, Refusal> {
         if let Some(failed) = pending.failed_attempt() {
             let declared = self.notices.iter().find(|(name, _)| *name == pending.name);
-            return declared.map(|(_, convert)| convert(&pending.request, failed).map_err(misfit)).transpose();
+            return declared
+                .map(|(_, convert)| convert(&pending.request, failed).map_err(misfit))
+                .transpose();
         }
-        self.declared_message(pending).map(Some).or_else(|refusal| match (self.unreadable, pending.result()) {
-            (Some(message), Some(Err(failure))) if pending.is_failed_by_operator() => {
-                Ok(Some(message(pending.name.to_string(), pending.key().map(ToString::to_string), failure)))
-            }
-            _ => Err(refusal),
-        })
+        self.declared_message(pending)
+            .map(Some)
+            .or_else(|refusal| match (self.unreadable, pending.result()) {
+                (Some(message), Some(Err(failure))) if pending.is_failed_by_operator() => {
+                    Ok(Some(message(pending.name.to_string(), pending.key().map(ToString::to_string), failure)))
+                }
+                _ => Err(refusal),
+            })
     }
 
     fn declared_message(&self, pending: &Pending) -> Result<D::Message, Refusal> {
         let convert = match pending.key() {
-            Some(_) => self.activities.iter().find(|(it, _)| it.policy.name == pending.name).map(|(_, it)| it),
+            Some(_) => self
+                .activities
+                .iter()
+                .find(|(it, _)| it.policy.name == pending.name)
+                .map(|(_, it)| it),
             None => self.asks.iter().find(|(kind, _)| *kind == pending.name).map(|(_, it)| it),
         };
         let undeclared = || Refusal::new(Why::BadMessage, "this release does not declare it in `results`");
@@ -147,6 +158,9 @@ fn convert<Q: DeserializeOwned, T: DeserializeOwned, M>(
 
 impl<D: Durable> fmt::Debug for Results<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.activities().map(|it| it.policy.name)).entries(self.asked_kinds()).finish()
+        f.debug_list()
+            .entries(self.activities().map(|it| it.policy.name))
+            .entries(self.asked_kinds())
+            .finish()
     }
 }

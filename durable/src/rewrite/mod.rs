@@ -47,12 +47,18 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
         tried.push(name);
         // An alias and an omitted default also change a value. The type reads those, and so notices a wrong value there.
         let trial_at = |end: usize, wrong| {
-            catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(&path[..end], wrong)))).ok().flatten()
+            catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(&path[..end], wrong))))
+                .ok()
+                .flatten()
         };
         let trial = |wrong| trial_at(path.len(), wrong);
         let is_ignored = trial(Tree::misfit()).is_some();
         let takes_any_name = || trial(Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
-        let is_unknown = if counterpart.is_none() { is_ignored } else { !is_ignored && takes_any_name() };
+        let is_unknown = if counterpart.is_none() {
+            is_ignored
+        } else {
+            !is_ignored && takes_any_name()
+        };
         // The type knows a field that it writes and never reads, whatever that field holds.
         if is_unknown && (path.len() < 2 || trial_at(path.len() - 1, Tree::misfit()).is_none()) {
             unknown = Some(format!("the {sort} `{}`", brief(name)));

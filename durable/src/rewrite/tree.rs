@@ -78,14 +78,18 @@ impl Tree {
     pub(crate) fn changes<'a>(&'a self, other: Option<&Self>, path: &mut Vec<Branch<'a>>, visit: OnChange<'a, '_>) {
         let parts: Vec<_> = match (self, other) {
             _ if Some(self) == other => return,
-            (Self::Map(entries), Some(Self::Map(others))) => {
-                entries.iter().map(|(key, value)| (Branch::Key(key), value, others.get(key))).collect()
-            }
+            (Self::Map(entries), Some(Self::Map(others))) => entries
+                .iter()
+                .map(|(key, value)| (Branch::Key(key), value, others.get(key)))
+                .collect(),
             (Self::List(items), Some(Self::List(others))) if items.len() == others.len() => {
                 let before = BTreeSet::from_iter(items);
                 let after = BTreeSet::from_iter(others);
                 let mut new = others.iter().filter(|item| !before.contains(item));
-                let is_in_order = items.iter().zip(others).all(|(item, other)| item == other || !after.contains(item));
+                let is_in_order = items
+                    .iter()
+                    .zip(others)
+                    .all(|(item, other)| item == other || !after.contains(item));
                 let gone = items.iter().enumerate().filter(|(_, item)| !after.contains(item));
                 gone.map(|(at, item)| (Branch::Item(at), item, if is_in_order { others.get(at) } else { new.next() }))
                     .collect()
@@ -141,10 +145,14 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Tree, A::Error> {
-        std::iter::from_fn(|| list.next_element().transpose()).collect::<Result<_, _>>().map(Tree::List)
+        std::iter::from_fn(|| list.next_element().transpose())
+            .collect::<Result<_, _>>()
+            .map(Tree::List)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Tree, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect::<Result<_, _>>().map(Tree::Map)
+        std::iter::from_fn(|| map.next_entry().transpose())
+            .collect::<Result<_, _>>()
+            .map(Tree::Map)
     }
 }

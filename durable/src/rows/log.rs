@@ -155,7 +155,10 @@ impl<R: Deref<Target = Rows>, V: DeserializeOwned> LogReader<R, V> {
     pub async fn last(&self, limit: usize) -> Vec<(u64, V)> {
         let numbers = self.numbers();
         let key = |number| log_key(self.log.table.name, number);
-        let mut entries = self.rows.range(Select::Descending(key(numbers.start), key(numbers.end)), limit).await;
+        let mut entries = self
+            .rows
+            .range(Select::Descending(key(numbers.start), key(numbers.end)), limit)
+            .await;
         entries.reverse();
         self.decode(entries).await
     }
@@ -166,7 +169,9 @@ impl<R: Deref<Target = Rows>, V: DeserializeOwned> LogReader<R, V> {
             let number = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
             Ok((number, self.log.table.decode(&value, self.rows.kind, &layout)?))
         };
-        self.rows.or_refuse(self.log.table.name, entries.into_iter().map(decode).collect()).await
+        self.rows
+            .or_refuse(self.log.table.name, entries.into_iter().map(decode).collect())
+            .await
     }
 }
 
@@ -178,7 +183,9 @@ impl<V: Serialize + DeserializeOwned> LogRef<&mut Rows, V> {
     /// already. The log is unchanged then.
     pub fn append(&mut self, entry: &V) -> Result<u64, DurableError> {
         let number = self.numbers().end;
-        self.0.rows.put(self.0.log.table, "", log_key(self.0.log.table.name, number), Some(entry))?;
+        self.0
+            .rows
+            .put(self.0.log.table, "", log_key(self.0.log.table.name, number), Some(entry))?;
         self.bounds().next = number.saturating_add(1);
         Ok(number)
     }

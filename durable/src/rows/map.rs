@@ -138,7 +138,9 @@ async fn values<K: MapKey, V: DeserializeOwned>(
         .into_iter()
         .zip(values)
         .map(|(name, value)| {
-            name.zip(value).map(|(name, value)| rows.decode(table, &name, &value, &layout)).transpose()
+            name.zip(value)
+                .map(|(name, value)| rows.decode(table, &name, &value, &layout))
+                .transpose()
         })
         .collect();
     rows.or_refuse(table.name, decoded).await
@@ -169,13 +171,17 @@ impl<R: Deref<Target = Rows>, K: MapKey, V: Serialize + DeserializeOwned> MapRef
     /// empty result means that the range has no more.
     pub async fn range(&self, range: impl RangeBounds<K>, limit: usize) -> Vec<(K, V)> {
         let (from, to) = self.0.bounds(&range);
-        self.0.entries(self.0.map.table.comparing(), Select::Ascending(from, to), limit).await
+        self.0
+            .entries(self.0.map.table.comparing(), Select::Ascending(from, to), limit)
+            .await
     }
 
     /// Like [`MapRef::range`], but the last entries, in descending order.
     pub async fn range_rev(&self, range: impl RangeBounds<K>, limit: usize) -> Vec<(K, V)> {
         let (from, to) = self.0.bounds(&range);
-        self.0.entries(self.0.map.table.comparing(), Select::Descending(from, to), limit).await
+        self.0
+            .entries(self.0.map.table.comparing(), Select::Descending(from, to), limit)
+            .await
     }
 }
 

@@ -108,9 +108,18 @@ impl Rows {
     }
 
     pub(crate) fn into_orders(self) -> impl Iterator<Item = Order> {
-        let rows = self.changes.into_iter().map(|(key, row)| Order::Row { key, value: row.map(|entry| entry.value) });
-        let logs = self.logs.into_iter().filter(move |(name, _)| self.changed_logs.contains(name.as_str()));
-        let layouts = self.layouts.into_iter().filter(move |(label, _)| self.changed_layouts.contains(label));
+        let rows = self
+            .changes
+            .into_iter()
+            .map(|(key, row)| Order::Row { key, value: row.map(|entry| entry.value) });
+        let logs = self
+            .logs
+            .into_iter()
+            .filter(move |(name, _)| self.changed_logs.contains(name.as_str()));
+        let layouts = self
+            .layouts
+            .into_iter()
+            .filter(move |(label, _)| self.changed_layouts.contains(label));
         rows.chain(layouts.map(|(label, layout)| Order::Layout(label, layout)))
             .chain(logs.map(|(name, Bounds { first, next, .. })| Order::Log { name, first, next }))
     }
@@ -118,9 +127,10 @@ impl Rows {
     async fn read(&self, select: Select, limit: usize) -> Page {
         match (&self.source, select) {
             (Some(Source::Node(reader)), select) => reader.read(select, limit).await,
-            (Some(Source::Test(rows)), Select::Keys(keys)) => {
-                Page { entries: keys.iter().filter_map(|key| rows.get(key)?.clone()).collect(), last: None }
-            }
+            (Some(Source::Test(rows)), Select::Keys(keys)) => Page {
+                entries: keys.iter().filter_map(|key| rows.get(key)?.clone()).collect(),
+                last: None,
+            },
             (Some(Source::Test(rows)), range) => Page::default().under(&range, limit, [&**rows].into_iter()),
             (None, _) => Page::default(),
         }
@@ -128,7 +138,11 @@ impl Rows {
 
     /// The stored values of the rows with these names.
     async fn get(&self, names: &[Option<Bytes>]) -> Vec<Option<Bytes>> {
-        let unchanged: BTreeSet<_> = names.iter().flatten().filter(|name| !self.changes.contains_key(*name)).collect();
+        let unchanged: BTreeSet<_> = names
+            .iter()
+            .flatten()
+            .filter(|name| !self.changes.contains_key(*name))
+            .collect();
         let mut select = Some(Select::Keys(unchanged.into_iter().cloned().collect()));
         let mut found = Changes::new();
         while let Some(keys) = select.filter(|keys| *keys != Select::Keys(Vec::new())) {
@@ -181,7 +195,10 @@ impl Rows {
             layer::decode::<V>(&bytes).map_err(|error| invalid(format!("it could not be read back: {error}")))?;
             Ok::<_, DurableError>(Bytes::from([&version.to_be_bytes(), &bytes[..]].concat()))
         };
-        let row = value.map(encode).transpose()?.map(|value| Entry::new(name.clone(), value, None));
+        let row = value
+            .map(encode)
+            .transpose()?
+            .map(|value| Entry::new(name.clone(), value, None));
         let size = |row: &Option<Entry>| name.len() + row.as_ref().map_or(0, |entry| entry.value.len());
         let replaced = self.changes.get(&name).map(size);
         let bytes = self.changed_bytes + size(&row) - replaced.unwrap_or(0);
@@ -251,6 +268,8 @@ fn invalid(text: impl ToString) -> DurableError {
 
 impl fmt::Debug for Rows {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rows").field("changes", &self.changes.len()).finish_non_exhaustive()
+        f.debug_struct("Rows")
+            .field("changes", &self.changes.len())
+            .finish_non_exhaustive()
     }
 }

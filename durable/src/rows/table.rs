@@ -45,7 +45,15 @@ impl<V> Table<V> {
             at == bytes.len() && at > 0 && at <= 64,
             "a map or log needs a name of 1 to 64 ASCII characters, without spaces"
         );
-        Self { sort, name, version: None, reads: 0, inherited: (0, 0), migrate: None, is_same: None }
+        Self {
+            sort,
+            name,
+            version: None,
+            reads: 0,
+            inherited: (0, 0),
+            migrate: None,
+            is_same: None,
+        }
     }
 
     /// Rule 86: a conversion to an inherited version would miss the rows that have that version already.
@@ -120,16 +128,24 @@ impl<V> Table<V> {
             let text = format!("has version {version}, and its node reads up to {reads}: upgrade that node");
             return Err(Refusal::new(Why::Newer, text));
         }
-        let version = if (self.inherited.0..=self.inherited.1).contains(&version) { self.inherited.0 } else { version };
+        let version = if (self.inherited.0..=self.inherited.1).contains(&version) {
+            self.inherited.0
+        } else {
+            version
+        };
         let old = OldState { version, bytes, is_version_read: Some(&is_version_read) };
         let migrate = self.migrate.filter(|_| version < own);
         let value = migrate.map_or_else(|| old.read(), |migrate| migrate(old));
         // Rule 86: the kind's version may have risen for another reason. A converted row is still right if the function
         // has looked at its version or left it unchanged, or if the row no longer fits the type without the function.
         let is_right = |value: &V| {
-            old.read::<V>().ok().is_none_or(|plain| self.is_same.is_some_and(|is_same| is_same(&plain, value)))
+            old.read::<V>()
+                .ok()
+                .is_none_or(|plain| self.is_same.is_some_and(|is_same| is_same(&plain, value)))
         };
-        if let Some(migrated) = layout.migrated.filter(|migrated| *migrated <= version && self.version.is_none())
+        if let Some(migrated) = layout
+            .migrated
+            .filter(|migrated| *migrated <= version && self.version.is_none())
             && migrate.is_some()
             && !is_version_read.load(Ordering::Relaxed)
             && !value.as_ref().is_ok_and(is_right)

@@ -23,7 +23,9 @@ impl Key {
 }
 
 fn control_space(of: &str) -> Option<SmolStr> {
-    of.rsplit_once('/').filter(|(_, kind)| *kind != CONTROL.0).map(|(hub, _)| space(hub, CONTROL.0))
+    of.rsplit_once('/')
+        .filter(|(_, kind)| *kind != CONTROL.0)
+        .map(|(hub, _)| space(hub, CONTROL.0))
 }
 
 /// The spaces in which a record with a due time stops these writes.

@@ -30,7 +30,11 @@ impl Known {
     pub(super) fn open(&self, name: &str, cluster: &str, found: Option<Description>) -> Result<StoreId, StoreError> {
         let error = |trouble, detail: String| Err(StoreError::new(trouble, format!("{name}: {detail}")));
         let Some(found) = found else {
-            let trouble = if self.is_opened() { StoreTrouble::Replaced } else { StoreTrouble::Damaged };
+            let trouble = if self.is_opened() {
+                StoreTrouble::Replaced
+            } else {
+                StoreTrouble::Damaged
+            };
             return error(trouble, "it has no identity".to_owned());
         };
         if found.format > FORMAT {
@@ -57,6 +61,8 @@ impl Known {
     /// Checks that the store is still the one that was opened.
     #[cfg(any(feature = "postgres", feature = "s3"))]
     pub(super) fn check(&self, name: &str, found: Option<Description>) -> Result<(), StoreError> {
-        self.0.get().map_or(Ok(()), |(_, cluster)| self.open(name, cluster, found).map(drop))
+        self.0
+            .get()
+            .map_or(Ok(()), |(_, cluster)| self.open(name, cluster, found).map(drop))
     }
 }

@@ -157,7 +157,10 @@ pub struct InboxTable(pub BTreeMap<(String, u64), InboxMessage>);
 #[allow(missing_docs, reason = "each method answers one request of a store")]
 impl InboxTable {
     pub fn of<'a>(&'a self, hub: &'a str) -> impl Iterator<Item = &'a InboxMessage> {
-        self.0.iter().filter(move |((own, _), _)| own == hub).map(|(_, message)| message)
+        self.0
+            .iter()
+            .filter(move |((own, _), _)| own == hub)
+            .map(|(_, message)| message)
     }
 
     pub fn of_child<'a>(&'a self, child: &'a Key) -> impl Iterator<Item = &'a InboxMessage> {
@@ -171,7 +174,9 @@ impl InboxTable {
             let mut children = BTreeMap::new();
             for it in self.of(hub).filter(|it| !it.parked && it.kind == *kind && it.id > *after) {
                 let InboxMessage { kind, id, number, message, retry_ms, .. } = it.clone();
-                children.entry(&it.id).or_insert(First { kind, id, number, bytes: message.len(), retry_ms });
+                children
+                    .entry(&it.id)
+                    .or_insert(First { kind, id, number, bytes: message.len(), retry_ms });
             }
             firsts.extend(children.into_values().take(limit));
         }
@@ -198,7 +203,9 @@ impl InboxTable {
     pub fn backlog(&self, hub: &str) -> Vec<InboxBacklog> {
         let mut kinds = LiteMap::new_vec();
         for it in self.of(hub) {
-            let sum = kinds.entry(&it.kind).or_insert(InboxBacklog { kind: it.kind.clone(), ..Default::default() });
+            let sum = kinds
+                .entry(&it.kind)
+                .or_insert(InboxBacklog { kind: it.kind.clone(), ..Default::default() });
             sum.waiting = sum.waiting + u64::from(!it.parked);
             sum.parked = sum.parked + u64::from(it.parked);
             sum.oldest_ms = sum.oldest_ms.into_iter().chain((!it.parked).then_some(it.sent_ms)).min();

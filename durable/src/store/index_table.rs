@@ -33,16 +33,24 @@ impl IndexTable {
     /// The page that `read` asks for.
     #[must_use]
     pub fn search(&self, read: &IndexRead) -> IndexPage {
-        let matching = self.entries.iter().filter(|(key, _)| key.space == read.space).filter_map(|(key, index)| {
-            let place = (index.values().get(&read.name)?.clone(), key.id.to_string());
-            let is_wanted = read.ids.as_ref().is_none_or(|ids| ids.contains(&place.1));
-            (is_wanted && read.from <= place && place < read.below).then_some((place, (key, index)))
-        });
+        let matching = self
+            .entries
+            .iter()
+            .filter(|(key, _)| key.space == read.space)
+            .filter_map(|(key, index)| {
+                let place = (index.values().get(&read.name)?.clone(), key.id.to_string());
+                let is_wanted = read.ids.as_ref().is_none_or(|ids| ids.contains(&place.1));
+                (is_wanted && read.from <= place && place < read.below).then_some((place, (key, index)))
+            });
         let mut sorted = BTreeMap::from_iter(matching).into_values();
         let hits = std::iter::from_fn(|| if read.is_descending { sorted.next_back() } else { sorted.next() });
-        let hits = hits.take(read.limit).map(|(key, index)| Hit { id: key.id.clone(), values: index.values().clone() });
-        let is_partial =
-            self.versions.iter().any(|(key, version)| key.space == read.space && !read.versions.contains(version));
+        let hits = hits
+            .take(read.limit)
+            .map(|(key, index)| Hit { id: key.id.clone(), values: index.values().clone() });
+        let is_partial = self
+            .versions
+            .iter()
+            .any(|(key, version)| key.space == read.space && !read.versions.contains(version));
         IndexPage { hits: hits.collect(), is_partial }
     }
 }

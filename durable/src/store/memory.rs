@@ -37,7 +37,10 @@ impl StateStore for Memory {
     }
 
     async fn write(&self, writes: &[Write]) -> Vec<Written> {
-        writes.iter().map(|write| lock(&self.tables).write(&write.clone().into())).collect()
+        writes
+            .iter()
+            .map(|write| lock(&self.tables).write(&write.clone().into()))
+            .collect()
     }
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
@@ -51,7 +54,13 @@ impl StateStore for Memory {
     async fn spaces(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
         let tables = lock(&self.tables);
         let spaces: BTreeSet<_> = tables.heads.keys().map(|key| key.space.as_str()).collect();
-        Ok(Some(spaces.into_iter().filter(|space| space.starts_with(prefix)).map(str::to_owned).collect()))
+        Ok(Some(
+            spaces
+                .into_iter()
+                .filter(|space| space.starts_with(prefix))
+                .map(str::to_owned)
+                .collect(),
+        ))
     }
 
     async fn snapshot(&self) -> Result<Option<AnyStore>, StoreError> {
@@ -182,7 +191,10 @@ impl Tables {
     }
 
     pub fn list(&self, listing: &Listing) -> Vec<ChildId> {
-        let heads = self.heads.iter().filter(|(_, (_, row))| listing.with_deleted || !row.is_deleted);
+        let heads = self
+            .heads
+            .iter()
+            .filter(|(_, (_, row))| listing.with_deleted || !row.is_deleted);
         let keys = heads.map(|(key, _)| key).filter(|key| key.space == listing.space);
         keys.filter(|key| listing.after.as_ref() < Some(&key.id))
             .map(|key| key.id.clone())

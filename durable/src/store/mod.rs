@@ -174,7 +174,13 @@ pub struct Profile {
 
 impl Default for Profile {
     fn default() -> Self {
-        Self { batches: 2, batch_len: 256, scan_every: Duration::from_secs(10), is_local: false, has_fence: false }
+        Self {
+            batches: 2,
+            batch_len: 256,
+            scan_every: Duration::from_secs(10),
+            is_local: false,
+            has_fence: false,
+        }
     }
 }
 

@@ -18,7 +18,11 @@ impl RowTable {
     #[must_use]
     pub fn read(&self, read: &RowRead) -> Vec<Entry> {
         let get = |key| self.rows.get(key).cloned();
-        let range = |from, to| self.rows.range::<Bytes, _>(from..Ord::max(from, to)).map(|(_, entry)| entry.clone());
+        let range = |from, to| {
+            self.rows
+                .range::<Bytes, _>(from..Ord::max(from, to))
+                .map(|(_, entry)| entry.clone())
+        };
         match &read.select {
             Select::Keys(keys) => read.fill(keys.iter().filter_map(get)),
             Select::Ascending(from, to) => read.fill(range(from, to)),

@@ -119,7 +119,11 @@ impl RowRead {
         let mut bytes = 0;
         for entry in matching {
             bytes += entry.value.len();
-            page.push(if self.value_bytes.is_some() { entry } else { Entry { value: Bytes::new(), ..entry } });
+            page.push(if self.value_bytes.is_some() {
+                entry
+            } else {
+                Entry { value: Bytes::new(), ..entry }
+            });
             if self.is_full_at(page.len(), bytes) {
                 break;
             }

@@ -68,9 +68,9 @@ fn sqlite(rest: &str) -> Result<super::Sqlite, StoreError> {
     match (path.strip_prefix("//").unwrap_or(path), option) {
         ("" | ":memory:", _) => Err(bad_url("SQLite needs a file; write `sqlite:FILE`")),
         // These would silently open a new, empty file.
-        (path, _) if path.trim() != path || path.contains(" #") || path.contains("\t#") => {
-            Err(bad_url("the name of the SQLite file has a space at one end, or a comment; write only `sqlite:FILE`"))
-        }
+        (path, _) if path.trim() != path || path.contains(" #") || path.contains("\t#") => Err(bad_url(
+            "the name of the SQLite file has a space at one end, or a comment; write only `sqlite:FILE`",
+        )),
         (path, None) => Ok(super::Sqlite::open(path)),
         (path, Some("one_machine")) => Ok(super::Sqlite::open(path).one_machine()),
         _ => Err(bad_url("the only option of SQLite is `?one_machine`")),

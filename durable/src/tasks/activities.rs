@@ -53,7 +53,9 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
     WorkMeters::measure_attempt(&node.layer, name, node.layer.now().since(began), result.is_ok());
     // A rejection is an answer of the other side, and no trouble.
     let trouble = result.as_ref().err().filter(|error| error.perhaps || error.end.is_none());
-    node.state.work.count(&node.layer, &address, Sort::Attempts(name), began, trouble.map(|error| &error.text));
+    node.state
+        .work
+        .count(&node.layer, &address, Sort::Attempts(name), began, trouble.map(|error| &error.text));
     if let Some(error) = trouble {
         note(Mishap::AttemptFailed, error.text.clone());
         node.note(&address, &Note::Retries(Retried::Activity, name.into(), launch.number, error.text.clone()));
@@ -67,7 +69,13 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
     if let Some(error) = result.as_mut().err().filter(|error| error.pause_ms.is_none() && !skips_pause) {
         error.pause_ms = custom_backoff_ms(node, address.kind, name, launch.number).await;
     }
-    let attempted = Attempted { request: launch.request, attempt: launch.attempt, result, skips_pause, is_interrupted };
+    let attempted = Attempted {
+        request: launch.request,
+        attempt: launch.attempt,
+        result,
+        skips_pause,
+        is_interrupted,
+    };
     let offered = offer_result(node, &address, attempted).await;
     let is_late = node.layer.wall_clock_ms() >= launch.deadline_ms;
     if let Some(why) = why_dropped(offered, is_late).filter(|_| may_have_effect) {
@@ -86,13 +94,20 @@ pub(super) async fn refer(node: &DurableLayer, address: Address, permit: Permit,
 }
 
 fn activity(node: &DurableLayer, kind: usize, name: &str) -> Option<AnyActivity> {
-    node.state.kinds[kind].activities().into_iter().find(|it| it.policy.name == name)
+    node.state.kinds[kind]
+        .activities()
+        .into_iter()
+        .find(|it| it.policy.name == name)
 }
 
 /// Runs [`Activity::backoff`](crate::Activity::backoff). After a panic in it, the default back-off applies.
 async fn custom_backoff_ms(node: &DurableLayer, kind: usize, name: &str, number: u32) -> Option<u64> {
     let AnyActivity { backoff, policy, .. } = activity(node, kind, name)?;
-    node.layer.guard(policy.timeout, async move { backoff(number) }).await.ok()?.map(millis)
+    node.layer
+        .guard(policy.timeout, async move { backoff(number) })
+        .await
+        .ok()?
+        .map(millis)
 }
 
 async fn run_attempt(node: &DurableLayer, address: &Address, launch: &Launch) -> Result<Bytes, ActivityError> {
@@ -112,7 +127,9 @@ async fn run_attempt(node: &DurableLayer, address: &Address, launch: &Launch) ->
             let span = tracing::info_span!(target: "process_hub::callback", "attempt", activity = name, number);
             tracing::Instrument::instrument(guarded, span).await
         });
-        Scope::new(node.layer.hub(), Callback::Activity, kind, &address.id, None).around(named).await
+        Scope::new(node.layer.hub(), Callback::Activity, kind, &address.id, None)
+            .around(named)
+            .await
     } else {
         guarded.await
     };

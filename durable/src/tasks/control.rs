@@ -61,14 +61,19 @@ impl Probing {
 
     /// The store from which a finished move has brought the children, if the hub's shards may still belong to it.
     pub(super) fn moved_from(&self) -> Option<StoreId> {
-        self.controller.control().filter(|control| control.reason().is_none())?.moved_from.map(StoreId)
+        self.controller
+            .control()
+            .filter(|control| control.reason().is_none())?
+            .moved_from
+            .map(StoreId)
     }
 
     /// Opens the store, and reads the settings under which this node may host children.
     pub(super) async fn probe(&mut self, node: &DurableLayer) -> Result<StoreId, StoreError> {
         let State { storage, config, .. } = &*node.state;
-        let identity =
-            node.ask_store(storage.heads().open(node.layer.cluster(), StoreId(node.layer.random_u64()))).await?;
+        let identity = node
+            .ask_store(storage.heads().open(node.layer.cluster(), StoreId(node.layer.random_u64())))
+            .await?;
         if storage.has_rows() && self.rows != Some(Ok(())) {
             let needs_rows = config.kinds.iter().any(|kind| kind.needs_rows());
             match storage.prepare(&node.layer, config).await {
@@ -140,7 +145,11 @@ impl Probing {
     pub(super) async fn keep_control(&mut self, node: &DurableLayer) {
         let hub = node.layer.hub().id();
         let Some(stored) = self.controller.control().map(Control::mark) else { return };
-        let checkup = if stored.later().next().is_some() { node.layer.checkup().await } else { None };
+        let checkup = if stored.later().next().is_some() {
+            node.layer.checkup().await
+        } else {
+            None
+        };
         let mut mark = stored;
         for (next, checkup) in stored.later().zip(checkup.iter().cycle()) {
             let older: Vec<_> = checkup.nodes_below(next.protocol()).cloned().collect();
@@ -211,7 +220,11 @@ impl Probing {
         let Some((write, control)) = self.controller.write(node.now(), version, change) else {
             return Ok(false);
         };
-        match node.ask_store(async { one_each(node.state.storage.heads().write(&[write]).await, 1) }).await?.pop() {
+        match node
+            .ask_store(async { one_each(node.state.storage.heads().write(&[write]).await, 1) })
+            .await?
+            .pop()
+        {
             Some(Written::Done) => self.controller.written(node.now(), version, control),
             Some(Written::Unknown(error)) => return Err(error),
             _ => return Ok(false),
@@ -250,7 +263,8 @@ fn report_old_nodes(node: &DurableLayer, control: &Control) {
     let remedy = "upgrade or stop those nodes, and remove --max-protocol: an older release refuses sound records";
     // Finding `node_too_old` (warning): while a member speaks an
     //   [older protocol](../operate/older-builds.md) than the store needs
-    node.layer.warn(OLD_NODE_LASTS, Symptom::new("node_too_old", "the store is newer", &message, remedy));
+    node.layer
+        .warn(OLD_NODE_LASTS, Symptom::new("node_too_old", "the store is newer", &message, remedy));
 }
 
 #[cfg(test)]

@@ -38,7 +38,11 @@ struct Relaying {
 #[cfg(feature = "json")]
 fn decode(kind: &dyn AnyKind, text: &str) -> Result<Bytes, String> {
     let message = kind.encode_json(&serde_json::from_str(text).map_err(|error| error.to_string())?, false)?;
-    if kind.is_result(&message) { Err(IS_RESULT.to_owned()) } else { Ok(message) }
+    if kind.is_result(&message) {
+        Err(IS_RESULT.to_owned())
+    } else {
+        Ok(message)
+    }
 }
 
 #[cfg(not(feature = "json"))]
@@ -128,7 +132,9 @@ impl Relaying {
         let mut messages = Vec::new();
         for message in &round {
             // Decoding runs the user's code, which may panic.
-            let decoded = node.layer.guard(STORE_TIMEOUT, async { decode(&*node.state.kinds[kind], &message.message) });
+            let decoded = node
+                .layer
+                .guard(STORE_TIMEOUT, async { decode(&*node.state.kinds[kind], &message.message) });
             let decoded = decoded.await.unwrap_or_else(|error| Err(error.to_string()));
             messages.push(match (decoded, ChildId::new(&message.id)) {
                 (_, Err(error)) => Err(Fate::Invalid(format!("its id is invalid: {error}"))),
@@ -172,8 +178,9 @@ impl Relaying {
         }
         fates.extend(decoded.get(fates.len()).cloned().and_then(Result::err));
         if lock(&self.relay).begins_count(node.layer.now(), &fates) {
-            let backlog =
-                node.ask_store(node.state.storage.inbox().ok()?.backlog(node.layer.hub().id().as_str())).await;
+            let backlog = node
+                .ask_store(node.state.storage.inbox().ok()?.backlog(node.layer.hub().id().as_str()))
+                .await;
             if let Ok(backlog) = backlog {
                 lock(&self.relay).counted(node.layer.now(), &backlog);
             }
@@ -229,7 +236,10 @@ impl Relaying {
         let state = &self.node.state;
         let (sender, answer) = oneshot::channel();
         let form = || *state.fingerprints[kind].get_or_init(|| state.kinds[kind].fingerprint());
-        let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None, principal: None }));
+        let origin = stored
+            .key
+            .as_ref()
+            .map(|_| Box::new(Origin { form: form(), request: None, principal: None }));
         let number = self.node.register(shard_of(&id), Waiter::Post(sender));
         let key = match &stored.key {
             Some(name) => CallKey::Named(name.as_str().into()),
@@ -238,7 +248,8 @@ impl Relaying {
         let wait_ms = if after.is_none() { WAITS_MS.0 } else { WAITS_MS.1 };
         let post = Some(Post { number: stored.number, after: after.replace(number) });
         let request = Request::new(id, Op::Call { key, message });
-        self.node.input(Input::Call(kind, number, Request { wait_ms, is_strict: true, origin, post, ..request }));
+        self.node
+            .input(Input::Call(kind, number, Request { wait_ms, is_strict: true, origin, post, ..request }));
         answer
     }
 }

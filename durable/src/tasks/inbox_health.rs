@@ -60,14 +60,19 @@ pub(super) fn report_inbox(node: &DurableLayer, check: &'static str, kind: &str,
 
 pub(crate) async fn inspect_inbox(node: &DurableLayer) -> Result<Inspection, StoreError> {
     match may_have_inbox(node) {
-        true => node.ask_store(node.state.storage.inbox()?.inspect(node.layer.hub().id().as_str())).await,
+        true => {
+            node.ask_store(node.state.storage.inbox()?.inspect(node.layer.hub().id().as_str()))
+                .await
+        }
         false => Ok(Inspection::default()),
     }
 }
 
 /// Each node inspects the schema, since their users may differ. Returns the backlog on the one node that counts it.
 async fn check_inbox(node: &DurableLayer, last: &mut Surveyed, counts: bool) -> Vec<InboxBacklog> {
-    let inspected = inspect_inbox(node).await.map(|found| report_schema(node, found, &mut last.inspection));
+    let inspected = inspect_inbox(node)
+        .await
+        .map(|found| report_schema(node, found, &mut last.inspection));
     let backlog = match node.state.storage.inbox() {
         Ok(inbox) if counts => node.ask_store(inbox.backlog(node.layer.hub().id().as_str())).await,
         _ => Ok(Vec::new()),
@@ -108,7 +113,9 @@ pub(super) fn report_refused_relay(node: &DurableLayer, error: &StoreError, is_l
     let hub = node.layer.hub().id();
     let text = error.to_string();
     // The survey logs these statements in a form that can be pasted.
-    let error = text.split_once("; an administrator").map_or(text.clone(), |(problem, _)| format!("{problem})"));
+    let error = text
+        .split_once("; an administrator")
+        .map_or(text.clone(), |(problem, _)| format!("{problem})"));
     if !is_logged {
         tracing::warn!(target: LOG, %hub, error, "this node takes no messages from the inbox");
     }
@@ -132,7 +139,9 @@ fn measure_inbox(node: &DurableLayer, backlog: &[InboxBacklog]) {
     use crate::backup::INBOX;
 
     for kind in node.state.names.iter().copied().chain([INBOX]) {
-        let own = backlog.iter().filter(|it| it.kind == kind || kind == INBOX && node.kind(&it.kind).is_err());
+        let own = backlog
+            .iter()
+            .filter(|it| it.kind == kind || kind == INBOX && node.kind(&it.kind).is_err());
         let (waiting, parked) = own.clone().fold((0, 0), |sum, it| (sum.0 + it.waiting, sum.1 + it.parked));
         let oldest_ms = own.filter_map(|it| it.oldest_ms).min().unwrap_or(u64::MAX);
         let age = Duration::from_millis(node.layer.wall_clock_ms().saturating_sub(oldest_ms));

@@ -73,7 +73,12 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
     if !offers {
         end_stand_ins(node).await;
     }
-    let kinds = node.state.names.iter().enumerate().filter(|(kind, _)| !(offers && node.state.leaves.has_ceded(*kind)));
+    let kinds = node
+        .state
+        .names
+        .iter()
+        .enumerate()
+        .filter(|(kind, _)| !(offers && node.state.leaves.has_ceded(*kind)));
     let hub = node.layer.hub();
     let labels = kinds.map(|(_, name)| label(identity, name)).collect::<Labels>();
     match (node.layer.offer_labels(labels, offers).await, maintenance) {
@@ -174,7 +179,10 @@ async fn follow_move(node: &DurableLayer) {
     // After a failure, the next round tries again.
     if foreign.is_empty() && missing.is_empty() {
         let _ = node.change_control(|control| control.moved_from = None).await;
-    } else if foreign.iter().all(|id| hub.child(id).lookup().and_then(|shard| shard.spec).is_some_and(is_former)) {
+    } else if foreign
+        .iter()
+        .all(|id| hub.child(id).lookup().and_then(|shard| shard.spec).is_some_and(is_former))
+    {
         let _ = adopt_store(node).await;
     }
 }
@@ -189,7 +197,9 @@ pub(crate) async fn adopt_store(node: &DurableLayer) -> Result<usize, DurableErr
     }
     let count = foreign.len();
     if count > 0 {
-        hub.stop_children(foreign).await.map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
+        hub.stop_children(foreign)
+            .await
+            .map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
         node.state.condition.set_other_store(None);
     }
     Ok(count)
@@ -247,12 +257,17 @@ fn report_gauges(node: &DurableLayer) {
     node.state.work.measure_permits(&node.layer, node.now(), &node.state.host);
     let is_store_up = node.state.condition.health().failure().is_none();
     for (kind, gauges) in node.gauges().enumerate() {
-        node.state.reporter.gauges(kind, gauges, node.layer.wall_clock_ms(), is_store_up);
+        node.state
+            .reporter
+            .gauges(kind, gauges, node.layer.wall_clock_ms(), is_store_up);
     }
 }
 
 fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
-    let theirs = shard.requires.iter().find_map(|label| label.strip_prefix(PREFIX)?.split(':').next());
+    let theirs = shard
+        .requires
+        .iter()
+        .find_map(|label| label.strip_prefix(PREFIX)?.split(':').next());
     let text = match theirs {
         Some(theirs) => format!(
             "the hub keeps its durable children in store {theirs}, and this node has store {own}: give it the store of the \

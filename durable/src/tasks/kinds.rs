@@ -177,7 +177,11 @@ impl<D: Durable> AnyKind for Typed<D> {
             let rows = reader.clone().map(Source::Node);
             let callback = async { run::<D>(env, address, job, rows).await.unwrap_or_else(Ran::Refused) };
             let ran = match &reader {
-                Some(reader) => node.layer.guard(NEVER, Box::pin(reader.supervise(D::TURN_TIMEOUT, callback))).await,
+                Some(reader) => {
+                    node.layer
+                        .guard(NEVER, Box::pin(reader.supervise(D::TURN_TIMEOUT, callback)))
+                        .await
+                }
                 None => node.layer.guard(D::TURN_TIMEOUT, callback).await,
             };
             ran.unwrap_or_else(|error| Ran::Failed(error.to_string()))
@@ -195,7 +199,11 @@ impl<D: Durable> AnyKind for Typed<D> {
             crate::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
             layer::encode(&request, MAX_MESSAGE).map_err(|error| error.to_string())
         }
-        if is_query { convert::<D::Query>(json) } else { convert::<D::Message>(json) }
+        if is_query {
+            convert::<D::Query>(json)
+        } else {
+            convert::<D::Message>(json)
+        }
     }
 
     #[cfg(feature = "json")]
@@ -225,7 +233,10 @@ pub(crate) async fn run<D: Durable>(
     let may_erase = !matches!(work, Work::Query(_)) && state.as_ref().is_some_and(|state| state.version >= D::VERSION);
     let before = state.as_ref().map(|state| state.bytes.clone());
     let mut child = read_state::<D>(state)?;
-    let unknown = before.as_ref().filter(|_| may_erase).and_then(|stored| unknown_part(stored, &child));
+    let unknown = before
+        .as_ref()
+        .filter(|_| may_erase)
+        .and_then(|stored| unknown_part(stored, &child));
     let rows = Rows::new::<D>(rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);
     turn.principal = principal;
@@ -248,12 +259,15 @@ pub(crate) async fn run<D: Durable>(
             };
             encode_reply::<D>(&child.handle(message, &mut turn).await, &mut rolls_back)
         }
-        Work::Alarm(name) => {
-            child.alarm(name, &mut turn).await.map(|()| Bytes::new()).map_err(|error| error.to_string())
-        }
+        Work::Alarm(name) => child
+            .alarm(name, &mut turn)
+            .await
+            .map(|()| Bytes::new())
+            .map_err(|error| error.to_string()),
         Work::Report(message) => {
             let fate = child.undelivered(message, &mut turn).await.map_err(|error| error.to_string());
-            turn.orders.extend((fate == Ok(Parked::Drop)).then_some(Order::DropMessage(message.number)));
+            turn.orders
+                .extend((fate == Ok(Parked::Drop)).then_some(Order::DropMessage(message.number)));
             fate.map(|_| Bytes::new())
         }
     };

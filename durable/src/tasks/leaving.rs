@@ -64,7 +64,11 @@ impl Stopping {
     /// The activity with the longest `TIMEOUT`, and the shortest deadline of a leave that interrupts none of its attempts.
     #[must_use]
     pub fn needed_deadline(hub: &Hub) -> Option<(&'static str, Duration)> {
-        let longest = *DurableLayer::of(Layer::of(hub))?.state.config.policies().max_by_key(|it| it.timeout)?;
+        let longest = *DurableLayer::of(Layer::of(hub))?
+            .state
+            .config
+            .policies()
+            .max_by_key(|it| it.timeout)?;
         Some((longest.name, (longest.timeout + SETTLE) * 3 / 2))
     }
 }
@@ -107,7 +111,11 @@ pub(super) async fn keep_runners(node: DurableLayer) {
         review_runners(&node);
         let (is_leaving, ceded) = node.state.leaves.intent();
         if is_leaving != is_announced
-            && node.layer.offer_labels([LEAVING].into_iter().collect(), is_leaving).await.is_ok()
+            && node
+                .layer
+                .offer_labels([LEAVING].into_iter().collect(), is_leaving)
+                .await
+                .is_ok()
         {
             is_announced = is_leaving;
         }
@@ -115,7 +123,9 @@ pub(super) async fn keep_runners(node: DurableLayer) {
             withdrawn = ceded;
         }
         node.sleep(REVIEW_PAUSE).await;
-        node.layer.within(REVIEW_EVERY, select(pin!(hub_changes), pin!(own_changes))).await;
+        node.layer
+            .within(REVIEW_EVERY, select(pin!(hub_changes), pin!(own_changes)))
+            .await;
     }
 }
 
@@ -139,7 +149,11 @@ async fn attempts_end(node: &DurableLayer, until: Time) -> bool {
         let is_frozen = node.layer.hub().is_locked() || node.layer.hub().operator().steering().paused;
         let stays = |kind| is_frozen || !has_taker(node, kind) || node.state.leaves.has_stalled(node.layer.now(), kind);
         let is_done = |kind| !node.state.host.is_stopping(kind) || is_vacated(kind) || stays(kind);
-        let is_stopping = node.state.config.kinds_with_activities().any(|kind| node.state.host.is_stopping(kind));
+        let is_stopping = node
+            .state
+            .config
+            .kinds_with_activities()
+            .any(|kind| node.state.host.is_stopping(kind));
         let has_ended =
             node.state.config.kinds_with_activities().all(is_done) && node.state.host.running_attempts() == 0;
         if has_ended || !is_stopping || !node.layer.hub().is_alive() {
@@ -210,7 +224,11 @@ async fn store_queues(node: &DurableLayer, until: Time) {
     review_runners(node);
     while has_queue && node.layer.hub().is_alive() {
         let children: usize = node.state.host.permits().map(|(_, taken, queued)| taken + queued).sum();
-        let until = if node.state.leaves.is_hurried() { until.min(began + SETTLE) } else { until };
+        let until = if node.state.leaves.is_hurried() {
+            until.min(began + SETTLE)
+        } else {
+            until
+        };
         if children == 0 {
             return;
         } else if node.layer.now() >= until {
@@ -225,5 +243,9 @@ async fn store_queues(node: &DurableLayer, until: Time) {
 /// Waits for the attempts of a draining node, and returns how many still run at `until`.
 pub(super) async fn drain_attempts(node: DurableLayer, until: Time) -> u64 {
     review_runners(&node);
-    if attempts_end(&node, until).await { 0 } else { node.state.host.running_attempts() as u64 }
+    if attempts_end(&node, until).await {
+        0
+    } else {
+        node.state.host.running_attempts() as u64
+    }
 }

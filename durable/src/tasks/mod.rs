@@ -66,7 +66,10 @@ impl DurableLayer {
 
     pub(crate) fn kind(&self, name: &str) -> Result<usize, DurableError> {
         let names = &self.state.names;
-        names.iter().position(|known| *known == name).ok_or_else(|| DurableError::unknown_kind(name, names))
+        names
+            .iter()
+            .position(|known| *known == name)
+            .ok_or_else(|| DurableError::unknown_kind(name, names))
     }
 
     /// The gauges of each kind.
@@ -138,7 +141,10 @@ impl DurableLayer {
     ) -> Result<RowPage, StoreError> {
         let key = self.state.config.key(address);
         let value_bytes = Some(self.state.config.sizes.record);
-        self.state.side_reads.rows(&self.layer, RowRead { key, select, limit, value_bytes }).await
+        self.state
+            .side_reads
+            .rows(&self.layer, RowRead { key, select, limit, value_bytes })
+            .await
     }
 
     /// Changes the control record, and returns it. Other nodes follow with their next probe.
@@ -200,7 +206,8 @@ impl DurableLayer {
         let publish = |effects: &mut [Effect]| {
             for effect in effects {
                 if let Effect::Publish(Address { kind, id, .. }, before, events) = effect {
-                    self.layer.publish(self.state.names[*kind], id.clone(), *before, std::mem::take(events));
+                    self.layer
+                        .publish(self.state.names[*kind], id.clone(), *before, std::mem::take(events));
                 }
             }
         };

@@ -25,7 +25,11 @@ pub(super) async fn announce_idle(node: &DurableLayer) {
     let hub = node.layer.hub();
     let is_idle = is_idle_for_move(node);
     let steering = hub.operator().steering();
-    if steering.nodes.get(&hub.member().node).is_some_and(|it| it.labels.iter().any(|it| it == IDLE) != is_idle) {
+    if steering
+        .nodes
+        .get(&hub.member().node)
+        .is_some_and(|it| it.labels.iter().any(|it| it == IDLE) != is_idle)
+    {
         // After a failure, the next probe tries again.
         let _ = node.layer.offer_labels([IDLE].into_iter().collect(), is_idle).await;
     }
@@ -37,7 +41,11 @@ fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
     let steering = node.layer.hub().operator().steering();
     let store = node.state.condition.identity().map(|store| label(store, ""));
     let busy = steering.nodes.iter().filter(|(name, it)| {
-        let is_idle = if *name == own { is_idle_for_move(node) } else { it.labels.iter().any(|it| it == IDLE) };
+        let is_idle = if *name == own {
+            is_idle_for_move(node)
+        } else {
+            it.labels.iter().any(|it| it == IDLE)
+        };
         let is_foreign = store
             .as_deref()
             .is_some_and(|store| it.labels.iter().any(|label| is_store_label(label) && !label.starts_with(store)));
@@ -66,7 +74,8 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
         if node.layer.now() >= deadline {
             let problem = "no attempt begins while a move waits, but queued activities still time out";
             let remedy = "wait, or end the move's command";
-            node.layer.warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
+            node.layer
+                .warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
             let text = format!("node {awaited} still runs activities, whose results a move would lose: try again");
             return Err(DurableError::new(ErrorKind::Overloaded, text));
         }

@@ -93,7 +93,10 @@ impl Reader {
             let deadline = began + limit + reads.waited;
             timer.take_if(|(at, _)| *at != deadline);
             let (_, sleep) = timer.get_or_insert_with(|| (deadline, Box::pin(layer.sleep_until(deadline))));
-            sleep.as_mut().poll(cx).map(|()| Ran::Failed(format!("it took more than {limit:?}")))
+            sleep
+                .as_mut()
+                .poll(cx)
+                .map(|()| Ran::Failed(format!("it took more than {limit:?}")))
         })
         .await
     }

@@ -47,17 +47,33 @@ impl Pass {
 /// The pause after a pass that began `rested` after the last one. It grows while passes follow each other, as after
 /// errors, or when the sides of a partition undo each other's work before the mark allows a veto.
 fn next_pause(last: Duration, rested: Duration) -> Duration {
-    if rested > 2 * RETRY_AFTER { LOOK_EVERY } else { last.saturating_mul(2).clamp(LOOK_EVERY, RETRY_AFTER) }
+    if rested > 2 * RETRY_AFTER {
+        LOOK_EVERY
+    } else {
+        last.saturating_mul(2).clamp(LOOK_EVERY, RETRY_AFTER)
+    }
 }
 
 pub(super) fn keep_indexes(node: &DurableLayer) {
     node.layer.serve(SERVICE, |layer, name, responder| {
         let version = |node: DurableLayer| {
-            node.state.config.kinds.iter().find(|kind| name == kind.name).map(|kind| kind.index_version)
+            node.state
+                .config
+                .kinds
+                .iter()
+                .find(|kind| name == kind.name)
+                .map(|kind| kind.index_version)
         };
         responder.send(encode_value(&DurableLayer::of(layer).and_then(version).unwrap_or(0)));
     });
-    for (kind, config) in node.state.config.kinds.iter().enumerate().filter(|(_, it)| it.index_version > 0) {
+    for (kind, config) in node
+        .state
+        .config
+        .kinds
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| it.index_version > 0)
+    {
         node.layer
             .spawn(Reindexer { node: node.clone(), kind, name: config.name, version: config.index_version }.run());
     }
@@ -133,8 +149,12 @@ impl Reindexer {
         let Some(wanted) = self.node.state.condition.identity().map(|store| label(store, name)) else { return false };
         let steering = hub.operator().steering();
         let members = hub.members();
-        let is_host =
-            |node: &NodeId| steering.nodes.get(node).is_some_and(|it| it.labels.iter().any(|it| *it == wanted));
+        let is_host = |node: &NodeId| {
+            steering
+                .nodes
+                .get(node)
+                .is_some_and(|it| it.labels.iter().any(|it| *it == wanted))
+        };
         let mut hosts: Vec<_> = members.iter().map(|member| member.node.clone()).filter(is_host).collect();
         hosts.sort();
         if hub.is_locked() || hosts.first() != Some(&hub.member().node) {

@@ -97,7 +97,10 @@ impl Extension for Setup {
 impl Setup {
     fn check(&self, layer: &Layer) -> Result<AnyStore, String> {
         let config = layer.hub().config();
-        let store = self.store.clone().ok_or("durable children need a store: give the hub one with `state_store`")?;
+        let store = self
+            .store
+            .clone()
+            .ok_or("durable children need a store: give the hub one with `state_store`")?;
         if config.distribution == Distribution::Guided || config.redundancy != Redundancy::Singularity {
             return Err(format!(
                 "hub `{}` is guided or replicated: put durable children into a hub that is neither",
@@ -123,18 +126,28 @@ impl Setup {
                 ));
             }
         }
-        for policy in activities.iter().map(|it| it.policy).filter(|it| it.limits.concurrency == Some(1)) {
+        for policy in activities
+            .iter()
+            .map(|it| it.policy)
+            .filter(|it| it.limits.concurrency == Some(1))
+        {
             tracing::warn!(hub = %config.id, activity = policy.name, "a `CONCURRENCY` of 1 is no lock: each node runs one attempt");
         }
         let has_index = store.rows().is_some_and(|rows| rows.index().is_some());
-        if let Some(kind) = self.kinds.iter().find(|kind| kind.config(&config.id).index_version > 0 && !has_index) {
+        if let Some(kind) = self
+            .kinds
+            .iter()
+            .find(|kind| kind.config(&config.id).index_version > 0 && !has_index)
+        {
             return Err(format!(
                 "kind `{}` has an index, but the store has none: use SQLite or PostgreSQL",
                 kind.name()
             ));
         }
-        if let Some(kind) =
-            self.kinds.iter().find(|kind| kind.config(&config.id).needs_rows() && store.rows().is_none())
+        if let Some(kind) = self
+            .kinds
+            .iter()
+            .find(|kind| kind.config(&config.id).needs_rows() && store.rows().is_none())
         {
             return Err(format!(
                 "kind `{}` has maps, logs or stored events, but the store has no rows: use SQLite or PostgreSQL",
@@ -146,7 +159,9 @@ impl Setup {
         }
         let listen = layer.listens_at();
         if store.profile().is_local
-            && listen.parse::<SocketAddr>().is_ok_and(|addr| !addr.ip().to_canonical().is_loopback())
+            && listen
+                .parse::<SocketAddr>()
+                .is_ok_and(|addr| !addr.ip().to_canonical().is_loopback())
         {
             return Err(format!(
                 "the store serves one machine, but this node listens at {listen}: use PostgreSQL or S3, or confirm that all \

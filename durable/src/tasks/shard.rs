@@ -33,7 +33,9 @@ impl Range {
     }
 
     pub(super) fn all(together: u8) -> impl Iterator<Item = Self> {
-        (0..=u8::MAX).step_by(together.max(1).into()).map(move |first| Self::around(first, together))
+        (0..=u8::MAX)
+            .step_by(together.max(1).into())
+            .map(move |first| Self::around(first, together))
     }
 
     /// The id of the ordinary child that hosts these shards.

@@ -55,7 +55,9 @@ fn review(node: &DurableLayer) -> Time {
     let State { config, host, condition, leaves, stand_ins, routes, .. } = &*node.state;
     let layer = &node.layer;
     let around = Surroundings { layer, config, host, condition, leaves };
-    stand_ins.review(around, routes, |input| node.input(input)).unwrap_or(layer.now() + REVIEW_EVERY)
+    stand_ins
+        .review(around, routes, |input| node.input(input))
+        .unwrap_or(layer.now() + REVIEW_EVERY)
 }
 
 pub(super) fn take_node_calls(node: &DurableLayer) {
@@ -93,7 +95,10 @@ pub(super) async fn end_stand_ins(node: &DurableLayer) {
 pub(crate) fn possible_stand_in(node: &DurableLayer) -> Option<NodeId> {
     let steering = node.layer.hub().operator().steering();
     let prefix = label(node.state.condition.identity()?, "");
-    let labelled = steering.nodes.iter().find(|(_, it)| it.labels.iter().any(|label| label.starts_with(&prefix)));
+    let labelled = steering
+        .nodes
+        .iter()
+        .find(|(_, it)| it.labels.iter().any(|label| label.starts_with(&prefix)));
     labelled.map(|(node, _)| node.clone())
 }
 
@@ -108,7 +113,11 @@ pub(crate) fn wait_for_unseen(node: &DurableLayer, purpose: Maintenance) -> Dura
     };
     let is_fenced = node.state.config.profile.has_fence && node.terms().mark >= Mark::Six;
     let may_exist = may_exist || purpose == Maintenance::Moved && !is_fenced;
-    if may_exist { STAND_IN_LEASE + 2 * REVIEW_EVERY + LONGEST_ATTEMPT } else { Duration::ZERO }
+    if may_exist {
+        STAND_IN_LEASE + 2 * REVIEW_EVERY + LONGEST_ATTEMPT
+    } else {
+        Duration::ZERO
+    }
 }
 
 /// Gives this node the label [`FAILING`] while it has no contact with the store.

@@ -80,7 +80,11 @@ impl Load {
         let before = self.answers();
         until("the callers get answers", async || {
             assert!(self.callers.try_join_next().is_none(), "a caller has failed");
-            self.answers().iter().zip(&before).skip(skipped).all(|(now, before)| *now >= before + more)
+            self.answers()
+                .iter()
+                .zip(&before)
+                .skip(skipped)
+                .all(|(now, before)| *now >= before + more)
         })
         .await;
     }

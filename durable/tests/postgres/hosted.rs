@@ -13,13 +13,18 @@ use crate::support::until;
 
 /// The number of open connections with the application name `few`.
 fn connections(url: &str) -> String {
-    sql(url, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'few'")
+    sql(
+        url,
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'few'",
+    )
 }
 
 #[test]
 fn a_pool_that_cannot_work_is_refused() {
     for size in ["0", "1", "-1", "1001", "many"] {
-        let error = Postgres::new(&format!("host=localhost pool_max_conns={size}")).unwrap_err().to_string();
+        let error = Postgres::new(&format!("host=localhost pool_max_conns={size}"))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("`pool_max_conns`"), "{size}: {error}");
     }
 }
@@ -41,7 +46,9 @@ async fn a_snapshot_outlasts_the_timeouts_of_the_server() {
 #[tokio::test]
 async fn the_smallest_pool_conforms() {
     let Some(url) = database("smallest_pool") else { return };
-    conformance::run(|| Postgres::new(&format!("{url}?pool_max_conns=2")).unwrap()).await.unwrap();
+    conformance::run(|| Postgres::new(&format!("{url}?pool_max_conns=2")).unwrap())
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,7 +93,10 @@ async fn a_failed_measurement_of_bloat_is_reported() {
     let Some(server) = Server::primary() else { return };
     let url = server.url();
     assert_eq!(bloat(&url).await, "");
-    sql(&url, "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node");
+    sql(
+        &url,
+        "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node",
+    );
     sql(&url, "REVOKE SELECT ON pg_prepared_xacts FROM PUBLIC");
     let node = url.replacen("test:", "node:", 1);
     until("the failure is named", async || super::standby::risks(&node).await.contains("store_unchecked")).await;
@@ -95,7 +105,10 @@ async fn a_failed_measurement_of_bloat_is_reported() {
 fn leave_dead_rows(url: &str, count: u32, bytes: u32) {
     let rows =
         format!("SELECT 'old', n, 0, '', NULL, false, repeat('x', {bytes})::bytea FROM generate_series(1, {count}) n");
-    sql(url, &format!("INSERT INTO process_hub_children {rows}; DELETE FROM process_hub_children WHERE space = 'old'"));
+    sql(
+        url,
+        &format!("INSERT INTO process_hub_children {rows}; DELETE FROM process_hub_children WHERE space = 'old'"),
+    );
 }
 
 #[tokio::test]
@@ -104,7 +117,10 @@ async fn an_old_snapshot_that_keeps_dead_rows_is_named() {
     let url = server.url();
     assert_eq!(bloat(&url).await, "");
     // This user may not see when the transactions of other users began.
-    sql(&url, "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node");
+    sql(
+        &url,
+        "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node",
+    );
     let node = url.replacen("test:", "node:", 1);
     let repeatable = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET application_name = pg_dump";
     let dump = Transaction::begin(&url, repeatable);
@@ -113,7 +129,9 @@ async fn an_old_snapshot_that_keeps_dead_rows_is_named() {
     sql(&url, "DO $$ BEGIN FOR n IN 1..100000 LOOP PERFORM txid_current(); ROLLBACK; END LOOP; END $$");
     until("the dump is named", async || {
         let report = bloat(&node).await;
-        ["is bloated", "application 'pg_dump'", "pg_terminate_backend"].iter().all(|words| report.contains(words))
+        ["is bloated", "application 'pg_dump'", "pg_terminate_backend"]
+            .iter()
+            .all(|words| report.contains(words))
     })
     .await;
     drop(dump);

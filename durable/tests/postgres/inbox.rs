@@ -20,8 +20,16 @@ async fn messages_arrive_are_parked_and_move_through_a_pooler() {
     let Some((url, target)) = database("inbox").zip(database("inbox_target")) else { return };
     let send = |arguments: &str| {
         let statement = format!("SELECT process_hub_send{arguments}");
-        let done = std::process::Command::new("psql").arg(pooled(&url)).args(["-qXc", &statement]).output().unwrap();
-        if done.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&done.stderr).into_owned()) }
+        let done = std::process::Command::new("psql")
+            .arg(pooled(&url))
+            .args(["-qXc", &statement])
+            .output()
+            .unwrap();
+        if done.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&done.stderr).into_owned())
+        }
     };
     arrives_parks_and_moves((|| Postgres::new(&pooled(&url)).unwrap(), || Postgres::new(&target).unwrap()), send).await;
 }
@@ -57,9 +65,16 @@ async fn an_open_sender_delays_only_a_move() {
     let durables = hub.durables();
     let open = slow.transaction().await.unwrap();
     item("c", "open").send_postgres(&open).await.unwrap();
-    other.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+    other
+        .batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        .await
+        .unwrap();
     let token = durables.begin_maintenance(Maintenance::Moved).await.unwrap().token;
-    let error = durables.hold_maintenance(token, Maintenance::Moved).await.unwrap_err().to_string();
+    let error = durables
+        .hold_maintenance(token, Maintenance::Moved)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("stays open") || error.contains("does not answer"), "{error}");
     open.commit().await.unwrap();
     durables.hold_maintenance(token, Maintenance::Moved).await.unwrap();
@@ -72,11 +87,16 @@ async fn an_open_sender_delays_only_a_move() {
 async fn another_role_needs_one_grant_and_no_search_path() {
     let Some(url) = database("inbox_roles") else { return };
     sql(&url, "CREATE SCHEMA \"The Hub\"; ALTER DATABASE inbox_roles SET search_path = \"The Hub\"");
-    sql(&url, "CREATE ROLE teller LOGIN PASSWORD 'only-for-tests'; GRANT USAGE ON SCHEMA \"The Hub\" TO teller");
+    sql(
+        &url,
+        "CREATE ROLE teller LOGIN PASSWORD 'only-for-tests'; GRANT USAGE ON SCHEMA \"The Hub\" TO teller",
+    );
     let (_node, hub) = start(Postgres::new(&url).unwrap()).await;
     hub.ready().await.unwrap();
     let app = connect(&url.replacen("test:", "teller:", 1)).await;
-    app.batch_execute("SET search_path = public; CREATE TEMPORARY TABLE process_hub_inbox (decoy int)").await.unwrap();
+    app.batch_execute("SET search_path = public; CREATE TEMPORARY TABLE process_hub_inbox (decoy int)")
+        .await
+        .unwrap();
     let send =
         format!("SELECT \"The Hub\".process_hub_send{}", arguments(&item("c", "tea")).replace("')", "'::jsonb)"));
     assert_eq!(app.batch_execute(&send).await.unwrap_err().code().unwrap().code(), "42501");

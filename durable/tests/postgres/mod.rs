@@ -38,7 +38,12 @@ async fn the_mark_of_a_move_waits_for_an_open_write() {
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     let token = hub.durables().begin_maintenance(Maintenance::Moved).await.unwrap().token;
     let open = Transaction::begin(&url, "UPDATE process_hub_children SET due = NULL WHERE id = 'c'");
-    let error = hub.durables().hold_maintenance(token, Maintenance::Moved).await.unwrap_err().to_string();
+    let error = hub
+        .durables()
+        .hold_maintenance(token, Maintenance::Moved)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("stays open") || error.contains("does not answer"), "{error}");
     drop(open);
     hub.durables().hold_maintenance(token, Maintenance::Moved).await.unwrap();
@@ -89,7 +94,10 @@ async fn the_check_of_a_store_finds_unreadable_values_and_writes_nothing() {
 async fn a_user_who_cannot_create_the_index_gets_the_sql() {
     let Some(url) = database("index_privileges") else { return };
     Postgres::new(&url).unwrap().open("shop", StoreId(1)).await.unwrap();
-    sql(&url, "CREATE ROLE seeker LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO seeker");
+    sql(
+        &url,
+        "CREATE ROLE seeker LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO seeker",
+    );
     let rows = Postgres::new(&url.replacen("test:", "seeker:", 1)).unwrap().rows().unwrap();
     for undo in ["REVOKE DELETE ON process_hub_index FROM seeker", ""] {
         let error = rows.index().unwrap().prepare("shop/order").await.unwrap_err().to_string();
@@ -164,7 +172,12 @@ async fn a_store_that_turns_full_read_only_or_empty_is_named() {
     close_connections(&url);
     let query = cart(&hub, "c").with_timeout(Duration::from_millis(500));
     until("the query fails", async || {
-        query.read(Items).await.unwrap_err().to_string().contains("was emptied or replaced")
+        query
+            .read(Items)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("was emptied or replaced")
     })
     .await;
 }
@@ -208,7 +221,11 @@ async fn a_read_only_store_or_a_narrow_encoding_fails_the_start() {
     let Some(url) = database("narrow") else { return };
     start(Postgres::new(&url).unwrap()).await.0.shutdown().await;
     sql(&url, "CREATE DATABASE narrow_latin ENCODING LATIN1 TEMPLATE template0");
-    assert!(refusal(Postgres::new(&format!("{url}_latin")).unwrap()).await.contains("its encoding LATIN1"));
+    assert!(
+        refusal(Postgres::new(&format!("{url}_latin")).unwrap())
+            .await
+            .contains("its encoding LATIN1")
+    );
     sql(&url, "ALTER DATABASE narrow SET default_transaction_read_only = on");
     assert!(refusal(Postgres::new(&url).unwrap()).await.contains("is read-only"));
 }

@@ -30,13 +30,21 @@ fn send(name: &str) -> String {
 }
 
 fn is_refused(url: &str, role: &str) -> bool {
-    let done = Command::new("psql").args([url, "-Xc", &format!("SET ROLE {role}; {}", send(role))]).output().unwrap();
+    let done = Command::new("psql")
+        .args([url, "-Xc", &format!("SET ROLE {role}; {}", send(role))])
+        .output()
+        .unwrap();
     String::from_utf8_lossy(&done.stderr).contains("permission denied")
 }
 
 fn doubtful_senders(hub: &Hub) -> Option<String> {
     let layer = Layer::of(hub);
-    layer.vitals().symptoms(layer.now()).into_iter().find(|it| it.check == "inbox_senders").map(|it| it.message)
+    layer
+        .vitals()
+        .symptoms(layer.now())
+        .into_iter()
+        .find(|it| it.check == "inbox_senders")
+        .map(|it| it.message)
 }
 
 #[tokio::test]
@@ -75,13 +83,21 @@ async fn after_a_copy_no_stranger_sends_and_messages_keep_their_order() {
 #[tokio::test]
 async fn default_privileges_are_revoked_from_a_new_function_and_reported_for_an_old_one() {
     let Some(url) = database("schema_defaults") else { return };
-    sql(&url, "CREATE ROLE web; CREATE ROLE api; ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO web, api");
+    sql(
+        &url,
+        "CREATE ROLE web; CREATE ROLE api; ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO web, api",
+    );
     old_store(&url).await;
     assert!(is_refused(&url, "web"));
-    sql(&url, &format!("GRANT EXECUTE ON {FUNCTION} TO web, api; GRANT SELECT (hub) ON process_hub_inboxes TO api"));
+    sql(
+        &url,
+        &format!("GRANT EXECUTE ON {FUNCTION} TO web, api; GRANT SELECT (hub) ON process_hub_inboxes TO api"),
+    );
     let (_node, hub) = ready(&url).await;
-    until("the unconfirmed role is named", async || doubtful_senders(&hub).is_some_and(|it| it.ends_with(": web")))
-        .await;
+    until("the unconfirmed role is named", async || {
+        doubtful_senders(&hub).is_some_and(|it| it.ends_with(": web"))
+    })
+    .await;
     assert!(!is_refused(&url, "api"));
     has(&hub, "c", &["api"]).await;
 }
@@ -101,7 +117,9 @@ fn pages(url: &str) -> u32 {
     let sends = format!("BEGIN; {} EXPLAIN (ANALYZE, BUFFERS) {}", send("tea").repeat(99), send("tea"));
     let plan = sql(url, &sends);
     let counts = plan.lines().find(|line| line.contains("Buffers")).unwrap().split(' ');
-    counts.filter_map(|it| it.strip_prefix("hit=").or(it.strip_prefix("read="))?.parse::<u32>().ok()).sum()
+    counts
+        .filter_map(|it| it.strip_prefix("hit=").or(it.strip_prefix("read="))?.parse::<u32>().ok())
+        .sum()
 }
 
 #[tokio::test]
@@ -122,7 +140,15 @@ async fn an_open_sender_does_not_block_the_first_index_and_bytes_are_json() {
     let Some(url) = database("schema_index") else { return };
     let (_node, hub) = ready(&url).await;
     let _open = Transaction::begin(&url, &send("open"));
-    Postgres::new(&url).unwrap().rows().unwrap().index().unwrap().prepare("shop/order").await.unwrap();
+    Postgres::new(&url)
+        .unwrap()
+        .rows()
+        .unwrap()
+        .index()
+        .unwrap()
+        .prepare("shop/order")
+        .await
+        .unwrap();
     sql(&url, "CREATE DOMAIN raw AS bytea");
     let types = ["bytea", "raw", "json", "varchar"];
     for name in types {

@@ -9,7 +9,10 @@ use crate::support::{server, until};
 
 /// Runs SQL with psql, and returns its output.
 pub(super) fn sql(url: &str, statement: &str) -> String {
-    let done = Command::new("psql").args([url, "-qXAtv", "ON_ERROR_STOP=1", "-c", statement]).output().unwrap();
+    let done = Command::new("psql")
+        .args([url, "-qXAtv", "ON_ERROR_STOP=1", "-c", statement])
+        .output()
+        .unwrap();
     assert!(done.status.success(), "{statement}: {}", String::from_utf8_lossy(&done.stderr));
     String::from_utf8(done.stdout).unwrap().trim().to_owned()
 }
@@ -44,10 +47,16 @@ pub(super) struct Transaction(Child);
 impl Transaction {
     pub(super) fn begin(url: &str, statement: &str) -> Self {
         let mut psql = Command::new("psql");
-        psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut open = Self(psql.spawn().unwrap());
         writeln!(open.0.stdin.as_mut().unwrap(), "BEGIN; {statement}; SELECT 'begun';").unwrap();
-        assert!(BufReader::new(open.0.stdout.as_mut().unwrap()).lines().any(|line| line.unwrap() == "begun"));
+        assert!(
+            BufReader::new(open.0.stdout.as_mut().unwrap())
+                .lines()
+                .any(|line| line.unwrap() == "begun")
+        );
         open
     }
 }
@@ -70,7 +79,9 @@ impl Server {
         static TAKEN: AtomicU16 = AtomicU16::new(0);
         let first = 10_000 + (std::process::id() % 90) as u16 * 100;
         let mut ports = std::iter::repeat_with(|| first + TAKEN.fetch_add(1, Ordering::Relaxed));
-        Self { port: ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap() }
+        Self {
+            port: ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap(),
+        }
     }
 
     pub(super) fn primary() -> Option<Self> {

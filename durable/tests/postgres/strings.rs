@@ -127,9 +127,16 @@ async fn mean_the_same_as_to_psql() {
         ("{self}", self_signed.port.to_string()),
         ("{hangs}", hangs.local_addr().unwrap().port().to_string()),
     ];
-    let version: u32 = sql(&url, "SELECT current_setting('server_version_num')::int / 10000").parse().unwrap();
+    let version: u32 = sql(&url, "SELECT current_setting('server_version_num')::int / 10000")
+        .parse()
+        .unwrap();
     let mut wrong = Vec::new();
-    for line in values.iter().fold(TABLE.to_owned(), |table, (name, value)| table.replace(name, value)).trim().lines() {
+    for line in values
+        .iter()
+        .fold(TABLE.to_owned(), |table, (name, value)| table.replace(name, value))
+        .trim()
+        .lines()
+    {
         let [name, text, variables, psql, words] =
             line.split('|').map(str::trim).collect::<Vec<_>>().try_into().unwrap();
         if psql == "ok 17" && version < 17 {
@@ -140,8 +147,11 @@ async fn mean_the_same_as_to_psql() {
         let ours = String::from_utf8(run(ours.args(["--exact", TEST, "--nocapture"]), text, variables).stdout).unwrap();
         let ours = ours.lines().find_map(|line| line.strip_prefix("result: ")).unwrap();
         println!("{name:32} psql: {:5} store: {ours}", theirs.status.success());
-        let is_expected =
-            if words == "ok" { ours == "ok" } else { ours.contains(words) && !ours.contains("does not answer") };
+        let is_expected = if words == "ok" {
+            ours == "ok"
+        } else {
+            ours.contains(words) && !ours.contains("does not answer")
+        };
         if theirs.status.success() != (psql != "no") || !is_expected || ours.contains(secret) {
             wrong.push(format!("{name}: psql: {}; store: {ours}", String::from_utf8_lossy(&theirs.stderr)));
         }

@@ -75,7 +75,12 @@ fn size() -> u64 {
 
 async fn start(store: impl StateStore) -> (NodeHandle, Hub) {
     let node = node("n1", None).await;
-    let hub = without_audit(shop(&node, store)).durable::<Worker>().durable::<Cart>().start().await.unwrap();
+    let hub = without_audit(shop(&node, store))
+        .durable::<Worker>()
+        .durable::<Cart>()
+        .start()
+        .await
+        .unwrap();
     hub.ready().await.unwrap();
     (node, hub)
 }
@@ -152,17 +157,30 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
     let receivers = size() / 100;
     let senders = size() / 10 * 4;
     let send = async |from: String, to: &str, task: Task| {
-        worker(&hub, &from).call(Task::Send(to.into(), 0..1, task.into())).await.unwrap();
+        worker(&hub, &from)
+            .call(Task::Send(to.into(), 0..1, task.into()))
+            .await
+            .unwrap();
     };
     call_for(&hub, receivers, |numbers| Task::FanOut("hanging".into(), numbers, Task::Hang.into())).await;
     for first in (0..senders).step_by(200) {
         join_all((first..senders.min(first + 200)).map(|it| send(format!("s{it}"), "hanging0", Task::Count))).await;
     }
 
-    let queued = async |id: &str| hub.durables().info("worker", id).await.unwrap().map(|it| (it.unsent, it.parked));
+    let queued = async |id: &str| {
+        hub.durables()
+            .info("worker", id)
+            .await
+            .unwrap()
+            .map(|it| (it.unsent, it.parked))
+    };
     let waiting = async || {
         let ids: Vec<_> = (0..100).map(|it| format!("s{}", it * senders / 100)).collect();
-        join_all(ids.iter().map(|id| queued(id))).await.into_iter().filter(|it| *it == Some((1, 0))).count()
+        join_all(ids.iter().map(|id| queued(id)))
+            .await
+            .into_iter()
+            .filter(|it| *it == Some((1, 0)))
+            .count()
     };
     // Some messages pass later, each time that the receiver's turn has timed out.
     assert_eq!(waiting().await, 100);

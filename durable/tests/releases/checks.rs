@@ -141,40 +141,92 @@ fn careless_changes_are_rejected_with_their_place() {
     let checked = Checked::Card { last: 1, code: 2 };
     for (last, this, problem) in [
         (message::<Step>(), message::<Renamed>(), "hook/message::Deliver: this release lacks this variant"),
-        (message::<Step>(), message::<Renamed>(), "hook/message::Enqueue: the last release lacks this variant"),
-        (message::<Step>(), message::<Swapped>(), "hook/message::Enqueue: the last release cannot read this name"),
-        (message::<Step>(), message::<Extended>().unused("hook/message::Pau"), "`.unused(\"hook/message::Pause\")`"),
+        (
+            message::<Step>(),
+            message::<Renamed>(),
+            "hook/message::Enqueue: the last release lacks this variant",
+        ),
+        (
+            message::<Step>(),
+            message::<Swapped>(),
+            "hook/message::Enqueue: the last release cannot read this name",
+        ),
+        (
+            message::<Step>(),
+            message::<Extended>().unused("hook/message::Pau"),
+            "`.unused(\"hook/message::Pause\")`",
+        ),
         (
             message::<Step>(),
             message::<Widened>(),
             "::Deliver.0: this release writes u64, and the last release reads u32",
         ),
-        (message::<Strict>(), message::<Defaulted>(), "hook/message.number: the last release refuses this field"),
+        (
+            message::<Strict>(),
+            message::<Defaulted>(),
+            "hook/message.number: the last release refuses this field",
+        ),
         (message::<Numbered>(), message::<Sparse>(), "hook/message.number: the last release needs this field"),
-        (message::<Defaulted>(), message::<Counted>(), "hook/message.count: the last release cannot read this name"),
+        (
+            message::<Defaulted>(),
+            message::<Counted>(),
+            "hook/message.count: the last release cannot read this name",
+        ),
         (message::<Defaulted>(), message::<Lost>(), "hook/message.number: this release drops this field"),
         (state::<Counted, 0>(), state::<Lost, 0>(), "hook/state.count/number: this release lacks this alias"),
         (message::<Step>(), message::<Method>(), "Method` cannot be described"),
         (message::<Method>().sample(&card), message::<Checked>().sample(&checked), "missing field `code`"),
-        (message::<Checked>().sample(&checked), message::<Method>().sample(&card), "change it in two releases"),
-        (activity::<Post>(), activity::<Numbered>(), "hook/activity/post.number: this release needs this field"),
-        (activity::<Numbered>(), activity::<Post>(), "hook/activity/post.number: the last release needs this field"),
-        (activity::<Post>(), Release::new().kind(Types::<Hook<Post, Step, Post, 0>>::new()), "`Types::activity`"),
+        (
+            message::<Checked>().sample(&checked),
+            message::<Method>().sample(&card),
+            "change it in two releases",
+        ),
+        (
+            activity::<Post>(),
+            activity::<Numbered>(),
+            "hook/activity/post.number: this release needs this field",
+        ),
+        (
+            activity::<Numbered>(),
+            activity::<Post>(),
+            "hook/activity/post.number: the last release needs this field",
+        ),
+        (
+            activity::<Post>(),
+            Release::new().kind(Types::<Hook<Post, Step, Post, 0>>::new()),
+            "`Types::activity`",
+        ),
         (activity::<Post>(), Release::new(), "hook: this release lacks this kind"),
         (state::<Post, 0>(), state::<Defaulted, 0>(), "hook/state.number: the last release would erase"),
         (state::<Post, 0>(), state::<Defaulted, 110>(), "hook/state: the last release refuses version 1"),
         (state::<Post, 0>(), state::<Reshaped, 110>().one_way("hook"), "`migrate_state` has failed"),
         (state::<Tier, 0>(), state::<LowerTier, 0>(), "hook/state::Gold: this release lacks this variant"),
-        (state::<NoTier, 0>(), state::<Tier, 0>(), "hook/state::Gold: the last release would store this variant"),
+        (
+            state::<NoTier, 0>(),
+            state::<Tier, 0>(),
+            "hook/state::Gold: the last release would store this variant",
+        ),
         (state::<Post, 1>(), state::<Post, 2>(), "hook/index/tries: its values change"),
         (state::<Post, 1>(), state::<Post, 3>(), "add `(\"status\", 1)` to `INDEX_NAMES`"),
         (map::<_, 0>(OWED), map::<u64, 0>(Map::new("owed")), "hook/map/owed: its keys change from u32 to u64"),
         (map::<u64, 0>(Map::new("owed")), map::<i64, 0>(Map::new("owed")), "from u64 to i64"),
         (map::<_, 0>(OWED), map::<_, 0>(cents()), "`migrate` would miss"),
-        (map::<_, 120>(cents()), map::<_, 220>(cents()), "hook/map/owed: `migrate` would convert its values again"),
+        (
+            map::<_, 120>(cents()),
+            map::<_, 220>(cents()),
+            "hook/map/owed: `migrate` would convert its values again",
+        ),
         (map::<_, 120>(cents()), map::<_, 220>(cents()), "give it `.inherited(1..=2)`"),
-        (map::<_, 120>(cents()), map::<_, 220>(cents().version(1).reads(2)), "version 2: add `.inherited(1..=2)`"),
-        (map::<_, 220>(cents().inherited(1..=2)), map::<_, 220>(cents().version(2)), "keep `.inherited(1..=2)`"),
+        (
+            map::<_, 120>(cents()),
+            map::<_, 220>(cents().version(1).reads(2)),
+            "version 2: add `.inherited(1..=2)`",
+        ),
+        (
+            map::<_, 220>(cents().inherited(1..=2)),
+            map::<_, 220>(cents().version(2)),
+            "keep `.inherited(1..=2)`",
+        ),
     ] {
         let problems = this.check(&last.describe().unwrap()).expect_err(problem).to_string();
         assert!(problems.contains(problem), "{problems} lacks {problem}");
@@ -244,7 +296,12 @@ fn a_leftover_waiver_fails_the_test() {
     release.assert_follows(&file);
     std::fs::write(&file, release.describe().unwrap()).unwrap();
     let panic = catch_unwind(AssertUnwindSafe(|| release.assert_follows(&file))).unwrap_err();
-    assert!(panic.downcast::<String>().unwrap().contains(r#"remove `.one_way("hook/state")`"#));
+    assert!(
+        panic
+            .downcast::<String>()
+            .unwrap()
+            .contains(r#"remove `.one_way("hook/state")`"#)
+    );
 }
 
 #[test]
@@ -269,11 +326,21 @@ pub(crate) async fn finds_unreadable_values<S: StateStore>(connect: impl Fn() ->
     let before = versions();
     let careless = Release::new().kind(types::<Numbered, Renamed, Numbered, 1>().map(Map::<u64, u64>::new("owed")));
     let problems = careless.check_store(&store, "shop").await.unwrap().result.unwrap_err();
-    let found = problems.list().iter().map(|it| format!("{} {}", it.place, it.text.split(' ').next().unwrap()));
+    let found = problems
+        .list()
+        .iter()
+        .map(|it| format!("{} {}", it.place, it.text.split(' ').next().unwrap()));
     let places =
         "hook/activity/post 2, hook/log/lines 1200, hook/map/owed 1, hook/message 2, hook/reply 2, hook/state 1";
     assert_eq!(found.collect::<Vec<_>>().join(", "), places, "{problems}");
-    assert!(careless.check_store(&store, "shpo").await.unwrap_err().to_string().contains("has no hub `shpo`"));
+    assert!(
+        careless
+            .check_store(&store, "shpo")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("has no hub `shpo`")
+    );
     assert_eq!(versions(), before);
 }
 
@@ -282,7 +349,9 @@ async fn the_check_of_a_store_finds_unreadable_values_and_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let versions = || {
         let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
-        database.query_row("SELECT group_concat(hex(version)) FROM process_hub_children", [], |row| row.get(0)).unwrap()
+        database
+            .query_row("SELECT group_concat(hex(version)) FROM process_hub_children", [], |row| row.get(0))
+            .unwrap()
     };
     finds_unreadable_values(|| file(&dir), versions).await;
 }

@@ -147,7 +147,9 @@ fn a_conversion_must_read_each_stored_field() {
 
 #[test]
 fn a_conversion_runs_on_each_sample() {
-    let last = state::<Shelves<Paid>, 0>().sample(&Paid::Card { number: 1 }).sample(&Paid::Bank { number: 2 });
+    let last = state::<Shelves<Paid>, 0>()
+        .sample(&Paid::Card { number: 1 })
+        .sample(&Paid::Bank { number: 2 });
     let this = state::<Shelves<Renamed>, 11>().sample(&Renamed::Cash).one_way("book/state");
     assert_rejected(&last, &this, "book/state.books[][]::Ok.number: this release would lose this field");
     assert_accepted(&last, &state::<Shelves<Paid>, 11>().sample(&Paid::Cash).one_way("book/state"));

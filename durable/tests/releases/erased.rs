@@ -72,7 +72,11 @@ async fn a_turn_that_erases_an_unknown_field_or_variant_is_reported() {
         (kept.clone(), kept, None),
         (json!({"coupon": "winter"}), json!({}), Some("field `coupon` of its state")),
         (json!({"friends": {"bob": {"age": 7}}}), json!({}), Some("field `age` of its state")),
-        (json!({"payments": [{"type": "Card", "last": 1, "code": 2}]}), json!({}), Some("field `code` of its state")),
+        (
+            json!({"payments": [{"type": "Card", "last": 1, "code": 2}]}),
+            json!({}),
+            Some("field `code` of its state"),
+        ),
         (json!({"tiers": ["Unknown", "Premium"]}), json!({}), Some("variant `Premium` of its state")),
         (json!({}), json!({"coupon": "winter"}), Some("field `coupon` of a row in `rows`")),
     ];
@@ -84,7 +88,13 @@ async fn a_turn_that_erases_an_unknown_field_or_variant_is_reported() {
 
         let (_node, hub, old) = start::<File<Customer>>(store).await;
         let layer = Layer::of(&hub);
-        let report = || layer.vitals().symptoms(layer.now()).into_iter().find(|it| it.check == "values_erased");
+        let report = || {
+            layer
+                .vitals()
+                .symptoms(layer.now())
+                .into_iter()
+                .find(|it| it.check == "values_erased")
+        };
         old.query(()).await.unwrap();
         assert!(report().is_none());
         old.call(None).await.unwrap();

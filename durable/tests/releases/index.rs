@@ -51,7 +51,11 @@ async fn count(hub: &Hub, search: Search) -> Result<usize, DurableError> {
 
 fn reports(hub: &Hub, words: &str) -> bool {
     let layer = Layer::of(hub);
-    layer.vitals().symptoms(layer.now()).iter().any(|symptom| symptom.message.contains(words))
+    layer
+        .vitals()
+        .symptoms(layer.now())
+        .iter()
+        .any(|symptom| symptom.message.contains(words))
 }
 
 pub(crate) async fn rolls_out_and_back<S: StateStore>(connect: impl Fn() -> S) {

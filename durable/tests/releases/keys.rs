@@ -48,7 +48,13 @@ async fn a_repeat_stays_a_repeat_through_a_release_and_its_rollback() {
     let store = Memory::default();
     let noted = |cents| vec![PayWithNote { cents, note: String::new() }];
     let (node, _, old) = start::<Till<Pay>>(store.clone()).await;
-    assert_eq!(old.clone().for_request("pay", &5).call_strict("posted", vec![Pay { cents: 5 }]).await, Ok(1));
+    assert_eq!(
+        old.clone()
+            .for_request("pay", &5)
+            .call_strict("posted", vec![Pay { cents: 5 }])
+            .await,
+        Ok(1)
+    );
     // The first keys move to rows.
     for call in 2..=30 {
         assert_eq!(old.call_strict(&format!("k{call}"), vec![Pay { cents: 5 }]).await, Ok(call));

@@ -55,8 +55,11 @@ where
     until("a child is on the other node", async || {
         number += 1;
         let desk = hub.durable_ref::<D>(format!("d{number}")).unwrap();
-        let reply =
-            if is_query { desk.query(D::Query::default()).await } else { desk.call(D::Message::default()).await };
+        let reply = if is_query {
+            desk.query(D::Query::default()).await
+        } else {
+            desk.call(D::Message::default()).await
+        };
         error = reply.err().filter(|error| error.kind() != ErrorKind::Timeout);
         error.is_some()
     })

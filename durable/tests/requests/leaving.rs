@@ -11,7 +11,15 @@ impl Office {
     async fn partner(&self, dir: &TempDir) -> Self {
         let partner = Self::on(node("n2", Some(&self.node)).await, dir).await;
         partner.hub.ready().await.unwrap();
-        let has_labels = || self.hub.operator().steering().nodes.values().filter(|it| !it.labels.is_empty()).count();
+        let has_labels = || {
+            self.hub
+                .operator()
+                .steering()
+                .nodes
+                .values()
+                .filter(|it| !it.labels.is_empty())
+                .count()
+        };
         until("both nodes offer to host", async || has_labels() == 2).await;
         partner
     }
@@ -63,7 +71,12 @@ async fn the_last_node_leaves_its_queued_children_due() {
     let dir = TempDir::new().unwrap();
     let office = Office::open(&dir).await;
     office.call("a", Step::NameSender).await;
-    office.hub.durables().change_limits("errand", |limits| limits.is_paused = true).await.unwrap();
+    office
+        .hub
+        .durables()
+        .change_limits("errand", |limits| limits.is_paused = true)
+        .await
+        .unwrap();
     // One queue spills to rows, and more children wait than there are permits.
     for _ in 0..20 {
         office.call("long", Step::Run(format!("fine {}", "x".repeat(20_000)))).await;
@@ -80,7 +93,12 @@ async fn the_last_node_leaves_its_queued_children_due() {
 
     let office = Office::open(&dir).await;
     office.call("a", Step::NameSender).await;
-    office.hub.durables().change_limits("errand", |limits| limits.is_paused = false).await.unwrap();
+    office
+        .hub
+        .durables()
+        .change_limits("errand", |limits| limits.is_paused = false)
+        .await
+        .unwrap();
     until("all activities run", async || office.attempts().len() == 60).await;
 }
 
@@ -146,7 +164,11 @@ async fn a_hurried_leave_does_not_wait_for_attempts() {
     office.begin("slow fine").await;
     let layer = driver::layer::Layer::of(&office.hub);
     let meanwhile = async {
-        office.hub.readiness_when(|now| now == Err(NotReady::Leaving)).await.unwrap_err();
+        office
+            .hub
+            .readiness_when(|now| now == Err(NotReady::Leaving))
+            .await
+            .unwrap_err();
         assert!(!layer.has_begun_to_leave());
         layer.hurry_leave();
     };

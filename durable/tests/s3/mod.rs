@@ -36,7 +36,9 @@ async fn everything_survives_a_crash() {
 async fn a_versioned_bucket_conforms() {
     let Some(url) = prefix("versioned") else { return };
     let bucket = format!("{}/versioned", url.split_once("endpoint=").unwrap().1);
-    let login = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| std::env::var(name).unwrap()).join(":");
+    let login = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
+        .map(|name| std::env::var(name).unwrap())
+        .join(":");
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     for (target, body) in [(bucket.clone(), ""), (format!("{bucket}?versioning="), enabled)] {
         let mut curl = Command::new("curl");
@@ -77,7 +79,11 @@ async fn an_existing_store_is_tested_at_each_start() {
         assert!(text.contains(words), "{text}");
     }
     *proxy.state.lock().unwrap() = proxy::State { ignores_conditions: true, ..Default::default() };
-    assert!(refusal(S3::new(&proxy.url).unwrap()).await.contains("it lacks conditional writes"));
+    assert!(
+        refusal(S3::new(&proxy.url).unwrap())
+            .await
+            .contains("it lacks conditional writes")
+    );
     proxy.state.lock().unwrap().refusal = Some(("", 503, "SlowDown"));
     start(S3::new(&proxy.url).unwrap()).await;
 }
@@ -117,14 +123,25 @@ async fn a_listing_does_not_read_the_placeholders_of_removed_children() {
         cart(&hub, id).ask(add("tea")).await.unwrap();
     }
     let (prefix, endpoint) = url.strip_prefix("s3://test/").unwrap().split_once("?endpoint=").unwrap();
-    let bucket = AmazonS3Builder::from_env().with_bucket_name("test").with_endpoint(endpoint).with_allow_http(true);
+    let bucket = AmazonS3Builder::from_env()
+        .with_bucket_name("test")
+        .with_endpoint(endpoint)
+        .with_allow_http(true);
     let bucket = &bucket.build().unwrap();
     let plant = |number| async move {
         let id = data_encoding::HEXLOWER.encode(format!("m{number}").as_bytes());
         let name = format!("{prefix}/children/shop-cart-ccd4773f0d3f3974/{id}.r");
-        bucket.put(&name.into(), [&[2][..], &[0xff; 56]].concat().into()).await.map(drop)
+        bucket
+            .put(&name.into(), [&[2][..], &[0xff; 56]].concat().into())
+            .await
+            .map(drop)
     };
-    stream::iter(0..1_100).map(plant).buffer_unordered(8).try_collect::<()>().await.unwrap();
+    stream::iter(0..1_100)
+        .map(plant)
+        .buffer_unordered(8)
+        .try_collect::<()>()
+        .await
+        .unwrap();
     proxy.state.lock().unwrap().requests = 0;
     assert_eq!(hub.durables().list("cart", None, 9).await.unwrap(), ["a", "z"].map(|id| id.parse().unwrap()));
     let requests = proxy.state.lock().unwrap().requests;

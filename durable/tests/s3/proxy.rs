@@ -26,7 +26,10 @@ impl Proxy {
         let (place, server) = url.split_once("http://").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let state = Arc::<Mutex<State>>::default();
-        let proxy = Self { url: format!("{place}http://{}", listener.local_addr().unwrap()), state: state.clone() };
+        let proxy = Self {
+            url: format!("{place}http://{}", listener.local_addr().unwrap()),
+            state: state.clone(),
+        };
         let server = server.to_owned();
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
@@ -42,7 +45,12 @@ impl Proxy {
 /// Serves one request.
 fn serve(mut client: &TcpStream, server: &str, state: &Mutex<State>) -> io::Result<()> {
     let mut input = BufReader::new(client);
-    let head: Vec<_> = input.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let head: Vec<_> = input
+        .by_ref()
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
     let len = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; len.unwrap_or(0)];
     input.read_exact(&mut body)?;

@@ -51,7 +51,8 @@ impl World<'_> {
     }
 
     pub(super) fn act(&mut self, &Act { kind, node, child, amount, ref message }: &Act) -> Result<(), BrokenRule> {
-        self.probes.change_premises(|premises| premises.faults = premises.faults.max(faults_of(kind)));
+        self.probes
+            .change_premises(|premises| premises.faults = premises.faults.max(faults_of(kind)));
         if self.traffic.is_none() {
             self.hurry_callers();
             self.run(millis(100))?;
@@ -141,7 +142,8 @@ impl World<'_> {
     fn start(&mut self, node: usize, child: usize) -> Result<(), BrokenRule> {
         self.last_number += 1;
         let id = self.ids[child].clone();
-        self.probes.add_line(format_args!("A caller starts {id} through {}", NAMES[node]));
+        self.probes
+            .add_line(format_args!("A caller starts {id} through {}", NAMES[node]));
         let kind = ChildKind::new("probe").map_err(|error| (Rule::Error, format!("{error}")))?;
         let children = [ChildSpec::new(id, kind, self.last_number.to_le_bytes())].into();
         let hub = self.config.id.clone();
@@ -201,7 +203,8 @@ impl World<'_> {
             storage.is_bad_until = now + span;
             storage.fails = fails;
             let verb = if fails { "fails" } else { "hangs" };
-            self.probes.add_line(format_args!("The disk of {} {verb} for {span:?}", NAMES[node]));
+            self.probes
+                .add_line(format_args!("The disk of {} {verb} for {span:?}", NAMES[node]));
         }
     }
 
@@ -210,7 +213,9 @@ impl World<'_> {
         self.config.partition = Partition::Divergence;
         // This fixed case keeps every other check, which is more than a contract without a quorum demands.
         let needs_quorum = |check: &Check| matches!(check, Check::Single | Check::Tokens | Check::Stopped);
-        self.probes.checker.keep_only(&Vec::from_iter(Check::ALL.iter().copied().filter(|check| !needs_quorum(check))));
+        self.probes
+            .checker
+            .keep_only(&Vec::from_iter(Check::ALL.iter().copied().filter(|check| !needs_quorum(check))));
         self.probes.add_line("The hub gets `divergence` instead");
         self.start_process(0)?;
         self.wait_until_idle()?;
@@ -218,7 +223,9 @@ impl World<'_> {
         self.wait_until_idle()?;
         self.start_process(1)?;
         let end = self.probes.now + TIMEOUT;
-        while self.hub(1).is_none_or(|hub| hub.view().iter().all(|it| it.node != self.hosts[0].name))
+        while self
+            .hub(1)
+            .is_none_or(|hub| hub.view().iter().all(|it| it.node != self.hosts[0].name))
             && self.probes.now < end
         {
             self.run(Duration::from_micros(100))?;
@@ -227,7 +234,10 @@ impl World<'_> {
         self.net.isolated_node = Some(1);
         self.run(TIMEOUT * 2)?;
         self.net.isolated_node = None;
-        if self.hub(1).is_some_and(|hub| hub.phase() != Phase::Joining && hub.registry().is_empty()) {
+        if self
+            .hub(1)
+            .is_some_and(|hub| hub.phase() != Phase::Joining && hub.registry().is_empty())
+        {
             let text = "n2 begins without the registry of n1: report a dial as refused only if the host refuses";
             return Err((Rule::SecondCluster, text.into()));
         }
@@ -237,14 +247,21 @@ impl World<'_> {
     /// All nodes lose power, once they have had time to save. Two of them must serve before `last` returns.
     fn outage(&mut self, last: usize) -> Result<(), BrokenRule> {
         self.wait_until_idle()?;
-        let healed = self.hosts.iter().map(|host| host.files.storage().is_bad_until).max().unwrap_or_default();
+        let healed = self
+            .hosts
+            .iter()
+            .map(|host| host.files.storage().is_bad_until)
+            .max()
+            .unwrap_or_default();
         self.run(healed.since(self.probes.now) + millis(3_000))?;
         self.probes.add_line("All nodes lose power");
         for node in 0..NODES {
             self.kill(node);
         }
         self.run(millis(1_000))?;
-        (0..NODES).filter(|node| *node != last).try_for_each(|node| self.start_process(node))?;
+        (0..NODES)
+            .filter(|node| *node != last)
+            .try_for_each(|node| self.start_process(node))?;
         self.wait_until_idle()?;
         self.hurry_callers();
         self.start_process(last)

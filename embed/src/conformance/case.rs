@@ -106,7 +106,12 @@ impl Case {
         let worst = [Kind::Outage, Kind::Stranger, Kind::Outage, Kind::Break][(seed % 4) as usize];
         let kinds = KINDS.partition_point(|(kind, _)| *kind <= worst);
         let mut rng = ChaCha8Rng::seed_from_u64(!seed);
-        Self { seed, acts: (0..ACTS).map(|_| Act::new(KINDS[rng.random_range(0..kinds)].0, rng.random())).collect() }
+        Self {
+            seed,
+            acts: (0..ACTS)
+                .map(|_| Act::new(KINDS[rng.random_range(0..kinds)].0, rng.random()))
+                .collect(),
+        }
     }
 
     pub(super) fn lost_peer() -> Self {
@@ -116,7 +121,10 @@ impl Case {
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
         let (seed, rest) = bytes.split_first().unwrap_or((&0, &[]));
         let act = |[kind, rest @ ..]: &[u8; 4]| Act::new(KINDS[usize::from(*kind) % KINDS.len()].0, *rest);
-        Self { seed: u64::from(*seed), acts: rest.as_chunks().0.iter().take(ACTS).map(act).collect() }
+        Self {
+            seed: u64::from(*seed),
+            acts: rest.as_chunks().0.iter().take(ACTS).map(act).collect(),
+        }
     }
 
     /// Like `from_bytes`, but half of the acts are messages.
@@ -127,7 +135,11 @@ impl Case {
             && acts.len() < MAX_SCENARIO_ACTS
         {
             let len = usize::from(kind.saturating_sub(MAX_MESSAGE_LEN));
-            let kind = if len == 0 { KINDS[usize::from(kind) % KINDS.len()].0 } else { Kind::Send };
+            let kind = if len == 0 {
+                KINDS[usize::from(kind) % KINDS.len()].0
+            } else {
+                Kind::Send
+            };
             let (message, rest) = rest.split_at(len.min(rest.len()));
             acts.push(Act { message: message.into(), ..Act::new(kind, numbers) });
             bytes = rest;

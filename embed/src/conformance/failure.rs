@@ -90,7 +90,10 @@ impl fmt::Display for Failure {
         }
         write!(f, "\nTo repeat this run: {CASE_ENV_VAR}={} cargo test", self.case())?;
         // The test harness names each thread after its test.
-        std::thread::current().name().filter(|name| *name != "main").map_or(Ok(()), |test| write!(f, " {test}"))
+        std::thread::current()
+            .name()
+            .filter(|name| *name != "main")
+            .map_or(Ok(()), |test| write!(f, " {test}"))
     }
 }
 

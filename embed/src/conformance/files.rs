@@ -34,7 +34,16 @@ impl SimFiles {
     pub(super) fn new(seed: u64) -> Self {
         let (now, files, writes, outcomes, is_bad_until, fails, succeeded_at) = Default::default();
         let rng = ChaCha8Rng::seed_from_u64(seed);
-        Self(Arc::new(Mutex::new(Storage { now, rng, files, writes, outcomes, is_bad_until, fails, succeeded_at })))
+        Self(Arc::new(Mutex::new(Storage {
+            now,
+            rng,
+            files,
+            writes,
+            outcomes,
+            is_bad_until,
+            fails,
+            succeeded_at,
+        })))
     }
 
     pub(super) fn storage(&self) -> MutexGuard<'_, Storage> {
@@ -71,7 +80,11 @@ impl Files for SimFiles {
 
     fn replace(&mut self, name: &str, content: Bytes) {
         let mut storage = self.storage();
-        let begins = if storage.fails { storage.now } else { storage.now.max(storage.is_bad_until) };
+        let begins = if storage.fails {
+            storage.now
+        } else {
+            storage.now.max(storage.is_bad_until)
+        };
         let end = begins + Duration::from_micros(storage.rng.random_range(200..20_000));
         let earlier = storage.writes.insert(name.into(), (end, content));
         assert!(earlier.is_none(), "{name} is written twice at once: wait for `Files::outcome`");

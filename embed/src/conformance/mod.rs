@@ -82,7 +82,13 @@ impl Driver for Embedded<Probe> {
     }
 
     fn turn(&mut self, now: Time, sockets: &mut dyn Sockets, children: &mut Probes) -> Result<Replies, BoxError> {
-        let reply = |effect| if let Effect::Reply { id, reply } = effect { Some((id, reply)) } else { None };
+        let reply = |effect| {
+            if let Effect::Reply { id, reply } = effect {
+                Some((id, reply))
+            } else {
+                None
+            }
+        };
         Ok(self.pump(now, sockets, children)?.into_iter().filter_map(reply).collect())
     }
 
@@ -217,7 +223,9 @@ impl Conformance {
             }
             (Cases::Bytes(bytes), _) => run_and_shrink(decode(bytes), run, &mut summary)?,
             (Cases::Seeds(seeds), None) => {
-                seeds.clone().try_for_each(|seed| run_and_shrink(Case::draw(seed), run, &mut summary))?;
+                seeds
+                    .clone()
+                    .try_for_each(|seed| run_and_shrink(Case::draw(seed), run, &mut summary))?;
                 last.iter().try_for_each(|case| run(case, &mut summary))?;
             }
         }
@@ -244,7 +252,10 @@ impl Conformance {
             world.wait_until_idle()
         };
         let outcome = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or(panic.downcast_ref().copied());
             let panicked = (Rule::Error, std::format!("a panic: {}", text.unwrap_or("without a text")));
             Err(world.probes.broken.take().unwrap_or(panicked))
         });

@@ -64,7 +64,11 @@ impl Net {
 
     /// When a node's sockets next have an event.
     pub(super) fn due(&self, node: usize) -> Option<Time> {
-        let arrivals = self.ends.values().filter(|end| end.node == node).filter_map(|end| end.due(self.isolated_node));
+        let arrivals = self
+            .ends
+            .values()
+            .filter(|end| end.node == node)
+            .filter_map(|end| end.due(self.isolated_node));
         arrivals.chain(self.writable_at[node]).min()
     }
 
@@ -86,7 +90,8 @@ impl Net {
         self.connections += 1;
         let dialling = self.connections * 2;
         if self.listens.get(to) == Some(&true) {
-            self.ends.insert(dialling ^ 1, End { node: to, peer: from, link: None, arrivals: VecDeque::new() });
+            self.ends
+                .insert(dialling ^ 1, End { node: to, peer: from, link: None, arrivals: VecDeque::new() });
             self.send(now, dialling ^ 1, Arrival::Connection);
         }
         dialling
@@ -117,7 +122,8 @@ struct NodeSockets<'a> {
 impl NodeSockets<'_> {
     fn find(&self, link: LinkId) -> Option<u64> {
         let mut ends = self.net.ends.iter();
-        ends.find(|(_, end)| end.node == self.node && end.link == Some(link)).map(|(number, _)| *number)
+        ends.find(|(_, end)| end.node == self.node && end.link == Some(link))
+            .map(|(number, _)| *number)
     }
 
     fn remove(&mut self, number: u64) {
@@ -165,7 +171,9 @@ impl Sockets for NodeSockets<'_> {
     fn connect(&mut self, link: LinkId, addr: &str) {
         let peer = NAMES.iter().position(|name| *name == addr).unwrap_or(NODES);
         let dialling = self.net.open(self.now, self.node, peer);
-        self.net.ends.insert(dialling, End { node: self.node, peer, link: Some(link), arrivals: VecDeque::new() });
+        self.net
+            .ends
+            .insert(dialling, End { node: self.node, peer, link: Some(link), arrivals: VecDeque::new() });
         if !self.net.ends.contains_key(&(dialling ^ 1)) {
             self.net.send(self.now, dialling, Arrival::Refused);
         }

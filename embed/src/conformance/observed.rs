@@ -70,7 +70,8 @@ pub(super) fn show(message: &[u8]) -> String {
 
 impl Probes {
     pub(super) fn blame(&mut self, rule: Rule, instance: &Instance, text: impl Display) {
-        self.broken.get_or_insert_with(|| (rule, format!("{} on {} {text}", instance.spec.id, instance.pid.node)));
+        self.broken
+            .get_or_insert_with(|| (rule, format!("{} on {} {text}", instance.spec.id, instance.pid.node)));
     }
 
     /// Fails the run on an error. Otherwise a child that never starts or moves would pass every check.
@@ -88,11 +89,15 @@ impl<S: Scenario> Children for Observed<'_, S> {
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(new) => {
                 let spec = self.shared.scenario.spec(instance.spec.id.clone());
-                new.insert(self.probes.require(instance, "Scenario::spec", spec)?.into()).clone()
+                new.insert(self.probes.require(instance, "Scenario::spec", spec)?.into())
+                    .clone()
             }
         };
         let instance = Instance { spec, ..instance.clone() };
-        let child = self.children.check(&instance.spec).and_then(|()| self.children.start(&instance));
+        let child = self
+            .children
+            .check(&instance.spec)
+            .and_then(|()| self.children.start(&instance));
         let child = child.map_err(|error| format!("{error}. `Scenario::spec` sets the kind and the arguments").into());
         let child = self.probes.require(&instance, "start", child)?;
         let idle_timeout = self.children.idle_timeout(&child);
@@ -103,7 +108,10 @@ impl<S: Scenario> Children for Observed<'_, S> {
         self.probes.serve(&mut pair.probe, instance);
         pair.instance = Instance { spec: pair.instance.spec.clone(), ..instance.clone() };
         // `serve` may change an intact state, or put back the parts that `save` has taken out.
-        let changed = pair.frozen.take().filter(|before| **before != self.shared.scenario.state(&pair.child));
+        let changed = pair
+            .frozen
+            .take()
+            .filter(|before| **before != self.shared.scenario.state(&pair.child));
         self.children.serve(&mut pair.child, &pair.instance);
         let Some(before) = changed else { return };
         let after = self.shared.scenario.state(&pair.child);
@@ -132,9 +140,14 @@ impl<S: Scenario> Children for Observed<'_, S> {
     }
 
     fn save(&mut self, pair: &mut Pair<S>) -> Result<Vec<u8>, BoxError> {
-        let state = pair.frozen.get_or_insert_with(|| self.shared.scenario.state(&pair.child).into()).clone();
+        let state = pair
+            .frozen
+            .get_or_insert_with(|| self.shared.scenario.state(&pair.child).into())
+            .clone();
         // The child goes first, so that an injected failure aborts the move after a complete `save`.
-        let saved = self.probes.require(&pair.instance, "save", self.children.save(&mut pair.child))?;
+        let saved = self
+            .probes
+            .require(&pair.instance, "save", self.children.save(&mut pair.child))?;
         let index = self.shared.saves.len() as u64;
         self.shared.saves.push((self.probes.save(&mut pair.probe)?, state));
         Ok([&index.to_le_bytes()[..], &saved].concat())
@@ -142,12 +155,16 @@ impl<S: Scenario> Children for Observed<'_, S> {
 
     fn load(&mut self, pair: &mut Pair<S>, state: &[u8]) -> Result<(), BoxError> {
         if state.is_empty() {
-            return self.probes.load(&mut pair.probe, state).and_then(|()| self.children.load(&mut pair.child, state));
+            return self
+                .probes
+                .load(&mut pair.probe, state)
+                .and_then(|()| self.children.load(&mut pair.child, state));
         }
         let (index, state) = split(state);
         let (of_probe, before) = &self.shared.saves[usize::try_from(number(index))?];
         self.probes.load(&mut pair.probe, of_probe)?;
-        self.probes.require(&pair.instance, "load", self.children.load(&mut pair.child, state))?;
+        self.probes
+            .require(&pair.instance, "load", self.children.load(&mut pair.child, state))?;
         let after = self.shared.scenario.state(&pair.child);
         if after != **before {
             let text = format_args!("has {after:?} after a move, but had {before:?}: check `save` and `load`");
@@ -160,12 +177,17 @@ impl<S: Scenario> Children for Observed<'_, S> {
         let (index, state) = split(state);
         self.children.merge(&mut pair.child, state)?;
         pair.frozen = None;
-        self.probes.merge(&mut pair.probe, &self.shared.saves[usize::try_from(number(index))?].0)
+        self.probes
+            .merge(&mut pair.probe, &self.shared.saves[usize::try_from(number(index))?].0)
     }
 
     fn stop(&mut self, pair: Pair<S>, why: StopReason) {
-        if pair.idle_timeout.is_some_and(|timeout| self.probes.now.since(pair.used_at) >= timeout) {
-            self.probes.record(&pair.instance.spec.id, Event::Finished { node: &pair.instance.pid.node });
+        if pair
+            .idle_timeout
+            .is_some_and(|timeout| self.probes.now.since(pair.used_at) >= timeout)
+        {
+            self.probes
+                .record(&pair.instance.spec.id, Event::Finished { node: &pair.instance.pid.node });
         }
         self.probes.stop(pair.probe, why);
         self.children.stop(pair.child, why);

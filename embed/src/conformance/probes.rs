@@ -76,7 +76,17 @@ impl Probes {
         premises.all_hand_over = true;
         let checker = Checker::new(premises.checks());
         let (now, story, broken, stages, busy_until, refuses) = Default::default();
-        Self { now, checker, premises, aborted_moves: 0, story, broken, stages, busy_until, failing_method: refuses }
+        Self {
+            now,
+            checker,
+            premises,
+            aborted_moves: 0,
+            story,
+            broken,
+            stages,
+            busy_until,
+            failing_method: refuses,
+        }
     }
 
     /// Turns off the checks whose premises the run is about to break.
@@ -89,7 +99,8 @@ impl Probes {
         if self.broken.is_none() {
             self.story.drain(..self.story.len().saturating_sub(MAX_STORY_LINES - 1));
             let millis = self.now.0 / 1_000;
-            self.story.push_back(format!("{:4}.{:03} s  {line}.", millis / 1_000, millis % 1_000));
+            self.story
+                .push_back(format!("{:4}.{:03} s  {line}.", millis / 1_000, millis % 1_000));
         }
     }
 
@@ -140,7 +151,8 @@ impl Children for Probes {
             _ => Some("before `Children::serve`: a standby must wait for `Effect::Serve`"),
         };
         if let Some(when) = when {
-            self.broken.get_or_insert((Rule::NotFrozen, format!("{id} on {} handles a message {when}", pid.node)));
+            self.broken
+                .get_or_insert((Rule::NotFrozen, format!("{id} on {} handles a message {when}", pid.node)));
         }
         self.record(id, Event::Handled { instance: pid, operation });
         probe.operations.push(operation);

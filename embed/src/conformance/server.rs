@@ -41,7 +41,13 @@ impl<S: Scenario> Server<S> {
             None => Embedded::without_disk(setup),
         };
         let node = node.map_err(|error| error.to_string())?;
-        Ok(Self { node, children, shared: shared.clone(), messages: BTreeMap::new(), next_frame_at: Time::ZERO })
+        Ok(Self {
+            node,
+            children,
+            shared: shared.clone(),
+            messages: BTreeMap::new(),
+            next_frame_at: Time::ZERO,
+        })
     }
 
     /// Shows the outcome of a call to the scenario, and leaves only the probe's part in `reply`.
@@ -55,7 +61,9 @@ impl<S: Scenario> Server<S> {
             }
         });
         if let Err(error) = self.shared.borrow_mut().scenario.replied(&child, &message, seen.as_deref()) {
-            probes.broken.get_or_insert((Rule::Scenario, format!("the call {} to {child}: {error}", show(&message))));
+            probes
+                .broken
+                .get_or_insert((Rule::Scenario, format!("the call {} to {child}: {error}", show(&message))));
         }
     }
 }
@@ -78,7 +86,9 @@ impl<S: Scenario> Driver for Server<S> {
     fn turn(&mut self, now: Time, sockets: &mut dyn Sockets, probes: &mut Probes) -> Result<Replies, BoxError> {
         let mut shared = self.shared.borrow_mut();
         let children = &mut self.children;
-        let effects = self.node.pump(now, sockets, &mut Observed { shared: &mut shared, children, probes })?;
+        let effects = self
+            .node
+            .pump(now, sockets, &mut Observed { shared: &mut shared, children, probes })?;
         let is_frame = self.next_frame_at <= now;
         if is_frame {
             self.next_frame_at = now + FRAME;

@@ -100,7 +100,11 @@ impl<'a> World<'a> {
         config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
         let mut probes = Probes::new(is_cold);
         probes.add_line(format_args!("The hub has `majority:3`, and {} swap", if is_cold { "cold" } else { "hot" }));
-        let host = |name| Host { name: valid(NodeId::new(name)), files: SimFiles::new(rng.random()), process: None };
+        let host = |name| Host {
+            name: valid(NodeId::new(name)),
+            files: SimFiles::new(rng.random()),
+            process: None,
+        };
         let hosts = NAMES.map(host);
         let ids = ["ann", "bob", "cyd", "dot"].map(|id| valid(ChildId::new(id)));
         let net = Net::new(rng.random());
@@ -192,8 +196,11 @@ impl<'a> World<'a> {
         let id = self.ids[child].clone();
         let Some(copy) = self.hub(node).and_then(|hub| hub.registry().lookup(&id)?.placements.pop()) else { return };
         let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return };
-        let request = process.driver.request(Request::Monitor { hub, id: id.clone(), pid: copy.pid.clone() });
-        self.probes.record(&id, Event::Monitor { node: name, request: request.0, instance: &copy.pid });
+        let request = process
+            .driver
+            .request(Request::Monitor { hub, id: id.clone(), pid: copy.pid.clone() });
+        self.probes
+            .record(&id, Event::Monitor { node: name, request: request.0, instance: &copy.pid });
         process.monitors.insert(request, child);
         process.wakes_at = Some(self.probes.now);
     }
@@ -275,7 +282,11 @@ impl<'a> World<'a> {
                 return Err((Rule::ConfirmedEarly, text));
             }
             for (id, listed) in self.ids.iter().zip(&mut process.listed) {
-                let start = hub.registry().lookup(id).and_then(|found| found.spec).map(|spec| start_of(&spec));
+                let start = hub
+                    .registry()
+                    .lookup(id)
+                    .and_then(|found| found.spec)
+                    .map(|spec| start_of(&spec));
                 if core::mem::replace(listed, start) != start {
                     self.probes.record(id, Event::Listed { node: name, start });
                 }
@@ -307,7 +318,8 @@ impl<'a> World<'a> {
             (Some(OpenRequest::Message(child, operation)), Reply::Call(Err(error))) => {
                 let was_sound = self.probes.broken.is_none();
                 let may_have_been_handled = error.may_have_been_handled();
-                self.probes.record(&self.ids[child], Event::Failed { operation, may_have_been_handled });
+                self.probes
+                    .record(&self.ids[child], Event::Failed { operation, may_have_been_handled });
                 if let Some((_, text)) = self.probes.broken.as_mut().filter(|_| was_sound) {
                     *text += &format!(" on {node}: {error}");
                 }
@@ -336,7 +348,10 @@ impl<'a> World<'a> {
     }
 
     fn takes_messages(&self, node: usize) -> bool {
-        self.hosts[node].process.as_ref().is_some_and(|process| process.was_ready && !process.is_leaving)
+        self.hosts[node]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.was_ready && !process.is_leaving)
     }
 
     pub(super) fn send(&mut self, node: usize, child: usize, is_cast: bool, bytes: &[u8]) {
@@ -346,8 +361,9 @@ impl<'a> World<'a> {
         self.last_number += 1;
         let hub = self.config.id.clone();
         let to = Target::Child(self.ids[child].clone());
-        let payload =
-            [&self.last_number.to_le_bytes()[..], if self.has_scenario { bytes } else { &[] }].concat().into();
+        let payload = [&self.last_number.to_le_bytes()[..], if self.has_scenario { bytes } else { &[] }]
+            .concat()
+            .into();
         let request = match is_cast {
             true => Request::Cast { hub, to, payload },
             false => Request::Call { hub, to, payload, timeout: TIMEOUT },
@@ -398,6 +414,9 @@ impl<'a> World<'a> {
                 part.lists(name, id, start, &found.placements);
             }
         }
-        self.probes.checker.judge(&part).map_err(|violation| (Rule::Check(violation.check), violation.to_string()))
+        self.probes
+            .checker
+            .judge(&part)
+            .map_err(|violation| (Rule::Check(violation.check), violation.to_string()))
     }
 }

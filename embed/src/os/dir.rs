@@ -99,8 +99,13 @@ fn lock(dir: &Path) -> io::Result<File> {
     // Sync the entries that lead here, or a synced file could be unreachable after a crash. The process may lack the
     // permission to open a parent.
     for parent in dir.ancestors().skip(1).take(new.max(1)) {
-        sync_dir(parent)
-            .or_else(|error| if error.kind() == ErrorKind::PermissionDenied { Ok(()) } else { Err(error) })?;
+        sync_dir(parent).or_else(|error| {
+            if error.kind() == ErrorKind::PermissionDenied {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })?;
     }
     let lock = create(&dir.join("lock"))?;
     match lock.try_lock() {

@@ -80,7 +80,11 @@ fn prepare(stream: TcpStream) -> io::Result<TcpStream> {
 fn dial(seed: Addr, is_name: bool, news: &Sender<DialEvent>) -> io::Result<TcpStream> {
     let addrs: Vec<SocketAddr> = seed.to_socket_addrs().into_iter().flatten().collect();
     if is_name {
-        let event = if addrs.is_empty() { SearchEvent::LookUpFailed { seed } } else { SearchEvent::Resolved { seed } };
+        let event = if addrs.is_empty() {
+            SearchEvent::LookUpFailed { seed }
+        } else {
+            SearchEvent::Resolved { seed }
+        };
         drop(news.send(DialEvent::Search(event)));
     }
     let mut is_refused = !addrs.is_empty();
@@ -90,13 +94,19 @@ fn dial(seed: Addr, is_name: bool, news: &Sender<DialEvent>) -> io::Result<TcpSt
             Err(error) => is_refused &= error.kind() == ErrorKind::ConnectionRefused,
         }
     }
-    Err(if is_refused { ErrorKind::ConnectionRefused } else { ErrorKind::HostUnreachable }.into())
+    Err(if is_refused {
+        ErrorKind::ConnectionRefused
+    } else {
+        ErrorKind::HostUnreachable
+    }
+    .into())
 }
 
 impl Sockets for Tcp {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
         for stream in self.listener.incoming().take(MAX_ACCEPTS).map_while(Result::ok) {
-            self.streams.extend(prepare(stream).ok().and_then(|stream| Some((name()?, stream))));
+            self.streams
+                .extend(prepare(stream).ok().and_then(|stream| Some((name()?, stream))));
         }
     }
 
@@ -139,13 +149,20 @@ impl Sockets for Tcp {
         let dial = move || drop(news.send(DialEvent::Dialled(link, dial(seed, is_name, &news))));
         if self.dials.len() > limits::MEMBERS || thread::Builder::new().name("dial".to_owned()).spawn(dial).is_err() {
             tracing::warn!(addr, "a dial fails, because this process has no thread for it");
-            drop(self.dial_events.0.send(DialEvent::Dialled(link, Err(ErrorKind::ResourceBusy.into()))));
+            drop(
+                self.dial_events
+                    .0
+                    .send(DialEvent::Dialled(link, Err(ErrorKind::ResourceBusy.into()))),
+            );
         }
     }
 
     fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize {
         // The next read reports a broken connection.
-        self.streams.get_mut(&link).and_then(|stream| stream.write(bytes).ok()).unwrap_or(0)
+        self.streams
+            .get_mut(&link)
+            .and_then(|stream| stream.write(bytes).ok())
+            .unwrap_or(0)
     }
 
     fn close(&mut self, link: LinkId) {

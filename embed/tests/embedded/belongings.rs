@@ -57,7 +57,13 @@ impl Host {
 }
 
 fn watches(inputs: &[Input]) -> Vec<RequestId> {
-    let id = |it: &Input| if let Input::Request { id, request: Request::Watch { .. } } = it { Some(*id) } else { None };
+    let id = |it: &Input| {
+        if let Input::Request { id, request: Request::Watch { .. } } = it {
+            Some(*id)
+        } else {
+            None
+        }
+    };
     inputs.iter().filter_map(id).collect()
 }
 
@@ -94,7 +100,11 @@ fn open_watches_travel_and_timers_count_as_dropped() {
         why: StateUse::Handover,
         deadline,
     });
-    assert!(loaded.iter().any(|it| matches!(it, Input::Dropped { cause: DropCause::Unsupported, count: 1, .. })));
+    assert!(
+        loaded
+            .iter()
+            .any(|it| matches!(it, Input::Dropped { cause: DropCause::Unsupported, count: 1, .. }))
+    );
     for id in watches(&loaded) {
         host.answer(id);
     }

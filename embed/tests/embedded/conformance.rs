@@ -8,7 +8,8 @@ use crate::custom::{Custom, Defect};
 use crate::size;
 
 fn failure(test: Conformance, defect: Defect) -> Failure {
-    test.run(|setup, files| Custom::new(defect, setup, files)).expect_err("the defect goes unnoticed")
+    test.run(|setup, files| Custom::new(defect, setup, files))
+        .expect_err("the defect goes unnoticed")
 }
 
 #[test]
@@ -17,7 +18,12 @@ fn embedded_passes_and_every_check_judges() {
     println!("{summary:?}");
     // The conformance test records no events for the checks of mail.
     let of_mail = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
-    assert_eq!(Check::ALL.iter().find(|check| summary.judged(**check) == 0 && !of_mail.contains(check)), None);
+    assert_eq!(
+        Check::ALL
+            .iter()
+            .find(|check| summary.judged(**check) == 0 && !of_mail.contains(check)),
+        None
+    );
 }
 
 #[test]
@@ -41,7 +47,9 @@ fn node_that_loses_its_only_peer_before_the_registry_founds_no_cluster() {
 
 #[test]
 fn custom_driver_without_a_defect_passes() {
-    let summary = Conformance::new().seeds(0..size(2, 100)).run(|setup, files| Custom::new(Defect::None, setup, files));
+    let summary = Conformance::new()
+        .seeds(0..size(2, 100))
+        .run(|setup, files| Custom::new(Defect::None, setup, files));
     assert!(summary.unwrap().judged(Check::Moved) > 0);
 }
 
@@ -98,6 +106,11 @@ fn failure_is_shrunk_and_its_case_repeats_it() {
 #[test]
 fn invalid_case_is_explained() {
     for case in ["", "7", "x:", "7:move", "7:move.1.2", "7:jump.1.2.3", "7:move.1.2.300"] {
-        assert!(failure(Conformance::new().case(case), Defect::None).to_string().contains("is no case"), "{case}");
+        assert!(
+            failure(Conformance::new().case(case), Defect::None)
+                .to_string()
+                .contains("is no case"),
+            "{case}"
+        );
     }
 }

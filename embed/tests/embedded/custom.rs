@@ -54,7 +54,10 @@ struct Storage(Box<dyn Files + Send>, Defect);
 
 impl Files for Storage {
     fn read(&mut self, name: &str) -> Result<Option<Vec<u8>>, BoxError> {
-        Ok(self.0.read(name)?.filter(|_| self.1 != Defect::ChildrenNotRestored || name.ends_with("phstate")))
+        Ok(self
+            .0
+            .read(name)?
+            .filter(|_| self.1 != Defect::ChildrenNotRestored || name.ends_with("phstate")))
     }
 
     fn replace(&mut self, name: &str, content: bytes::Bytes) {
@@ -62,7 +65,9 @@ impl Files for Storage {
     }
 
     fn outcome(&mut self, name: &str) -> Option<Result<(), BoxError>> {
-        self.0.outcome(name).map(|outcome| if self.1 == Defect::FailureAsSuccess { Ok(()) } else { outcome })
+        self.0
+            .outcome(name)
+            .map(|outcome| if self.1 == Defect::FailureAsSuccess { Ok(()) } else { outcome })
     }
 }
 
@@ -89,7 +94,17 @@ impl Custom {
             }
             _ => {}
         }
-        Ok(Self { defect, hub, node, links, disk, files, instances: BTreeMap::new(), inputs, requests })
+        Ok(Self {
+            defect,
+            hub,
+            node,
+            links,
+            disk,
+            files,
+            instances: BTreeMap::new(),
+            inputs,
+            requests,
+        })
     }
 
     fn report(&mut self, sequence: u64, event: ChildEvent) {
@@ -113,7 +128,8 @@ impl Custom {
                     if !standby {
                         probes.serve(&mut probe, &instance);
                     }
-                    self.instances.insert(sequence, Running { instance, probe, serves: !standby, mailbox: Vec::new() });
+                    self.instances
+                        .insert(sequence, Running { instance, probe, serves: !standby, mailbox: Vec::new() });
                 });
                 let failed = |error| ChildEvent::StartFailed { reason: text(error) };
                 self.report(sequence, started.map_or_else(failed, |()| ChildEvent::Started));
@@ -170,7 +186,9 @@ impl Custom {
     fn next_input(&mut self) -> Option<Input> {
         let confirms = !matches!(self.defect, Defect::NoPersisted | Defect::PersistedAtOnce);
         let persisted = self.disk.next_input().filter(|_| confirms);
-        persisted.or_else(|| self.inputs.pop_front()).or_else(|| self.links.next_input())
+        persisted
+            .or_else(|| self.inputs.pop_front())
+            .or_else(|| self.links.next_input())
     }
 }
 
@@ -200,9 +218,14 @@ impl Driver for Custom {
             self.node.step(now, input, &mut effects);
             for effect in effects.drain() {
                 if let (Effect::Persist { number, .. }, Defect::PersistedAtOnce) = (&effect, self.defect) {
-                    self.inputs.push_back(Input::Persisted { hub: self.hub.clone(), number: *number });
+                    self.inputs
+                        .push_back(Input::Persisted { hub: self.hub.clone(), number: *number });
                 }
-                match self.links.apply(now, &self.node, effect).and_then(|effect| self.disk.apply(effect)) {
+                match self
+                    .links
+                    .apply(now, &self.node, effect)
+                    .and_then(|effect| self.disk.apply(effect))
+                {
                     Some(Effect::Reply { id, reply }) => replies.push((id, reply)),
                     other => drop(other.and_then(|effect| self.carry_out(effect, probes))),
                 }

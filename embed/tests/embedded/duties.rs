@@ -9,14 +9,23 @@ const INPUTS: &str = include_str!("../../../core/src/driver/input.rs");
 /// The variants of an enum, read from its source: a test outside the core cannot match a non-exhaustive enum in full.
 fn variants<'a>(source: &'a str, name: &str) -> BTreeSet<&'a str> {
     let (_, body) = source.split_once(&format!("pub enum {name} {{\n")).unwrap();
-    let lines = body.lines().take_while(|line| *line != "}").filter_map(|line| line.strip_prefix("    "));
+    let lines = body
+        .lines()
+        .take_while(|line| *line != "}")
+        .filter_map(|line| line.strip_prefix("    "));
     let names = lines.filter_map(|line| line.split(|c: char| !c.is_alphanumeric()).next());
     names.filter(|name| !name.is_empty()).collect()
 }
 
 /// The names in the first column of the table under a heading.
 fn rows(heading: &str) -> BTreeSet<&'static str> {
-    let section = PAGE.split_once(&format!("\n### {heading}\n")).unwrap().1.split("\n#").next().unwrap();
+    let section = PAGE
+        .split_once(&format!("\n### {heading}\n"))
+        .unwrap()
+        .1
+        .split("\n#")
+        .next()
+        .unwrap();
     let cells = section.lines().filter_map(|row| row.strip_prefix("| ")?.split(" | ").next());
     cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
 }

@@ -76,7 +76,8 @@ impl Game {
         for _ in 0..5 {
             drop(game.pump());
         }
-        game.0.start(["a", "b"].map(|name| ChildSpec::new(id(name), Kind::new("counter").unwrap(), [])));
+        game.0
+            .start(["a", "b"].map(|name| ChildSpec::new(id(name), Kind::new("counter").unwrap(), [])));
         for _ in 0..5 {
             drop(game.pump());
         }
@@ -88,7 +89,15 @@ impl Game {
         let now = self.0.now() + Duration::from_millis(300);
         let effects = self.0.pump(now, &mut Wire::default(), &mut self.1).unwrap().into_iter();
         assert_eq!(self.0.node().breaches(), []);
-        effects.filter_map(|it| if let Effect::Reply { id, reply } = it { Some((id, reply)) } else { None }).collect()
+        effects
+            .filter_map(|it| {
+                if let Effect::Reply { id, reply } = it {
+                    Some((id, reply))
+                } else {
+                    None
+                }
+            })
+            .collect()
     }
 }
 
@@ -113,7 +122,9 @@ fn call_that_is_open_when_the_node_has_left_fails_once() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;
     let call = game.0.call(id("a"), "x", MINUTE);
-    let guarded = game.0.call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);
+    let guarded = game
+        .0
+        .call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);
     game.0.leave(MINUTE);
     let mut answers = Vec::new();
     for _ in 0..300 {
@@ -140,7 +151,8 @@ fn inherited_mailbox_enters_a_smaller_one_without_loss() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;
     for _ in 0..20 {
-        game.0.request(Request::Cast { hub: "n".parse().unwrap(), to: Target::Child(id("a")), payload: "x".into() });
+        game.0
+            .request(Request::Cast { hub: "n".parse().unwrap(), to: Target::Child(id("a")), payload: "x".into() });
     }
     game.pump();
     let sequence = game.0.serving().find(|(it, _)| it.spec.id == id("a")).unwrap().0.pid.sequence;
@@ -236,7 +248,9 @@ fn bad_files_and_settings_are_named() {
 #[test]
 fn metadata_changes_while_the_child_runs() {
     let mut game = Game::new(setup("n", 1), Memory::default());
-    let change = game.0.change_metadata(id("a"), MetadataChange::new().set("tag", "blue"), MINUTE);
+    let change = game
+        .0
+        .change_metadata(id("a"), MetadataChange::new().set("tag", "blue"), MINUTE);
     assert_eq!(game.pump(), [(change, Reply::MetadataChanged(Ok(())))]);
     let spec = game.0.hub().unwrap().registry().lookup(&id("a")).unwrap().spec.unwrap();
     assert_eq!((spec.metadata.tag(), game.0.serving().count()), (Some("blue"), 2));
@@ -282,7 +296,11 @@ fn node_without_children_names_the_setting_that_keeps_them_away() {
         }
         let effects = node.pump(node.now() + Duration::from_millis(300), &mut Wire::default(), &mut NoChildren::new());
         answers.extend(
-            effects.unwrap().iter().filter(|it| matches!(it, Effect::Reply { .. })).map(|it| format!("{it:?}")),
+            effects
+                .unwrap()
+                .iter()
+                .filter(|it| matches!(it, Effect::Reply { .. }))
+                .map(|it| format!("{it:?}")),
         );
     }
     assert_eq!(answers.matches("set `weight` to 0").count(), 1, "{answers}");

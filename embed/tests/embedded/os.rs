@@ -57,7 +57,9 @@ impl Process {
     }
 
     fn pump(&mut self) -> Result<(), EmbedError> {
-        self.0.pump(self.0.now() + STEP, &mut self.1, &mut Counters::default()).map(drop)
+        self.0
+            .pump(self.0.now() + STEP, &mut self.1, &mut Counters::default())
+            .map(drop)
     }
 }
 
@@ -79,7 +81,12 @@ fn node_joins_by_host_name_and_a_duplicate_name_is_reported() {
 fn node_founds_no_cluster_while_its_seed_does_not_resolve() {
     // An address without a port fails before any name server is asked.
     let mut alone = Process::new("a", 1, &["no-port"]);
-    until(|| alone.pump().ok().filter(|()| alone.0.readiness() == Err(NotReady::LookUpFailed)));
+    until(|| {
+        alone
+            .pump()
+            .ok()
+            .filter(|()| alone.0.readiness() == Err(NotReady::LookUpFailed))
+    });
     for _ in 0..20_000 / STEP.as_millis() {
         alone.pump().unwrap();
     }

@@ -68,6 +68,10 @@ impl Scenario for Game {
     }
 
     fn check(&mut self, _: &Instance, room: &Room) -> Result<(), BoxError> {
-        if room.is_connected { Ok(()) } else { Err("the room has no connection".into()) }
+        if room.is_connected {
+            Ok(())
+        } else {
+            Err("the room has no connection".into())
+        }
     }
 }

@@ -32,7 +32,9 @@ impl Children for Variant {
     type Child = Room;
 
     fn start(&mut self, _: &Instance) -> Result<Room, BoxError> {
-        (*self != Self::NeverStarts).then(|| Room { is_connected: true, ..Room::default() }).ok_or("no map".into())
+        (*self != Self::NeverStarts)
+            .then(|| Room { is_connected: true, ..Room::default() })
+            .ok_or("no map".into())
     }
 
     fn serve(&mut self, room: &mut Room, instance: &Instance) {
@@ -107,7 +109,10 @@ fn random_inputs(count: usize) -> impl Iterator<Item = Conformance> {
 
 /// Asserts that one of the tests finds the bug, that at most one act remains, and that the case repeats the failure.
 fn finds(tests: impl IntoIterator<Item = Conformance>, bug: Variant, rule: Rule, words: &str) -> Failure {
-    let failure = tests.into_iter().find_map(|test| test.simulate(|| bug).err()).expect("the bug goes unnoticed");
+    let failure = tests
+        .into_iter()
+        .find_map(|test| test.simulate(|| bug).err())
+        .expect("the bug goes unnoticed");
     println!("{failure}");
     assert!(failure.rule() == rule && failure.to_string().contains(words) && !failure.case().contains(','));
     assert_eq!(Conformance::new().case(&failure.case()).simulate(|| bug).unwrap_err(), failure);
@@ -122,7 +127,9 @@ fn correct_children_pass_and_every_check_judges() {
     let of_mail = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
     assert!(
         summary.aborted_moves() > 0
-            && Check::ALL.iter().all(|check| summary.judged(*check) > 0 || of_mail.contains(check))
+            && Check::ALL
+                .iter()
+                .all(|check| summary.judged(*check) > 0 || of_mail.contains(check))
     );
     for test in random_inputs(size(2, 60)) {
         drop(test.simulate(|| Game).unwrap());
@@ -170,7 +177,10 @@ fn failure_that_does_not_repeat_is_marked() {
 
 #[test]
 fn the_manual_shows_the_tested_code() {
-    let blocks = include_str!("../../../docs/core/simulate-embedded.md").split("```rust,ignore\n").skip(1).take(2);
+    let blocks = include_str!("../../../docs/core/simulate-embedded.md")
+        .split("```rust,ignore\n")
+        .skip(1)
+        .take(2);
     let shown = Vec::from_iter(blocks.map(|rest| rest.split("```").next().unwrap())).join("\n");
     assert_eq!(include_str!("rooms.rs").split_once(")]\n\n").unwrap().1, shown);
 }

@@ -26,7 +26,10 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(), tempfile::tempdir().unwrap())
+        Self(
+            CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(),
+            tempfile::tempdir().unwrap(),
+        )
     }
 
     /// Writes a node's files as an editor on Windows saves them.
@@ -80,7 +83,8 @@ fn pipes(capacity: usize) -> [Pipes; 2] {
 
 impl Sockets for Pipes {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
-        self.open.extend(self.dials[0].take().into_iter().filter_map(|pipe| Some((name()?, pipe))));
+        self.open
+            .extend(self.dials[0].take().into_iter().filter_map(|pipe| Some((name()?, pipe))));
     }
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
@@ -194,7 +198,12 @@ fn both_sides_explain_a_foreign_certificate_until_its_files_are_replaced() {
 fn unusable_files_are_explained() {
     let authority = Authority::new("ours");
     let files = authority.files("a");
-    let error = || Tls::new(crate::fuzz::Wire::default(), files.clone(), &setup("a")).err().unwrap().to_string();
+    let error = || {
+        Tls::new(crate::fuzz::Wire::default(), files.clone(), &setup("a"))
+            .err()
+            .unwrap()
+            .to_string()
+    };
     assert!(error().contains("node.pem, which cannot be read"));
     authority.write("b", &files);
     assert!(error().contains("is not for processhub://default/a"));
@@ -243,7 +252,15 @@ impl Cluster {
             assert_eq!(self.caller.node().breaches(), []);
             self.caller.pump(now, &mut self.ends[1], &mut NoChildren::new()).unwrap()
         });
-        effects.filter_map(|it| if let Effect::Reply { id, reply } = it { Some((id, reply)) } else { None }).collect()
+        effects
+            .filter_map(|it| {
+                if let Effect::Reply { id, reply } = it {
+                    Some((id, reply))
+                } else {
+                    None
+                }
+            })
+            .collect()
     }
 }
 

@@ -14,7 +14,10 @@ pub const EXTENSION: Duration = Duration::from_secs(10);
 const CREDIT_CHECK: Duration = Duration::from_millis(20);
 
 pub fn config() -> Result<HubConfig, BoxError> {
-    Ok(HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new("auction".parse()?) })
+    Ok(HubConfig {
+        migration: Migration::hot_swap().with_handover(),
+        ..HubConfig::new("auction".parse()?)
+    })
 }
 
 pub async fn open(node: &NodeHandle) -> Result<Hub, BoxError> {
@@ -105,7 +108,11 @@ impl Agent {
         if self.diary.news.is_empty() {
             ctx.set_timer("raise", self.pause, AgentMessage::Raise);
         }
-        self.diary.news.push(if let Update::Event(_, news) = update { Some(News::clone(&news)) } else { None });
+        self.diary.news.push(if let Update::Event(_, news) = update {
+            Some(News::clone(&news))
+        } else {
+            None
+        });
     }
 
     /// Bids five times in a row. Each cast returns once the bid is in the lot's mailbox.
@@ -114,7 +121,8 @@ impl Agent {
         ctx.set_timer("raise", self.pause, AgentMessage::Raise);
         let lot = ChildRef::with_backpressure(self.lot.open(ctx.hub())?);
         for _ in 0..5 {
-            lot.cast(LotMessage::Bid(Bid { agent: ctx.id().clone(), amount: self.diary.offered + 1 })).await?;
+            lot.cast(LotMessage::Bid(Bid { agent: ctx.id().clone(), amount: self.diary.offered + 1 }))
+                .await?;
             self.diary.offered += 1;
         }
         Ok(())

@@ -22,7 +22,10 @@ struct Process(std::process::Child);
 impl Process {
     fn start(number: usize, addresses: &[String]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_auction"));
-        command.args([&format!("n{number}"), &addresses[number]]).args(addresses).stderr(std::process::Stdio::piped());
+        command
+            .args([&format!("n{number}"), &addresses[number]])
+            .args(addresses)
+            .stderr(std::process::Stdio::piped());
         let mut child = command.env("NO_COLOR", "1").spawn().unwrap();
         let lines = std::io::BufRead::lines(std::io::BufReader::new(child.stderr.take().unwrap()));
         std::thread::spawn(|| lines.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
@@ -101,11 +104,17 @@ async fn move_on(hub: &Hub, child: &ChildId) -> Result<usize, BoxError> {
 }
 
 async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Result<(), BoxError> {
-    let addresses =
-        [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|it| it.local_addr().unwrap().to_string());
+    let addresses = [(); 3]
+        .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
+        .map(|it| it.local_addr().unwrap().to_string());
     let mut nodes = [0, 1, 2].map(|number| Process::start(number, &addresses));
     // The test is a fourth node, which runs no child.
-    let node = Node::builder("test").listen("127.0.0.1:0").join(&addresses).weight(0).start().await?;
+    let node = Node::builder("test")
+        .listen("127.0.0.1:0")
+        .join(&addresses)
+        .weight(0)
+        .start()
+        .await?;
     let hub = auction::open(&node).await?;
     let has_members =
         async |count| until("all agree", async || hub.readiness().is_ok() && hub.members().len() == count).await;
@@ -116,8 +125,9 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
         children.push(hub.get_or_start::<Lot>(&lot, auction::EXTENSION).await?.id().clone());
         // The agents bid faster than the lot works, so its mailbox is never empty.
         for name in ["a", "b"] {
-            let agent =
-                hub.get_or_start::<Agent>(format!("{lot}-{name}"), (lot.clone(), Duration::from_millis(50))).await?;
+            let agent = hub
+                .get_or_start::<Agent>(format!("{lot}-{name}"), (lot.clone(), Duration::from_millis(50)))
+                .await?;
             children.push(agent.id().clone());
             agents.push(agent.with_timeout(TIMEOUT));
         }
@@ -156,7 +166,12 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
         // A subscriber reports its publisher's absence after a second on one node.
         until("the subscription has ended", async || audit::is_complete(&agent.diary().await.unwrap())).await;
         let diary = agent.diary().await?;
-        println!("{}: {} bids, closed {:?} late", agent.id(), diary.offered, audit::check(agent.id().as_str(), &diary));
+        println!(
+            "{}: {} bids, closed {:?} late",
+            agent.id(),
+            diary.offered,
+            audit::check(agent.id().as_str(), &diary)
+        );
     }
     Ok(())
 }

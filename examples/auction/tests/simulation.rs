@@ -44,7 +44,10 @@ async fn nothing_is_lost(cluster: Arc<Cluster>) {
 #[test]
 fn planned_acts_lose_nothing() {
     let service = Simulation::service(async |node| auction::open(&node).await);
-    service.faults(Faults::planned()).require([Reached::Move, Reached::AbortedMove]).run(nothing_is_lost);
+    service
+        .faults(Faults::planned())
+        .require([Reached::Move, Reached::AbortedMove])
+        .run(nothing_is_lost);
 }
 
 #[test]

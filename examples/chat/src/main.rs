@@ -26,19 +26,29 @@ const MAX_MESSAGE: usize = 2_048;
 #[tokio::main]
 async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_env_filter("warn").init();
-    let base: u16 =
-        std::env::var("CHAT_PORT").map_or(Ok(8_000), |port| port.parse()).context("CHAT_PORT is no port")?;
+    let base: u16 = std::env::var("CHAT_PORT")
+        .map_or(Ok(8_000), |port| port.parse())
+        .context("CHAT_PORT is no port")?;
     let only = std::env::args().nth(1);
-    let nodes: Vec<_> = (1..=3).filter(|node| only.as_ref().is_none_or(|only| *only == node.to_string())).collect();
+    let nodes: Vec<_> = (1..=3)
+        .filter(|node| only.as_ref().is_none_or(|only| *only == node.to_string()))
+        .collect();
     anyhow::ensure!(!nodes.is_empty() && base < 65_000, "usage: [CHAT_PORT=8000] chat [1|2|3]");
-    futures_util::future::try_join_all(nodes.into_iter().map(|number| run(base, number))).await.map(drop)
+    futures_util::future::try_join_all(nodes.into_iter().map(|number| run(base, number)))
+        .await
+        .map(drop)
 }
 
 async fn run(base: u16, number: u16) -> Result<()> {
     let address = |offset: u16| format!("127.0.0.1:{}", base + offset);
-    let node = Node::builder(format!("n{number}")).listen(address(10 + number)).join([11, 12, 13].map(address));
+    let node = Node::builder(format!("n{number}"))
+        .listen(address(10 + number))
+        .join([11, 12, 13].map(address));
     let node = node.start().await?;
-    let hub = node.hub(HubConfig::new("chat".parse()?)).state_store(Sqlite::open("chat.db")).durable::<Room>();
+    let hub = node
+        .hub(HubConfig::new("chat".parse()?))
+        .state_store(Sqlite::open("chat.db"))
+        .durable::<Room>();
     let page =
         include_str!("../page/index.html").replace("{ports}", &json!([base + 1, base + 2, base + 3]).to_string());
     let app = Router::new()
@@ -46,7 +56,9 @@ async fn run(base: u16, number: u16) -> Result<()> {
         .route("/chat.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("../page/chat.js"))))
         .route("/rooms/{room}", get(connect))
         .with_state(hub.start().await?);
-    let listener = TcpListener::bind(address(number)).await.context("its port is taken: set CHAT_PORT")?;
+    let listener = TcpListener::bind(address(number))
+        .await
+        .context("its port is taken: set CHAT_PORT")?;
     println!("n{number}: http://{}", address(number));
     tokio::select! {
         served = axum::serve(listener, app) => Ok(served?),

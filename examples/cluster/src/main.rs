@@ -73,14 +73,20 @@ async fn demonstrate() -> Outcome {
     let (n1, hub) = start_node("n1", None).await?;
     let spawn = |name: &str| -> Outcome<Process> {
         let program = std::env::current_exe()?;
-        Ok(Command::new(program).args([name, n1.listens_at().as_str()]).stdin(Stdio::piped()).spawn()?)
+        Ok(Command::new(program)
+            .args([name, n1.listens_at().as_str()])
+            .stdin(Stdio::piped())
+            .spawn()?)
     };
 
     println!("Three processes form a cluster, and start {COUNTERS} counters.");
     let mut n2 = spawn("n2")?;
     let n3 = spawn("n3")?;
     for number in 0..COUNTERS {
-        hub.get_or_start::<Counter>(format!("counter-{number}"), ()).await?.call(7).await?;
+        hub.get_or_start::<Counter>(format!("counter-{number}"), ())
+            .await?
+            .call(7)
+            .await?;
     }
     let three = settled(&hub, 3).await?;
     check(count_sevens(&hub).await? == COUNTERS, "each counter was called by its name, and holds 7")?;
@@ -88,8 +94,15 @@ async fn demonstrate() -> Outcome {
     println!("\nA fourth process joins.");
     let n4 = spawn("n4")?;
     let four = settled(&hub, 4).await?;
-    let moved: Vec<&String> = four.iter().filter(|(id, node)| three[*id] != **node).map(|(_, node)| node).collect();
-    check(moved.iter().all(|node| *node == "n4"), &format!("{} counters moved, all of them to n4", moved.len()))?;
+    let moved: Vec<&String> = four
+        .iter()
+        .filter(|(id, node)| three[*id] != **node)
+        .map(|(_, node)| node)
+        .collect();
+    check(
+        moved.iter().all(|node| *node == "n4"),
+        &format!("{} counters moved, all of them to n4", moved.len()),
+    )?;
     check(count_sevens(&hub).await? == COUNTERS, "their state moved with them: each still holds 7")?;
 
     println!("\nThe process of n2 is killed.");
@@ -97,7 +110,10 @@ async fn demonstrate() -> Outcome {
     let after = settled(&hub, 3).await?;
     let lost = four.values().filter(|node| *node == "n2").count();
     let restarted = after.iter().filter(|(id, node)| four[*id] != **node).count();
-    check(restarted == lost, &format!("its {lost} counters run on other nodes, from 0, since they are not durable"))?;
+    check(
+        restarted == lost,
+        &format!("its {lost} counters run on other nodes, from 0, since they are not durable"),
+    )?;
     check(count_sevens(&hub).await? == COUNTERS - lost, &format!("the other {} still hold 7", COUNTERS - lost))?;
 
     n1.shutdown().await;

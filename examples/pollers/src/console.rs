@@ -10,7 +10,10 @@ use process_hub::{Hub, NodeHandle};
 pub fn spawn(node: NodeHandle, hub: Hub) {
     let (sender, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
-        std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.blocking_send(line))
+        std::io::stdin()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.blocking_send(line))
     });
     tokio::spawn(async move {
         if node.ready().await.is_ok() {
@@ -26,7 +29,9 @@ async fn run(hub: &Hub, line: &str) -> Result<String, BoxError> {
     let mut words = line.split_whitespace();
     let poller = hub.child_ref::<Poller>(words.next().ok_or("type `dev0`, or `dev0 n2`")?)?;
     if let Some(node) = words.next() {
-        hub.operator().migrate(poller.id(), &node.parse()?, Duration::from_secs(30)).await?;
+        hub.operator()
+            .migrate(poller.id(), &node.parse()?, Duration::from_secs(30))
+            .await?;
     }
     let Totals { last, count, .. } = poller.totals().await?;
     let node = poller.pid().map_or("?".to_owned(), |pid| pid.node.to_string());

@@ -77,7 +77,11 @@ pub async fn report(site: &str, token: &Token, count: u64) -> io::Result<()> {
     let mut connection = Connection::to(site.to_owned()).await?;
     connection.send(&format!("report {} {count}", token.to_sortable_text())).await?;
     let line = connection.receive().await?;
-    if line == "ok" { Ok(()) } else { Err(io::Error::other(format!("the site answers {line:?}"))) }
+    if line == "ok" {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("the site answers {line:?}")))
+    }
 }
 
 pub struct Connection(Lines<BufReader<TcpStream>>);

@@ -29,7 +29,9 @@ pub async fn open(node: &NodeHandle, site: &str, devices: usize) -> Result<Servi
     let pollers = pollers.resource(Feed::at(site)).static_children(specs?).start().await?;
 
     let spec = ChildSpec::of::<Watchdog>("watchdog", site.to_owned())?;
-    let watchdogs = node.hub(config("watchdogs", "redundancy", "replication:2:active-passive")?).child::<Watchdog>();
+    let watchdogs = node
+        .hub(config("watchdogs", "redundancy", "replication:2:active-passive")?)
+        .child::<Watchdog>();
     let watchdogs = watchdogs.resource(pollers.clone()).static_children([spec]).start().await?;
     Ok(Service { pollers, watchdogs })
 }

@@ -91,5 +91,7 @@ impl Site {
 }
 
 async fn receive(connection: &mut Connection) -> io::Result<String> {
-    timeout(TIMEOUT, connection.receive()).await.map_err(|_| io::ErrorKind::TimedOut)?
+    timeout(TIMEOUT, connection.receive())
+        .await
+        .map_err(|_| io::ErrorKind::TimedOut)?
 }

@@ -31,9 +31,17 @@ impl Watchdog {
         for (device, error) in answers.errors() {
             tracing::warn!(%device, error = error.to_string(), "a poller does not answer");
         }
-        let count = answers.replies().map(|(_, it)| if let PollerReply::Totals(it) = it { it.count } else { 0 }).sum();
+        let count = answers
+            .replies()
+            .map(|(_, it)| if let PollerReply::Totals(it) = it { it.count } else { 0 })
+            .sum();
         process_hub::mark("counted, not yet reported");
-        if let Err(error) = ctx.clock().timeout(TIMEOUT, feed::report(&self.site, ctx.token(), count)).await.flatten() {
+        if let Err(error) = ctx
+            .clock()
+            .timeout(TIMEOUT, feed::report(&self.site, ctx.token(), count))
+            .await
+            .flatten()
+        {
             tracing::warn!(error = error.to_string(), "the report has failed");
         }
     }

@@ -27,8 +27,16 @@ struct Process {
 impl Process {
     fn start(number: usize, site: &str, addresses: &[String]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pollers"));
-        command.args([&format!("n{number}"), site, &addresses[number]]).args(addresses).env("NO_COLOR", "1");
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        command
+            .args([&format!("n{number}"), site, &addresses[number]])
+            .args(addresses)
+            .env("NO_COLOR", "1");
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         let (sender, lines) = mpsc::channel();
         for_each_line(child.stdout.take().unwrap(), move |line| _ = sender.send(line));
         for_each_line(child.stderr.take().unwrap(), |line| eprintln!("{line}"));
@@ -95,7 +103,12 @@ async fn deploy_faulty_release(addresses: &[String], aborts: usize) {
     let refused = Arc::<AtomicUsize>::default();
     config.set("partition", "majority:3").unwrap();
     config.set("migration", "hot:handover").unwrap();
-    node.hub(config).resource(refused.clone()).child::<Faulty>().start().await.unwrap();
+    node.hub(config)
+        .resource(refused.clone())
+        .child::<Faulty>()
+        .start()
+        .await
+        .unwrap();
     until("enough moves are aborted", || refused.load(Ordering::Relaxed) >= aborts);
     node.try_leave(TIMEOUT).await.unwrap();
 }
@@ -111,13 +124,18 @@ fn check(site: &Site, node: &mut Process) {
 }
 
 fn run(moves: usize, aborts: usize, restarts: usize) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let site = Site::with_period(Duration::from_millis(5));
     let at = listener.local_addr().unwrap().to_string();
     runtime.spawn(site.clone().serve(listener));
-    let addresses =
-        [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|it| it.local_addr().unwrap().to_string());
+    let addresses = [(); 3]
+        .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
+        .map(|it| it.local_addr().unwrap().to_string());
     let mut nodes = [0, 1, 2].map(|number| Process::start(number, &at, &addresses));
     nodes.iter().for_each(Process::wait_until_ready);
     until("the watchdog reports", || site.stats().report.1 > 0);

@@ -47,7 +47,9 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn bind(address: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))
+    TcpListener::bind(address)
+        .await
+        .with_context(|| format!("cannot listen at {address}"))
 }
 
 async fn ask<M: MessageFor<Session>>(
@@ -56,5 +58,8 @@ async fn ask<M: MessageFor<Session>>(
     message: M,
 ) -> Result<Json<M::Reply>, (StatusCode, String)> {
     let reply = async { anyhow::Ok(hub.get_or_start::<Session>(id, ()).await?.ask(message).await?) };
-    reply.await.map(Json).map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    reply
+        .await
+        .map(Json)
+        .map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }

@@ -24,7 +24,8 @@ impl Store {
     }
 
     pub async fn insert(&self, id: ChildId, number: u32, text: String) -> Result<usize, ChildError> {
-        self.run(move |db| db.execute("INSERT INTO lines VALUES (?, ?, ?)", (id.as_str(), number, text))).await
+        self.run(move |db| db.execute("INSERT INTO lines VALUES (?, ?, ?)", (id.as_str(), number, text)))
+            .await
     }
 
     /// Runs a query on tokio's blocking pool, because SQLite blocks.

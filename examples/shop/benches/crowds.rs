@@ -74,7 +74,12 @@ async fn subscribers(orders: u64) {
     let (shop, node) = Shop::open(1, orders).await;
     let before = mebibytes(&node[0]);
     let subscribe = async |number| shop.client.child("order", format!("o{}", number % orders)).subscribe().await;
-    let all: Vec<_> = stream::iter(0..SUBSCRIBERS).map(subscribe).buffered(CALLERS).map(Result::unwrap).collect().await;
+    let all: Vec<_> = stream::iter(0..SUBSCRIBERS)
+        .map(subscribe)
+        .buffered(CALLERS)
+        .map(Result::unwrap)
+        .collect()
+        .await;
     println!("{SUBSCRIBERS} subscribers of {orders} orders add {} MiB to {before}", mebibytes(&node[0]) - before);
     let follow = |mut updates: process_hub::client::Subscription<Order>| {
         tokio::spawn(async move {
@@ -93,7 +98,10 @@ async fn subscribers(orders: u64) {
     let began = Instant::now();
     shop.place(orders, "good").await;
     let _open = futures_util::future::try_join_all(followers).await.unwrap();
-    println!("the orders are placed, and all subscribers have their first two events, after {:.1?}", began.elapsed());
+    println!(
+        "the orders are placed, and all subscribers have their first two events, after {:.1?}",
+        began.elapsed()
+    );
 }
 
 #[tokio::main]

@@ -28,7 +28,10 @@ impl Ticker {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    tracing_subscriber::fmt().with_env_filter("warn").with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_env_filter("warn")
+        .with_writer(std::io::stderr)
+        .init();
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let [port, store, origin] = arguments.as_slice() else { anyhow::bail!("give PORT STORE ORIGIN") };
     let tokens = Tokens::default();
@@ -38,7 +41,12 @@ async fn main() -> Result<()> {
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
     let mut config = HubConfig::new("news".parse()?);
     config.first_start = true;
-    let hub = node.hub(config).state_store(AnyStore::from_url(store)?).durable::<Ticker>().start().await?;
+    let hub = node
+        .hub(config)
+        .state_store(AnyStore::from_url(store)?)
+        .durable::<Ticker>()
+        .start()
+        .await?;
     let gateway = Gateway::new(hub).expose(Exposed::<Ticker>::public().events());
     let listener = TcpListener::bind(("127.0.0.1", port.parse::<u16>()?)).await?;
     let server = gateway.tokens(tokens).origins([origin]).serve(listener)?;

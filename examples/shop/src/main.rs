@@ -52,18 +52,33 @@ struct Options {
 #[tokio::main]
 async fn main() -> Result<()> {
     let log = std::env::var("RUST_LOG").unwrap_or("warn".into());
-    tracing_subscriber::fmt().with_env_filter(log).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_env_filter(log)
+        .with_writer(std::io::stderr)
+        .init();
     let options = Options::parse();
-    let listener = TcpListener::bind(("127.0.0.1", options.port)).await.context("choose another --port")?;
+    let listener = TcpListener::bind(("127.0.0.1", options.port))
+        .await
+        .context("choose another --port")?;
     let url = format!("http://{}", listener.local_addr()?);
 
     let mut config = HubConfig::new("shop".parse()?);
     config.first_start = options.join.is_empty();
     let node = Node::builder(options.name).listen(options.listen).join(options.join);
-    let node = options.max_protocol.into_iter().fold(node, |node, version| node.max_protocol(version));
-    let node = options.advertise.into_iter().fold(node, |node, address| node.advertise(address)).start().await?;
+    let node = options
+        .max_protocol
+        .into_iter()
+        .fold(node, |node, version| node.max_protocol(version));
+    let node = options
+        .advertise
+        .into_iter()
+        .fold(node, |node, address| node.advertise(address))
+        .start()
+        .await?;
     let payments: Payments = Arc::new(provider::Client::new(options.provider.unwrap_or(format!("{url}/provider")))?);
-    let hub = kinds::register(node.hub(config)).state_store(AnyStore::from_url(&options.store)?).resource(payments);
+    let hub = kinds::register(node.hub(config))
+        .state_store(AnyStore::from_url(&options.store)?)
+        .resource(payments);
 
     let random = format!("{:016x}{:016x}", getrandom::u64()?, getrandom::u64()?);
     let token = std::env::var("SHOP_TOKEN").unwrap_or(random);
@@ -86,7 +101,12 @@ async fn main() -> Result<()> {
 fn gateway(hub: Hub, token: &str) -> Result<Gateway> {
     let tokens = Tokens::default();
     let kinds = [Order::KIND, Item::KIND, Ledger::KIND];
-    tokens.insert(token, kinds.iter().fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)))?;
+    tokens.insert(
+        token,
+        kinds
+            .iter()
+            .fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)),
+    )?;
     // The clerk is the only principal, so it may take all of the gateway.
     let mut limits = Limits::default();
     limits.per_principal = limits.streams;

@@ -35,7 +35,9 @@ pub fn server(bank: Arc<Bank>, delay: Duration) -> Router {
         bank.give_back(&key);
         answer(StatusCode::OK)
     };
-    Router::new().route("/charges/{key}", put(charge).delete(refund)).with_state(bank)
+    Router::new()
+        .route("/charges/{key}", put(charge).delete(refund))
+        .with_state(bank)
 }
 
 #[derive(Debug)]
@@ -55,7 +57,10 @@ impl Client {
 
 impl Provider for Client {
     fn charge<'a>(&'a self, key: &'a str, charge: Charge) -> BoxFuture<'a, Result<(), ActivityError>> {
-        let request = self.http.put(format!("{}/charges/{key}", self.url)).header("content-type", "application/json");
+        let request = self
+            .http
+            .put(format!("{}/charges/{key}", self.url))
+            .header("content-type", "application/json");
         Box::pin(async move { send(request.body(serde_json::to_vec(&charge)?)).await })
     }
 

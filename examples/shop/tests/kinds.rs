@@ -16,7 +16,9 @@ const TEA: Item = Item { stock: 3, cents: 250 };
 
 fn placed() -> TestChild<Order> {
     let mut order = TestChild::<Order>::new("o1");
-    order.place(Basket { item: "tea".into(), count: 2, card: "good".into() }).unwrap();
+    order
+        .place(Basket { item: "tea".into(), count: 2, card: "good".into() })
+        .unwrap();
     assert_eq!(order.asked::<Item>(), [("tea".into(), Stock::Reserve(2))]);
     order
 }

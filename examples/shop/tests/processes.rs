@@ -24,7 +24,8 @@ impl Shop {
                 49 => format!("stuck {id}"),
                 _ => id.clone(),
             };
-            self.call("order", &id, "place", &Basket { item: "tea".into(), count: 1, card }).await;
+            self.call("order", &id, "place", &Basket { item: "tea".into(), count: 1, card })
+                .await;
             sleep(Duration::from_millis(number % 7 * 50)).await;
             if number % 10 == 5 {
                 self.call("order", &id, "cancel", &()).await;
@@ -50,7 +51,11 @@ async fn reservations_of_a_sold_out_item_stay_in_the_inbox_and_are_reported() {
     let rows = [r#"('shop', 'item', 'tea', NULL, '{"Reserve":1}')"#; 50].join(", ");
     let send = format!("INSERT INTO process_hub_send VALUES {rows}");
     until("the inbox is open", async || database.execute_batch(&send).is_ok()).await;
-    let http = reqwest::Client::builder().no_proxy().tls_certs_only(Vec::new()).build().unwrap();
+    let http = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only(Vec::new())
+        .build()
+        .unwrap();
     let get = async |path: &str| {
         let request = http.get(format!("http://{}/v1/{path}", processes[0].admin)).bearer_auth(TOKEN);
         request.send().await.unwrap().text().await.unwrap()

@@ -103,12 +103,20 @@ impl Cluster {
         let mut deadline = self.world.now() + WAIT_TIMEOUT;
         let began = self.world.now();
         let call_name = || format!("the call of {} \"{id}\" with {text}", D::KIND);
-        let shown = if lock(&self.world.log).is_polling { Event::Detail } else { Event::Note };
+        let shown = if lock(&self.world.log).is_polling {
+            Event::Detail
+        } else {
+            Event::Note
+        };
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
-            via = order.find(|index| self.machines[*index].running_node().is_some()).unwrap_or(via);
-            let note =
-                |text| self.world.log(via, if timeout == FIRST_ATTEMPT { shown(text) } else { Event::Detail(text) });
+            via = order
+                .find(|index| self.machines[*index].running_node().is_some())
+                .unwrap_or(via);
+            let note = |text| {
+                self.world
+                    .log(via, if timeout == FIRST_ATTEMPT { shown(text) } else { Event::Detail(text) })
+            };
             note(format!("A caller sends {text} to {} \"{id}\" through {}.", D::KIND, name(via)));
             // A node that is paused or killed cannot enforce the timeout, so the caller has a timer too.
             let mut expired = self.world.sleep(timeout);
@@ -122,9 +130,11 @@ impl Cluster {
             let problem = match outcome {
                 Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
-                    self.world.log(via, shown(format!("The caller of {text} receives {}.", text_of(&reply))));
+                    self.world
+                        .log(via, shown(format!("The caller of {text} receives {}.", text_of(&reply))));
                     let content = || Content::of_value(&reply);
-                    self.world.transcribe(format_args!("The caller of {text} to {id} receives"), content);
+                    self.world
+                        .transcribe(format_args!("The caller of {text} to {id} receives"), content);
                     self.world.waited(began, call_name);
                     self.world.count_reply(&reply);
                     return Ok(reply);
@@ -137,7 +147,8 @@ impl Cluster {
                         error.to_string()
                     }
                     kind => {
-                        self.world.log(via, Event::Note(format!("The caller of {text} receives an error: {error}.")));
+                        self.world
+                            .log(via, Event::Note(format!("The caller of {text} receives an error: {error}.")));
                         // These two come from the child's own code.
                         if !matches!(kind, ErrorKind::Failed | ErrorKind::Full) {
                             self.world.noticed(format!("{} has failed: {error}", call_name()));
@@ -187,6 +198,7 @@ impl Cluster {
             D::KIND
         );
         *lock(&self.world.max_durable_wait) = None;
-        self.world.log(0, Event::Fault(format!("The test damages the record of {} \"{id}\".", D::KIND)));
+        self.world
+            .log(0, Event::Fault(format!("The test damages the record of {} \"{id}\".", D::KIND)));
     }
 }

@@ -120,7 +120,9 @@ async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
         loop {
             for (id, record) in &page.records {
                 let (of, child) = receiver_of(record).unwrap_or_else(|| (kind.clone(), id.to_string()));
-                let child = backup.entry(key(node.hub.id().as_str(), &of, ChildId::new(child)?)).or_default();
+                let child = backup
+                    .entry(key(node.hub.id().as_str(), &of, ChildId::new(child)?))
+                    .or_default();
                 child.add(kind, id.as_str(), record)?;
             }
             let Some(next) = page.next else { break };

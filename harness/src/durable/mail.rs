@@ -51,7 +51,8 @@ impl Mail {
     pub(super) fn committed(&mut self, number: u64, to: Key, key: Option<&str>, bytes: Bytes) {
         let key = key.map(|key| CallName::Named(key.into()));
         let committed = self.tick();
-        self.waiting.insert(number, Sent { to, key, bytes, committed, was_parked: false });
+        self.waiting
+            .insert(number, Sent { to, key, bytes, committed, was_parked: false });
     }
 
     pub(super) fn called(&mut self, child: &Key, name: &CallName) {
@@ -68,7 +69,9 @@ impl Mail {
     }
 
     fn is_repeat(&self, sent: &Sent) -> bool {
-        sent.key.clone().is_some_and(|key| self.used_keys.contains(&(sent.to.clone(), key)))
+        sent.key
+            .clone()
+            .is_some_and(|key| self.used_keys.contains(&(sent.to.clone(), key)))
     }
 
     /// A message that was committed before this one was sent, and must take effect first.

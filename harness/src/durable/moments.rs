@@ -12,8 +12,18 @@ use crate::invariants::Verdict;
 pub(super) type Contents = BTreeMap<Key, Content>;
 
 pub(super) fn stored_by_child(tables: &Tables) -> Contents {
-    let inbox = tables.inbox.0.iter().filter_map(|((hub, _), it)| Some(key(hub, &it.kind, it.id.parse().ok()?)));
-    tables.heads.keys().cloned().chain(inbox).map(|key| (key.clone(), Content::stored(tables, &key))).collect()
+    let inbox = tables
+        .inbox
+        .0
+        .iter()
+        .filter_map(|((hub, _), it)| Some(key(hub, &it.kind, it.id.parse().ok()?)));
+    tables
+        .heads
+        .keys()
+        .cloned()
+        .chain(inbox)
+        .map(|key| (key.clone(), Content::stored(tables, &key)))
+        .collect()
 }
 
 fn holds(all: &Contents, key: &Key, content: &Content) -> bool {
@@ -21,7 +31,10 @@ fn holds(all: &Contents, key: &Key, content: &Content) -> bool {
 }
 
 pub(super) fn differing(one: &Contents, other: &Contents) -> BTreeSet<Key> {
-    let changed = one.iter().chain(other).filter(|(key, it)| !holds(one, key, it) || !holds(other, key, it));
+    let changed = one
+        .iter()
+        .chain(other)
+        .filter(|(key, it)| !holds(one, key, it) || !holds(other, key, it));
     changed.map(|(key, _)| key.clone()).collect()
 }
 

@@ -65,7 +65,9 @@ impl Session<DurableError> for Operator {
     }
 
     fn note(&self, text: &str) {
-        self.process.world.log(self.process.machine, Event::Note(format!("The move reports: {text}.")));
+        self.process
+            .world
+            .log(self.process.machine, Event::Note(format!("The move reports: {text}.")));
     }
 }
 

@@ -76,7 +76,13 @@ impl Oracle {
     /// The events that the child published in the write with this version.
     pub(super) fn events(&self, version: Version) -> impl Iterator<Item = &Bytes> {
         let orders = self.turns(version).iter().flat_map(|turn| &turn.orders);
-        orders.filter_map(|order| if let Order::Publish { event, .. } = order { Some(event) } else { None })
+        orders.filter_map(|order| {
+            if let Order::Publish { event, .. } = order {
+                Some(event)
+            } else {
+                None
+            }
+        })
     }
 
     pub(super) fn damaged(&mut self, key: &Key) {
@@ -84,7 +90,11 @@ impl Oracle {
     }
 
     pub(super) fn queried(&mut self, key: &Key, query: &Bytes, state: Option<&Bytes>, reply: &Bytes) {
-        self.children.entry(key.clone()).or_default().queries.push((query.clone(), state.cloned(), reply.clone()));
+        self.children
+            .entry(key.clone())
+            .or_default()
+            .queries
+            .push((query.clone(), state.cloned(), reply.clone()));
     }
 
     pub(super) fn began(&mut self, key: &Key, asked: Asked) -> u64 {
@@ -116,7 +126,9 @@ impl Oracle {
         }
         let due_ms = write.row.as_ref().and_then(|row| row.due_ms);
         let will_fire = |name: &&String| {
-            alarms.clone().any(|alarm| alarm.name == **name && due_ms.is_some_and(|due| due <= alarm.at_ms))
+            alarms
+                .clone()
+                .any(|alarm| alarm.name == **name && due_ms.is_some_and(|due| due <= alarm.at_ms))
         };
         match child.alarms.iter().find(|name| !will_fire(name)) {
             Some(name) => Err((Promise::AlarmsFire, format!("the alarm \"{name}\" of {} is lost", named(key)))),
@@ -272,8 +284,10 @@ impl Oracle {
             unsent += info.unsent + info.parked as usize;
         }
         let has_damage = self.children.values().any(|child| child.is_damaged);
-        let mut expected =
-            self.children.iter().flat_map(|(key, child)| child.expected.iter().map(move |message| (key, message)));
+        let mut expected = self
+            .children
+            .iter()
+            .flat_map(|(key, child)| child.expected.iter().map(move |message| (key, message)));
         match expected.nth(unsent).filter(|_| !has_damage) {
             Some((key, message)) => Err((
                 Promise::NoCallLost,

@@ -20,7 +20,9 @@ impl Outage {
             Order::Request(_, pending) => pending.until_ms.checked_sub(wall_ms),
             _ => None,
         });
-        let mut spans: Vec<_> = spans.filter(|span| SPANS_MS.contains(span) && (from..to).contains(&now)).collect();
+        let mut spans: Vec<_> = spans
+            .filter(|span| SPANS_MS.contains(span) && (from..to).contains(&now))
+            .collect();
         spans.sort_unstable();
         // A longer outage costs more, so each next deadline is a quarter as likely.
         let span = Duration::from_millis(*spans.get(choice.trailing_zeros() as usize / 2).or(spans.last())?) + MARGIN;

@@ -101,7 +101,9 @@ impl Store {
     pub(super) fn check_at_rest(&self, wall_ms: u64) -> Verdict {
         let state = lock(&self.state);
         state.mail.at_rest(&state.sites[state.current].tables.inbox)?;
-        state.oracle.at_rest(state.sites[state.current].tables.heads.iter().map(|(key, (_, row))| (key, row)), wall_ms)
+        state
+            .oracle
+            .at_rest(state.sites[state.current].tables.heads.iter().map(|(key, (_, row))| (key, row)), wall_ms)
     }
 
     /// Makes a record unreadable. Returns whether there was one.
@@ -137,7 +139,12 @@ impl Store {
     /// Rule 81. A late write seldom hits the gap between a copy and a mark, so the gap itself counts as a violation.
     pub(super) fn require_fence(&self, world: &World, step: &str) {
         let state = lock(&self.state);
-        if !state.sites[0].tables.heads.iter().any(|(key, (_, row))| key.control().is_none() && row.due_ms.is_some()) {
+        if !state.sites[0]
+            .tables
+            .heads
+            .iter()
+            .any(|(key, (_, row))| key.control().is_none() && row.due_ms.is_some())
+        {
             world.record_violation(
                 Promise::NoCallLost,
                 format!("the move {step} while the former store still takes writes"),
@@ -221,7 +228,8 @@ impl State {
         let delay = self.rng.random_range(10..6_000);
         let now = (!matches!(fate, 0 | 1)).then(|| self.land(world, writer, write, false));
         if matches!(fate, 1 | 2) {
-            self.late.push((world.now() + Duration::from_millis(delay), writer, write.clone()));
+            self.late
+                .push((world.now() + Duration::from_millis(delay), writer, write.clone()));
         }
         match (fate, now) {
             // Report a conflict whether or not the write was applied: a real store's client may retry a write by
@@ -256,13 +264,19 @@ impl Connection {
     async fn travel(&self) -> Result<(), StoreError> {
         let world = &self.0.world;
         let faults = &self.0.world.store_faults;
-        let millis = lock(&world.store.state).rng.random_range(if faults.slow.is_closed() { 20..1_000 } else { 1..4 });
+        let millis = lock(&world.store.state)
+            .rng
+            .random_range(if faults.slow.is_closed() { 20..1_000 } else { 1..4 });
         world.sleep(Duration::from_millis(millis)).await;
         if faults.cut[self.0.machine].is_closed() {
             world.sleep(CUT_TIMEOUT).await;
             return Err(failure("this node is cut off from it"));
         }
-        if faults.down.is_closed() || faults.has_outage(world.now()) { Err(failure("it is down")) } else { Ok(()) }
+        if faults.down.is_closed() || faults.has_outage(world.now()) {
+            Err(failure("it is down"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn request<T>(&self, carry_out: impl FnOnce(&mut State) -> T) -> Result<T, StoreError> {
@@ -289,7 +303,9 @@ impl Connection {
 
     fn note(&self, text: impl FnOnce() -> String) {
         if lock(&self.0.world.log).keeps_events {
-            self.0.world.log(self.0.machine, Event::Note(format!("On {}, {}.", name(self.0.machine), text())));
+            self.0
+                .world
+                .log(self.0.machine, Event::Note(format!("On {}, {}.", name(self.0.machine), text())));
         }
     }
 
@@ -358,7 +374,9 @@ impl RowStore for Connection {
                 }
             };
             self.oracle(|oracle| oracle.saw_wall_clock(wall_ms));
-            let written = self.request(|state| writes.iter().map(|write| land(state, write)).collect()).await;
+            let written = self
+                .request(|state| writes.iter().map(|write| land(state, write)).collect())
+                .await;
             written.unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
         })
     }

@@ -14,8 +14,9 @@ pub(super) fn request(pending: &Pending) -> String {
 
 /// Names a request's result. A child may await several asks to one kind, so an ask is named in full.
 fn result(pending: &Pending) -> String {
-    let ask =
-        pending.asked().map(|id| format!("its ask {} to {} \"{id}\"", format_encoded(&pending.request), pending.name));
+    let ask = pending
+        .asked()
+        .map(|id| format!("its ask {} to {} \"{id}\"", format_encoded(&pending.request), pending.name));
     match (pending.result(), ask) {
         (Some(Err(failure)), ask) => format!("the failure of {} ({failure})", ask.unwrap_or_else(|| request(pending))),
         (Some(Ok(reply)), Some(ask)) => format!("the reply {} to {ask}", format_encoded(&reply)),
@@ -51,6 +52,14 @@ pub(super) fn turn(turn: &Applied) -> String {
             _ => return None,
         })
     });
-    let state = turn.after.iter().filter(|_| turn.after != turn.before).map(|it| format!("has {}", format_encoded(it)));
-    std::iter::once(format!("{verb} {}", cause(turn))).chain(effects).chain(state).collect::<Vec<_>>().join(", ")
+    let state = turn
+        .after
+        .iter()
+        .filter(|_| turn.after != turn.before)
+        .map(|it| format!("has {}", format_encoded(it)));
+    std::iter::once(format!("{verb} {}", cause(turn)))
+        .chain(effects)
+        .chain(state)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

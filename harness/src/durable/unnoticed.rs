@@ -82,7 +82,11 @@ impl Watch {
     }
 
     pub(super) fn fires(&mut self, world: &World, child: &Key, alarm: &str) {
-        if let Some(since) = self.due.get_mut(child).and_then(|due| due.remove(&Awaited::Alarm(alarm.to_owned()))) {
+        if let Some(since) = self
+            .due
+            .get_mut(child)
+            .and_then(|due| due.remove(&Awaited::Alarm(alarm.to_owned())))
+        {
             world.waited(since, || format!("the alarm \"{alarm}\" of {}", named(child)));
         }
     }
@@ -99,7 +103,11 @@ impl Watch {
     }
 
     pub(super) fn attempt_succeeded(&mut self, world: &World, child: &Key, key: &str) {
-        self.due.entry(child.clone()).or_default().entry(Awaited::Output(key.to_owned())).or_insert(world.now());
+        self.due
+            .entry(child.clone())
+            .or_default()
+            .entry(Awaited::Output(key.to_owned()))
+            .or_insert(world.now());
     }
 
     pub(super) fn interrupted(world: &World, machine: usize, child: &Key, activity: &str) {

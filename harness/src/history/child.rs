@@ -51,8 +51,12 @@ impl Default for Child {
 impl Child {
     /// The number of the start with this spec. Metadata can change, and so does not count.
     pub(super) fn start_number(&mut self, spec: &ChildSpec) -> u64 {
-        let known = self.starts.iter().position(|it| it.spec.kind == spec.kind && it.spec.args == spec.args);
-        self.starts.extend(known.is_none().then(|| Start { spec: spec.clone(), declaration_count: 0 }));
+        let known = self
+            .starts
+            .iter()
+            .position(|it| it.spec.kind == spec.kind && it.spec.args == spec.args);
+        self.starts
+            .extend(known.is_none().then(|| Start { spec: spec.clone(), declaration_count: 0 }));
         known.map_or(self.starts.len(), |at| at + 1) as u64
     }
 
@@ -73,7 +77,8 @@ impl Child {
     /// A node knows several starts of the child at once.
     pub(super) fn has_concurrent_starts(&mut self) {
         if self.has_repeats() {
-            self.checker.keep_only(&[&ANY_START_CHECKS[..], &UNREMOVED_START_CHECKS].concat());
+            self.checker
+                .keep_only(&[&ANY_START_CHECKS[..], &UNREMOVED_START_CHECKS].concat());
         }
     }
 

@@ -168,7 +168,10 @@ impl Contract {
     }
 
     fn longest_pause(&self, now: Duration) -> Duration {
-        self.paused_since.values().map(|since| now.saturating_sub(*since)).fold(self.longest_pause, Duration::max)
+        self.paused_since
+            .values()
+            .map(|since| now.saturating_sub(*since))
+            .fold(self.longest_pause, Duration::max)
     }
 
     /// How many nodes certainly keep the hub unlocked, and whether two sides can never both serve.

@@ -35,13 +35,16 @@ struct HeldState {
 impl StateLossTracker {
     pub(crate) fn record_serving(&mut self, world: &World, machine: usize, spec: &Arc<ChildSpec>) {
         if lock(&world.log).keeps_events {
-            self.held.insert((machine, spec.id.clone()), HeldState { spec: spec.clone(), has_snapshot: false });
+            self.held
+                .insert((machine, spec.id.clone()), HeldState { spec: spec.clone(), has_snapshot: false });
         }
     }
 
     /// An instance has given a snapshot to its node.
     pub(crate) fn snapshot_created(&mut self, machine: usize, id: &ChildId) {
-        self.held.entry((machine, id.clone())).and_modify(|held| held.has_snapshot = true);
+        self.held
+            .entry((machine, id.clone()))
+            .and_modify(|held| held.has_snapshot = true);
     }
 
     /// An instance has adopted or merged a snapshot.
@@ -114,7 +117,15 @@ impl StateLossTracker {
 }
 
 fn describe_no_target(node: &Node, hub: &HubId) -> String {
-    let others: Vec<_> = node.non_takers(hub).iter().map(|(other, why)| format!("{other} {why}")).collect();
-    let others = if others.is_empty() { String::new() } else { format!(" ({})", others.join(", ")) };
+    let others: Vec<_> = node
+        .non_takers(hub)
+        .iter()
+        .map(|(other, why)| format!("{other} {why}"))
+        .collect();
+    let others = if others.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", others.join(", "))
+    };
     format!("no other node can take the child{others}")
 }

@@ -92,7 +92,11 @@ impl HubHistory {
     }
 
     pub(super) fn has_judged(&self, check: Check) -> bool {
-        self.children.values().map(|child| &child.checker).chain([&self.checker]).any(|it| it.judged(check) > 0)
+        self.children
+            .values()
+            .map(|child| &child.checker)
+            .chain([&self.checker])
+            .any(|it| it.judged(check) > 0)
     }
 
     /// Judges the lookups of a cluster that should be at rest. `late` means that the cluster has had time for that.
@@ -177,7 +181,9 @@ impl HubHistory {
             }
             ChildEvent::Replied { call, reply: Ok(reply) } => {
                 let operation = self.requests.calls_in_progress.remove(call);
-                self.requests.delivered.extend(operation.map(|operation| (operation, Some(reply.clone()))));
+                self.requests
+                    .delivered
+                    .extend(operation.map(|operation| (operation, Some(reply.clone()))));
                 return self.transcribe(world, key, "replies", reply);
             }
             ChildEvent::State { state: Ok(bytes), .. } | ChildEvent::TracedState { state: Ok(bytes), .. } => {
@@ -221,7 +227,11 @@ impl HubHistory {
         let id = &it.spec.id.clone();
         let instance = &it.pid.clone();
         // No message has the number 0, so the checker rejects a state that no instance has given.
-        let snapshot = self.children.get(id).and_then(|child| child.find_snapshot(&bytes, &it.merged)).cloned();
+        let snapshot = self
+            .children
+            .get(id)
+            .and_then(|child| child.find_snapshot(&bytes, &it.merged))
+            .cloned();
         let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.instance, it.operations));
         let event = if why == StateUse::Handover {
             it.operations.clear();
@@ -281,7 +291,9 @@ impl HubHistory {
             }
             Effect::Start { hub, spec, pid, token, role, standby } if *hub == self.id => {
                 // Hook handlers may have altered the instance's own spec.
-                let spec = self.record_lookup(world, machine, node, &spec.id).unwrap_or_else(|| spec.clone());
+                let spec = self
+                    .record_lookup(world, machine, node, &spec.id)
+                    .unwrap_or_else(|| spec.clone());
                 let start = self.child(&spec.id).start_number(&spec);
                 self.child(&spec.id).begun.insert(pid.clone());
                 self.record(world, &spec.id, Event::Began { instance: pid, start });
@@ -370,7 +382,11 @@ impl HubHistory {
         let instance = &it.pid.clone();
         let token = &it.token.clone();
         let serves = it.serves && it.stop_order.is_none();
-        let event = if serves { Event::Serves { instance, role: it.role, token } } else { Event::Frozen { instance } };
+        let event = if serves {
+            Event::Serves { instance, role: it.role, token }
+        } else {
+            Event::Frozen { instance }
+        };
         if serves && it.hands_over {
             self.state_losses.record_serving(world, key.0, &it.spec);
         }
@@ -411,7 +427,11 @@ impl HubHistory {
 
     fn checks(&mut self, world: &World) -> Vec<Check> {
         self.detect_slow_callbacks(world);
-        if self.judges_children { self.contract.applicable_checks(world.now()) } else { Vec::new() }
+        if self.judges_children {
+            self.contract.applicable_checks(world.now())
+        } else {
+            Vec::new()
+        }
     }
 
     /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
@@ -445,11 +465,16 @@ impl HubHistory {
     }
 
     pub(crate) fn results_dropped(&self, world: &World, key: InstanceKey, count: usize) {
-        if let Some(Instance { spec, pid, .. }) =
-            self.instances.get(&key).filter(|it| self.ordinary_children.contains(&it.spec.id))
+        if let Some(Instance { spec, pid, .. }) = self
+            .instances
+            .get(&key)
+            .filter(|it| self.ordinary_children.contains(&it.spec.id))
         {
-            let results =
-                if count == 1 { "1 result of a task is".to_owned() } else { format!("{count} results of tasks are") };
+            let results = if count == 1 {
+                "1 result of a task is".to_owned()
+            } else {
+                format!("{count} results of tasks are")
+            };
             let text = format!("{} on {} ends, and {results} dropped unhandled.", spec.id, pid.node);
             world.log(key.0, log::Event::Custom(LineKind::Failure, text));
         }
@@ -457,7 +482,9 @@ impl HubHistory {
 }
 
 fn report_violation(world: &World, verdict: Result<(), Violation>) {
-    verdict.map_err(broken_promise).unwrap_or_else(|(promise, text)| world.record_violation(promise, text));
+    verdict
+        .map_err(broken_promise)
+        .unwrap_or_else(|(promise, text)| world.record_violation(promise, text));
 }
 
 fn broken_promise(violation: Violation) -> (Promise, String) {

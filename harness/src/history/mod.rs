@@ -35,11 +35,13 @@ impl World {
     /// Weakens the contracts of all hubs as far as this act demands.
     pub(crate) fn record_fault(&self, act: ClusterFault) {
         let mut history = lock(&self.history);
-        history.lasting_faults.insert(if let ClusterFault::Pause(_) | ClusterFault::Resume(_) = act {
-            ClusterFault::Disturbance
-        } else {
-            act
-        });
+        history
+            .lasting_faults
+            .insert(if let ClusterFault::Pause(_) | ClusterFault::Resume(_) = act {
+                ClusterFault::Disturbance
+            } else {
+                act
+            });
         for hub in history.hubs.values_mut() {
             hub.contract.record_fault(act, self.now());
         }
@@ -48,7 +50,12 @@ impl World {
 
 impl History {
     pub(crate) fn new(size: usize) -> Self {
-        Self { cluster_size: size, judges_children: false, hubs: BTreeMap::new(), lasting_faults: BTreeSet::new() }
+        Self {
+            cluster_size: size,
+            judges_children: false,
+            hubs: BTreeMap::new(),
+            lasting_faults: BTreeSet::new(),
+        }
     }
 
     /// Names a hub to follow. The scenario may open others.
@@ -68,12 +75,18 @@ impl History {
 
     /// Whether an ordinary child has an instance.
     pub(crate) fn has_children(&self) -> bool {
-        self.hubs.values().any(|hub| hub.instances.values().any(|it| hub.ordinary_children.contains(&it.spec.id)))
+        self.hubs
+            .values()
+            .any(|hub| hub.instances.values().any(|it| hub.ordinary_children.contains(&it.spec.id)))
     }
 
     /// The checks that have judged a case.
     pub(crate) fn exercised_checks(&self) -> BTreeSet<Check> {
-        Check::ALL.iter().copied().filter(|check| self.hubs.values().any(|hub| hub.has_judged(*check))).collect()
+        Check::ALL
+            .iter()
+            .copied()
+            .filter(|check| self.hubs.values().any(|hub| hub.has_judged(*check)))
+            .collect()
     }
 
     /// All instances on a machine have ended at once.

@@ -29,13 +29,20 @@ pub(super) struct Ownership {
 impl HubHistory {
     /// Returns whether that has changed anything.
     pub(crate) fn doom_snapshot(&mut self, child: &ChildId, is_doomed: bool) -> bool {
-        if is_doomed { self.ownership.doomed.insert(child.clone()) } else { self.ownership.doomed.remove(child) }
+        if is_doomed {
+            self.ownership.doomed.insert(child.clone())
+        } else {
+            self.ownership.doomed.remove(child)
+        }
     }
 
     /// A locked or leaving node keeps its snapshot, because it may have no time for another.
     pub(crate) fn lose_doomed_snapshot(&mut self, key: InstanceKey, event: &mut ChildEvent) {
         if let ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } = event
-            && let Some(it) = self.instances.get(&key).filter(|it| self.ordinary_children.contains(&it.spec.id))
+            && let Some(it) = self
+                .instances
+                .get(&key)
+                .filter(|it| self.ordinary_children.contains(&it.spec.id))
             && state.is_ok()
             && self.contract.is_ready(key.0)
             && self.ownership.doomed.remove(&it.spec.id)
@@ -79,7 +86,9 @@ impl HubHistory {
         };
         if let Some(it) = self.instances.get(&key).filter(|it| it.role == Role::Active)
             && let Some(former) = self.ownership.owners.insert(it.spec.id.clone(), machine).map(node)
-            && core.hub(&self.id).is_some_and(|hub| hub.view().iter().all(|member| member.node != former))
+            && core
+                .hub(&self.id)
+                .is_some_and(|hub| hub.view().iter().all(|member| member.node != former))
         {
             world.count(Reached::Takeover);
             self.narrate(world, key, LineKind::Routine, format_args!("takes over from {former}"));

@@ -68,7 +68,9 @@ impl HubHistory {
         if options.is_call || options.waits_for_room {
             self.record(world, &child, Event::Awaited { node: &node(machine), operation });
         }
-        self.requests.open.insert((machine, id), OpenRequest::Message { child, operation, has_time });
+        self.requests
+            .open
+            .insert((machine, id), OpenRequest::Message { child, operation, has_time });
     }
 
     pub(crate) fn record_handling(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {
@@ -90,7 +92,9 @@ impl HubHistory {
                 return self.contract.hub_opened(machine, config);
             }
             Request::Start { hub, children, .. } if *hub == self.id => {
-                let starts = children.iter().map(|spec| (spec.id.clone(), self.requested(world, machine, spec, 1)));
+                let starts = children
+                    .iter()
+                    .map(|spec| (spec.id.clone(), self.requested(world, machine, spec, 1)));
                 OpenRequest::Start(starts.collect())
             }
             // One get-or-start may declare its child several times.

@@ -17,12 +17,22 @@ fn text(option: &Meta) -> Option<String> {
     while let Expr::Group(group) = value {
         value = &group.expr;
     }
-    if let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = value { Some(text.value()) } else { None }
+    if let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = value {
+        Some(text.value())
+    } else {
+        None
+    }
 }
 
 impl SerdeOptions {
     pub(crate) fn of(attributes: &[Attribute]) -> Self {
-        Self(attributes.iter().filter_map(|it| it.meta.require_list().ok()).flat_map(items).collect())
+        Self(
+            attributes
+                .iter()
+                .filter_map(|it| it.meta.require_list().ok())
+                .flat_map(items)
+                .collect(),
+        )
     }
 
     fn all(&self, name: &str) -> impl Iterator<Item = &Meta> {
@@ -47,8 +57,13 @@ impl SerdeOptions {
         let written = self.name(own, "serialize");
         let mut read = self.all("alias").filter_map(text).chain([self.name(own, "deserialize")]);
         let pairs = [("deserialize_with", "serialize_with"), ("serialize_with", "deserialize_with")];
-        if let Some(skip) = ["skip", "skip_serializing", "skip_deserializing"].into_iter().find(|it| self.has(it)) {
-            Some(format!("`{skip}` drops the caller's value on its way to the child: remove `{skip}` or the argument"))
+        if let Some(skip) = ["skip", "skip_serializing", "skip_deserializing"]
+            .into_iter()
+            .find(|it| self.has(it))
+        {
+            Some(format!(
+                "`{skip}` drops the caller's value on its way to the child: remove `{skip}` or the argument"
+            ))
         } else if let Some((one, other)) = pairs.into_iter().find(|(one, other)| self.has(one) && !self.has(other)) {
             Some(format!("`{one}` runs again on the way to the child: add a `{other}` that undoes the conversion"))
         } else {

@@ -38,7 +38,11 @@ impl Kind {
 
     /// The methods that compile, but probably do not work as their author expects, each with a warning.
     pub(crate) fn suspect_callbacks(&self) -> Vec<(&ImplItemFn, String)> {
-        let items = self.overrides.iter().chain(&self.block.items).filter(|_| self.macro_kind == MacroKind::Child);
+        let items = self
+            .overrides
+            .iter()
+            .chain(&self.block.items)
+            .filter(|_| self.macro_kind == MacroKind::Child);
         let functions = items.filter_map(|item| if let ImplItem::Fn(function) = item { Some(function) } else { None });
         functions
             .filter_map(|it| Some((it, self.unpaired_handover(&it.sig.ident).or_else(|| self.misspelling(it))?)))
@@ -60,7 +64,9 @@ impl Kind {
         let is_like = |callback: &&str| callback.contains('_') && name.starts_with(&callback[..callback.len() - 3]);
         let meant = CALLBACKS.into_iter().map(|(callback, _)| callback).find(is_like)?;
         let items = self.block.items.iter().chain(&self.overrides);
-        let mentions: usize = items.map(|item| item.to_token_stream().to_string().matches(&name).count()).sum();
+        let mentions: usize = items
+            .map(|item| item.to_token_stream().to_string().matches(&name).count())
+            .sum();
         let is_marked = self.methods.iter().any(|method| method.ident == name);
         let is_used = mentions > 1 || is_marked || !matches!(function.vis, Visibility::Inherited);
         let advice = match meant {
@@ -75,7 +81,9 @@ impl Kind {
 /// Whether the item has the name of a callback in [`TELLING_TYPES`], but lacks that parameter.
 pub(super) fn only_shares_name(item: &ImplItem) -> bool {
     let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
-    TELLING_TYPES.iter().any(|(name, ty)| sig.ident == name && !sig.inputs.to_token_stream().to_string().contains(ty))
+    TELLING_TYPES
+        .iter()
+        .any(|(name, ty)| sig.ident == name && !sig.inputs.to_token_stream().to_string().contains(ty))
 }
 
 fn complete_signature(signature: &mut Signature) {

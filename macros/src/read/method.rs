@@ -99,8 +99,16 @@ pub(crate) struct Method {
 
 /// Removes the attributes that the compiler does not know. Returns the markers, and each parameter's `#[serde(…)]`.
 pub(super) fn take_markers(function: &mut ImplItemFn) -> (Vec<(Role, Attribute)>, Vec<Vec<Attribute>>) {
-    let role = |it: &Attribute| Role::MARKERS.iter().find(|(name, _)| it.path().is_ident(name)).map(|(_, role)| *role);
-    let markers = function.attrs.extract_if(.., |it| role(it).is_some()).filter_map(|it| Some((role(&it)?, it)));
+    let role = |it: &Attribute| {
+        Role::MARKERS
+            .iter()
+            .find(|(name, _)| it.path().is_ident(name))
+            .map(|(_, role)| *role)
+    };
+    let markers = function
+        .attrs
+        .extract_if(.., |it| role(it).is_some())
+        .filter_map(|it| Some((role(&it)?, it)));
     let forms = function.sig.inputs.iter_mut().filter_map(|input| match input {
         FnArg::Typed(parameter) => Some(parameter.attrs.extract_if(.., |it| it.path().is_ident("serde")).collect()),
         FnArg::Receiver(_) => None,
@@ -129,7 +137,10 @@ impl Method {
                 (options.role.unwrap_or(*role), options)
             }
         };
-        for cfg in parameters(&function.sig).flat_map(|it| &it.attrs).filter(|it| it.path().is_ident("cfg")) {
+        for cfg in parameters(&function.sig)
+            .flat_map(|it| &it.attrs)
+            .filter(|it| it.path().is_ident("cfg"))
+        {
             let text = "a message has the same arguments in each build: put this `cfg` on the method";
             let condition = cfg.parse_args::<TokenStream>().ok();
             let error = Error::new_spanned(cfg, text).to_compile_error();
@@ -173,7 +184,11 @@ impl Method {
             options,
             ident,
             cfg_attributes: attributes("cfg").cloned().collect(),
-            caller_attributes: attributes("deprecated").chain(attributes("must_use")).chain(hidden).cloned().collect(),
+            caller_attributes: attributes("deprecated")
+                .chain(attributes("must_use"))
+                .chain(hidden)
+                .cloned()
+                .collect(),
             allow_attributes: attributes("allow").cloned().collect(),
             description: lines.collect::<Vec<_>>().join("\n"),
             is_async: function.sig.asyncness.is_some(),
@@ -206,7 +221,10 @@ impl Method {
             self.check_context(kind.macro_kind, last)?;
             self.takes_context = true;
         }
-        if let Some(reply) = parameters.last().and_then(|(last, _)| types::type_argument(&last.ty, "Responder")) {
+        if let Some(reply) = parameters
+            .last()
+            .and_then(|(last, _)| types::type_argument(&last.ty, "Responder"))
+        {
             self.read_responder(kind, signature, reply)?;
             parameters.pop();
         }
@@ -240,7 +258,10 @@ impl Method {
             (_, Some(ReceiverKind::Reference(..))) => return Ok(()),
             _ => "this method runs on the child's state: take `&mut self`",
         };
-        Err(Error::new_spanned(receiver.map_or_else(|| self.ident.to_token_stream(), ToTokens::to_token_stream), text))
+        Err(Error::new_spanned(
+            receiver.map_or_else(|| self.ident.to_token_stream(), ToTokens::to_token_stream),
+            text,
+        ))
     }
 
     fn check_context(&self, sort: MacroKind, parameter: &PatType) -> syn::Result<()> {
@@ -249,7 +270,11 @@ impl Method {
             (_, Role::Query) => (("Rows", false), "a query has no turn: take `&Rows`, or mark the method `#[call]`"),
             _ => (("Turn", true), "the context of a durable child is `&mut Turn<Self>`"),
         };
-        if context_name(parameter) == Some(wanted) { Ok(()) } else { Err(Error::new_spanned(&parameter.ty, text)) }
+        if context_name(parameter) == Some(wanted) {
+            Ok(())
+        } else {
+            Err(Error::new_spanned(&parameter.ty, text))
+        }
     }
 
     fn read_responder(&mut self, kind: &Kind, signature: &Signature, reply: &Type) -> syn::Result<()> {
@@ -312,7 +337,8 @@ impl Method {
                     let name = self.argument_name(parameter);
                     let ty = quote!(#checked);
                     let checked = checked.clone();
-                    self.arguments.push(Argument { name, ty, checked_alias: checked, attributes: Vec::new() });
+                    self.arguments
+                        .push(Argument { name, ty, checked_alias: checked, attributes: Vec::new() });
                 }
                 FnArg::Receiver(_) => {}
             }
@@ -325,19 +351,27 @@ impl Method {
     /// The form in which this method writes so many arguments.
     pub(crate) fn form_of(&self, arguments: usize) -> ArgumentForm {
         let has_fields = matches!(self.role, Role::Call | Role::Query) && arguments > 1;
-        self.options.form.unwrap_or(if has_fields { ArgumentForm::Fields } else { ArgumentForm::Tuple })
+        self.options
+            .form
+            .unwrap_or(if has_fields { ArgumentForm::Fields } else { ArgumentForm::Tuple })
     }
 }
 
 fn parameters(signature: &Signature) -> impl Iterator<Item = &PatType> {
-    signature.inputs.iter().filter_map(|input| if let FnArg::Typed(parameter) = input { Some(parameter) } else { None })
+    signature
+        .inputs
+        .iter()
+        .filter_map(|input| if let FnArg::Typed(parameter) = input { Some(parameter) } else { None })
 }
 
 /// For a reference to one of the contexts: the name of that context, and whether the reference is mutable.
 pub(super) fn context_name(parameter: &PatType) -> Option<(&'static str, bool)> {
     let Type::Reference(reference) = types::ungrouped(&parameter.ty) else { return None };
     let written = &types::last_segment(&reference.elem)?.ident;
-    Some((["Turn", "Context", "Rows"].into_iter().find(|name| written == name)?, reference.mutability.is_some()))
+    Some((
+        ["Turn", "Context", "Rows"].into_iter().find(|name| written == name)?,
+        reference.mutability.is_some(),
+    ))
 }
 
 /// The new name at the place of the old one, unless the new one is no identifier.

@@ -140,7 +140,11 @@ impl Kind {
     }
 
     fn add_item(&mut self, mut item: ImplItem, errors: &mut Errors) {
-        let method = if let ImplItem::Fn(function) = &mut item { Method::read(self, function, errors) } else { None };
+        let method = if let ImplItem::Fn(function) = &mut item {
+            Method::read(self, function, errors)
+        } else {
+            None
+        };
         match (method, name_of(&item)) {
             (Some(method), _) => self.methods.push(method),
             (None, Some(name)) if name == "Event" => return self.events.push(item),
@@ -170,7 +174,10 @@ impl Kind {
         if let (Some(alarm), Some(_)) = (self.overridden("alarm"), self.with_role(Role::Alarm).next()) {
             errors.add(alarm, "the block has methods marked `#[alarm]`: mark this method too, for all other alarms");
         }
-        let overrides = self.overrides.iter().filter(|item| name_of(item).is_some_and(|name| name == "rolls_back"));
+        let overrides = self
+            .overrides
+            .iter()
+            .filter(|item| name_of(item).is_some_and(|name| name == "rolls_back"));
         if let Some(condition) = overrides.flat_map(cfg_attributes_of).next() {
             errors.add(condition, "a build without `rolls_back` would undo no turn: move this `cfg` into the method");
         }

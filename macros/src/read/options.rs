@@ -22,13 +22,23 @@ impl Case {
     pub(super) fn apply(self, method: &str) -> String {
         let capitalised = |word: &str| {
             let mut letters = word.chars();
-            letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect::<String>()
+            letters
+                .next()
+                .into_iter()
+                .flat_map(char::to_uppercase)
+                .chain(letters)
+                .collect::<String>()
         };
         let mut words = method.split('_');
         match self {
             Self::Snake => method.to_owned(),
             Self::Pascal => words.map(capitalised).collect(),
-            Self::Camel => words.next().map(str::to_owned).into_iter().chain(words.map(capitalised)).collect(),
+            Self::Camel => words
+                .next()
+                .map(str::to_owned)
+                .into_iter()
+                .chain(words.map(capitalised))
+                .collect(),
             Self::Kebab => method.replace('_', "-"),
         }
     }
@@ -85,10 +95,12 @@ pub(crate) struct KindOptions {
 impl KindOptions {
     pub(super) fn read(sort: MacroKind, tokens: TokenStream, errors: &mut Errors) -> Self {
         let mut options = Self::default();
-        let read = syn::meta::parser(|option| options.set(sort, &option)).parse2(tokens).and_then(|()| {
-            let missing = || Error::new(Span::call_site(), "the kind needs a name: add `kind = \"…\"`");
-            if options.kind.is_empty() { Err(missing()) } else { Ok(()) }
-        });
+        let read = syn::meta::parser(|option| options.set(sort, &option))
+            .parse2(tokens)
+            .and_then(|()| {
+                let missing = || Error::new(Span::call_site(), "the kind needs a name: add `kind = \"…\"`");
+                if options.kind.is_empty() { Err(missing()) } else { Ok(()) }
+            });
         if let Err(error) = read {
             errors.record(error);
             options.kind = quote!("");
@@ -149,7 +161,11 @@ fn case(name: &LitStr) -> syn::Result<Case> {
 
 fn name_among(option: &ParseNestedMeta<'_>, known: &[&'static str]) -> syn::Result<&'static str> {
     let unknown = || option.error(format!("unknown option: the options here are `{}`", known.join("`, `")));
-    known.iter().copied().find(|name| option.path.is_ident(name)).ok_or_else(unknown)
+    known
+        .iter()
+        .copied()
+        .find(|name| option.path.is_ident(name))
+        .ok_or_else(unknown)
 }
 
 #[derive(Default)]

@@ -9,14 +9,22 @@ pub(super) fn ungrouped(ty: &Type) -> &Type {
 }
 
 pub(super) fn last_segment(ty: &Type) -> Option<&PathSegment> {
-    if let Type::Path(path) = ungrouped(ty) { path.path.segments.last() } else { None }
+    if let Type::Path(path) = ungrouped(ty) {
+        path.path.segments.last()
+    } else {
+        None
+    }
 }
 
 /// The `T` of `Name<T>`.
 pub(super) fn type_argument<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
     let segment = last_segment(ty).filter(|segment| segment.ident == name)?;
     let PathArguments::AngleBracketed(list) = &segment.arguments else { return None };
-    if let GenericArgument::Type(content) = list.args.first()? { Some(content) } else { None }
+    if let GenericArgument::Type(content) = list.args.first()? {
+        Some(content)
+    } else {
+        None
+    }
 }
 
 /// The last word of `T` or of `Option<T>`, which is written like `T`.

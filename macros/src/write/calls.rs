@@ -31,7 +31,9 @@ pub(super) fn future(value: &TokenStream, error: &TokenStream, body: &TokenStrea
 }
 
 pub(super) fn callable(kind: &Kind) -> impl Iterator<Item = &Method> {
-    kind.methods.iter().filter(|method| matches!(method.role, Role::Call | Role::Query))
+    kind.methods
+        .iter()
+        .filter(|method| matches!(method.role, Role::Call | Role::Query))
 }
 
 /// The values of [`TypedMethod::takes_key`] for a durable method. A method of the user keeps its name.
@@ -47,7 +49,9 @@ pub(super) fn traits(kind: &Kind, enums: &Enums<'_>) -> Vec<(TokenStream, TokenS
     if kind.macro_kind == MacroKind::Child {
         let methods = callable(kind).map(|method| on_child_ref(enums, method));
         // A streamed reply needs a node.
-        let tests = callable(kind).filter(|it| it.streamed.is_none()).map(|method| on_test_child(kind, enums, method));
+        let tests = callable(kind)
+            .filter(|it| it.streamed.is_none())
+            .map(|method| on_test_child(kind, enums, method));
         return vec![
             extension_trait(kind, "Calls", &quote!(::process_hub::ChildRef<#ty>), methods),
             extension_trait(kind, "TestCalls", &quote!(::process_hub::testing::TestChild<#ty>), tests),
@@ -117,7 +121,14 @@ fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
     };
     let wrapped = wrapped(enums, method);
     let (output, body) = future(&reply, &quote!(::process_hub::CallError), &quote!(Self::#send(self, #wrapped)));
-    TypedMethod { method, takes_key: false, receiver: quote!(&self), arguments: &method.arguments, output, body }
+    TypedMethod {
+        method,
+        takes_key: false,
+        receiver: quote!(&self),
+        arguments: &method.arguments,
+        output,
+        body,
+    }
 }
 
 fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, takes_key: bool) -> TypedMethod<'a> {
@@ -129,7 +140,14 @@ fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, takes_key: bool) ->
         (_, false) => quote!(Self::ask(self, #wrapped)),
     };
     let (output, body) = future(enums.reply_of(method), &quote!(::process_hub::durable::DurableError), &body);
-    TypedMethod { method, takes_key, receiver: quote!(&self), arguments: &method.arguments, output, body }
+    TypedMethod {
+        method,
+        takes_key,
+        receiver: quote!(&self),
+        arguments: &method.arguments,
+        output,
+        body,
+    }
 }
 
 fn on_test_child<'a>(kind: &Kind, enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
@@ -179,7 +197,11 @@ pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         let request = enums.requests_of(method).ty();
         let reply = enums.reply_of(method);
         let replies = enums.reply_type();
-        let into = if method.role == Role::Query { quote!(into_query) } else { quote!(into_message) };
+        let into = if method.role == Role::Query {
+            quote!(into_query)
+        } else {
+            quote!(into_message)
+        };
         let pattern = enums.reply(method, &quote!(__reply));
         let bound = checks::state_bound(kind);
         quote! {

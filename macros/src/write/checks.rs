@@ -16,7 +16,10 @@ fn state(kind: &Kind) -> Ident {
 
 /// The alias of the option `reply`.
 pub(super) fn shared_reply(kind: &Kind) -> Option<Ident> {
-    kind.options.reply.as_ref().map(|_| format_ident!("__{}", kind.item_name("Reply")))
+    kind.options
+        .reply
+        .as_ref()
+        .map(|_| format_ident!("__{}", kind.item_name("Reply")))
 }
 
 /// For each `impl` that needs the traits of a durable child's state. The clause holds even if the state lacks them.
@@ -32,13 +35,25 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
     };
     let mut all = TokenStream::new();
     all.extend((kind.macro_kind == MacroKind::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
-    all.extend(shared_reply(kind).zip(kind.options.reply.as_ref()).map(|(name, ty)| checked(&name, ty, "check")));
+    all.extend(
+        shared_reply(kind)
+            .zip(kind.options.reply.as_ref())
+            .map(|(name, ty)| checked(&name, ty, "check")),
+    );
     for method in &kind.methods {
         let mut own = Vec::from_iter(
-            method.signature_error.iter().map(|error| alias(kind, &method.checked_alias, &quote!(()), error)),
+            method
+                .signature_error
+                .iter()
+                .map(|error| alias(kind, &method.checked_alias, &quote!(()), error)),
         );
         if method.signature_error.is_none() && method.role != Role::Alarm {
-            own.extend(method.arguments.iter().map(|argument| checked(&argument.checked_alias, &argument.ty, "check")));
+            own.extend(
+                method
+                    .arguments
+                    .iter()
+                    .map(|argument| checked(&argument.checked_alias, &argument.ty, "check")),
+            );
             let is_sent = matches!(method.role, Role::Call | Role::Query) && kind.options.reply.is_none();
             own.extend(is_sent.then(|| checked(&method.checked_alias, &method.reply, "check")));
         }
@@ -54,7 +69,9 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
     for method in &kind.methods {
         for (at, Argument { name, attributes, .. }) in method.arguments.iter().enumerate() {
             let options = SerdeOptions::of(attributes);
-            let ignored = ["default", "with", "deserialize_with"].into_iter().find(|option| options.has(option));
+            let ignored = ["default", "with", "deserialize_with"]
+                .into_iter()
+                .find(|option| options.has(option));
             let ignored = ignored.filter(|_| at > 0 && super::gateway::has_bare_body(method));
             let ignored =
                 ignored.map(|it| format!("`{it}` does not apply to the route's body: add the option `fields`"));
@@ -69,7 +86,10 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
         }
     }
     for (function, text) in kind.suspect_callbacks() {
-        let attributes = function.attrs.iter().filter(|it| it.path().is_ident("cfg") || it.path().is_ident("allow"));
+        let attributes = function
+            .attrs
+            .iter()
+            .filter(|it| it.path().is_ident("cfg") || it.path().is_ident("allow"));
         let item = Ident::new("CALLBACK", function.sig.ident.span());
         all.extend(quote!(#(#attributes)* const _: () = { #[deprecated = #text] const #item: () = (); #item };));
     }

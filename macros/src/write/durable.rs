@@ -15,8 +15,11 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let message = enums.messages.ty();
     let query = enums.queries.ty();
     let reply = enums.reply_type();
-    let reads_rows =
-        enums.queries.methods.iter().any(|method| method.takes_context && method.cfg_attributes.is_empty());
+    let reads_rows = enums
+        .queries
+        .methods
+        .iter()
+        .any(|method| method.takes_context && method.cfg_attributes.is_empty());
     let rows = (reads_rows && kind.overridden("ROWS").is_none()).then(|| {
         quote!(
             const ROWS: bool = true;
@@ -29,7 +32,12 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         Some(results(enums)),
         is_result(enums),
         Some(self::query(enums)),
-        enums.queries.methods.iter().any(|method| needs_query_rows(method)).then(|| query_rows(enums)),
+        enums
+            .queries
+            .methods
+            .iter()
+            .any(|method| needs_query_rows(method))
+            .then(|| query_rows(enums)),
         kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
         kind.overridden("alarm").is_none().then(|| alarm(kind)),
     ];
@@ -110,8 +118,11 @@ fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         let pattern = enums.reply(method, &quote!(__reply));
         quote!(#(#conditions)* #pattern => #is_err,)
     });
-    let body =
-        if kind.options.reply.is_some() { is_err.clone() } else { quote!(match __reply { #(#arms)* _ => false }) };
+    let body = if kind.options.reply.is_some() {
+        is_err.clone()
+    } else {
+        quote!(match __reply { #(#arms)* _ => false })
+    };
     quote! {
         fn rolls_back(__reply: &<Self as ::process_hub::durable::Durable>::Reply) -> bool {
             use ::process_hub::__private::NoResult as _;
@@ -121,28 +132,33 @@ fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 }
 
 fn results(enums: &Enums<'_>) -> TokenStream {
-    let declarations = enums.messages.methods.iter().filter(|it| it.signature_error.is_none()).filter_map(|method| {
-        let first = &method.arguments.first()?.ty;
-        let asked = &method.options.asked_type;
-        let place = method.ident.span();
-        let declare = match method.role {
-            Role::Result => quote_spanned!(place=> activity::<#first>),
-            Role::Answer => quote_spanned!(place=> ask::<#asked>),
-            Role::FailedAttempt => quote_spanned!(place=> failed_attempt::<#first>),
-            Role::Unreadable => quote_spanned!(place=> unreadable),
-            Role::Start | Role::Call | Role::Query | Role::Alarm => return None,
-        };
-        let conditions = &method.cfg_attributes;
-        let names = method.arguments.iter().map(|argument| &argument.name);
-        // With a type for each argument, the compiler blames the wrong one.
-        let typed = method.arguments.iter().map(|argument| {
-            let name = &argument.name;
-            let ty = &argument.ty;
-            quote!(let #name: #ty = #name;)
+    let declarations = enums
+        .messages
+        .methods
+        .iter()
+        .filter(|it| it.signature_error.is_none())
+        .filter_map(|method| {
+            let first = &method.arguments.first()?.ty;
+            let asked = &method.options.asked_type;
+            let place = method.ident.span();
+            let declare = match method.role {
+                Role::Result => quote_spanned!(place=> activity::<#first>),
+                Role::Answer => quote_spanned!(place=> ask::<#asked>),
+                Role::FailedAttempt => quote_spanned!(place=> failed_attempt::<#first>),
+                Role::Unreadable => quote_spanned!(place=> unreadable),
+                Role::Start | Role::Call | Role::Query | Role::Alarm => return None,
+            };
+            let conditions = &method.cfg_attributes;
+            let names = method.arguments.iter().map(|argument| &argument.name);
+            // With a type for each argument, the compiler blames the wrong one.
+            let typed = method.arguments.iter().map(|argument| {
+                let name = &argument.name;
+                let ty = &argument.ty;
+                quote!(let #name: #ty = #name;)
+            });
+            let message = enums.messages.value(method);
+            Some(quote!(#(#conditions)* __results.#declare(|#(#names),*| { #(#typed)* #message });))
         });
-        let message = enums.messages.value(method);
-        Some(quote!(#(#conditions)* __results.#declare(|#(#names),*| { #(#typed)* #message });))
-    });
     quote! {
         fn results(__results: &mut ::process_hub::durable::Results<Self>) {
             #(#declarations)*
@@ -151,7 +167,11 @@ fn results(enums: &Enums<'_>) -> TokenStream {
 }
 
 fn is_result(enums: &Enums<'_>) -> Option<TokenStream> {
-    let methods = enums.messages.methods.iter().filter(|it| it.role.is_result() && it.signature_error.is_none());
+    let methods = enums
+        .messages
+        .methods
+        .iter()
+        .filter(|it| it.role.is_result() && it.signature_error.is_none());
     let arms = Vec::from_iter(methods.map(|method| {
         let conditions = &method.cfg_attributes;
         let pattern = enums.messages.value(method);
@@ -218,7 +238,11 @@ fn alarm_names(kind: &Kind) -> TokenStream {
     let names = kind.with_role(Role::Alarm).flat_map(
         |Method { cfg_attributes: conditions, name, aliases, arguments, .. }| {
             let own = if arguments.is_empty() { name } else { "*" };
-            aliases.iter().map(String::as_str).chain([own]).map(move |name| quote!(#(#conditions)* #name))
+            aliases
+                .iter()
+                .map(String::as_str)
+                .chain([own])
+                .map(move |name| quote!(#(#conditions)* #name))
         },
     );
     quote!(const ALARM_NAMES: &'static [&'static str] = &[#(#names),*];)
@@ -229,8 +253,11 @@ fn alarm(kind: &Kind) -> TokenStream {
     methods.sort_by_key(|method| method.arguments.len());
     let arms = methods.iter().map(|method| {
         let Method { cfg_attributes: conditions, name, aliases, .. } = method;
-        let pattern =
-            method.arguments.first().map(|any| &any.name).map_or(quote!(#name #(| #aliases)*), |it| quote!(#it));
+        let pattern = method
+            .arguments
+            .first()
+            .map(|any| &any.name)
+            .map_or(quote!(#name #(| #aliases)*), |it| quote!(#it));
         let outcome = outcome(method);
         quote!(#(#conditions)* #pattern => #outcome,)
     });

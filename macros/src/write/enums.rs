@@ -27,7 +27,8 @@ impl Requests<'_> {
 
     pub(super) fn ty(&self) -> TokenStream {
         let name = &self.name;
-        self.bare_method().map_or(quote!(#name), |only| tuple(only.arguments.iter().map(|it| &it.checked_alias)))
+        self.bare_method()
+            .map_or(quote!(#name), |only| tuple(only.arguments.iter().map(|it| &it.checked_alias)))
     }
 
     /// A request as a pattern or an expression, with the arguments in variables of their names.
@@ -72,7 +73,11 @@ pub(super) struct Enums<'a> {
 impl<'a> Enums<'a> {
     pub(super) fn of(kind: &'a Kind) -> Self {
         let name = |chosen: &Option<Ident>, suffix| chosen.clone().unwrap_or_else(|| kind.item_name(suffix));
-        let messages = kind.methods.iter().filter(|it| it.role == Role::Call || it.role.is_result()).collect();
+        let messages = kind
+            .methods
+            .iter()
+            .filter(|it| it.role == Role::Call || it.role.is_result())
+            .collect();
         let queries = kind.with_role(Role::Query).collect();
         Self {
             kind,
@@ -104,7 +109,11 @@ impl<'a> Enums<'a> {
     pub(super) fn reply(&self, method: &Method, content: &TokenStream) -> TokenStream {
         let replies = &self.replies;
         let variant = &method.variant;
-        if self.kind.options.reply.is_some() { content.clone() } else { quote!(#replies::#variant(#content)) }
+        if self.kind.options.reply.is_some() {
+            content.clone()
+        } else {
+            quote!(#replies::#variant(#content))
+        }
     }
 
     pub(super) fn definitions(&self) -> TokenStream {
@@ -175,5 +184,9 @@ pub(super) fn fields(arguments: &[Argument]) -> TokenStream {
 
 /// One part stands for itself.
 pub(super) fn tuple(parts: impl ExactSizeIterator<Item: ToTokens>) -> TokenStream {
-    if parts.len() == 1 { quote!(#(#parts)*) } else { quote!((#(#parts),*)) }
+    if parts.len() == 1 {
+        quote!(#(#parts)*)
+    } else {
+        quote!((#(#parts),*))
+    }
 }

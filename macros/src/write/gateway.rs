@@ -20,7 +20,10 @@ struct Body<'a> {
 
 impl<'a> Body<'a> {
     fn of(method: &'a Method) -> Self {
-        let arguments = method.arguments.get(method.options.takes_principal.into()..).unwrap_or_default();
+        let arguments = method
+            .arguments
+            .get(method.options.takes_principal.into()..)
+            .unwrap_or_default();
         let form = method.form_of(arguments.len());
         let names = arguments.iter().map(|argument| &argument.name);
         let (ty, value) = match form {
@@ -99,7 +102,9 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
         (Role::Query, None) => quote!(query(#route, |#value| #request, #unwrap)),
         (_, None) => quote!(call(#route, |#value| #request, #unwrap)),
     };
-    let description = Some(&method.description).filter(|text| !text.is_empty()).map(|text| quote!(.description(#text)));
+    let description = Some(&method.description)
+        .filter(|text| !text.is_empty())
+        .map(|text| quote!(.description(#text)));
     let existing = method.options.needs_existing.then(|| quote!(.existing()));
     let body = match (form, TokenStream::from_iter(arguments.iter().filter_map(field))) {
         (ArgumentForm::Tuple, _) => quote!(.body_schema()),

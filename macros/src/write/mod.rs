@@ -52,7 +52,9 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
 fn allow_lints(kind: &Kind) -> TokenStream {
     // Only where needed, because a crate may forbid this lint.
     let mut attributes = kind.methods.iter().flat_map(|method| &method.caller_attributes);
-    let deprecated = attributes.any(|it| it.path().is_ident("deprecated")).then(|| quote!(#[allow(deprecated)]));
+    let deprecated = attributes
+        .any(|it| it.path().is_ident("deprecated"))
+        .then(|| quote!(#[allow(deprecated)]));
     quote! {
         #[allow(dead_code, missing_debug_implementations, non_camel_case_types, private_bounds, private_interfaces)]
         #[allow(unreachable_code, unreachable_patterns, unreachable_pub, unused_imports, unused_variables)]
@@ -74,5 +76,9 @@ fn invoke(method: &Method) -> TokenStream {
     let inputs = inputs.chain(method.takes_context.then(|| local("__context")));
     let ident = &method.ident;
     let call = quote_spanned!(ident.span()=> Self::#ident(#(#inputs),*));
-    if method.is_async { quote_spanned!(ident.span()=> ::process_hub::__private::sendable(#call).await) } else { call }
+    if method.is_async {
+        quote_spanned!(ident.span()=> ::process_hub::__private::sendable(#call).await)
+    } else {
+        call
+    }
 }

@@ -139,7 +139,12 @@ const MODES: [Migration; 4] = [
         child_migration_timeout: LIMIT,
         retention: QUERY,
     },
-    Migration::HotSwap { handover: true, state_query_timeout: QUERY, child_migration_timeout: LIMIT, retention: QUERY },
+    Migration::HotSwap {
+        handover: true,
+        state_query_timeout: QUERY,
+        child_migration_timeout: LIMIT,
+        retention: QUERY,
+    },
 ];
 const TTL: Duration = Duration::from_millis(2_500);
 const QUERY: Duration = Duration::from_millis(400);

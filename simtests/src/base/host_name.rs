@@ -40,6 +40,9 @@ pub(crate) mod list {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<HostId>, D::Error> {
         let names = Vec::<String>::deserialize(deserializer)?;
-        names.iter().map(|name| super::number(name).map_err(serde::de::Error::custom)).collect()
+        names
+            .iter()
+            .map(|name| super::number(name).map_err(serde::de::Error::custom))
+            .collect()
     }
 }

@@ -23,7 +23,11 @@ pub(crate) fn grown_matrix<T: Clone>(matrix: &[T], hosts: usize, fill: &T) -> Ve
     let cell = |at: usize| {
         let from = at / wide;
         let to = at % wide;
-        if from < hosts && to < hosts { &matrix[from * hosts + to] } else { fill }
+        if from < hosts && to < hosts {
+            &matrix[from * hosts + to]
+        } else {
+            fill
+        }
     };
     (0..wide * wide).map(|at| cell(at).clone()).collect()
 }

@@ -152,7 +152,9 @@ impl Random {
     /// One of the choices, each as likely as its weight; `None` if there is none.
     pub(crate) fn weighted<T>(&mut self, mut choices: impl Iterator<Item = (T, u64)> + Clone) -> Option<T> {
         let mut left = self.scaled_below(choices.clone().map(|(_, weight)| weight).sum());
-        choices.find(|(_, weight)| left.checked_sub(*weight).map(|rest| left = rest).is_none()).map(|(it, _)| it)
+        choices
+            .find(|(_, weight)| left.checked_sub(*weight).map(|rest| left = rest).is_none())
+            .map(|(it, _)| it)
     }
 
     /// A log-uniform time from `low` to `high` milliseconds.

@@ -146,7 +146,11 @@ pub(crate) fn bounds(
     let moves = ways.iter().map(custom::max_handover_time).max().unwrap_or(0);
     // After all members have lost the quorum, children with handover wait up to `recovery_grace` for the nodes that
     // hold their states.
-    let returns = if leased && ways.iter().any(Migration::hands_over) { micros(hub.recovery_grace) } else { 0 };
+    let returns = if leased && ways.iter().any(Migration::hands_over) {
+        micros(hub.recovery_grace)
+    } else {
+        0
+    };
     // At worst all children move, in batches. A batch ends when the old copies have ended and the new ones are
     // announced.
     let at_a_time = u64::from(hub.concurrent_moves);
@@ -229,7 +233,9 @@ fn max_tolerated_outage(hub: &HubConfig, membership: &MembershipConfig, delay: u
     // Subtract the time to recover from the cut. If the link stayed open, that is only the round trips to renew a
     // lease. If it has closed, recovery waits for the next dial and its retransmission, and then for the handshake and
     // the hello messages.
-    let stays_open = limit.saturating_sub(3 * delay + 1_000).min((2 * keepalive).saturating_sub(3 * delay));
+    let stays_open = limit
+        .saturating_sub(3 * delay + 1_000)
+        .min((2 * keepalive).saturating_sub(3 * delay));
     stays_open.max(limit.saturating_sub(keepalive / 4 + SECOND / 5 + 6 * delay))
 }
 
@@ -261,7 +267,11 @@ impl Bounds {
             rides_out: self.rides_out.min(other.rides_out),
             unlocks: self.unlocks.max(other.unlocks),
             sync: self.sync.min(other.sync),
-            lease: [self.lease, other.lease].into_iter().filter(|every| *every > 0).min().unwrap_or(0),
+            lease: [self.lease, other.lease]
+                .into_iter()
+                .filter(|every| *every > 0)
+                .min()
+                .unwrap_or(0),
             ..self
         }
     }

@@ -38,7 +38,10 @@ impl Oracle for NoStaleRead {
             }
             Seen::Applied { host, sequence, .. } => {
                 let Some(instance) = truth.instance(host, sequence) else { return };
-                let written = self.writes_by_child.entry(instance.id.clone()).or_insert((0, key(host, sequence)));
+                let written = self
+                    .writes_by_child
+                    .entry(instance.id.clone())
+                    .or_insert((0, key(host, sequence)));
                 *written = (written.0 + 1, key(host, sequence));
             }
             Seen::StateAdopted { host, sequence, .. } => {
@@ -53,8 +56,10 @@ impl Oracle for NoStaleRead {
                 let Some((count, writer)) = self.writes_by_child.get(id) else { return };
                 // Accept missed writes if the writer still runs: copies on both sides of a partition may write at the
                 // same time.
-                let is_over =
-                    truth.instances.get(writer).is_none_or(|writer| writer.down_at.or(writer.gone_at).is_some());
+                let is_over = truth
+                    .instances
+                    .get(writer)
+                    .is_none_or(|writer| writer.down_at.or(writer.gone_at).is_some());
                 verdict.check(*count == read || !is_over, host, id, || {
                     format!("it serves with what it had read before the last {} writes", count - read)
                 });

@@ -33,9 +33,13 @@ impl DeclaredOnce {
     fn on_view(&mut self, host: HostId, truth: &Truth) {
         let here = &truth.hosts[host];
         let incarnation = (host, here.incarnation);
-        let view: Vec<IncarnationKey> =
-            here.view.iter().filter_map(|member| truth.members.get(member).copied()).collect();
-        self.in_view_since.retain(|(one, other), _| one.0 != host || *one == incarnation && view.contains(other));
+        let view: Vec<IncarnationKey> = here
+            .view
+            .iter()
+            .filter_map(|member| truth.members.get(member).copied())
+            .collect();
+        self.in_view_since
+            .retain(|(one, other), _| one.0 != host || *one == incarnation && view.contains(other));
         for other in view {
             self.in_view_since
                 .entry((incarnation, other))
@@ -60,7 +64,13 @@ impl DeclaredOnce {
 
     fn judge(&self, incarnation: IncarnationKey, id: &ChildId, version: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
         verdict.count_check();
-        for other in self.listed_versions.get(id).into_iter().flatten().filter(|other| **other != version) {
+        for other in self
+            .listed_versions
+            .get(id)
+            .into_iter()
+            .flatten()
+            .filter(|other| **other != version)
+        {
             let Some(start) = truth.ledger.starts.get(other) else { continue };
             let text = match self.declared.get(other) {
                 Some(at)
@@ -164,10 +174,14 @@ impl Oracle for SuccessMeansRan {
             }
             Seen::Serving { host, sequence } => {
                 let version = truth.instance(host, sequence).map(|instance| instance.version);
-                self.served_versions.extend(version.filter(|version| ledger::is_from_get_or_start(*version)));
+                self.served_versions
+                    .extend(version.filter(|version| ledger::is_from_get_or_start(*version)));
             }
             Seen::Row { host, id, lookup, .. } => {
-                let pids = lookup.into_iter().flat_map(|row| &row.placements).map(|place| place.pid.clone());
+                let pids = lookup
+                    .into_iter()
+                    .flat_map(|row| &row.placements)
+                    .map(|place| place.pid.clone());
                 self.listed.insert((host, id.clone()), pids.collect());
             }
             Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::GetOrStart(outcome) } } => {

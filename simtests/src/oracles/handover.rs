@@ -12,7 +12,10 @@ use crate::base::HostId;
 
 /// All instances of child `id` except `key`, including those that have ended.
 fn other_instances<'a>(truth: &'a Truth, key: Key, id: &'a ChildId) -> impl Iterator<Item = (&'a Key, &'a Instance)> {
-    truth.instances.iter().filter(move |(other, instance)| **other != key && instance.id == *id)
+    truth
+        .instances
+        .iter()
+        .filter(move |(other, instance)| **other != key && instance.id == *id)
 }
 
 /// The key of an instance in the host's current incarnation.

@@ -40,7 +40,13 @@ enum OpenRequest {
 
 impl Violation {
     pub(crate) fn of_check(found: process_hub_checks::Violation, time: u64, host: Option<HostId>) -> Self {
-        Self { oracle: found.check.name(), time, host, child: Some(found.child.to_string()), text: found.text }
+        Self {
+            oracle: found.check.name(),
+            time,
+            host,
+            child: Some(found.child.to_string()),
+            text: found.text,
+        }
     }
 }
 
@@ -56,7 +62,8 @@ impl History {
     }
 
     fn record(&mut self, host: HostId, child: &ChildId, event: Event<'_>) {
-        self.violations.extend(self.checker.record(child, event).err().map(|violation| (host, violation)));
+        self.violations
+            .extend(self.checker.record(child, event).err().map(|violation| (host, violation)));
     }
 
     /// Handles an event that `truth` already reflects.
@@ -82,7 +89,10 @@ impl History {
             Seen::Effect { host, effect: Effect::Alter { pid, spec, .. } } => {
                 self.altered.insert((host, spec.id.clone()), pid.clone());
             }
-            Seen::Effect { host, effect: Effect::Hook { event: HookEvent::PostChildrenStart { children }, .. } } => {
+            Seen::Effect {
+                host,
+                effect: Effect::Hook { event: HookEvent::PostChildrenStart { children }, .. },
+            } => {
                 for child in children.iter() {
                     self.on_start_ended(host, &child.id, truth);
                 }
@@ -90,7 +100,10 @@ impl History {
             Seen::Effect { host, effect: Effect::Start { pid, .. } } => {
                 self.on_child_event(host, pid.sequence, seen, truth)
             }
-            Seen::Effect { host, effect: &(Effect::Serve { sequence, .. } | Effect::SetRole { sequence, .. }) }
+            Seen::Effect {
+                host,
+                effect: &(Effect::Serve { sequence, .. } | Effect::SetRole { sequence, .. }),
+            }
             | Seen::Input { host, input: &Input::Child { sequence, .. } }
             | Seen::Serving { host, sequence }
             | Seen::Frozen { host, sequence }

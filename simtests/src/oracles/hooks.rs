@@ -60,8 +60,10 @@ impl HookOrder {
                 }
             }
             HookEvent::ChildRegistered { id, pid } => {
-                let here =
-                    truth.pids.get(pid).is_some_and(|key| (key.0, key.1) == (host, truth.hosts[host].incarnation));
+                let here = truth
+                    .pids
+                    .get(pid)
+                    .is_some_and(|key| (key.0, key.1) == (host, truth.hosts[host].incarnation));
                 let posted = !here || log.posted.contains(&pid.sequence);
                 verdict.check(posted, host, id, || format!("child_registered of {pid} before post_children_start"));
             }

@@ -142,7 +142,11 @@ impl Ledger {
     /// The host's latest unanswered get-or-start request for this child.
     #[must_use]
     pub(crate) fn last_get_or_start(&self, host: HostId, id: &ChildId) -> Option<RequestId> {
-        self.hosts[host].get_or_starts.iter().rfind(|(_, spec)| spec.id == *id).map(|(request, _)| *request)
+        self.hosts[host]
+            .get_or_starts
+            .iter()
+            .rfind(|(_, spec)| spec.id == *id)
+            .map(|(request, _)| *request)
     }
 
     fn learn(&mut self, host: HostId, id: &ChildId, version: u64) {
@@ -234,7 +238,10 @@ fn note_get_or_start(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
         return;
     }
     let by = (host, truth.hosts[host].incarnation);
-    truth.ledger.starts.insert(version, Start { id: Some(spec.id.clone()), declared_by: by, ..Start::default() });
+    truth
+        .ledger
+        .starts
+        .insert(version, Start { id: Some(spec.id.clone()), declared_by: by, ..Start::default() });
     truth.ledger.learn(host, &spec.id, version);
 }
 
@@ -255,7 +262,9 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             }
             // A start that is not awaited may be rolled back without notice.
             let may_roll_back_silently = !options.wait && options.on_failure == OnFailure::Rollback;
-            ledger.hosts[host].starts.insert(*id, OpenStart { versions, may_roll_back_silently });
+            ledger.hosts[host]
+                .starts
+                .insert(*id, OpenStart { versions, may_roll_back_silently });
         }
         Input::Request { id, request: Request::GetOrStart { spec, .. } } => {
             truth.ledger.hosts[host].get_or_starts.insert(*id, spec.clone());
@@ -268,7 +277,10 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             if joins {
                 ledger.hosts[host].early_stops.extend(ids.iter().cloned());
             }
-            let ids = ids.iter().map(|id| (id.clone(), ledger.listed_version(host, id).filter(|_| !joins))).collect();
+            let ids = ids
+                .iter()
+                .map(|id| (id.clone(), ledger.listed_version(host, id).filter(|_| !joins)))
+                .collect();
             ledger.hosts[host].stops.insert(*id, OpenStop { ids });
         }
         Input::Request { request: Request::Restore { part, .. }, .. } => {

@@ -38,8 +38,10 @@ impl Oracle for NothingOpen {
                 verdict.fails(Some(*host), None, format!("{} moves are under way", census.moves));
             }
             let real = truth.live.iter().flat_map(|(id, keys)| keys.iter().map(move |key| (id, key)));
-            let real: BTreeSet<_> =
-                real.filter(|(_, key)| key.0 == *host).map(|(id, key)| (id.clone(), key.2)).collect();
+            let real: BTreeSet<_> = real
+                .filter(|(_, key)| key.0 == *host)
+                .map(|(id, key)| (id.clone(), key.2))
+                .collect();
             let reported: BTreeSet<_> = census.local_instances.iter().cloned().collect();
             if real != reported {
                 let odd: Vec<_> = real.symmetric_difference(&reported).take(5).collect();

@@ -119,7 +119,11 @@ impl Observer {
         let wanted = (0..kind::COUNT)
             .map(|bit| {
                 let wants = |watcher: &OracleEntry| watcher.oracle.wants() & (1 << bit) != 0;
-                (0..).zip(&oracles).filter(|(_, watcher)| wants(watcher)).map(|(index, _)| index).collect()
+                (0..)
+                    .zip(&oracles)
+                    .filter(|(_, watcher)| wants(watcher))
+                    .map(|(index, _)| index)
+                    .collect()
             })
             .collect();
         let history = History::new(Vec::new());
@@ -136,7 +140,11 @@ impl Observer {
     /// The ids of all oracles.
     #[must_use]
     pub(crate) fn ids() -> Vec<&'static str> {
-        all().iter().map(|oracle| oracle.id()).chain(Check::ALL.iter().map(|check| check.name())).collect()
+        all()
+            .iter()
+            .map(|oracle| oracle.id())
+            .chain(Check::ALL.iter().map(|check| check.name()))
+            .collect()
     }
 
     /// Passes an event at time `now` to the ground truth, and then to the oracles.
@@ -175,13 +183,16 @@ impl Observer {
 
     /// Records a violation that was found outside the oracles.
     pub(crate) fn fail(&mut self, oracle: &'static str, now: u64, text: String) {
-        self.violations.push(Violation { oracle, time: now, host: None, child: None, text });
+        self.violations
+            .push(Violation { oracle, time: now, host: None, child: None, text });
     }
 
     /// The number of checks that each oracle has made.
     #[must_use]
     pub(crate) fn check_counts(&self) -> BTreeMap<&'static str, u64> {
-        let checks = Check::ALL.iter().map(|check| (check.name(), self.history.checker.judged(*check)));
+        let checks = Check::ALL
+            .iter()
+            .map(|check| (check.name(), self.history.checker.judged(*check)));
         let oracles = self.oracles.iter().map(|watcher| (watcher.id, watcher.check_count));
         oracles.chain(checks).chain(self.proofs.check_counts()).collect()
     }

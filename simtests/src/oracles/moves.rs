@@ -75,8 +75,13 @@ impl DeterministicOwners {
             let (Some(spec), Some(place)) = (&row.spec, row.placements.first()) else { continue };
             let nodes = &census.steering.nodes;
             let node = &place.pid.node;
-            let weight =
-                |it: &NodeSteering| if it.labels.cover(&spec.requires) && !it.draining { it.weight } else { 0 };
+            let weight = |it: &NodeSteering| {
+                if it.labels.cover(&spec.requires) && !it.draining {
+                    it.weight
+                } else {
+                    0
+                }
+            };
             let own = nodes.get(node).map_or(0, weight);
             let total = nodes.values().map(weight).sum::<u32>();
             let count = counts.entry((&spec.requires, node)).or_default();
@@ -143,8 +148,9 @@ impl Oracle for Guided {
                 }
                 Request::Start { children, options, .. } => {
                     let Some(mapping) = &options.child_mapping else { return };
-                    let mapped =
-                        children.iter().filter_map(|spec| Some((version(spec), mapping.get(&spec.id)?.clone())));
+                    let mapped = children
+                        .iter()
+                        .filter_map(|spec| Some((version(spec), mapping.get(&spec.id)?.clone())));
                     self.chosen_nodes.extend(mapped);
                 }
                 _ => {}
@@ -206,7 +212,11 @@ impl Oracle for DeterministicOwners {
             }
             None => {
                 // One node more or less moves a child only to or from that node. A custom strategy need not do so.
-                for node in truth.names.iter().filter(|_| !truth.bounds.by_spec && !id.as_str().contains(".shard.")) {
+                for node in truth
+                    .names
+                    .iter()
+                    .filter(|_| !truth.bounds.by_spec && !id.as_str().contains(".shard."))
+                {
                     let mut others = names.clone();
                     match others.binary_search(node) {
                         Ok(at) => drop(others.remove(at)),

@@ -39,7 +39,10 @@ impl Oracle for SurvivesShortOutage {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why, .. } } => {
                 // Only children that were up before the outage must stay where they are. A child that started during it
                 // may have been placed under a temporary membership, so it may move.
-                let is_older = truth.instance(host, *sequence).and_then(|it| it.up_at).is_some_and(|up| up < began);
+                let is_older = truth
+                    .instance(host, *sequence)
+                    .and_then(|it| it.up_at)
+                    .is_some_and(|up| up < began);
                 if *why == StopReason::Locked || *why == StopReason::Moved && is_older {
                     let most = truth.bounds.rides_out;
                     let text = format!("it is ended ({why:?}) for an outage of {length} us; {most} are promised");
@@ -118,9 +121,13 @@ impl Oracle for KeepsState {
                     },
             } => {
                 let is_in_view = |other: &HostId| {
-                    truth.hosts[*other].member.as_ref().is_some_and(|member| truth.hosts[host].view.contains(member))
+                    truth.hosts[*other]
+                        .member
+                        .as_ref()
+                        .is_some_and(|member| truth.hosts[host].view.contains(member))
                 };
-                self.excluded_hosts.extend((0..truth.hosts.len()).filter(|other| !is_in_view(other)));
+                self.excluded_hosts
+                    .extend((0..truth.hosts.len()).filter(|other| !is_in_view(other)));
             }
             Seen::StateAdopted { host, sequence, .. } => drop(self.adopters.insert(key(host, sequence))),
             Seen::Serving { host, sequence } => self.serves(key(host, sequence), truth, verdict),

@@ -33,7 +33,8 @@ impl Outage {
 
     /// When the outage began; `None` if there is none, or something else has gone wrong since.
     pub(super) fn began_at(&self, truth: &Truth) -> Option<u64> {
-        self.began_at.filter(|began| truth.troubled_until <= *began && !truth.has_mixed_settings)
+        self.began_at
+            .filter(|began| truth.troubled_until <= *began && !truth.has_mixed_settings)
     }
 
     /// The time from the first cut or stall to the end of the last, or until now.

@@ -56,7 +56,11 @@ impl Oracle for Agreement {
                 verdict.fails(Some(*host), None, text);
             }
             // Compare as sets: the member list is sorted by name, so n10 comes before n2, unlike in the list of hosts.
-            let view: BTreeSet<_> = truth.hosts[*host].view.iter().filter_map(|member| truth.host_of(member)).collect();
+            let view: BTreeSet<_> = truth.hosts[*host]
+                .view
+                .iter()
+                .filter_map(|member| truth.host_of(member))
+                .collect();
             if view != truth.survivors.iter().copied().collect() {
                 verdict.fails(Some(*host), None, format!("its view is {:?}", truth.hosts[*host].view));
             }
@@ -112,7 +116,9 @@ impl Oracle for Placed {
                 && placed
                 && places.len() <= truth.bounds.copies.max(1);
             verdict.check(right, *first, id, || {
-                let found = live.iter().map(|key| (&truth.instances[*key].pid, truth.instances[*key].version));
+                let found = live
+                    .iter()
+                    .map(|key| (&truth.instances[*key].pid, truth.instances[*key].version));
                 let found = found_text(found.collect());
                 format!("start {version} belongs to {owners:?} and runs as {found}")
             });
@@ -127,5 +133,9 @@ impl Oracle for Placed {
 }
 
 fn found_text(found: Vec<(&Pid, u64)>) -> String {
-    if found.is_empty() { "nothing".to_owned() } else { format!("{found:?}") }
+    if found.is_empty() {
+        "nothing".to_owned()
+    } else {
+        format!("{found:?}")
+    }
 }

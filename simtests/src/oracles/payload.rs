@@ -21,7 +21,12 @@ impl SimState {
         bytes.extend((self.source.0 as u64).to_le_bytes());
         bytes.extend(self.source.1.to_le_bytes());
         bytes.extend(self.source.2.to_le_bytes());
-        bytes.extend([operations.len() as u64].iter().chain(operations).flat_map(|word| word.to_le_bytes()));
+        bytes.extend(
+            [operations.len() as u64]
+                .iter()
+                .chain(operations)
+                .flat_map(|word| word.to_le_bytes()),
+        );
         bytes.resize(len.max(bytes.len()), 0x5a);
         bytes.into()
     }
@@ -29,7 +34,10 @@ impl SimState {
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, Vec<u64>)> {
         let word = |at: usize| bytes.get(at..at + 8)?.first_chunk().map(|word| u64::from_le_bytes(*word));
         let incarnation = bytes.get(16..20)?.first_chunk().map(|word| u32::from_le_bytes(*word))?;
-        let state = Self { value: word(0)?, source: (usize::try_from(word(8)?).ok()?, incarnation, word(20)?) };
+        let state = Self {
+            value: word(0)?,
+            source: (usize::try_from(word(8)?).ok()?, incarnation, word(20)?),
+        };
         let count = usize::try_from(word(Self::LEN)?).ok()?;
         Some((state, (1..=count).map(|nth| word(Self::LEN + 8 * nth)).collect::<Option<_>>()?))
     }

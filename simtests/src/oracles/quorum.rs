@@ -61,7 +61,9 @@ impl Oracle for TokenOrder {
             // Skip a start whose spec went through the `child_data_alter` hook handlers: its token was issued before
             // they ran.
             Seen::Effect { host, effect: Effect::Start { spec, pid, token, .. } }
-                if !truth.altering.contains_key(&(host, truth.hosts[host].incarnation, pid.sequence)) =>
+                if !truth
+                    .altering
+                    .contains_key(&(host, truth.hosts[host].incarnation, pid.sequence)) =>
             {
                 (host, &spec.id, token, "started")
             }

@@ -77,7 +77,10 @@ impl Oracle for NoEarlyFounding {
                 // With leases, a lone founder stays locked.
                 if self.restarted.remove(&host) && view.len() == 1 && truth.bounds.lease == 0 {
                     verdict.count_check();
-                    let mut met = truth.hosts[host].met_while_joining.iter().filter_map(|member| truth.host_of(member));
+                    let mut met = truth.hosts[host]
+                        .met_while_joining
+                        .iter()
+                        .filter_map(|member| truth.host_of(member));
                     let serves = |other: HostId| truth.hosts[other].phase == Some(Phase::Ready);
                     if let Some(lost) = met.find(|other| serves(*other) && truth.is_cut(*other, host)) {
                         let text = format!("it begins alone, although it has met {}", truth.names[lost]);

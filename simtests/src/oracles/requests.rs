@@ -113,7 +113,8 @@ impl Oracle for AnsweredOnce {
                     _ => deadline,
                 };
                 let [at, locked] = [deadline, locked_timeout].map(|span| truth.now + micros(span));
-                self.open.insert((host, *id), Deadline { at, if_locked: locked, stalled, is_reported: false });
+                self.open
+                    .insert((host, *id), Deadline { at, if_locked: locked, stalled, is_reported: false });
             }
             // The simulator cancels only get-or-starts and monitors, which are then answered at once.
             Seen::Input { host, input: Input::Cancel { id, .. } } => {
@@ -233,7 +234,8 @@ impl Oracle for TruthfulReplies {
                 }
                 Request::Stop { ids, .. } => {
                     let shown = |id: &ChildId| Some((id.clone(), truth.ledger.listed_version(host, id)?));
-                    self.stops.insert((host, *id), (truth.now, ids.iter().filter_map(shown).collect()));
+                    self.stops
+                        .insert((host, *id), (truth.now, ids.iter().filter_map(shown).collect()));
                 }
                 _ => {}
             },

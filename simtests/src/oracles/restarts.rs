@@ -44,8 +44,10 @@ impl RestartRule {
         if instance.ends_its_child(reason) {
             self.finished_starts.entry(host).or_default().insert(instance.version);
         } else {
-            self.failure_histories.entry((host, instance.id.clone(), instance.version)).or_default().at =
-                Some(truth.now);
+            self.failure_histories
+                .entry((host, instance.id.clone(), instance.version))
+                .or_default()
+                .at = Some(truth.now);
         }
     }
 
@@ -102,15 +104,26 @@ impl Oracle for RestartRule {
             Seen::Input { host, input: Input::Child { sequence, event: ChildEvent::Exited { reason }, .. } } => {
                 self.exited(host, *sequence, reason, truth);
             }
-            Seen::Input { host, input: Input::Child { sequence, event: ChildEvent::StartFailed { .. }, .. } } => {
+            Seen::Input {
+                host,
+                input: Input::Child { sequence, event: ChildEvent::StartFailed { .. }, .. },
+            } => {
                 let Some(instance) = truth.instance(host, *sequence).filter(|one| one.stop_reason.is_none()) else {
                     return;
                 };
-                self.failure_histories.entry((host, instance.id.clone(), instance.version)).or_default().at =
-                    Some(truth.now);
+                self.failure_histories
+                    .entry((host, instance.id.clone(), instance.version))
+                    .or_default()
+                    .at = Some(truth.now);
             }
-            Seen::Effect { host, effect: Effect::Hook { event: HookEvent::RestartIntensityReached { id }, .. } } => {
-                let its = self.failure_histories.iter_mut().filter(|((at, of, _), _)| (at, of) == (&host, id));
+            Seen::Effect {
+                host,
+                effect: Effect::Hook { event: HookEvent::RestartIntensityReached { id }, .. },
+            } => {
+                let its = self
+                    .failure_histories
+                    .iter_mut()
+                    .filter(|((at, of, _), _)| (at, of) == (&host, id));
                 for (_, failed) in its {
                     failed.is_rate_limited = true;
                 }

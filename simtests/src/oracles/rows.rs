@@ -92,7 +92,11 @@ impl OwnRows {
     fn sent(host: HostId, batch: &Batch, truth: &Truth, verdict: &mut Verdict<'_>) {
         for row in &batch.rows {
             let key = (host, truth.hosts[host].incarnation, row.sequence);
-            let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.altering.get(&key));
+            let instance = truth
+                .instances
+                .get(&key)
+                .map(|instance| &instance.id)
+                .or_else(|| truth.altering.get(&key));
             // A row without a fencing token means that the child waits to be restarted. Such a row is valid only if the
             // child's last instance on this node exited without being ordered to stop.
             let restarts = || {
@@ -101,8 +105,11 @@ impl OwnRows {
                     .rfind(|one| one.id == row.id)
                     .is_some_and(|last| last.gone_at.is_some() && last.stop_reason.is_none())
             };
-            let real =
-                if (row.state, row.token) == (RowState::Starting, 0) { restarts() } else { instance == Some(&row.id) };
+            let real = if (row.state, row.token) == (RowState::Starting, 0) {
+                restarts()
+            } else {
+                instance == Some(&row.id)
+            };
             verdict
                 .check(real, host, &row.id, || format!("it tells of its instance {}, which never was", row.sequence));
         }
@@ -178,7 +185,10 @@ impl Oracle for NoPhantom {
 /// number if its peers know a higher one for its name, so the number in `pid` may be outdated.
 fn is_process_in_view(truth: &Truth, host: HostId, pid: &Pid) -> bool {
     let Some((there, incarnation, _)) = truth.pids.get(pid) else { return false };
-    truth.hosts[host].view.iter().any(|member| truth.members.get(member) == Some(&(*there, *incarnation)))
+    truth.hosts[host]
+        .view
+        .iter()
+        .any(|member| truth.members.get(member) == Some(&(*there, *incarnation)))
 }
 
 /// MIR: a copy of the registry that is updated only from the changes that the node reports equals the real registry.

@@ -277,7 +277,8 @@ impl Verdict<'_> {
     /// Records a violation.
     pub(crate) fn fails(&mut self, host: Option<HostId>, child: Option<&ChildId>, text: impl Into<String>) {
         let child = child.map(|id| id.as_str().to_owned());
-        self.violations.push(Violation { oracle: self.oracle, time: self.now, host, child, text: text.into() });
+        self.violations
+            .push(Violation { oracle: self.oracle, time: self.now, host, child, text: text.into() });
     }
 
     /// Counts one check, and records a violation unless `holds`.

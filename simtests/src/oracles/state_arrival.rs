@@ -30,7 +30,8 @@ pub(super) struct StateArrives {
 
 impl StateArrives {
     fn forget(&mut self, host: HostId, child: Option<&ChildId>) {
-        self.unadopted_states.retain(|key, id| key.0 != host || child.is_some_and(|child| child != id));
+        self.unadopted_states
+            .retain(|key, id| key.0 != host || child.is_some_and(|child| child != id));
     }
 }
 
@@ -101,7 +102,8 @@ impl Oracle for StateArrives {
             Seen::Died { host } => self.forget(host, None),
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
                 self.forget(host, Some(id));
-                self.failure_reported.extend(truth.live(id).iter().filter(|key| key.0 == host).copied());
+                self.failure_reported
+                    .extend(truth.live(id).iter().filter(|key| key.0 == host).copied());
             }
             Seen::Row { host, id, lookup, .. } => {
                 let declared = lookup.and_then(|row| row.spec.as_ref()).map(|spec| version(spec));

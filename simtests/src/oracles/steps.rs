@@ -184,12 +184,17 @@ impl Oracle for NoNeedlessResend {
         if !truth.is_fault_free || self.is_disabled {
             return;
         }
-        if let Seen::Input { host, input: Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) } =
-            seen
+        if let Seen::Input {
+            host,
+            input: Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }),
+        } = seen
         {
             self.last_batches.retain(|(from, to, _), _| (from, to) != (host, &member.node));
         }
-        let Seen::Effect { host, effect: Effect::Send { to, message: Packet(Message::Hub { hub, body }), .. } } = *seen
+        let Seen::Effect {
+            host,
+            effect: Effect::Send { to, message: Packet(Message::Hub { hub, body }), .. },
+        } = *seen
         else {
             return;
         };

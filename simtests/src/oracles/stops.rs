@@ -40,7 +40,11 @@ impl ConfirmedStops {
         truth: &Truth,
         verdict: &mut Verdict<'_>,
     ) {
-        for (id, _) in result.stopped.iter().filter(|(id, _)| result.errors.iter().all(|error| error.id != *id)) {
+        for (id, _) in result
+            .stopped
+            .iter()
+            .filter(|(id, _)| result.errors.iter().all(|error| error.id != *id))
+        {
             let Some((version, true)) = open.starts.get(id).copied() else { continue };
             let serves = truth.live(id).iter().find(|key| {
                 let instance = &truth.instances[*key];
@@ -54,7 +58,10 @@ impl ConfirmedStops {
     pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Input { host, input: Input::Request { id, request: Request::Stop { ids, .. } } } => {
-                let members = truth.hosts[host].view.iter().filter_map(|member| truth.members.get(member).copied());
+                let members = truth.hosts[host]
+                    .view
+                    .iter()
+                    .filter_map(|member| truth.members.get(member).copied());
                 let shown = |id: &ChildId| Some((id.clone(), (truth.ledger.listed_version(host, id)?, false)));
                 // A start that an earlier stop of this node names is removed by that stop. This one may stay queued.
                 let is_first = |(id, (version, _)): &(ChildId, (u64, bool))| {
@@ -62,7 +69,8 @@ impl ConfirmedStops {
                     !here.any(|(_, open)| open.starts.get(id).is_some_and(|start| start.0 == *version))
                 };
                 let starts = ids.iter().filter_map(shown).filter(is_first).collect();
-                self.open.insert((host, *id), OpenStop { asked: truth.now, members: members.collect(), starts });
+                self.open
+                    .insert((host, *id), OpenStop { asked: truth.now, members: members.collect(), starts });
             }
             Seen::Died { host } => self.open.retain(|(at, _), _| *at != host),
             Seen::Row { host, id, lookup, .. } if lookup.is_none_or(|row| row.spec.is_none()) => {
@@ -83,7 +91,9 @@ impl ConfirmedStops {
                 }
             }
             Seen::Effect { host, effect: Effect::Start { spec, pid, .. } }
-                if self.stopped_starts.contains(&(version(spec), (host, truth.hosts[host].incarnation))) =>
+                if self
+                    .stopped_starts
+                    .contains(&(version(spec), (host, truth.hosts[host].incarnation))) =>
             {
                 verdict.fails(Some(host), Some(&spec.id), format!("{pid} is started after its stop has succeeded"));
             }

@@ -459,7 +459,10 @@ impl Truth {
 
     /// Whether one of the hosts in `by` can relay between `one` and `other`.
     fn is_relayed(&self, one: HostId, other: HostId, by: &[HostId]) -> bool {
-        self.has_timely_relays && by.iter().any(|relay| self.is_linked(one, *relay) && self.is_linked(*relay, other))
+        self.has_timely_relays
+            && by
+                .iter()
+                .any(|relay| self.is_linked(one, *relay) && self.is_linked(*relay, other))
     }
 
     /// Computes for each host since when its view has been settled: all members are connected both ways, share the view

@@ -25,21 +25,33 @@ impl Plan {
         let seed = options.seed;
         let preset = presets::words(options);
         let mut point = Point::draw(seed, &preset);
-        let nodes = [ManyNodes, TwoNodes, Nodes].into_iter().find_map(|it| point.size(it)).unwrap_or(1).min(64);
+        let nodes = [ManyNodes, TwoNodes, Nodes]
+            .into_iter()
+            .find_map(|it| point.size(it))
+            .unwrap_or(1)
+            .min(64);
         let children = point.size(ManyChildren).or(point.size(Children)).unwrap_or(1);
         let (hub, strategies) = draw_hub(options, &preset, &mut point, nodes);
         let bounds = bounds(&hub, &MembershipConfig::default(), nodes, 2 * point.get(Delay), SECOND);
         fit(&mut point, &hub, &bounds, nodes);
 
         let mut random = Random::new(seed, Stream::Cluster);
-        let before = point.has(Reconfigure).then(|| earlier_hub(&hub, strategies[0], nodes, &mut random)).flatten();
-        let leased = before.iter().chain([&hub]).filter(|hub| hub.partition.is_leased() && !point.has(LongStalls));
+        let before = point
+            .has(Reconfigure)
+            .then(|| earlier_hub(&hub, strategies[0], nodes, &mut random))
+            .flatten();
+        let leased = before
+            .iter()
+            .chain([&hub])
+            .filter(|hub| hub.partition.is_leased() && !point.has(LongStalls));
         let pause_bound = leased.map(|hub| micros(hub.pause_bound)).min();
         // A slow host's delay has no limit.
         point.require(pause_bound.is_none(), &[SlowNode]);
         let keeps_quorum = point.has(KeepsQuorum) || point.faults() <= Faults::Crashes;
-        let contract =
-            Contract { faults: point.faults(), quorum: keeps_quorum && before.is_none() && bounds.quorum > 0 };
+        let contract = Contract {
+            faults: point.faults(),
+            quorum: keeps_quorum && before.is_none() && bounds.quorum > 0,
+        };
         let links = (0..nodes).flat_map(|host| (0..nodes).map(move |other| (host, other)));
         let setup = Setup {
             hub: hub_settings(&hub),
@@ -48,7 +60,9 @@ impl Plan {
             delay: point.get(Delay),
             jitter: random.between(0, 1_000_000),
             codec: point.has(Codec),
-            aliases: links.filter(|(host, other)| point.has(Aliases) && host != other && random.coin()).collect(),
+            aliases: links
+                .filter(|(host, other)| point.has(Aliases) && host != other && random.coin())
+                .collect(),
             seeds: nodes.min(point.get(SeedNodes) as usize),
             altering: point.has(Altered),
             disks: point.has(Disks),
@@ -64,7 +78,9 @@ impl Plan {
             neighbour: point.has(SecondHub),
             window: point.size(SmallWindow),
             // As with the real limits, one slice of a listing must fit into the window.
-            slice: point.size(SmallSlice).or(point.size(SmallWindow).map(|it| it / 64).filter(|it| *it < children)),
+            slice: point
+                .size(SmallSlice)
+                .or(point.size(SmallWindow).map(|it| it / 64).filter(|it| *it < children)),
             part: point.size(SlowDisks),
             apart: point.get(FrameGap),
             insider: point.has(Insider).then(|| random.below(nodes)),
@@ -81,9 +97,23 @@ impl Plan {
             ..Setup::plain(seed, nodes)
         };
         // The numbers below 2,000 are left to the children of trials.
-        let first_child = if point.has(Names) { 2 * random.log_between(1_000, 1 << 30) as usize } else { 0 };
+        let first_child = if point.has(Names) {
+            2 * random.log_between(1_000, 1 << 30) as usize
+        } else {
+            0
+        };
         let mapped = if bounds.guided { hub.redundancy.copies(nodes) } else { 0 };
-        Plan { point, setup, strategies, bounds, pause_bound, children, first_child, mapped, branch: options.branch }
+        Plan {
+            point,
+            setup,
+            strategies,
+            bounds,
+            pause_bound,
+            children,
+            first_child,
+            mapped,
+            branch: options.branch,
+        }
     }
 
     /// Gives the world the rates of the mishaps.
@@ -144,7 +174,11 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
     // A drill needs one release and one hub, and restarts any node.
     let hinders_drills = [SecondHub, TwoReleases, SeedNodes, Reconfigure, Relays, Permanent];
     point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled]);
-    let spare = if point.faults() <= Faults::Crashes { nodes.saturating_sub(3) } else { nodes / 2 };
+    let spare = if point.faults() <= Faults::Crashes {
+        nodes.saturating_sub(3)
+    } else {
+        nodes / 2
+    };
     point.set(LateNodes, point.get(LateNodes).min(spare as u64));
     // A contract or a condition brings the fault that it is about.
     let is_idle = point.has(Variety) && !point.rows().any(|row| row.group == Group::Fault);
@@ -156,8 +190,14 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
 }
 
 fn draw_clock(point: &Point, random: &mut Random) -> ClockSetup {
-    let drift = point.get(WorstDrift).max(point.get(Drift) * random.between(0, 200)).cast_signed();
-    ClockSetup { offset: random.log_between(1, 1 << 40), ppm: if random.coin() { drift } else { -drift } }
+    let drift = point
+        .get(WorstDrift)
+        .max(point.get(Drift) * random.between(0, 200))
+        .cast_signed();
+    ClockSetup {
+        offset: random.log_between(1, 1 << 40),
+        ppm: if random.coin() { drift } else { -drift },
+    }
 }
 
 /// The strategies that the caller has chosen, and as many of the preset's as go with those.
@@ -201,7 +241,11 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
             Migration::HotSwap { .. } => Migration::hot_swap(),
             other => other.clone(),
         };
-        hub.migration = if hub.migration.hands_over() { migration.with_handover() } else { migration };
+        hub.migration = if hub.migration.hands_over() {
+            migration.with_handover()
+        } else {
+            migration
+        };
         match &mut hub.partition {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
                 *initial_cluster_size = nodes as u32;
@@ -227,5 +271,7 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
 fn earlier_hub(hub: &HubConfig, distribution: &'static str, nodes: usize, random: &mut Random) -> Option<HubConfig> {
     let mut before = hub.clone();
     let wanted = [Some(distribution), None, None, None, None];
-    strategies::draw(&mut before, random.next_u64(), &wanted, RunFacts::of(hub, nodes)).ok().map(|_| before)
+    strategies::draw(&mut before, random.next_u64(), &wanted, RunFacts::of(hub, nodes))
+        .ok()
+        .map(|_| before)
 }

@@ -82,7 +82,9 @@ impl Drill {
 
 /// Draws the drill that a run ends with, if any.
 pub(super) fn draw(point: &Point, hub: &HubConfig, bounds: &Bounds, random: &mut Random) -> Option<Drill> {
-    let fitting = DRILLS.into_iter().filter(|(drill, ..)| drill.fits(hub, bounds, point.has(Feature::Disks)));
+    let fitting = DRILLS
+        .into_iter()
+        .filter(|(drill, ..)| drill.fits(hub, bounds, point.has(Feature::Disks)));
     // KEPT judges only an outage of such a cluster.
     let kept = (bounds.quorum > 0 && bounds.all_hand_over).then_some((Drill::Outage, 50));
     random

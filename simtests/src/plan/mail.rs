@@ -20,10 +20,20 @@ pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
     let has_belongings = point.has(Feature::Belongings);
     // Without reports of room, or beside an older node, one step passes on a whole burst.
     let may_be_large = point.faults() <= Faults::Crashes && reports_room;
-    let most = if may_be_large && random.chance(250_000) { limits::WAITING_MESSAGES + 100 } else { 32 };
+    let most = if may_be_large && random.chance(250_000) {
+        limits::WAITING_MESSAGES + 100
+    } else {
+        32
+    };
     let burst = point.size(Feature::Mailbox).map_or(most, |capacity| capacity.min(most)) as u64;
     let handling = random.log_between(MAX_BURST_TIME / 20, MAX_BURST_TIME) / burst.max(16);
-    MailSetup { reports_room, has_belongings, burst: burst * point.get(Feature::Bursts), handling, defect: None }
+    MailSetup {
+        reports_room,
+        has_belongings,
+        burst: burst * point.get(Feature::Bursts),
+        handling,
+        defect: None,
+    }
 }
 
 /// The bursts that precede `next`, which is the run's `nth` decision. A sender beside a child that is about to move
@@ -45,7 +55,11 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
     for &host in &hosts {
         let idle = world.hosts[host].children.idle();
         let children = idle.filter_map(|id| id.as_str().strip_prefix('c')?.parse::<usize>().ok());
-        movers.extend(children.filter(|it| leaver == Some(host) || moved == Some(*it)).map(|child| (host, child)));
+        movers.extend(
+            children
+                .filter(|it| leaver == Some(host) || moved == Some(*it))
+                .map(|child| (host, child)),
+        );
     }
     let mut random = Random::keyed(world.config.seed, Purpose::Mail, [next.at]);
     let (home, child) = random.pick(&movers)?;
@@ -62,7 +76,12 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
     let count = if sent == 0 || random.coin() { most } else { most / 4 };
     let mut acts = vec![Act::Burst { host: home, child, burst: Burst { first, count, bytes, waits: false } }];
     for sender in 1..=random.between(1, 3) {
-        let burst = Burst { first: first + (sender << 12), count: random.between(2, 12), bytes: 0, waits: true };
+        let burst = Burst {
+            first: first + (sender << 12),
+            count: random.between(2, 12),
+            bytes: 0,
+            waits: true,
+        };
         acts.push(Act::Burst { host: random.pick(&hosts)?, child, burst });
     }
     Some(acts.into_iter().map(|act| Decision { at: next.at, fault: 0, act }).collect())

@@ -55,7 +55,10 @@ impl Plan {
 pub(crate) fn node_configs(nodes: usize, membership: &MembershipConfig) -> Vec<NodeConfig> {
     let config = |host: usize| {
         let mut config = NodeConfig::new(node_name(host), address(host));
-        config.join = (0..nodes).filter(|other| *other != host).map(|other| address(other).into()).collect();
+        config.join = (0..nodes)
+            .filter(|other| *other != host)
+            .map(|other| address(other).into())
+            .collect();
         config.membership = membership.clone();
         config
     };

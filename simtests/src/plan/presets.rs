@@ -41,7 +41,9 @@ pub(super) fn words(options: &Options) -> String {
         options.seconds.map(|_| "-Chain"),
         Some(PROFILES[options.profile as usize].1),
         options.focus.map(Focus::words),
-        options.drill.map(|_| "-SecondHub -TwoReleases -SeedNodes -Reconfigure -Relays -Permanent -TwoNodes"),
+        options
+            .drill
+            .map(|_| "-SecondHub -TwoReleases -SeedNodes -Reconfigure -Relays -Permanent -TwoNodes"),
         matches!(options.drill, Some(Drill::KillAndRestart | Drill::DrainAndReboot)).then_some("Disks"),
         // A strategy that the caller has chosen stays in effect.
         options.fixed_strategies().next().map(|_| "-Settings -Reconfigure"),
@@ -53,7 +55,9 @@ pub(super) fn words(options: &Options) -> String {
     if options.profile == Profile::Chain {
         words += &format!(" Nodes=3 {}", CHAIN_SETTINGS[(options.seed % CHAIN_SETTINGS.len() as u64) as usize]);
     }
-    words.replace(" Nodes=", " -TwoNodes -ManyNodes Nodes=").replace(" Children=", " -ManyChildren Children=")
+    words
+        .replace(" Nodes=", " -TwoNodes -ManyNodes Nodes=")
+        .replace(" Children=", " -ManyChildren Children=")
 }
 
 /// Selects which faults a run has, and how severe they are.

@@ -232,12 +232,15 @@ impl Point {
                 Group::Mishap => point.get(Feature::Mishaps),
             };
             let value = random.log_between(row.range.0, row.range.1);
-            let given = preset.split_whitespace().rev().find_map(|word| match word.split_once(row.name)? {
-                ("-", "") => Some(0),
-                ("", "") => Some(value),
-                ("", rest) => rest.strip_prefix('=')?.parse().ok(),
-                _ => None,
-            });
+            let given = preset
+                .split_whitespace()
+                .rev()
+                .find_map(|word| match word.split_once(row.name)? {
+                    ("-", "") => Some(0),
+                    ("", "") => Some(value),
+                    ("", rest) => rest.strip_prefix('=')?.parse().ok(),
+                    _ => None,
+                });
             let is_on = random.between(1, 10_000) <= row.share * scale;
             point.set(row.feature, given.unwrap_or(if is_on { value } else { 0 }));
         }
@@ -248,7 +251,10 @@ impl Point {
     pub(super) fn faults(&self) -> Faults {
         use Feature::{Crashes, Planned, Remembered};
         let levels = [(Planned, Faults::Planned), (Crashes, Faults::Crashes), (Remembered, Faults::Remembered)];
-        levels.into_iter().find(|(feature, _)| self.has(*feature)).map_or(Faults::Any, |(_, faults)| faults)
+        levels
+            .into_iter()
+            .find(|(feature, _)| self.has(*feature))
+            .map_or(Faults::Any, |(_, faults)| faults)
     }
 
     pub(crate) fn get(&self, feature: Feature) -> u64 {
@@ -286,7 +292,11 @@ impl Point {
 
     /// Picks one of the run's requests or faults. The values are the weights.
     pub(super) fn pick(&self, group: Group, random: &mut Random) -> Option<Feature> {
-        random.weighted(self.rows().filter(|row| row.group == group).map(|row| (row.feature, self.get(row.feature))))
+        random.weighted(
+            self.rows()
+                .filter(|row| row.group == group)
+                .map(|row| (row.feature, self.get(row.feature))),
+        )
     }
 }
 

@@ -99,7 +99,11 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
             hub.partition = Partition::DynamicQuorum { quorum_size, threshold_time };
         }
         "majority-quorum" => {
-            let size = if random.chance(700_000) { nodes } else { random.between(1, nodes.into()) as u32 };
+            let size = if random.chance(700_000) {
+                nodes
+            } else {
+                random.between(1, nodes.into()) as u32
+            };
             // A fixed size admits no further members.
             let track_max_size = size < nodes || random.chance(700_000);
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: size, track_max_size };
@@ -119,7 +123,10 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
         let mut drawn = hub.clone();
         let mut random = Random::keyed(seed, Purpose::Strategies, [attempt]);
         let names: Names = std::array::from_fn(|kind| {
-            let allowed = STRATEGIES[kind].iter().copied().filter(|(name, _)| !facts.excluded.contains(name));
+            let allowed = STRATEGIES[kind]
+                .iter()
+                .copied()
+                .filter(|(name, _)| !facts.excluded.contains(name));
             wanted[kind].or(random.weighted(allowed)).unwrap_or_default()
         });
         for name in names.iter() {
@@ -144,12 +151,17 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
 
 /// Each strategy's kind and name.
 pub(crate) fn all() -> impl Iterator<Item = (usize, &'static str)> {
-    (0..).zip(STRATEGIES).flat_map(|(kind, names)| names.iter().map(move |(name, _)| (kind, *name)))
+    (0..)
+        .zip(STRATEGIES)
+        .flat_map(|(kind, names)| names.iter().map(move |(name, _)| (kind, *name)))
 }
 
 /// Returns every pair of the given strategies, formatted as `one+other`.
 pub(crate) fn pairs_of(names: &[&'static str]) -> impl Iterator<Item = String> {
-    let pairs = names.iter().enumerate().flat_map(|(at, one)| names[at + 1..].iter().map(move |other| (one, other)));
+    let pairs = names
+        .iter()
+        .enumerate()
+        .flat_map(|(at, one)| names[at + 1..].iter().map(move |other| (one, other)));
     pairs.map(|(one, other)| format!("{one}+{other}"))
 }
 

@@ -69,7 +69,10 @@ impl Caller {
                 to,
                 HubMessage::Call { number, payload, .. } | HubMessage::CallWithTerms { number, payload, .. },
             ) => {
-                let call = self.open.values_mut().find(|(operation, _)| *operation == operation_of(payload));
+                let call = self
+                    .open
+                    .values_mut()
+                    .find(|(operation, _)| *operation == operation_of(payload));
                 let before = call.and_then(|(_, sent)| sent.replace((to.clone(), *number)));
                 let is_new = self.numbers.insert(*number) && (self.is_new_call || self.numbers.last() == Some(number));
                 at.check("RESEND", is_new, || format!("the node sends the old number {number} to {to}"));
@@ -129,7 +132,11 @@ impl Host {
         self.see_repeats(at, event);
         match event {
             Event::Effect(Effect::Deliver { sequence, call: Some(call), .. }) if at.has_member(&call.caller) => {
-                let is_missed = self.first_delivered_at.entry(call.clone()).or_insert(Some(at.truth.now)).is_none();
+                let is_missed = self
+                    .first_delivered_at
+                    .entry(call.clone())
+                    .or_insert(Some(at.truth.now))
+                    .is_none();
                 at.check("MISSED", !is_missed, || format!("the node delivers {call:?} after reporting it as missed"));
                 self.unanswered.insert(call.clone(), *sequence);
             }
@@ -143,14 +150,19 @@ impl Host {
                 self.calls_to_answer.push(call.clone())
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::Exited { .. }, .. }) => {
-                self.calls_to_answer
-                    .extend(self.unanswered.iter().filter(|(_, of)| *of == sequence).map(|(call, _)| call.clone()));
+                self.calls_to_answer.extend(
+                    self.unanswered
+                        .iter()
+                        .filter(|(_, of)| *of == sequence)
+                        .map(|(call, _)| call.clone()),
+                );
             }
             Event::Input(Input::Child { event: ChildEvent::Refused { call }, .. }) => {
                 self.calls_to_answer.push(call.clone())
             }
             Event::Input(Input::Child { event: ChildEvent::Unhandled { queued }, .. }) => {
-                self.calls_to_answer.extend(queued.iter().filter_map(|message| message.call.clone()));
+                self.calls_to_answer
+                    .extend(queued.iter().filter_map(|message| message.call.clone()));
             }
             // REPLY: a host answers a member's call in the step in which the instance replies, returns the call or
             // ends.

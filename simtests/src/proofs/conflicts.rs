@@ -71,7 +71,9 @@ impl Checks {
         let starts = &at.truth.ledger.starts;
         let host = at.node.host;
         if !own.has_met_peer
-            && starts.get(&start).is_some_and(|it| it.declared_by == (host, at.truth.hosts[host].incarnation))
+            && starts
+                .get(&start)
+                .is_some_and(|it| it.declared_by == (host, at.truth.hosts[host].incarnation))
         {
             self.declared_alone.insert(start);
         }
@@ -88,8 +90,10 @@ impl Checks {
 
 impl Replica {
     fn raise(&mut self, origins: &[Member], WireAssign { dot, assignment, .. }: &WireAssign) -> u64 {
-        let highest =
-            self.highest_pin_versions.entry((origins[usize::from(dot.origin)].clone(), dot.counter)).or_default();
+        let highest = self
+            .highest_pin_versions
+            .entry((origins[usize::from(dot.origin)].clone(), dot.counter))
+            .or_default();
         *highest = assignment.version.max(*highest);
         *highest
     }

@@ -154,7 +154,10 @@ impl Replica {
 
     fn note_closed(&mut self, seen: &[WireSeen]) {
         for Member { node, boot } in seen.iter().filter(|it| it.upto == CLOSED_COUNTER).map(|it| &it.origin) {
-            self.closed_boots.entry(node.clone()).and_modify(|last| *last = *boot.max(last)).or_insert(*boot);
+            self.closed_boots
+                .entry(node.clone())
+                .and_modify(|last| *last = *boot.max(last))
+                .or_insert(*boot);
         }
     }
 

@@ -83,7 +83,8 @@ impl Checks {
                 gap.answered = gap.answered.max(gap.comparisons.remove(round).unwrap_or(0));
             }
             Event::Other(Seen::View { view, .. }) => {
-                own.gaps.retain(|member, _| view.contains(member) || !at.node.view_before().contains(member));
+                own.gaps
+                    .retain(|member, _| view.contains(member) || !at.node.view_before().contains(member));
             }
             Event::Other(Seen::Confirmed { .. }) => own.confirmed(at),
             Event::Other(&Seen::Row { id, lookup, .. }) => {
@@ -107,7 +108,10 @@ impl NodeState {
     fn confirmed(&mut self, at: &CheckContext<'_>) {
         let node = at.node;
         let (before, then) = std::mem::replace(&mut self.confirmed_view, (node.view.clone(), at.record.tick));
-        let marked = node.stable_peers(at.record).filter_map(|(_, other)| other.first_marked_at(node.view_hash)).max();
+        let marked = node
+            .stable_peers(at.record)
+            .filter_map(|(_, other)| other.first_marked_at(node.view_hash))
+            .max();
         let Some(marked) = marked.filter(|_| node.is_guarded() && node.rules.len() == 1) else { return };
         for (member, gap) in &mut self.gaps {
             if node.view.contains(member) && !before.contains(member) && gap.since > then {
@@ -123,7 +127,9 @@ impl NodeState {
             let (Some(gap), id) = (self.gaps.get_mut(member), &spec.id) else { continue };
             let has_compared = gap.answered > gap.since;
             gap.check(at, "GAP", has_compared, || format!("the node starts {id} before comparing with {member}"));
-            let removed = registries.get(other.id).and_then(|registry| registry.removal_ticks.get(&version(spec)));
+            let removed = registries
+                .get(other.id)
+                .and_then(|registry| registry.removal_ticks.get(&version(spec)));
             let stands = removed.is_none_or(|removed| *removed > gap.since);
             gap.check(at, "MET", stands, || {
                 format!("the node starts {id} after meeting {member}, which had stopped it")

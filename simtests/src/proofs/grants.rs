@@ -45,8 +45,10 @@ fn needs_grants(node: &Node) -> bool {
 /// no node reports a switch.
 fn may_hand_over(at: &CheckContext<'_>) -> bool {
     let migration = at.node.config.as_ref().map(|config| &config.migration);
-    matches!(migration, Some(Migration::ColdSwap { handover: true, .. } | Migration::HotSwap { handover: true, .. }))
-        || at.truth.bounds.hands_over
+    matches!(
+        migration,
+        Some(Migration::ColdSwap { handover: true, .. } | Migration::HotSwap { handover: true, .. })
+    ) || at.truth.bounds.hands_over
         || at.truth.has_switched_settings
 }
 
@@ -57,12 +59,16 @@ impl Checks {
         }
         match event {
             Event::Effect(Effect::Start { spec, pid, .. } | Effect::Alter { spec, pid, .. }) => {
-                at.node_entry(&mut self.nodes).last_sequences.insert(spec.id.clone(), pid.sequence);
+                at.node_entry(&mut self.nodes)
+                    .last_sequences
+                    .insert(spec.id.clone(), pid.sequence);
             }
             // GRANTED: without a handover, only a grant ends a copy for a move.
             Event::Effect(Effect::Stop { id, why: StopReason::Moved, .. }) => {
-                let is_granted =
-                    at.node_entry(&mut self.nodes).received_grants.contains_key(&(at.node.view_hash, id.clone()));
+                let is_granted = at
+                    .node_entry(&mut self.nodes)
+                    .received_grants
+                    .contains_key(&(at.node.view_hash, id.clone()));
                 if !is_granted && needs_grants(at.node) && !may_hand_over(at) {
                     self.acts_as_home(at, at.node.view_hash, id);
                 }
@@ -77,7 +83,11 @@ impl Checks {
                 for grant in batch.grants.iter().filter(|grant| grant.to == at.truth.names[at.node.host]) {
                     if grant.act.is_some() {
                         let received = &mut at.node_entry(&mut self.nodes).received_grants;
-                        received.entry((grant.view.0, grant.id.clone())).or_default().0.insert(grant.number);
+                        received
+                            .entry((grant.view.0, grant.id.clone()))
+                            .or_default()
+                            .0
+                            .insert(grant.number);
                     } else if let Some(home) =
                         at.record.node(origin.unwrap_or(from)).and_then(|it| self.nodes.get_mut(it.id))
                     {
@@ -102,11 +112,19 @@ impl Checks {
         let own = at.node_entry(&mut self.nodes);
         let id = &spec.id;
         let restarts = |last: &u64| {
-            at.instance(*last).is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
+            at.instance(*last)
+                .is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
         };
-        let has_lapsed =
-            |last: &u64| own.highest_row_sequences.get(id).is_some_and(|(sent, gone)| gone >= sent.max(last));
-        if own.last_sequences.get(id).is_some_and(|last| restarts(last) && !has_lapsed(last)) {
+        let has_lapsed = |last: &u64| {
+            own.highest_row_sequences
+                .get(id)
+                .is_some_and(|(sent, gone)| gone >= sent.max(last))
+        };
+        if own
+            .last_sequences
+            .get(id)
+            .is_some_and(|last| restarts(last) && !has_lapsed(last))
+        {
             return;
         }
         match own.received_grants.get_mut(&(at.node.view_hash, id.clone())) {
@@ -117,11 +135,21 @@ impl Checks {
     }
 
     fn sent(&mut self, at: &CheckContext<'_>, batch: &Batch) {
-        let changed = batch.rows.iter().map(|row| &row.id).chain(batch.gone.iter().map(|gone| &gone.id));
-        at.node_entry(&mut self.nodes).claimed_at.extend(changed.map(|id| (id.clone(), at.record.tick)));
+        let changed = batch
+            .rows
+            .iter()
+            .map(|row| &row.id)
+            .chain(batch.gone.iter().map(|gone| &gone.id));
+        at.node_entry(&mut self.nodes)
+            .claimed_at
+            .extend(changed.map(|id| (id.clone(), at.record.tick)));
         let rows = batch.rows.iter().map(|row| (&row.id, row.sequence, 0));
         for (id, sent, gone) in rows.chain(batch.gone.iter().map(|gone| (&gone.id, 0, gone.sequence))) {
-            let highest = at.node_entry(&mut self.nodes).highest_row_sequences.entry(id.clone()).or_default();
+            let highest = at
+                .node_entry(&mut self.nodes)
+                .highest_row_sequences
+                .entry(id.clone())
+                .or_default();
             *highest = (highest.0.max(sent), highest.1.max(gone));
         }
         for grant in &batch.grants {
@@ -148,8 +176,10 @@ impl Checks {
             let other = at.record.node(member)?;
             Some(self.nodes.get(other.id)?.claimed_at.get(id).copied() <= other.marked_at(*hash, *epoch))
         };
-        let open =
-            self.nodes[at.node.id].withdrawals.iter().find(|it| it.id == *id && is_unchanged(&it.to) == Some(true));
+        let open = self.nodes[at.node.id]
+            .withdrawals
+            .iter()
+            .find(|it| it.id == *id && is_unchanged(&it.to) == Some(true));
         at.check("WITHDRAWN", open.is_none(), || format!("the node grants for {id} before {open:?} has arrived"));
     }
 }
@@ -160,14 +190,23 @@ fn check_copies(at: &CheckContext<'_>, spec: &ChildSpec) {
     let node = at.node;
     let truth = at.truth;
     let epoch = |of: &Node| {
-        Some(*of.marks.last_key_value().filter(|(_, (mark, _))| [mark.view, of.view_hash] == [node.view_hash; 2])?.0)
+        Some(
+            *of.marks
+                .last_key_value()
+                .filter(|(_, (mark, _))| [mark.view, of.view_hash] == [node.view_hash; 2])?
+                .0,
+        )
     };
     let agree = epoch(node).is_some() && node.stable_peers(at.record).all(|(_, other)| epoch(other) == epoch(node));
     let Some(config) = node.config.as_ref().filter(|_| agree && !truth.has_mixed_settings) else { return };
     let is_member = |host, incarnation| {
         host != node.host && node.view.iter().any(|it| truth.members.get(it) == Some(&(host, incarnation)))
     };
-    let others = truth.live(&spec.id).iter().filter(|key| is_member(key.0, key.1)).map(|key| &truth.instances[key]);
+    let others = truth
+        .live(&spec.id)
+        .iter()
+        .filter(|key| is_member(key.0, key.1))
+        .map(|key| &truth.instances[key]);
     let is_cold = matches!(config.migration, Migration::ColdSwap { .. });
     let others = others
         .filter(|it| it.version == version(spec) && it.down_at.is_none() && (is_cold || it.stop_reason.is_none()));

@@ -59,7 +59,11 @@ impl Checks {
                 from,
                 HubMessage::Handover { source, to, attempt, step: HandoverStep::Taken(Ok(())), .. },
             ) => {
-                copies.entry(*source).or_default().adopted_by.insert((from.clone(), *to, *attempt));
+                copies
+                    .entry(*source)
+                    .or_default()
+                    .adopted_by
+                    .insert((from.clone(), *to, *attempt));
             }
             // COMMIT: a node sends `Commit` only for a copy that handles no messages, to a standby that has its state.
             Event::Sent(target, HubMessage::Handover { id, source, to, attempt, step: HandoverStep::Commit }) => {
@@ -98,10 +102,15 @@ impl Checks {
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::StateTaken { result }, .. }) => {
                 let copy = copies.entry(*sequence).or_default();
-                let merges = at.node.config.as_ref().is_some_and(|config| config.partition == Partition::Divergence);
+                let merges = at
+                    .node
+                    .config
+                    .as_ref()
+                    .is_some_and(|config| config.partition == Partition::Divergence);
                 let has_ids = merges && at.record.nodes.iter().all(|node| node.protocol >= MIN_PROTOCOL);
                 if let Some(state) = copy.incoming_state.take().filter(|_| result.is_ok() && has_ids) {
-                    copy.ancestors.extend(self.ancestors.get(&state).into_iter().flatten().chain([&state]));
+                    copy.ancestors
+                        .extend(self.ancestors.get(&state).into_iter().flatten().chain([&state]));
                 }
             }
             _ => {}
@@ -114,6 +123,10 @@ impl Checks {
 fn check_resume(at: &CheckContext<'_>, (member, sequence, former): &(Member, u64, Token), token: &Token) {
     let Some(standby) = instance_of(at, member, *sequence) else { return };
     let is_member = at.has_member(member);
-    let is_gone = if is_member { standby.gone_at.is_some() } else { !(at.truth.bounds.mutex && standby.serves()) };
+    let is_gone = if is_member {
+        standby.gone_at.is_some()
+    } else {
+        !(at.truth.bounds.mutex && standby.serves())
+    };
     at.check("RESUME", is_gone && token > former, || format!("it resumes with {token} beside {standby:?}"));
 }

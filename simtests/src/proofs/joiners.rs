@@ -96,7 +96,10 @@ impl Joiner {
                 .and_then(|it| it.mark)
                 .is_some_and(|it| Some((it.view, it.number)) == own && it.view == node.view_hash)
         };
-        let has_answers = self.peers.values().all(|it| it.acknowledged >= it.sent && it.arrived >= it.announced)
+        let has_answers = self
+            .peers
+            .values()
+            .all(|it| it.acknowledged >= it.sent && it.arrived >= it.announced)
             && node.stable_peers(at.record).all(|(member, _)| has_marked(member));
         if has_answers && (node.rule().is_none() || host.locked) {
             let idle = at.truth.now - progress.max(host.disturbed_at);

@@ -55,7 +55,11 @@ fn hash(id: &ChildId) -> u64 {
 }
 
 fn processes(at: &CheckContext<'_>) -> BTreeSet<Process> {
-    at.node.view.iter().filter_map(|member| Some(at.record.node(member)?.id)).collect()
+    at.node
+        .view
+        .iter()
+        .filter_map(|member| Some(at.record.node(member)?.id))
+        .collect()
 }
 
 impl Checks {
@@ -102,8 +106,10 @@ impl Checks {
             }
             Event::Effect(Effect::Hook { event: HookEvent::QuorumLost { .. }, .. }) => {
                 for key in at.truth.live.values().flatten().filter(|key| key.0 == node.host) {
-                    let committed =
-                        own.committed_standbys.remove(&key.2).filter(|_| at.truth.instances[key].stop_reason.is_none());
+                    let committed = own
+                        .committed_standbys
+                        .remove(&key.2)
+                        .filter(|_| at.truth.instances[key].stop_reason.is_none());
                     own.instances_at_lock.entry(key.2).or_insert(committed);
                 }
                 own.reports.clear();
@@ -150,17 +156,24 @@ impl Checks {
         let own = &self.nodes[at.node.id];
         let Some((asker, since)) = at.record.node(to).zip(own.asked_ballots.get(to)) else { return };
         let is_missed = |view: &&ConfirmedView| view.ballot > *since && !view.members.contains(&asker.id);
-        let basis = self.nodes.get(asker.id).and_then(|it| it.confirmed.iter().find(|view| view.ballot == *since));
+        let basis = self
+            .nodes
+            .get(asker.id)
+            .and_then(|it| it.confirmed.iter().find(|view| view.ballot == *since));
         let earlier = at.record.nodes[..at.node.id].iter().filter(|node| node.host == at.node.host);
         let mut forgotten = earlier.flat_map(|node| self.nodes[node.id].voted_views()).filter(is_missed);
         let has_gap = forgotten.any(|view| basis.is_some_and(|basis| basis.tick < view.tick));
         let present = processes(at);
         let missed = || own.confirmed.iter().filter(is_missed);
-        let mut started = missed().flat_map(|view| &view.started).filter_map(|sequence| at.instance(*sequence));
+        let mut started = missed()
+            .flat_map(|view| &view.started)
+            .filter_map(|sequence| at.instance(*sequence));
         let is_whole = missed().all(|view| view.members.is_subset(&present))
             && started.all(|it| !it.known_up || report.started.contains(&hash(&it.id)));
-        let has_served =
-            report.unserved.iter().any(|sequence| at.instance(*sequence).is_some_and(|it| it.up_at.is_some()));
+        let has_served = report
+            .unserved
+            .iter()
+            .any(|sequence| at.instance(*sequence).is_some_and(|it| it.up_at.is_some()));
         let is_true = !report.reaches_back || !has_gap && (is_whole || !report.is_whole);
         at.check("REPORT", is_true && !has_served, || {
             format!("it reports {report:?} to {to}; gap: {has_gap}, whole: {is_whole}, served: {has_served}")
@@ -170,7 +183,9 @@ impl Checks {
 
 impl NodeState {
     fn voted_views(&self) -> impl Iterator<Item = &ConfirmedView> {
-        self.confirmed.iter().filter(|view| !view.is_confirmed_by_others || view.ballot <= self.saved_ballot)
+        self.confirmed
+            .iter()
+            .filter(|view| !view.is_confirmed_by_others || view.ballot <= self.saved_ballot)
     }
 
     /// PROVEN: a node uses a state that it kept through a lock only once, in one view, all members have sent a whole
@@ -185,13 +200,21 @@ impl NodeState {
                     .node(member)
                     .is_some_and(|it| it.id != at.node.id && it.protocol.min(at.node.protocol) >= MIN_PROTOCOL)
             };
-            let mut members = at.node.views.get(view).into_iter().flat_map(|(members, _)| members).filter(can_report);
+            let mut members = at
+                .node
+                .views
+                .get(view)
+                .into_iter()
+                .flat_map(|(members, _)| members)
+                .filter(can_report);
             let witnesses: BTreeSet<_> =
                 reports.iter().filter(|(_, it)| it.reaches_back).map(|(from, _)| from).collect();
             members.all(|member| reports.iter().any(|(from, report)| from == member && is_clean(report)))
                 && Some(witnesses.len() + 1) >= self.min_quorum
         };
-        let standby = committed.as_ref().and_then(|(member, sequence)| instance_of(at, member, *sequence));
+        let standby = committed
+            .as_ref()
+            .and_then(|(member, sequence)| instance_of(at, member, *sequence));
         let is_proven = at.node.views.keys().any(proves);
         at.check("PROVEN", is_proven && standby.is_none_or(|it| it.up_at.is_none()), || {
             format!("it uses the state of {} after {:?}, with the standby {standby:?}", instance.pid, self.reports)

@@ -73,7 +73,11 @@ impl Checks {
             Event::StepEnded if own.is_comparing => {
                 own.is_comparing = false;
                 let is_dropped = |it: &&Member| !node.view.contains(it) && at.truth.host_of(it).is_some();
-                let dropped = node.view_before().iter().find(is_dropped).filter(|_| own.phase == Some(Phase::Ready));
+                let dropped = node
+                    .view_before()
+                    .iter()
+                    .find(is_dropped)
+                    .filter(|_| own.phase == Some(Phase::Ready));
                 at.check("STAYS", dropped.is_none(), || format!("a comparison removes {dropped:?}"));
             }
             // LEAVE: a leaving node begins no instance.
@@ -91,8 +95,11 @@ impl Checks {
         let Some((member, since)) = &self.nodes[at.node.id].last_acknowledged_peer else { return };
         let joins = at.truth.host_of(member).is_some_and(|host| at.truth.is_down_or_joining(host));
         if joins && at.node.view.len() == 1 && at.truth.now < since + MIN_DETECTION_TIME {
-            let has_list =
-                at.record.node(member).and_then(|it| self.nodes.get(it.id)).is_some_and(|it| it.has_compared);
+            let has_list = at
+                .record
+                .node(member)
+                .and_then(|it| self.nodes.get(it.id))
+                .is_some_and(|it| it.has_compared);
             at.check("LEAVE", has_list, || format!("the node leaves before {member} has the declared children"));
         }
     }

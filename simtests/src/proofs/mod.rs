@@ -188,7 +188,9 @@ impl CheckContext<'_> {
         if !holds {
             let time = self.truth.now;
             let host = Some(self.node.host);
-            findings.violations.push(Violation { oracle: step, time, host, child: None, text: text() });
+            findings
+                .violations
+                .push(Violation { oracle: step, time, host, child: None, text: text() });
         }
     }
 
@@ -199,8 +201,11 @@ impl CheckContext<'_> {
     /// The child of which the node decides to begin an instance. Alter handlers run after that decision.
     fn starting_child<'e>(&self, event: Event<'e>) -> Option<&'e ChildSpec> {
         let host = self.node.host;
-        let is_altered =
-            |sequence| self.truth.altering.contains_key(&(host, self.truth.hosts[host].incarnation, sequence));
+        let is_altered = |sequence| {
+            self.truth
+                .altering
+                .contains_key(&(host, self.truth.hosts[host].incarnation, sequence))
+        };
         match event {
             Event::Effect(Effect::Alter { spec, .. }) => Some(spec),
             Event::Effect(Effect::Start { spec, pid, .. }) if !is_altered(pid.sequence) => Some(spec),
@@ -251,7 +256,12 @@ impl Proofs {
     pub(crate) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, violations: &mut Vec<Violation>) {
         let Some((host, event)) = Event::of(seen).filter(|_| truth.insider.is_none()) else { return };
         let Some(id) = self.record.see(host, event, truth) else { return };
-        let at = &CheckContext { node: &self.record.nodes[id], record: &self.record, truth, findings: &self.findings };
+        let at = &CheckContext {
+            node: &self.record.nodes[id],
+            record: &self.record,
+            truth,
+            findings: &self.findings,
+        };
         self.conflicts.see(at, event);
         self.gaps.see(at, event);
         self.declared.see(at, event);
@@ -278,6 +288,9 @@ impl Proofs {
     /// The number of cases that each check has judged.
     pub(crate) fn check_counts(&self) -> BTreeMap<&'static str, u64> {
         let checked = &self.findings.borrow().check_counts;
-        STEPS.into_iter().map(|step| (step, checked.get(step).copied().unwrap_or(0))).collect()
+        STEPS
+            .into_iter()
+            .map(|step| (step, checked.get(step).copied().unwrap_or(0)))
+            .collect()
     }
 }

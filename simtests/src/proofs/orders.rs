@@ -66,7 +66,11 @@ impl Checks {
                 self.saved.extend(state.map(|state| (state, own.orders.clone())));
             }
             Event::Input(Input::Disk { last: Some(state), .. }) => {
-                own.inherited = self.saved.iter().rfind(|(saved, _)| *saved == **state).map(|(_, it)| it.clone());
+                own.inherited = self
+                    .saved
+                    .iter()
+                    .rfind(|(saved, _)| *saved == **state)
+                    .map(|(_, it)| it.clone());
             }
             Event::Input(Input::Request { request: Request::OpenHub(config, _), .. }) => {
                 *configured = config.shared_fields()

@@ -48,7 +48,11 @@ impl Checks {
                 let Some((batch, origin)) = batch_of(body) else { return };
                 let Some(mark) = batch.installed else { return };
                 let Some(author) = at.record.node(origin.unwrap_or(from)) else { return };
-                let highest = at.node_entry(&mut self.nodes).arrived_marks.entry((author.id, mark.view)).or_default();
+                let highest = at
+                    .node_entry(&mut self.nodes)
+                    .arrived_marks
+                    .entry((author.id, mark.view))
+                    .or_default();
                 *highest = mark.number.max(*highest);
             }
             Event::Sent(to, body) => {
@@ -68,11 +72,18 @@ fn check_grants(at: &CheckContext<'_>, batch: &Batch) {
         let is_only = node.marked_at(mark.view, mark.number).is_some();
         at.check("HOME", is_only, || format!("it marks a second view under epoch {}", mark.number));
     }
-    let views: BTreeSet<_> = batch.grants.iter().filter(|grant| grant.act.is_some()).map(|grant| grant.view).collect();
+    let views: BTreeSet<_> = batch
+        .grants
+        .iter()
+        .filter(|grant| grant.act.is_some())
+        .map(|grant| grant.view)
+        .collect();
     for (hash, epoch) in views {
         let members = node.views.get(&hash).into_iter().flat_map(|(members, _)| members);
         let is_silent = |member: &&Member| {
-            at.record.node(member).is_some_and(|other| other.id != node.id && other.marked_at(hash, epoch).is_none())
+            at.record
+                .node(member)
+                .is_some_and(|other| other.id != node.id && other.marked_at(hash, epoch).is_none())
         };
         let silent: Vec<_> = members.filter(is_silent).collect();
         at.check("HOME", silent.is_empty(), || format!("it grants in epoch {epoch} without the marks of {silent:?}"));
@@ -87,7 +98,11 @@ impl NodeState {
         let epoch = node.marks.keys().next_back().copied().unwrap_or(0);
         let has_marked =
             |other: Process| self.arrived_marks.get(&(other, node.view_hash)).is_some_and(|it| *it >= epoch);
-        let silent: Vec<_> = node.stable_peers(at.record).filter(|(_, it)| !has_marked(it.id)).map(|it| it.0).collect();
+        let silent: Vec<_> = node
+            .stable_peers(at.record)
+            .filter(|(_, it)| !has_marked(it.id))
+            .map(|it| it.0)
+            .collect();
         at.check("HOME", silent.is_empty(), || {
             format!("it promotes instance {sequence} without the marks of {silent:?}")
         });
@@ -115,7 +130,8 @@ impl NodeState {
         }
         let Some((_, installed)) = batch.installed.and_then(|mark| at.node.views.get(&mark.view)) else { return };
         if *is_listed {
-            self.unclaimed.retain(|sequence, _| at.instance(*sequence).is_none_or(|it| it.gone_at.is_none()));
+            self.unclaimed
+                .retain(|sequence, _| at.instance(*sequence).is_none_or(|it| it.gone_at.is_none()));
             let late = self.unclaimed.iter().find(|(_, began)| *began < installed);
             at.check("CLAIMS", late.is_none(), || format!("its mark overtakes the row of {late:?}"));
         }

@@ -70,7 +70,8 @@ impl Checks {
             Event::Other(Seen::Died { .. }) => {
                 *own = LeaseHolder::default();
                 let remembered = self.nodes.iter().filter_map(|node| node.lineage).max();
-                self.ballots.retain(|(lineage, _), _| at.truth.has_disks || Some(*lineage) <= remembered);
+                self.ballots
+                    .retain(|(lineage, _), _| at.truth.has_disks || Some(*lineage) <= remembered);
             }
             // Only a rule that guards restarts keeps the promises of earlier incarnations.
             Event::Other(Seen::Configured { .. }) if !node.is_guarded() => {
@@ -106,7 +107,10 @@ impl Checks {
             }
             Event::Received(from, &HubMessage::LeaseRelease { round }) => {
                 let is_released = |vote: &Vote| vote.round <= round || vote.by != node.id;
-                self.votes.entry(node.host).or_default().retain(|to, vote| to != from || !is_released(vote));
+                self.votes
+                    .entry(node.host)
+                    .or_default()
+                    .retain(|to, vote| to != from || !is_released(vote));
             }
             Event::Effect(Effect::Start { pid, .. }) if node.is_guarded() && !node.has_switched => {
                 at.check("LEASE", at.truth.now <= own.lease_until, || format!("it starts {pid} without a lease"));
@@ -124,7 +128,10 @@ impl Checks {
         if mark != 0 && node.view_hash == node.view_hash_before {
             let confirms = node.marks.get(&mark).is_some_and(|(mark, _)| ballot > mark.ballot);
             let counts = |vote: &Vote| vote.by == node.id || confirms && at.record.nodes[vote.by].is_guarded();
-            for (member, vote) in votes.iter().filter(|(member, vote)| !node.view.contains(member) && counts(vote)) {
+            for (member, vote) in votes
+                .iter()
+                .filter(|(member, vote)| !node.view.contains(member) && counts(vote))
+            {
                 let (step, ends) = if vote.by == node.id {
                     ("FENCE", vote.fence_ends_at)
                 } else {
@@ -136,8 +143,10 @@ impl Checks {
             }
             votes.retain(|_, vote| vote.fence_ends_at > now);
         }
-        let last =
-            votes.get(to).filter(|last| last.by == node.id).map_or((0, 0), |last| (last.round, last.fence_ends_at));
+        let last = votes
+            .get(to)
+            .filter(|last| last.by == node.id)
+            .map_or((0, 0), |last| (last.round, last.fence_ends_at));
         let vote = Vote {
             by: node.id,
             round: round.max(last.0),
@@ -149,8 +158,10 @@ impl Checks {
 
     fn confirmed(&mut self, at: &CheckContext<'_>, ballot: (u32, u64)) {
         let own = at.node_entry(&mut self.nodes);
-        let began =
-            own.requested_ballot.filter(|(asked, _)| *asked == ballot.1).map_or(at.record.tick, |(_, tick)| tick);
+        let began = own
+            .requested_ballot
+            .filter(|(asked, _)| *asked == ballot.1)
+            .map_or(at.record.tick, |(_, tick)| tick);
         own.lineage = Some(ballot.0);
         // The other two arguments assume that any two quorums share a member.
         if !at.truth.bounds.tokens {
@@ -190,7 +201,11 @@ impl Checks {
         let is_rival = |(other, (view, tick)): &(&(u32, u64), &(u64, u64))| {
             *view != at.node.view_hash && (**other == ballot || *tick < began)
         };
-        let rival = self.ballots.range(ballot..=(ballot.0, u64::MAX)).find(is_rival).map(|(other, _)| other);
+        let rival = self
+            .ballots
+            .range(ballot..=(ballot.0, u64::MAX))
+            .find(is_rival)
+            .map(|(other, _)| other);
         at.check("BALLOT", rival.is_none(), || format!("it confirms {ballot:?} after another view had {rival:?}"));
         self.ballots.entry(ballot).or_insert((at.node.view_hash, at.record.tick));
     }
@@ -201,7 +216,12 @@ impl Checks {
 fn check_round(at: &CheckContext<'_>, ballot: u64) {
     let node = at.node;
     let record = at.record;
-    let others = || node.view.iter().filter_map(|member| record.node(member)).filter(|other| other.id != node.id);
+    let others = || {
+        node.view
+            .iter()
+            .filter_map(|member| record.node(member))
+            .filter(|other| other.id != node.id)
+    };
     let follows_marks = |answer: &LeaseAnswer| {
         let precedes = |(mark, tick): &(Mark, u64)| {
             mark.view == node.view_hash && mark.ballot < ballot && *tick < answer.round.tick
@@ -211,8 +231,11 @@ fn check_round(at: &CheckContext<'_>, ballot: u64) {
     let is_good = |answer: &&LeaseAnswer| answer.granted && answer.round.ballot == ballot && follows_marks(answer);
     let good: Vec<&LeaseAnswer> = node.answers.iter().filter(is_good).collect();
     let all: BTreeSet<_> = good.iter().map(|answer| &answer.from).collect();
-    let votes: BTreeSet<_> =
-        good.iter().filter(|it| it.is_vote() && it.quorum_state.ballot >= ballot).map(|it| &it.from).collect();
+    let votes: BTreeSet<_> = good
+        .iter()
+        .filter(|it| it.is_vote() && it.quorum_state.ballot >= ballot)
+        .map(|it| &it.from)
+        .collect();
     at.check("ROUND", all.len() == others().count() && votes.len() + 1 >= node.quorum().0, || {
         format!("it confirms ballot {ballot} for {:?} with answers of {all:?} and votes of {votes:?}", node.view)
     });
@@ -243,20 +266,36 @@ impl LeaseHolder {
             return;
         }
         let is_in_epoch = |answer: &LeaseAnswer| {
-            let protocol = || at.record.node(&answer.from).map_or(0, |voter| voter.protocol.min(node.protocol));
+            let protocol = || {
+                at.record
+                    .node(&answer.from)
+                    .map_or(0, |voter| voter.protocol.min(node.protocol))
+            };
             answer.quorum_state.epoch >= node.quorum_state.epoch || protocol() < MIN_PROTOCOL
         };
         // The step that switches to a shorter lease may first have got a lease of the former length.
         let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);
-        let before = former.filter(|_| node.has_switched).map_or(0, |rule| node.true_duration(micros(rule.lease)));
+        let before = former
+            .filter(|_| node.has_switched)
+            .map_or(0, |rule| node.true_duration(micros(rule.lease)));
         let asked = until.saturating_sub(node.true_lease_duration().max(before));
-        let votes = node.answers.iter().filter(|it| it.round.began_at >= asked && it.is_vote() && is_in_epoch(it));
+        let votes = node
+            .answers
+            .iter()
+            .filter(|it| it.round.began_at >= asked && it.is_vote() && is_in_epoch(it));
         let voters: BTreeSet<_> = votes.map(|answer| &answer.from.node).collect();
         let is_me = |member| at.record.node(member).is_some_and(|it| it.id == node.id);
-        let is_saved = self.promises_on_disk.as_ref().is_some_and(|(_, grantees)| grantees.iter().any(is_me));
+        let is_saved = self
+            .promises_on_disk
+            .as_ref()
+            .is_some_and(|(_, grantees)| grantees.iter().any(is_me));
         let own = is_saved || !(at.truth.saves_states && node.is_guarded()) || node.has_switched;
         // A node that served without a lease takes its first one unasked.
-        let needed = if node.has_switched && !former.is_some_and(LeaseRule::is_guarded) { 1 } else { node.quorum().0 };
+        let needed = if node.has_switched && !former.is_some_and(LeaseRule::is_guarded) {
+            1
+        } else {
+            node.quorum().0
+        };
         at.check("LEASE", asked <= now && voters.len() + usize::from(own) >= needed, || {
             format!("its lease lasts until {until} on the votes of {voters:?} (its own: {own}), and needs {needed}")
         });
@@ -281,7 +320,10 @@ impl LeaseHolder {
         if node.has_switched {
             return;
         }
-        let has_rule = at.record.node(to).is_some_and(|asker| asker.rules.iter().any(|it| it.as_ref() == node.rule()));
+        let has_rule = at
+            .record
+            .node(to)
+            .is_some_and(|asker| asker.rules.iter().any(|it| it.as_ref() == node.rule()));
         at.check("GRANT", has_rule, || format!("it grants a lease to {to}, which has another rule"));
         if standing != Standing::Waited && at.truth.saves_states && node.is_guarded() {
             let holds = |(saved, grantees): &(Known, Vec<Member>)| {

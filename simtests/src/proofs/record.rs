@@ -96,7 +96,8 @@ impl Node {
     }
 
     pub(super) fn grows(&self) -> bool {
-        self.rule().is_some_and(|rule| matches!(rule.partition, Partition::MajorityQuorum { track_max_size: true, .. }))
+        self.rule()
+            .is_some_and(|rule| matches!(rule.partition, Partition::MajorityQuorum { track_max_size: true, .. }))
     }
 
     /// The smallest quorum during this step, and the most names that such quorums allow; zeros without leases.
@@ -122,7 +123,8 @@ impl Node {
     pub(super) fn true_fence_duration(&self) -> u64 {
         let Some(LeaseRule { lease, after_lease, drift, .. }) = self.rule() else { return 0 };
         let drift = u64::from(*drift);
-        self.true_duration(micros(*lease + *after_lease) * (1_000_000 + drift) / (1_000_000 - drift)).saturating_sub(3)
+        self.true_duration(micros(*lease + *after_lease) * (1_000_000 + drift) / (1_000_000 - drift))
+            .saturating_sub(3)
     }
 
     pub(super) fn view_before(&self) -> &[Member] {
@@ -132,17 +134,26 @@ impl Node {
     /// The other members that were in the view both before and after this step.
     pub(super) fn stable_peers<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (&'a Member, &'a Node)> {
         let stayed = self.view.iter().filter(|member| self.view_before().contains(member));
-        stayed.filter_map(|member| Some((member, record.node(member)?))).filter(|(_, node)| node.id != self.id)
+        stayed
+            .filter_map(|member| Some((member, record.node(member)?)))
+            .filter(|(_, node)| node.id != self.id)
     }
 
     /// The tick at which the node first sent this mark of a view.
     pub(super) fn marked_at(&self, hash: u64, epoch: u64) -> Option<u64> {
-        self.marks.get(&epoch).filter(|(mark, _)| mark.view == hash).map(|(_, tick)| *tick)
+        self.marks
+            .get(&epoch)
+            .filter(|(mark, _)| mark.view == hash)
+            .map(|(_, tick)| *tick)
     }
 
     /// The tick at which the node first marked a view, under any epoch.
     pub(super) fn first_marked_at(&self, hash: u64) -> Option<u64> {
-        self.marks.values().filter(|(mark, _)| mark.view == hash).map(|(_, tick)| *tick).min()
+        self.marks
+            .values()
+            .filter(|(mark, _)| mark.view == hash)
+            .map(|(_, tick)| *tick)
+            .min()
     }
 
     pub(super) fn end_step(&mut self) {
@@ -154,7 +165,10 @@ impl Node {
     }
 
     fn configure(&mut self, config: &HubConfig) {
-        self.has_switched = self.config.as_ref().is_some_and(|last| last.shared_fields() != config.shared_fields());
+        self.has_switched = self
+            .config
+            .as_ref()
+            .is_some_and(|last| last.shared_fields() != config.shared_fields());
         let rule = config.partition.is_leased().then(|| LeaseRule {
             partition: config.partition.clone(),
             lease: config.lease,
@@ -226,7 +240,9 @@ impl Record {
     /// The batch that `node` sends in this message, unless it only forwards the batch.
     pub(super) fn own_batch<'a>(&self, node: Process, body: &'a HubMessage) -> Option<&'a Batch> {
         let (batch, origin) = batch_of(body)?;
-        origin.is_none_or(|origin| self.members.get(origin) == Some(&node)).then_some(batch)
+        origin
+            .is_none_or(|origin| self.members.get(origin) == Some(&node))
+            .then_some(batch)
     }
 
     /// Records an event, and returns the process at which it happens.
@@ -234,7 +250,8 @@ impl Record {
         self.tick += 1;
         if let Event::Other(Seen::Booted { .. }) = event {
             self.running.insert(host, self.nodes.len());
-            self.nodes.push(Node { id: self.nodes.len(), host, booted_at: truth.now, ..Node::default() });
+            self.nodes
+                .push(Node { id: self.nodes.len(), host, booted_at: truth.now, ..Node::default() });
         }
         let id = *self.running.get(&host)?;
         let tick = self.tick;

@@ -71,8 +71,10 @@ impl Checks {
             // GOODBYE: a leave ends in time only once all members have received a goodbye after the last instance
             // ended.
             Event::StepEnded if own.has_left && !own.has_closed && !at.truth.hosts[at.node.host].locked => {
-                let all_know =
-                    at.node.stable_peers(at.record).all(|(_, other)| own.goodbye_receivers.contains(&other.id));
+                let all_know = at
+                    .node
+                    .stable_peers(at.record)
+                    .all(|(_, other)| own.goodbye_receivers.contains(&other.id));
                 at.check("GOODBYE", all_know, || {
                     format!("it leaves before all of {:?} have its goodbye", at.node.view)
                 });
@@ -87,7 +89,9 @@ impl Checks {
         let Some(author) = at.record.node(origin.unwrap_or(from)).and_then(|it| self.nodes.get_mut(it.id)) else {
             return;
         };
-        author.goodbye_receivers.extend((batch.phase == Some(Phase::Leaving)).then_some(at.node.id));
+        author
+            .goodbye_receivers
+            .extend((batch.phase == Some(Phase::Leaving)).then_some(at.node.id));
         for OpenRequest { is_stop, received } in author.open.values_mut() {
             let mut note =
                 |id: Option<&ChildId>| _ = received.entry((at.node.id, id.cloned())).or_insert(at.record.tick);
@@ -156,7 +160,10 @@ impl Sender {
         let others: Vec<Process> = node.stable_peers(at.record).map(|(_, other)| other.id).collect();
         let has = |other: Process, child: &ChildId| {
             let received = [Some(child.clone()), None].map(|child| open.received.get(&(other, child)));
-            received.into_iter().flatten().any(|tick| self.peers.get(&other).is_some_and(|it| it.acknowledged > *tick))
+            received
+                .into_iter()
+                .flatten()
+                .any(|tick| self.peers.get(&other).is_some_and(|it| it.acknowledged > *tick))
         };
         match reply {
             Reply::Stop(Ok(StopOutcome::Done(result))) => {
@@ -178,8 +185,11 @@ impl Sender {
             }
             Reply::Start(Ok(StartOutcome::Done(result))) if !result.rollback && !node.has_switched => {
                 let one = others.len().min(1);
-                let needed =
-                    node.quorum().0.checked_sub(1).map_or(one, |it| if node.is_guarded() { it } else { it.min(one) });
+                let needed = node
+                    .quorum()
+                    .0
+                    .checked_sub(1)
+                    .map_or(one, |it| if node.is_guarded() { it } else { it.min(one) });
                 for (child, _) in &result.started {
                     let have = self.peers.keys().filter(|other| has(**other, child)).count();
                     at.check("RECORDED", have >= needed, || {

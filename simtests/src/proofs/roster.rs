@@ -87,7 +87,10 @@ fn count<'a>(answers: impl Iterator<Item = &'a LeaseAnswer>) -> usize {
 
 /// RESET: a reset names each ready member of the view in which the operator ordered it.
 fn check_size_reset(at: &CheckContext<'_>, to: &Member, memory: &WireMemory) {
-    let is_ready = at.truth.host_of(to).is_some_and(|host| at.truth.hosts[host].phase == Some(Phase::Ready));
+    let is_ready = at
+        .truth
+        .host_of(to)
+        .is_some_and(|host| at.truth.hosts[host].phase == Some(Phase::Ready));
     if is_ready && at.node.view_before().contains(to) {
         at.check("RESET", memory.names.contains(&to.node), || format!("its reset omits {to}: {:?}", memory.names));
     }
@@ -124,7 +127,8 @@ impl Checks {
             }
             Event::Other(Seen::Configured { .. }) => own.is_unguarded |= !node.is_guarded(),
             Event::Other(Seen::View { member, view, .. }) => {
-                own.known_names.extend(view.iter().filter(|other| other != member).map(|other| other.node.clone()));
+                own.known_names
+                    .extend(view.iter().filter(|other| other != member).map(|other| other.node.clone()));
             }
             Event::Received(from, body) => own.received(at, from, body),
             Event::Sent(to, &HubMessage::LeaseRelease { round }) if !own.has_joined => {
@@ -173,7 +177,8 @@ impl Entry {
                     *promised = Some(*round).max(*promised);
                 }
                 self.handles_lease_answer = true;
-                self.witnesses.extend(at.record.node(from).filter(|_| *granted).map(|node| node.id));
+                self.witnesses
+                    .extend(at.record.node(from).filter(|_| *granted).map(|node| node.id));
                 self.note_reading(at);
             }
             HubMessage::Reset(_) => self.may_found = true,
@@ -189,7 +194,9 @@ impl Entry {
                 self.joint_size = Some(names.iter().chain(&self.last_sent_names.names).collect::<BTreeSet<_>>().len());
             }
         }
-        self.highest_quorum_epoch = self.highest_quorum_epoch.max(quorum_state_of(body).map_or(0, |known| known.epoch));
+        self.highest_quorum_epoch = self
+            .highest_quorum_epoch
+            .max(quorum_state_of(body).map_or(0, |known| known.epoch));
     }
 
     fn sent(&mut self, at: &CheckContext<'_>, body: &HubMessage, has_forgotten: bool) {
@@ -238,7 +245,11 @@ impl Entry {
         });
         if !self.may_found && node.rules.len() == 1 && self.own_places.values().any(|(_, returned)| returned.is_some())
         {
-            let kept = self.own_places.values().filter(|(promised, returned)| promised > returned).count();
+            let kept = self
+                .own_places
+                .values()
+                .filter(|(promised, returned)| promised > returned)
+                .count();
             at.check("RETURN", kept >= self.read_quorum.unwrap_or(usize::MAX).min(node.quorum().0), || {
                 format!("it votes for {to}, and has returned all but {kept} promises of a place")
             });
@@ -264,14 +275,17 @@ impl Entry {
     /// PLACE: where the number of names is fixed, a node promises a newcomer only a place that it has not given away.
     /// A returned place is free, unless the node has promised it again in a later round.
     fn check_newcomer_place(&mut self, at: &CheckContext<'_>, to: &Member, round: u64) {
-        self.promised_places.entry(to.clone()).and_modify(|last| *last = round.max(*last));
+        self.promised_places
+            .entry(to.clone())
+            .and_modify(|last| *last = round.max(*last));
         let node = at.node;
         let is_new = |member: &Member| !self.known_names.contains(&member.node);
         let is_current = self.last_sent_names.known.epoch == self.highest_quorum_epoch && !node.has_switched;
         if !node.is_guarded() || node.grows() || self.inherited_from.is_some() || !is_current || !is_new(to) {
             return;
         }
-        self.promised_places.retain(|member, _| is_new(member) && !at.truth.has_died(member));
+        self.promised_places
+            .retain(|member, _| is_new(member) && !at.truth.has_died(member));
         if self.promised_places.keys().all(|member| member.node != to.node) {
             let taken = self.last_sent_names.names.len() + self.promised_places.len();
             at.check("PLACE", taken < node.quorum().1, || format!("it promises {to} a place, and {taken} are taken"));
@@ -306,8 +320,10 @@ impl Entry {
     /// LEAVERS: a step drops no member's name. It goes below the configured size only after an operator's forget.
     fn check_leavers(&self, at: &CheckContext<'_>, next: &WireMemory, has_forgotten: bool) {
         let last = &self.last_sent_names;
-        let mut dropped =
-            last.names.iter().filter(|it| last.known.epoch + 1 == next.known.epoch && !next.names.contains(it));
+        let mut dropped = last
+            .names
+            .iter()
+            .filter(|it| last.known.epoch + 1 == next.known.epoch && !next.names.contains(it));
         let member = dropped.find(|name| at.node.stable_peers(at.record).any(|(member, _)| member.node == **name));
         at.check("LEAVERS", member.is_none() || !at.node.is_guarded(), || format!("it drops the member {member:?}"));
         if next.known.size < at.node.size_before && !has_forgotten {
@@ -334,8 +350,11 @@ impl Entry {
         };
         // The input that completes a round can also change the view, after the quorum's step.
         let is_before = count(within(node.view_hash_before)) + 1 == node.view_before().len();
-        let (hash, view) =
-            if is_before { (node.view_hash_before, node.view_before()) } else { (node.view_hash, &node.view[..]) };
+        let (hash, view) = if is_before {
+            (node.view_hash_before, node.view_before())
+        } else {
+            (node.view_hash, &node.view[..])
+        };
         let votes = count(within(hash).filter(|answer| answer.is_vote() && answer.quorum_state.epoch == last));
         let has_waited = count(within(hash)) + 1 == view.len() && votes + 1 >= node.quorum().0;
         let keeps_names = self.last_sent_names.known.epoch != last
@@ -390,9 +409,15 @@ impl Departure {
                 let all_leave = node
                     .stable_peers(at.record)
                     .all(|(member, it)| self.leaving.contains(member) || !is_ready(it.host));
-                let is_old =
-                    |member| at.record.node(member).is_some_and(|it| it.id != node.id && it.protocol < MIN_PROTOCOL);
-                let behind = node.view.iter().filter(|member| self.queued_behind.contains(member) || is_old(member));
+                let is_old = |member| {
+                    at.record
+                        .node(member)
+                        .is_some_and(|it| it.id != node.id && it.protocol < MIN_PROTOCOL)
+                };
+                let behind = node
+                    .view
+                    .iter()
+                    .filter(|member| self.queued_behind.contains(member) || is_old(member));
                 at.check("TICKET", all_leave || behind.count() >= node.quorum().0, || {
                     format!("it leaves {:?} with only {:?} behind it", node.view, self.queued_behind)
                 });

@@ -41,7 +41,9 @@ fn rank(terms: &WireTerms) -> Option<Rank> {
 
 fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
     let hash = |text: &str| stable_hash(text.as_bytes());
-    fields.iter().fold(0, |all, (name, value)| all ^ hash(name.as_ref()).wrapping_mul(hash(value.as_ref())))
+    fields
+        .iter()
+        .fold(0, |all, (name, value)| all ^ hash(name.as_ref()).wrapping_mul(hash(value.as_ref())))
 }
 
 impl Checks {
@@ -85,7 +87,9 @@ impl Checks {
                     own.highest_rank = own.highest_rank.map(|own| own.max(rank.unwrap_or(own)));
                 }
                 let is_ready = |it: &&Member| {
-                    at.truth.host_of(it).is_some_and(|it| at.truth.hosts[it].phase == Some(Phase::Ready))
+                    at.truth
+                        .host_of(it)
+                        .is_some_and(|it| at.truth.hosts[it].phase == Some(Phase::Ready))
                 };
                 if node.view_hash != node.view_hash_before {
                     own.met_members.extend(node.view.iter().filter(is_ready).cloned());
@@ -94,7 +98,12 @@ impl Checks {
                 let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {
                     return;
                 };
-                let lost = own.met_members.iter().filter(is_ready).filter(|member| !node.view.contains(member)).count();
+                let lost = own
+                    .met_members
+                    .iter()
+                    .filter(is_ready)
+                    .filter(|member| !node.view.contains(member))
+                    .count();
                 at.check("WISH", lost < node.view.len() || self.has_forgotten_or_reset, || {
                     format!("the node changes the settings in {:?}, without {lost} nodes", node.view)
                 });

@@ -117,8 +117,11 @@ impl Checks {
                     }
                     HubMessage::Batch { batch, .. } => {
                         out.has_grants |= !batch.grants.is_empty();
-                        out.answered_stream_epoch =
-                            if batch.acks.is_empty() { out.answered_stream_epoch } else { out.stream_epoch };
+                        out.answered_stream_epoch = if batch.acks.is_empty() {
+                            out.answered_stream_epoch
+                        } else {
+                            out.stream_epoch
+                        };
                     }
                     HubMessage::Hello(hello) => match **hello {
                         Hello { position: Some((epoch, _)), .. } => {
@@ -145,7 +148,8 @@ impl Checks {
             }
             // A switch to gossip begins new streams, also if the same step switches back.
             Event::Effect(Effect::Hook { event: HookEvent::SettingsChanged { .. }, .. }) => {
-                self.current_hello.take_if(|(_, outcome)| matches!(outcome, HelloOutcome::KeepsStream(_)));
+                self.current_hello
+                    .take_if(|(_, outcome)| matches!(outcome, HelloOutcome::KeepsStream(_)));
             }
             Event::StepEnded => {
                 let has_reacted = std::mem::take(&mut self.has_reacted);

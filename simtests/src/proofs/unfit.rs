@@ -51,7 +51,9 @@ impl Checks {
                 }
                 *next = (*epoch, number + 1);
                 if batch.snapshot == Snapshot::Last {
-                    let omitted = reports.iter().find(|(_, (_, sent))| sent.get(to).is_some_and(|last| last < epoch));
+                    let omitted = reports
+                        .iter()
+                        .find(|(_, (_, sent))| sent.get(to).is_some_and(|last| last < epoch));
                     at.check("UNFIT", omitted.is_none(), || format!("the listing for {to} omits {omitted:?}"));
                 }
             }

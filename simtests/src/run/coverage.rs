@@ -55,7 +55,10 @@ fn is_reported(row: &Row) -> bool {
 }
 
 fn reported_features() -> impl Iterator<Item = &'static str> {
-    ROWS.iter().filter(|row| is_reported(row)).map(|row| row.name).chain(strategies::all().map(|(_, name)| name))
+    ROWS.iter()
+        .filter(|row| is_reported(row))
+        .map(|row| row.name)
+        .chain(strategies::all().map(|(_, name)| name))
 }
 
 impl Run {
@@ -87,7 +90,9 @@ impl Run {
         };
         let features = ROWS.iter().filter(counts).map(|row| row.name).chain(generator.plan.strategies);
         let events = || EVENTS.iter().filter(|event| self.world.counts.contains_key(*event));
-        features.flat_map(|feature| events().map(move |event| format!("{feature}+{event}"))).collect()
+        features
+            .flat_map(|feature| events().map(move |event| format!("{feature}+{event}")))
+            .collect()
     }
 }
 
@@ -98,11 +103,17 @@ impl Summary {
         let runs = |pair: &String| self.meetings.get(pair).copied().unwrap_or(0);
         let row = |feature| format!("{feature} {}", pairs(feature).map(|pair| runs(&pair).to_string()).join("/"));
         let rows: Vec<_> = reported_features().map(row).collect();
-        let checks =
-            oracles().into_iter().map(|check| (self.judged.get(check).copied().unwrap_or(0), check.to_owned()));
-        let all = reported_features().flat_map(pairs).map(|pair| (runs(&pair), pair)).chain(checks);
-        let thin: Vec<_> =
-            all.filter(|(runs, _)| runs * 100 < self.runs).map(|(runs, name)| format!("{name} {runs}")).collect();
+        let checks = oracles()
+            .into_iter()
+            .map(|check| (self.judged.get(check).copied().unwrap_or(0), check.to_owned()));
+        let all = reported_features()
+            .flat_map(pairs)
+            .map(|pair| (runs(&pair), pair))
+            .chain(checks);
+        let thin: Vec<_> = all
+            .filter(|(runs, _)| runs * 100 < self.runs)
+            .map(|(runs, name)| format!("{name} {runs}"))
+            .collect();
         let rows = rows.join(", ");
         let thin = if thin.is_empty() { "nothing".to_owned() } else { thin.join(", ") };
         format!("runs with a healed partition/a crash/a leave: {rows}\nin fewer than one run of a hundred: {thin}")
@@ -130,11 +141,21 @@ impl Summary {
             let rare = [words(RARE_CHECKS), crate::proofs::RARE_STEPS.map(|(step, _)| step).to_vec()].concat();
             names.retain(|name| !rare.contains(name));
         } else if is_whole {
-            names.extend(self.branches.keys().copied().chain(words(RARE_COUNTERS)).chain(DRILLS.map(|drill| drill.1)));
+            names.extend(
+                self.branches
+                    .keys()
+                    .copied()
+                    .chain(words(RARE_COUNTERS))
+                    .chain(DRILLS.map(|drill| drill.1)),
+            );
             names.retain(|name| self.seeds >= SEEDS_FOR_ALL || !words(RAREST).contains(name));
             pairs.extend(strategies::all_pairs());
         }
-        names.retain(|name| [&self.checked, &self.faults, &self.branches].iter().all(|it| it.get(name) < Some(&1)));
+        names.retain(|name| {
+            [&self.checked, &self.faults, &self.branches]
+                .iter()
+                .all(|it| it.get(name) < Some(&1))
+        });
         pairs.retain(|pair| !self.meetings.contains_key(pair) && !self.pairs.contains_key(pair));
         names.into_iter().map(str::to_owned).chain(pairs).collect()
     }

@@ -53,7 +53,10 @@ impl Run {
     /// forgotten name, but only after a quiet phase has shown that none is stuck.
     fn restart_nodes(&mut self) -> Option<()> {
         let survivors = self.survivors()?.clone();
-        if !survivors.iter().any(|host| self.world.is_leaving(*host) || self.world.needs_restart(*host)) {
+        if !survivors
+            .iter()
+            .any(|host| self.world.is_leaving(*host) || self.world.needs_restart(*host))
+        {
             return Some(());
         }
         self.advance_until(MAX_ONGOING_FAULT, |run| !survivors.iter().any(|host| run.world.is_leaving(*host)))?;
@@ -98,12 +101,21 @@ impl Run {
         let most = most as usize;
         // Recovery needs all possible nodes, or a quorum of nodes that never restarted, or an operator's size reset.
         // The end of the faults restarts the nodes that are leaving.
-        let stays =
-            |host: HostId| self.world.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_none());
+        let stays = |host: HostId| {
+            self.world.hosts[host]
+                .process
+                .as_ref()
+                .is_some_and(|process| process.leaving.is_none())
+        };
         let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].incarnation == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
-        let since = self.applied_decisions.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));
+        let since = self
+            .applied_decisions
+            .iter()
+            .rev()
+            .map(|done| &done.act)
+            .take_while(|act| !boots(act));
         let has_size_reset = || since.chain(next.front().map(|next| &next.act)).any(resets);
         let has_no_leases = self.world.insider.is_some() || self.bounds().lease == 0;
         survivors.len() >= needed
@@ -136,8 +148,9 @@ impl Run {
         };
         let at = usize::try_from(self.setup.seed / PERMANENT_CUT_ONE_IN).unwrap_or(0) % survivors.len();
         let cuts = if self.setup.relays { survivors.len() - 2 } else { 1 };
-        let pairs: Vec<_> =
-            (1..=cuts).map(|after| (survivors[at], survivors[(at + after) % survivors.len()])).collect();
+        let pairs: Vec<_> = (1..=cuts)
+            .map(|after| (survivors[at], survivors[(at + after) % survivors.len()]))
+            .collect();
         for (from, to) in pairs.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
             self.apply_unplanned_act(self.world.now, Act::Cut { from, to });
         }
@@ -170,7 +183,10 @@ impl Run {
         let paused = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.steering().paused);
         // A node that is still joining refuses the command.
         let is_ready = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.phase() == Phase::Ready);
-        if let Some(host) = survivors.iter().copied().find(|host| due && is_ready(host) && survivors.iter().all(paused))
+        if let Some(host) = survivors
+            .iter()
+            .copied()
+            .find(|host| due && is_ready(host) && survivors.iter().all(paused))
         {
             // Not recorded as a decision, so that a shrunk run resumes in the same way.
             Act::Operate { host, what: Operation::Resume }.carry_out(&mut self.world);

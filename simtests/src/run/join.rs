@@ -21,7 +21,10 @@ pub(super) const NEW_CHILD: usize = 1_000;
 impl Run {
     /// The time within which the cluster must converge, in microseconds, given the current number of declared children.
     pub(super) fn converges_within(&self, survivors: &[HostId]) -> u64 {
-        let declared = survivors.iter().filter_map(|host| self.world.hub(*host)).map(|hub| hub.registry().len());
+        let declared = survivors
+            .iter()
+            .filter_map(|host| self.world.hub(*host))
+            .map(|hub| hub.registry().len());
         // Allow for ten more children: while a stop is in progress, some children may be missing from the registries
         // and reappear later.
         self.bounds().convergence_time(declared.max().unwrap_or(0) + 10)
@@ -71,7 +74,8 @@ impl Run {
             }
         }
         if !self.is_over() {
-            self.world.notify_oracles(&Seen::Joined { host: newcomer, problem: problem.as_deref() });
+            self.world
+                .notify_oracles(&Seen::Joined { host: newcomer, problem: problem.as_deref() });
         }
         all
     }

@@ -220,7 +220,10 @@ impl Run {
     fn draw(options: &Options) -> Self {
         let generator = Box::new(Generator::new(Plan::draw(options)));
         let plan = generator.plan.clone();
-        let config = plan.setup.world_config().unwrap_or_else(|error| unreachable!("a drawn setup is valid: {error}"));
+        let config = plan
+            .setup
+            .world_config()
+            .unwrap_or_else(|error| unreachable!("a drawn setup is valid: {error}"));
         let mut run = Self::new(plan.setup.clone(), config, DecisionSource::Drawn(generator));
         plan.set_rates(&mut run.world);
         run.about = plan.describe();
@@ -290,12 +293,18 @@ impl Run {
         self.execute();
         let now = self.world.now;
         let tap = self.world.history.take();
-        tap.map(|tap| tap.finish(now, &self.world.observer.violations)).unwrap_or_default()
+        tap.map(|tap| tap.finish(now, &self.world.observer.violations))
+            .unwrap_or_default()
     }
 
     /// Builds the metadata of the run's history.
     fn history_metadata(&self, title: String, key: String, repeat: String) -> About {
-        let lanes = self.world.hosts.iter().map(|host| (host.config.name.as_str().to_owned(), false)).collect();
+        let lanes = self
+            .world
+            .hosts
+            .iter()
+            .map(|host| (host.config.name.as_str().to_owned(), false))
+            .collect();
         let about = self.about.clone();
         let late_after = self.bounds().delay;
         About { title, key, repeat, about, late_after, lanes, most_steps: About::MOST_STEPS }
@@ -352,7 +361,11 @@ impl Run {
     /// Joiners that lose a link search for another 20 s, and finish their round of 3 s, before they found a cluster.
     fn search_after_loss(&self, survivors: &[HostId]) -> u64 {
         let are_joining = survivors.iter().all(|host| self.world.observer.truth.is_down_or_joining(*host));
-        if are_joining && survivors.len() < self.world.hosts.len() { 23 * crate::base::SECOND } else { 0 }
+        if are_joining && survivors.len() < self.world.hosts.len() {
+            23 * crate::base::SECOND
+        } else {
+            0
+        }
     }
 
     /// Waits up to `bound` for `survivors` to agree, then runs the convergence checks. Returns the time that
@@ -370,8 +383,11 @@ impl Run {
             }
             let agreed_for = self.world.now - last_bad.unwrap_or(healed);
             // If a link is cut for good, require agreement for longer, because nodes take a while to detect the cut.
-            let enough =
-                if self.world.counts.contains_key(PERMANENT_CUT_COUNTER) { bound / 3 } else { MIN_AGREEMENT_TIME };
+            let enough = if self.world.counts.contains_key(PERMANENT_CUT_COUNTER) {
+                bound / 3
+            } else {
+                MIN_AGREEMENT_TIME
+            };
             let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
             // Also wait for the nodes to agree on the shared settings. Until its death is detected, a dead node's
             // settings still count, even if the node is in no hub's view.
@@ -520,7 +536,9 @@ impl Run {
         let live = truth.live.values().flatten().filter(|key| survivors.contains(&key.0));
         // Do not count stopping instances: they may take long to end.
         let live = live.map(|key| &truth.instances[key]);
-        let live = live.filter(|instance| instance.serves() && instance.stop_reason.is_none()).count();
+        let live = live
+            .filter(|instance| instance.serves() && instance.stop_reason.is_none())
+            .count();
         hubs.iter().all(same) && first.view().len() == survivors.len() && live == wanted_copies(first)
     }
 
@@ -532,7 +550,9 @@ impl Run {
             self.world.run_until(self.world.now + 1_000);
         }
         if let Some(problem) = self.world.second_hub_problem(survivors) {
-            self.world.observer.fail("CONVERGED", self.world.now, format!("the second hub: {problem}"));
+            self.world
+                .observer
+                .fail("CONVERGED", self.world.now, format!("the second hub: {problem}"));
         }
         // Wait in a loop, because settled hubs can become busy again. A restarted node may have to wait before it
         // counts towards a quorum, and its admission then causes more work for the other nodes.
@@ -559,7 +579,12 @@ impl Run {
     fn report(self, seed: u64, repeat: String) -> (Report, Decisions) {
         let meetings = self.meetings();
         let mut decisions = Decisions::new(self.setup, self.applied_decisions, self.world.dice.recorded());
-        decisions.violates = self.world.observer.violations.first().map(|violation| violation.oracle.to_owned());
+        decisions.violates = self
+            .world
+            .observer
+            .violations
+            .first()
+            .map(|violation| violation.oracle.to_owned());
         let report = Report {
             seed,
             repeat,
@@ -584,5 +609,9 @@ impl Run {
 /// How many copies of children should run in total. A child counts as zero while it waits for the nodes that its caller
 /// assigned to it.
 fn wanted_copies(hub: &Hub) -> usize {
-    hub.registry().iter().filter(|(_, row)| row.spec.is_some()).map(|(id, _)| hub.owners(id).len()).sum()
+    hub.registry()
+        .iter()
+        .filter(|(_, row)| row.spec.is_some())
+        .map(|(id, _)| hub.owners(id).len())
+        .sum()
 }

@@ -124,7 +124,13 @@ impl Search {
         let quirks = self.run.quirks.len();
         let mut pieces: Vec<(usize, Piece)> = (0..quirks).map(|at| (at * decisions, vec![decisions + at])).collect();
         let mut faults: BTreeMap<u32, Piece> = BTreeMap::new();
-        for (at, decision) in self.run.decisions.iter().enumerate().filter(|(_, decision)| !is_heal(&decision.act)) {
+        for (at, decision) in self
+            .run
+            .decisions
+            .iter()
+            .enumerate()
+            .filter(|(_, decision)| !is_heal(&decision.act))
+        {
             // Fault number 0 marks decisions that belong to no fault.
             if decision.fault == 0 {
                 pieces.push((at * quirks.max(1), vec![at]));

@@ -51,7 +51,10 @@ fn strategies(nodes: usize) -> Vec<(String, Partition)> {
     let quorum_size = whole / 2 + 1;
     vec![
         ("Divergence".to_owned(), Partition::Divergence),
-        (format!("StaticQuorum({quorum_size})"), Partition::StaticQuorum { quorum_size, startup_confirm: true }),
+        (
+            format!("StaticQuorum({quorum_size})"),
+            Partition::StaticQuorum { quorum_size, startup_confirm: true },
+        ),
         (
             "DynamicQuorum(60 %, 60 s)".to_owned(),
             Partition::DynamicQuorum { quorum_size: 60, threshold_time: Duration::from_secs(60) },
@@ -99,7 +102,12 @@ fn simulate(shape: &Shape, partition: Partition, later: Duration) -> Outcome {
     }
     let mut twice = OverlapTracker::default();
     twice.watch(&mut cluster, CUT_DURATION);
-    let serving = cluster.placed().into_values().flatten().map(|pid| pid.node.as_str().to_owned()).collect();
+    let serving = cluster
+        .placed()
+        .into_values()
+        .flatten()
+        .map(|pid| pid.node.as_str().to_owned())
+        .collect();
     let locked = cluster.up().into_iter().filter(|node| cluster.is_locked(node)).collect();
     cluster.heal();
     let before = cluster.now();
@@ -148,7 +156,11 @@ fn list(nodes: &BTreeSet<String>, all: usize) -> String {
 
 /// Formats a duration in whole seconds, rounded up, so that small timing differences do not change the table.
 fn format_seconds(span: Duration, zero: &str) -> String {
-    if span.is_zero() { zero.to_owned() } else { format!("≤ {} s", span.as_millis().div_ceil(1_000)) }
+    if span.is_zero() {
+        zero.to_owned()
+    } else {
+        format!("≤ {} s", span.as_millis().div_ceil(1_000))
+    }
 }
 
 /// The table as Markdown: each strategy under each shape of a partition, as simulated.

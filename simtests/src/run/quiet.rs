@@ -71,8 +71,9 @@ impl Run {
         let to = Target::Child(running.get((now / PROBE_INTERVAL) as usize % running.len().max(1))?.clone());
         let payload = bytes::Bytes::copy_from_slice(&(FIRST_OPERATION + now).to_le_bytes());
         let kept = std::mem::replace(&mut self.world.keep_replies, true);
-        let id =
-            self.world.request(host, Request::Call { hub: self.world.hub_id().clone(), to, payload, timeout: TIMEOUT });
+        let id = self
+            .world
+            .request(host, Request::Call { hub: self.world.hub_id().clone(), to, payload, timeout: TIMEOUT });
         self.advance(PROBE_INTERVAL)?;
         self.advance_until(micros(TIMEOUT), |run| run.world.replies.contains_key(&(host, id)))?;
         self.world.keep_replies = kept;

@@ -161,7 +161,14 @@ mod tests {
         for (hash, found) in [(first.trace_hash.clone(), 0), ("another".to_owned(), 1)] {
             let mut report = first.clone();
             check_same_trace(&mut report, &Report { trace_hash: hash, ..first.clone() });
-            assert_eq!(report.violations.iter().filter(|violation| violation.oracle == "REPLAY").count(), found);
+            assert_eq!(
+                report
+                    .violations
+                    .iter()
+                    .filter(|violation| violation.oracle == "REPLAY")
+                    .count(),
+                found
+            );
         }
     }
 }

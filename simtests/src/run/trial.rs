@@ -42,7 +42,10 @@ impl Run {
             return self.change_setting(survivors);
         }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
-        let drawn = self.setup.seed.is_multiple_of(if is_balanced { TRIAL_ONE_IN / 2 } else { TRIAL_ONE_IN });
+        let drawn = self
+            .setup
+            .seed
+            .is_multiple_of(if is_balanced { TRIAL_ONE_IN / 2 } else { TRIAL_ONE_IN });
         let is_by_ring = self.world.hub_in_effect().distribution == Distribution::ConsistentHashing;
         let has_shards = is_by_ring && self.setup.seed % SHARDS_ONE_IN == SHARDS_ONE_IN - 1;
         // Under a quorum, run a trial only if all nodes are present: after losing nodes for good, the quorum may not
@@ -88,8 +91,11 @@ impl Run {
     /// have been detected yet.
     pub(super) fn wait_until_idle(&mut self, survivors: &[HostId]) {
         let until = self.world.now + self.converges_within(survivors);
-        let is_busy =
-            |world: &World| survivors.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
+        let is_busy = |world: &World| {
+            survivors
+                .iter()
+                .any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()))
+        };
         while (self.world.counts_departed_member(survivors) || is_busy(&self.world))
             && self.world.now < until
             && !self.is_over()
@@ -190,7 +196,8 @@ impl Run {
         }
         if !self.is_over() {
             let problem = problem(self).map(|problem| format!("{problem} after {within} us"));
-            self.world.notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
+            self.world
+                .notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
         }
     }
 
@@ -288,7 +295,8 @@ impl Run {
 
     fn migrate(&mut self, by: HostId, ids: Vec<ChildId>, to: HostId) {
         for id in ids {
-            self.world.steer(by, Steer::Migrate { id, to: node_name(to), timeout: Duration::from_secs(5) });
+            self.world
+                .steer(by, Steer::Migrate { id, to: node_name(to), timeout: Duration::from_secs(5) });
         }
     }
 
@@ -308,7 +316,10 @@ impl Run {
     /// Crashes the load balancer's leader while children wait for a node. The next leader must assign them without a
     /// further membership change.
     fn lose_leader(&mut self, survivors: &[HostId], random: &mut Random) {
-        let leader = self.world.hub(survivors[0]).and_then(|hub| self.world.host_named(hub.leader()?));
+        let leader = self
+            .world
+            .hub(survivors[0])
+            .and_then(|hub| self.world.host_named(hub.leader()?));
         let Some(leader) = leader else { return };
         let stay: Vec<_> = survivors.iter().copied().filter(|host| *host != leader).collect();
         // The remaining nodes must still have a quorum, if one is needed.
@@ -380,7 +391,9 @@ impl Run {
     }
 
     fn is_locked(&self, survivors: &[HostId]) -> bool {
-        survivors.iter().any(|host| self.world.hub(*host).is_some_and(process_hub_core::Hub::is_locked))
+        survivors
+            .iter()
+            .any(|host| self.world.hub(*host).is_some_and(process_hub_core::Hub::is_locked))
     }
 
     /// Describes a declared child that has an owner but no serving copy, or no active copy although the hub requires
@@ -390,10 +403,16 @@ impl Run {
         let truth = &self.world.observer.truth;
         let leads = |id: &ChildId| {
             let live = truth.live(id).iter().map(|key| &truth.instances[key]);
-            live.filter(|copy| copy.serves()).any(|copy| copy.role == Role::Active || !truth.bounds.one_active)
+            live.filter(|copy| copy.serves())
+                .any(|copy| copy.role == Role::Active || !truth.bounds.one_active)
         };
-        let mut wanted = hub.registry().iter().filter(|(id, row)| row.spec.is_some() && !hub.owners(id).is_empty());
-        wanted.find(|(id, _)| !leads(id)).map(|(id, _)| format!("child {id} is not served"))
+        let mut wanted = hub
+            .registry()
+            .iter()
+            .filter(|(id, row)| row.spec.is_some() && !hub.owners(id).is_empty());
+        wanted
+            .find(|(id, _)| !leads(id))
+            .map(|(id, _)| format!("child {id} is not served"))
     }
 
     /// Boots a new node although the quorum admits no more. Its rejection must not disturb the cluster.

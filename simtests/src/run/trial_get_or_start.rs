@@ -28,7 +28,10 @@ impl Run {
             let version = FIRST_REQUEST + (self.trial_starts * 100 + host) as u64;
             let declared = Declared { child, version, restart: Restarts::Permanent, tagged: false };
             let act = Act::GetOrStart { host, declared, other_kind: false, timeout: micros(TRIAL_TIMEOUT) };
-            asked.extend(act.request(&self.world).map(|(_, request)| (host, self.world.request(host, request))));
+            asked.extend(
+                act.request(&self.world)
+                    .map(|(_, request)| (host, self.world.request(host, request))),
+            );
         }
         // Allow twice the usual time: forwarding the start and waiting for the child to appear in the registry take as
         // long as a second request.
@@ -43,7 +46,10 @@ impl Run {
         }
         let replies: Vec<_> = asked.iter().filter_map(|key| self.world.replies.remove(key)).collect();
         let count = |outcome| {
-            replies.iter().filter(|reply| matches!(reply, Reply::GetOrStart(Ok(got)) if *got == outcome)).count()
+            replies
+                .iter()
+                .filter(|reply| matches!(reply, Reply::GetOrStart(Ok(got)) if *got == outcome))
+                .count()
         };
         if (count(Started), count(Found)) != (1, survivors.len() - 1) {
             self.world.notify_oracles(&Seen::TrialRequest {

@@ -47,7 +47,9 @@ impl Run {
         };
         let restarted = serving.iter().find_map(|key| {
             let instance = truth.instances.get(key).filter(|_| !makes_room(key))?;
-            let why = instance.stop_reason.filter(|_| hub.owners(&instance.id).contains(&&node_name(key.0)))?;
+            let why = instance
+                .stop_reason
+                .filter(|_| hub.owners(&instance.id).contains(&&node_name(key.0)))?;
             Some(format!(
                 "{field} = {value} has stopped {} of {} ({why:?}), which belongs there still",
                 instance.pid, instance.id

@@ -27,7 +27,11 @@ const MAX_SHARDS_STARTED: usize = 4;
 /// The label of a kind with diverted shards, and some of these shards with their owners.
 fn diverted_shards(hub: &Hub, survivors: &[HostId]) -> Option<(Labels, Vec<(ChildId, NodeId)>)> {
     let is_host = |name: &NodeId| survivors.iter().any(|host| node_name(*host) == *name);
-    let hosts = hub.steering().nodes.into_iter().filter(|(name, node)| is_host(name) && !node.draining);
+    let hosts = hub
+        .steering()
+        .nodes
+        .into_iter()
+        .filter(|(name, node)| is_host(name) && !node.draining);
     let ring = Ring::new(hosts.map(|(name, node)| (name, node.weight)));
     (0..KINDS).find_map(|number| {
         let kind = format!("kind{number}");
@@ -54,7 +58,10 @@ impl Run {
         };
         self.world.steer(heavy, Steer::Weight(HEAVY_WEIGHT));
         self.agree(survivors);
-        let hub = self.world.hub(by).filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
+        let hub = self
+            .world
+            .hub(by)
+            .filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
         let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, survivors)) else { return };
         self.world.count("trial_shards");
         self.offer_shards(survivors, survivors, &labels);

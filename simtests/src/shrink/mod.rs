@@ -62,7 +62,16 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     let before = best.len();
     let failed = BTreeSet::new();
     let seed = best.setup.seed;
-    let mut shrinker = Shrinker { best, violation, stage, tried_hashes: failed, tries: 0, inputs: 0, seed, reseeds: 0 };
+    let mut shrinker = Shrinker {
+        best,
+        violation,
+        stage,
+        tried_hashes: failed,
+        tries: 0,
+        inputs: 0,
+        seed,
+        reseeds: 0,
+    };
     shrinker.truncate();
     loop {
         let size = shrinker.size();
@@ -204,7 +213,9 @@ impl Shrinker {
     /// Whether the violation names the host or a child of `act`.
     fn is_named_in_violation(&self, act: &Act) -> bool {
         let child = self.violation.child.as_deref();
-        pieces::children(act).into_iter().any(|named| child == Some(child_id(named).as_str()))
+        pieces::children(act)
+            .into_iter()
+            .any(|named| child == Some(child_id(named).as_str()))
             || self.violation.host.is_some_and(|host| act.hosts().first() == Some(&host))
     }
 
@@ -283,8 +294,12 @@ impl Shrinker {
     }
 
     fn without_children(&mut self) {
-        let named: BTreeSet<usize> =
-            self.best.decisions.iter().flat_map(|decision| pieces::children(&decision.act)).collect();
+        let named: BTreeSet<usize> = self
+            .best
+            .decisions
+            .iter()
+            .flat_map(|decision| pieces::children(&decision.act))
+            .collect();
         let named: Vec<usize> = named.into_iter().collect();
         let child = self.violation.child.clone();
         self.remove_pieces(

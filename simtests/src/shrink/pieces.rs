@@ -96,7 +96,8 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
 
 /// Removes the children in `out` from all decisions and recorded random faults (quirks).
 pub(super) fn without_children(run: &mut Decisions, out: &BTreeSet<usize>) {
-    run.decisions.retain_mut(|decision| keep_children(&mut decision.act, |child| !out.contains(&child)));
+    run.decisions
+        .retain_mut(|decision| keep_children(&mut decision.act, |child| !out.contains(&child)));
     let names: BTreeSet<String> = out.iter().map(|child| format!("c{child}")).collect();
     run.quirks.retain(|quirk| !names.contains(quirk.of.as_str()));
 }
@@ -114,8 +115,10 @@ pub(super) fn without_host(run: &mut Decisions, host: HostId) {
             _ => {}
         }
     }
-    run.decisions.retain(|decision| is_heal(&decision.act) || !decision.act.hosts().contains(&host));
-    run.quirks.retain(|quirk| quirk.host != host && quirk.of != node_name(host).as_str());
+    run.decisions
+        .retain(|decision| is_heal(&decision.act) || !decision.act.hosts().contains(&host));
+    run.quirks
+        .retain(|quirk| quirk.host != host && quirk.of != node_name(host).as_str());
 }
 
 /// The type of a decision, for grouping. `None` for a node's first boot.

@@ -84,7 +84,12 @@ impl Shrinker {
     pub(super) fn smaller_quorum(&mut self) {
         let nodes = self.best.setup.nodes;
         let mut hub = HubConfig::new(hub_id());
-        let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= MAX_DECISIONS);
+        let rule = self
+            .best
+            .setup
+            .hub
+            .get("partition")
+            .filter(|_| nodes > 3 && self.best.len() <= MAX_DECISIONS);
         if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
             return;
         }
@@ -133,7 +138,11 @@ impl Shrinker {
 
     /// Tries to send all requests about children to the same host.
     pub(super) fn at_one_host(&mut self) {
-        let asked = self.best.decisions.iter().filter(|decision| !pieces::children(&decision.act).is_empty());
+        let asked = self
+            .best
+            .decisions
+            .iter()
+            .filter(|decision| !pieces::children(&decision.act).is_empty());
         let asked: BTreeSet<HostId> = asked.filter_map(|decision| decision.act.hosts().first().copied()).collect();
         let Some(first) = asked.first().copied() else { return };
         for other in asked.into_iter().skip(1) {

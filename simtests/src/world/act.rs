@@ -384,7 +384,11 @@ impl Declared {
         };
         let spec = ChildSpec::new(child_id(self.child), counter_kind(), ledger::args_with_version(self.version))
             .restart(restart);
-        if self.tagged { spec.metadata(Metadata::new().with("tag", "some")) } else { spec }
+        if self.tagged {
+            spec.metadata(Metadata::new().with("tag", "some"))
+        } else {
+            spec
+        }
     }
 }
 
@@ -440,7 +444,11 @@ impl Act {
             Act::Reconfigure => world.reconfigure(),
             Act::Save { host } => world.save(host),
             Act::KillLeaver { host } => {
-                if world.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_some()) {
+                if world.hosts[host]
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.leaving.is_some())
+                {
                     world.count("leave_killed_midway");
                     world.crash(host, false);
                 }

@@ -32,11 +32,15 @@ pub(crate) struct Breakages {
 
 impl Breakages {
     pub(super) fn configure(&self, options: &mut HubOptions) {
-        options.move_after_failures.extend(self.max_failures.map(|limit| (counter_kind(), limit)));
+        options
+            .move_after_failures
+            .extend(self.max_failures.map(|limit| (counter_kind(), limit)));
     }
 
     pub(super) fn fails_start(&self, host: HostId, child: &ChildId) -> bool {
-        self.broken.get(&(host, child.clone())).is_some_and(|breakage| *breakage != Breakage::Exit)
+        self.broken
+            .get(&(host, child.clone()))
+            .is_some_and(|breakage| *breakage != Breakage::Exit)
     }
 
     pub(super) fn exits(&self, host: HostId, child: &ChildId) -> bool {
@@ -48,8 +52,13 @@ impl World {
     /// Simulates the driver's check of a precondition after a child's registry entry has changed.
     pub(super) fn check_precondition(&mut self, host: HostId, child: &ChildId) {
         if self.breakages.broken.get(&(host, child.clone())) == Some(&Breakage::Precondition)
-            && self.hub(host).is_some_and(|hub| hub.registry().lookup(child).is_some_and(|row| row.spec.is_some()))
-            && self.breakages.reported.insert((host, self.hosts[host].incarnation, child.clone()))
+            && self
+                .hub(host)
+                .is_some_and(|hub| hub.registry().lookup(child).is_some_and(|row| row.spec.is_some()))
+            && self
+                .breakages
+                .reported
+                .insert((host, self.hosts[host].incarnation, child.clone()))
         {
             self.defer_arrival(host, Arrival::CannotRun { id: child.clone() });
         }

@@ -51,7 +51,8 @@ impl HostClock {
     pub(crate) fn true_time_of(&self, time: Time) -> u64 {
         let run = i128::from(time.0.saturating_sub(self.offset));
         let rate = MILLION + i128::from(self.ppm);
-        self.began_at.saturating_add(u64::try_from((run * MILLION + rate - 1) / rate).unwrap_or(u64::MAX))
+        self.began_at
+            .saturating_add(u64::try_from((run * MILLION + rate - 1) / rate).unwrap_or(u64::MAX))
     }
 
     /// The true time at which a timer for `time` fires. An expired one takes a microsecond, as real drivers take time.

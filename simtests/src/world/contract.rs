@@ -147,7 +147,10 @@ impl World {
     /// Whether the act may happen now. After the heal every run is a script.
     pub(crate) fn admits_act(&self, act: &Act) -> bool {
         matches!(act, Act::Heal { .. })
-            || self.contract_state.signed.is_none_or(|signed| signed.or(self.contract_after(act)) == signed)
+            || self
+                .contract_state
+                .signed
+                .is_none_or(|signed| signed.or(self.contract_after(act)) == signed)
     }
 
     /// Takes note of an act that is about to happen.
@@ -265,7 +268,10 @@ impl World {
     }
 
     pub(crate) fn is_leaving(&self, host: HostId) -> bool {
-        self.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_some())
+        self.hosts[host]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.leaving.is_some())
     }
 
     pub(super) fn takes_requests(&self, host: HostId) -> bool {
@@ -365,11 +371,17 @@ impl World {
     fn has_cut(&self) -> bool {
         let truth = &self.observer.truth;
         let hosts = 0..self.hosts.len();
-        hosts.clone().any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
+        hosts
+            .clone()
+            .any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
     }
 
     fn contract_after_leave(&self, host: HostId, deadline: u64) -> Contract {
-        let faults = if self.is_planned_timeout(deadline) { Faults::Planned } else { Faults::Remembered };
+        let faults = if self.is_planned_timeout(deadline) {
+            Faults::Planned
+        } else {
+            Faults::Remembered
+        };
         self.contract_after_loss(host, false).with(faults)
     }
 

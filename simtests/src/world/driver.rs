@@ -172,7 +172,8 @@ impl World {
         if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
             && matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. })
         {
-            self.moments.extend(self.host_named(&to.node).map(|target| (target, Moment::Commit)));
+            self.moments
+                .extend(self.host_named(&to.node).map(|target| (target, Moment::Commit)));
         }
         if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
             && let Some(moment) = Moment::of_exchange(body)
@@ -181,7 +182,9 @@ impl World {
             self.moments.push((receiver.unwrap_or(host), moment));
         }
         let is_receipt = match effect {
-            Effect::Send { message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), .. } => {
+            Effect::Send {
+                message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), ..
+            } => {
                 matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)
             }
             other => matches!(other, Effect::Serve { .. }),

@@ -22,7 +22,9 @@ impl World {
     pub(crate) fn common_encoding(&self) -> i8 {
         let speakers = |encoding| self.hosts.iter().filter(|host| host.encoding == encoding).count();
         let encodings = self.hosts.iter().map(|host| host.encoding);
-        encodings.max_by_key(|encoding| (speakers(*encoding), *encoding)).unwrap_or_default()
+        encodings
+            .max_by_key(|encoding| (speakers(*encoding), *encoding))
+            .unwrap_or_default()
     }
 
     /// Whether the operator restarts a host after the faults, because it was forgotten, or its settings, release, child

@@ -17,7 +17,10 @@ use crate::base::HostId;
 impl World {
     pub(super) fn send(&mut self, host: HostId, to: Member, lane: Lane, message: Message) {
         let Some(peer) = self.host_named(&to.node) else { return };
-        let number = self.history.as_mut().map_or(0, |history| history.sent(self.now, host, peer, &message));
+        let number = self
+            .history
+            .as_mut()
+            .map_or(0, |history| history.sent(self.now, host, peer, &message));
         let Some(link) = self.open_link(host, peer).filter(|link| link.member == to) else {
             self.record_lost(number, "there was no link");
             return self.apply_to_links(host, Effect::Send { to, lane, message: Packet(message) });
@@ -60,13 +63,15 @@ impl World {
         if let Message::Hub { body: HubMessage::Call { .. } | HubMessage::CallWithTerms { .. }, .. } = message
             && !super::codec::agrees_without_copy(message)
         {
-            self.observer.fail("ROBUST", self.now, "a call changes if its payload is not copied".to_owned());
+            self.observer
+                .fail("ROBUST", self.now, "a call changes if its payload is not copied".to_owned());
         }
         if self.net_faults.uses_codec {
             self.count("codec_round_trip");
             let decoded = super::codec::round_trip(message);
             if decoded.as_ref() != Ok(message) {
-                self.observer.fail("ROBUST", self.now, format!("a message does not survive its encoding: {decoded:?}"));
+                self.observer
+                    .fail("ROBUST", self.now, format!("a message does not survive its encoding: {decoded:?}"));
             }
         }
     }
@@ -98,7 +103,10 @@ impl World {
         if let Some(pulse) = self.pulse(host, id).filter(|_| letter.message.is_urgent()) {
             pulse.take_news();
         }
-        if self.detours.delay_or_duplicate(context!(self), (peer, (host, self.hosts[host].incarnation)), &letter) {
+        if self
+            .detours
+            .delay_or_duplicate(context!(self), (peer, (host, self.hosts[host].incarnation)), &letter)
+        {
             return;
         }
         let Some(bytes) = self.corrupt(host, &from, &bytes) else { return self.deliver_to_node(host, from, letter) };
@@ -131,7 +139,9 @@ impl World {
     /// Occasionally returns a corrupted copy of a frame: a bit is flipped, and bytes may be cut off or reordered.
     fn corrupt(&mut self, host: HostId, from: &Member, bytes: &[u8]) -> Option<Bytes> {
         let rate = if self.healed { 0 } else { self.net_faults.corrupted };
-        let mut roll = self.dice.roll_for(QuirkKind::Corrupted, rate, Occasion::Frame, host, from.node.as_str())?;
+        let mut roll = self
+            .dice
+            .roll_for(QuirkKind::Corrupted, rate, Occasion::Frame, host, from.node.as_str())?;
         self.count("frame_corrupted");
         let (mut bytes, at) = (bytes.to_vec(), roll.below(bytes.len()));
         bytes[at] ^= 1 << roll.below(8);

@@ -27,7 +27,10 @@ impl World {
         if !races || ledger.listed_version(host, id).is_some() {
             return;
         }
-        let was_stopped = ledger.starts.values().any(|start| start.id.as_ref() == Some(id) && start.stopped);
+        let was_stopped = ledger
+            .starts
+            .values()
+            .any(|start| start.id.as_ref() == Some(id) && start.stopped);
         self.count(if was_stopped { "getters_race_after_stop" } else { "getters_race" });
     }
 
@@ -44,8 +47,14 @@ impl World {
             },
             Effect::Send { to, message: Packet(Message::Hub { body: HubMessage::StartOnce { .. }, .. }), .. } => {
                 let version = |host: HostId| self.hosts[host].protocols.last();
-                let is_mixed = self.host_named(&to.node).is_some_and(|starter| version(starter) != version(host));
-                if is_mixed { "getter_forwards_across_versions" } else { "getter_forwards" }
+                let is_mixed = self
+                    .host_named(&to.node)
+                    .is_some_and(|starter| version(starter) != version(host));
+                if is_mixed {
+                    "getter_forwards_across_versions"
+                } else {
+                    "getter_forwards"
+                }
             }
             _ => return,
         };

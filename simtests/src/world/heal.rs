@@ -15,8 +15,11 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
-    world.net_faults =
-        NetFaults { jitter: world.net_faults.jitter, uses_codec: world.net_faults.uses_codec, ..NetFaults::default() };
+    world.net_faults = NetFaults {
+        jitter: world.net_faults.jitter,
+        uses_codec: world.net_faults.uses_codec,
+        ..NetFaults::default()
+    };
     for number in world.detours.lose_all() {
         world.record_lost(number, "it went astray");
     }

@@ -50,8 +50,12 @@ impl World {
         let id = self.next_request_id();
         let act = match roll.below(3) {
             0 => {
-                let declared =
-                    Declared { child, version: FIRST_VERSION + id.0, restart: Restarts::Permanent, tagged: false };
+                let declared = Declared {
+                    child,
+                    version: FIRST_VERSION + id.0,
+                    restart: Restarts::Permanent,
+                    tagged: false,
+                };
                 let hub = &self.config.hub;
                 let guided = hub.distribution == Distribution::Guided;
                 let mapped = if guided { hub.redundancy.copies(self.config.nodes.len()) } else { 0 };

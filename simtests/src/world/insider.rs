@@ -39,7 +39,9 @@ impl World {
             return message;
         }
         let of = node_name(peer);
-        let Some(mut roll) = self.dice.roll_for(QuirkKind::Forged, FORGED_SHARE, Occasion::Send, host, of.as_str())
+        let Some(mut roll) = self
+            .dice
+            .roll_for(QuirkKind::Forged, FORGED_SHARE, Occasion::Send, host, of.as_str())
         else {
             return message;
         };

@@ -19,7 +19,9 @@ impl World {
     pub(super) fn start_child(&mut self, host: HostId, sequence: u64, id: &ChildId, standby: bool) {
         let fails = self.hosts[host].starts_fail || self.cannot_read(host, id) || self.breakages.fails_start(host, id);
         self.draw_monitors(host, sequence);
-        self.hosts[host].children.start(context!(self), sequence, id.clone(), standby, fails);
+        self.hosts[host]
+            .children
+            .start(context!(self), sequence, id.clone(), standby, fails);
     }
 
     pub(super) fn serve_child(&mut self, host: HostId, sequence: u64) {
@@ -30,13 +32,17 @@ impl World {
     }
 
     pub(super) fn begin_next_message(&mut self, host: HostId, sequence: u64) {
-        self.hosts[host].children.begin_next_message(context!(self), sequence, self.mail.setup.handling);
+        self.hosts[host]
+            .children
+            .begin_next_message(context!(self), sequence, self.mail.setup.handling);
     }
 
     /// Ends the deferrals and the hanging starts on `host`.
     pub(super) fn end_hangs(&mut self, host: HostId) {
         self.defer_moves(host, Duration::ZERO);
-        self.hosts[host].children.end_hangs(context!(self), self.hosts[host].starts_fail);
+        self.hosts[host]
+            .children
+            .end_hangs(context!(self), self.hosts[host].starts_fail);
     }
 
     /// Lets the instances that are up on `host` defer their moves for up to `limit`. Zero ends their deferrals.
@@ -49,7 +55,11 @@ impl World {
 
     /// Makes an instance exit with an error now. Returns false if it is not up.
     pub(crate) fn fail_child(&mut self, host: HostId, sequence: u64) -> bool {
-        self.hosts[host].children.fail(sequence).map(|outcome| self.pass_on(host, sequence, outcome)).is_some()
+        self.hosts[host]
+            .children
+            .fail(sequence)
+            .map(|outcome| self.pass_on(host, sequence, outcome))
+            .is_some()
     }
 
     pub(super) fn child_step(&mut self, host: HostId, sequence: u64, step: ChildStep) {

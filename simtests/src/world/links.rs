@@ -154,7 +154,9 @@ impl World {
         let Host { link_driver: Some(driver), clock, .. } = &mut self.hosts[host] else { return };
         let LinkDriver { links, sockets, needs_write, timer, .. } = &mut **driver;
         links.write(clock.at(self.now), |link, bytes| {
-            sockets.get(&link).map_or(0, |id| self.net.write(context!(self), *id, bytes, waits))
+            sockets
+                .get(&link)
+                .map_or(0, |id| self.net.write(context!(self), *id, bytes, waits))
         });
         *needs_write = false;
         let jobs: Vec<Job> = std::iter::from_fn(|| links.socket()).collect();

@@ -163,8 +163,11 @@ impl World {
 
     /// Makes belongings that differ from state to state. Each field is empty for a third of the states.
     pub(super) fn pack_belongings(&mut self, host: HostId, id: &ChildId, state: &[u8]) -> Option<Box<Belongings>> {
-        let (snapshot, mut packed) =
-            self.mail.setup.has_belongings.then(|| (stable_hash(state), Belongings::default()))?;
+        let (snapshot, mut packed) = self
+            .mail
+            .setup
+            .has_belongings
+            .then(|| (stable_hash(state), Belongings::default()))?;
         let field = |word: u64| Bytes::from(word.to_le_bytes().repeat((word % 3) as usize));
         packed.timers = field(snapshot);
         packed.watches = field(snapshot >> 8);

@@ -403,7 +403,11 @@ impl World {
         }
         let this = &self.hosts[host];
         let is_urgent = matches!(arrival, Arrival::Socket(..)) && arrival.overtakes();
-        let waits = if this.disk.is_restoring() { !is_urgent } else { !this.inbox.is_empty() };
+        let waits = if this.disk.is_restoring() {
+            !is_urgent
+        } else {
+            !this.inbox.is_empty()
+        };
         if this.busy_until > self.now || waits {
             let at = this.busy_until.max(self.now);
             self.queue_up(host, arrival);
@@ -458,7 +462,11 @@ impl World {
         self.report_stall(host);
         self.step(host, Input::Tick);
         let rate = self.net_faults.timer_twice;
-        if self.dice.roll_for(QuirkKind::TimerTwice, rate, Occasion::Timer, host, "").is_some() {
+        if self
+            .dice
+            .roll_for(QuirkKind::TimerTwice, rate, Occasion::Timer, host, "")
+            .is_some()
+        {
             self.count("timer_twice");
             self.step(host, Input::Tick);
         }
@@ -468,7 +476,8 @@ impl World {
     pub(crate) fn plan_tick(&mut self, host: HostId) {
         let this = &mut self.hosts[host];
         let Some(wanted) = this.process.as_ref().and_then(Process::next_timeout) else { return };
-        this.tick.set(&mut self.queue, this.clock.fires_at(self.now, wanted), Event::Tick { host });
+        this.tick
+            .set(&mut self.queue, this.clock.fires_at(self.now, wanted), Event::Tick { host });
     }
 
     /// Runs one step of a node: feeds it the input, carries out the effects, and notifies the oracles.

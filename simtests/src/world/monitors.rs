@@ -16,7 +16,10 @@ impl World {
         let Some(instance) = self.observer.truth.instance(host, sequence).filter(|_| !self.healed) else { return };
         let child = &instance.id;
         let rate = self.child_faults.watched;
-        let Some(mut roll) = self.dice.roll_for(QuirkKind::Watched, rate, Occasion::Watch, host, child.as_str()) else {
+        let Some(mut roll) = self
+            .dice
+            .roll_for(QuirkKind::Watched, rate, Occasion::Watch, host, child.as_str())
+        else {
             return;
         };
         let hub = self.hub_id().clone();

@@ -49,7 +49,9 @@ impl World {
             join.iter().any(|join| join.as_str() == addr || join.as_str() == alias(&addr))
         };
         let others = |one: HostId| hosts.iter().copied().filter(move |other| *other != one);
-        hosts.iter().all(|one| others(*one).any(|other| is_join_address(*one, other) || is_join_address(other, *one)))
+        hosts
+            .iter()
+            .all(|one| others(*one).any(|other| is_join_address(*one, other) || is_join_address(other, *one)))
     }
 
     /// Whether these hosts can all discover each other on a healthy network. Each dials its join addresses and the
@@ -66,8 +68,11 @@ impl World {
         let looks_for = |one: HostId, other: HostId| {
             let this = &self.hosts[one];
             let addr = address(other);
-            let is_join_address =
-                this.config.join.iter().any(|join| join.as_str() == addr || join.as_str() == alias(&addr));
+            let is_join_address = this
+                .config
+                .join
+                .iter()
+                .any(|join| join.as_str() == addr || join.as_str() == alias(&addr));
             let stays = |process: &&Process| process.leaving.is_none() && !self.needs_restart(one);
             let that = &self.hosts[other];
             let leaves = that.process.as_ref().map_or(that.has_left, |process| process.leaving.is_some());
@@ -80,7 +85,11 @@ impl World {
                             info.state != MemberState::Left
                                 && (!that.left_before || that.clock.is_latest(info.member.boot))
                         };
-                        process.node.members().iter().any(|info| info.member.node == name && is_known(info))
+                        process
+                            .node
+                            .members()
+                            .iter()
+                            .any(|info| info.member.node == name && is_known(info))
                     })
         };
         let mut found: Vec<HostId> = hosts.iter().copied().take(1).collect();

@@ -51,7 +51,8 @@ impl World {
         let is_resized = std::mem::replace(&mut process.cluster_size, size) != size;
         self.observe_settings(host, viewed);
         if self.want_moments && phase == Phase::Joining {
-            self.moments.extend(self.joining_phase(host).map(|joining| (host, Moment::Joining(joining))));
+            self.moments
+                .extend(self.joining_phase(host).map(|joining| (host, Moment::Joining(joining))));
         }
         if is_resized {
             self.observer.see(self.now, &Seen::Size { host, size });
@@ -89,7 +90,8 @@ impl World {
         let this = &mut self.hosts[host];
         let Some(process) = this.process.as_mut() else { return };
         if let Some(until) = lease.filter(|_| std::mem::replace(&mut process.lease, lease) != lease) {
-            self.observer.see(self.now, &Seen::Leased { host, until: this.clock.true_time_of(until) });
+            self.observer
+                .see(self.now, &Seen::Leased { host, until: this.clock.true_time_of(until) });
         }
         let before = std::mem::replace(&mut process.ballot, ballot);
         if let Some(ballot) = ballot.filter(|now| before.is_some_and(|before| before != *now)) {
@@ -101,7 +103,10 @@ impl World {
     pub(super) fn observe_starts(&mut self, host: HostId, id: RequestId, ids: &[ChildId]) {
         let Some(hub) = self.hub(host) else { return };
         let of = |id: &ChildId| -> Vec<_> {
-            hub.registry().declared(id).map(|spec| (id.clone(), ledger::version(spec))).collect()
+            hub.registry()
+                .declared(id)
+                .map(|spec| (id.clone(), ledger::version(spec)))
+                .collect()
         };
         let starts: Vec<_> = ids.iter().flat_map(of).collect();
         self.observer.see(self.now, &Seen::StopObserved { host, id, starts: &starts });

@@ -28,7 +28,9 @@ impl World {
         }
         let key = [host as u64, u64::from(self.hosts[host].incarnation)];
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
-        let boot = self.hosts[host].clock.boot(context!(self), &mut random, lower, self.clocks_jump);
+        let boot = self.hosts[host]
+            .clock
+            .boot(context!(self), &mut random, lower, self.clocks_jump);
         let seed = random.next_u64();
         let this = &mut self.hosts[host];
         let Ok(node) = Node::new(this.config.clone(), boot, seed) else {

@@ -29,7 +29,10 @@ impl World {
     /// Shows a frame to its link's reader. Returns whether the frame goes on to the node.
     pub(super) fn read_beside_node(&mut self, host: HostId, peer: HostId, id: SocketId, frame: &[u8]) -> bool {
         let Some(turned_at) = self.hosts[host].pulses.as_ref().map(|pulses| pulses.turned_at) else { return true };
-        let member = self.open_link(host, peer).filter(|link| link.socket == id).map(|link| link.member.clone());
+        let member = self
+            .open_link(host, peer)
+            .filter(|link| link.socket == id)
+            .map(|link| link.member.clone());
         let this = &mut self.hosts[host];
         let (Some(member), Some(pulses), Ok(packet)) = (member, &mut this.pulses, Packet::decode(&frame[PREFIX..]))
         else {
@@ -75,7 +78,10 @@ impl World {
     fn peers_by_pulse(&mut self, host: HostId, is_wanted: impl Fn(&mut Pulse) -> bool) -> Vec<Member> {
         let this = &mut self.hosts[host];
         let (Some(driver), Some(pulses)) = (&this.link_driver, &mut this.pulses) else { return Vec::new() };
-        let wanted = driver.open.values().filter(|link| is_wanted(pulses.links.entry(link.socket).or_default()));
+        let wanted = driver
+            .open
+            .values()
+            .filter(|link| is_wanted(pulses.links.entry(link.socket).or_default()));
         wanted.map(|link| link.member.clone()).collect()
     }
 }

@@ -50,8 +50,14 @@ impl World {
                 |one, other| [truth.is_cut(one, other), truth.is_cut(other, one)] == [!part.contains(&other); 2];
             part.iter().all(|one| up.iter().all(|other| is_right(*one, *other)))
         };
-        let parts = up.iter().map(|host| (host, part_of(*host))).filter(|(host, part)| part.first() == Some(host));
-        parts.map(|(_, part)| part).filter(|part| is_closed(part) && self.can_meet(part)).collect()
+        let parts = up
+            .iter()
+            .map(|host| (host, part_of(*host)))
+            .filter(|(host, part)| part.first() == Some(host));
+        parts
+            .map(|(_, part)| part)
+            .filter(|part| is_closed(part) && self.can_meet(part))
+            .collect()
     }
 
     /// Judges a part during the faults, and returns its hosts that serve. Every other host must give a true reason.
@@ -91,7 +97,8 @@ impl World {
     /// Whether the hosts of a part have different settings in effect, and one host cannot adopt those of the others.
     fn has_conflicting_settings(&self, part: &[HostId]) -> bool {
         let settings = part.iter().filter_map(|host| Some(self.hub(*host)?.config().shared_fields()));
-        part.iter().any(|host| self.cannot_change_settings(*host) || self.lacks_custom_strategy(*host))
+        part.iter()
+            .any(|host| self.cannot_change_settings(*host) || self.lacks_custom_strategy(*host))
             && settings.collect::<BTreeSet<_>>().len() > 1
     }
 
@@ -102,14 +109,22 @@ impl World {
         }
         // A newcomer that sees both clusters stays unready, but takes its share of the children.
         let truth = &self.observer.truth;
-        let members = serving.iter().flat_map(|host| &truth.hosts[*host].view).filter_map(|it| truth.host_of(it));
-        let is_unready =
-            |host: &HostId| self.hub(*host).is_some_and(|hub| hub.readiness() == Err(NotReady::ConfigMismatch));
+        let members = serving
+            .iter()
+            .flat_map(|host| &truth.hosts[*host].view)
+            .filter_map(|it| truth.host_of(it));
+        let is_unready = |host: &HostId| {
+            self.hub(*host)
+                .is_some_and(|hub| hub.readiness() == Err(NotReady::ConfigMismatch))
+        };
         let unready: BTreeSet<_> = members.filter(|host| part.contains(host) && is_unready(host)).collect();
         serving.extend(unready);
         let settings = |host: &HostId| self.hub(*host).map(|hub| hub.config().shared_fields());
         serving.sort_by_key(settings);
-        serving.chunk_by(|one, other| settings(one) == settings(other)).map(<[HostId]>::to_vec).collect()
+        serving
+            .chunk_by(|one, other| settings(one) == settings(other))
+            .map(<[HostId]>::to_vec)
+            .collect()
     }
 
     /// Whether the world gives a host this reason not to be ready.
@@ -133,7 +148,10 @@ impl World {
     /// The condition of guarantee 10: no node of the part has joined, and this host has met a member outside the part.
     pub(crate) fn awaits_lost_member(&self, host: HostId, part: &[HostId]) -> bool {
         let truth = &self.observer.truth;
-        let mut met = truth.hosts[host].met_while_joining.iter().filter_map(|member| truth.members.get(member));
+        let mut met = truth.hosts[host]
+            .met_while_joining
+            .iter()
+            .filter_map(|member| truth.members.get(member));
         part.iter().all(|host| truth.is_down_or_joining(*host)) && met.any(|(other, _)| !part.contains(other))
     }
 
@@ -153,7 +171,9 @@ impl World {
     fn judge(&mut self, hosts: &[HostId], knows_all: bool) -> Result<Part, Violation> {
         let part = self.lookups(hosts).knows_all(knows_all);
         let judged = self.observer.history.checker.judge(&part);
-        judged.map(|()| part).map_err(|found| Violation::of_check(found, self.now, None))
+        judged
+            .map(|()| part)
+            .map_err(|found| Violation::of_check(found, self.now, None))
     }
 
     /// The lookups on these hosts, and the number of copies that each child must have.
@@ -174,8 +194,11 @@ impl World {
         let steering = hub.steering();
         let names_nodes = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_));
         // Without leases each node counts its own losses, so a part may be locked on some nodes only.
-        let is_locked =
-            |member: &Member| self.host_named(&member.node).and_then(|it| self.hub(it)).is_some_and(Hub::is_locked);
+        let is_locked = |member: &Member| {
+            self.host_named(&member.node)
+                .and_then(|it| self.hub(it))
+                .is_some_and(Hub::is_locked)
+        };
         // Below such a quorum, only the nodes that have once seen the quorum are locked.
         let judges_alone = match config.partition {
             Partition::StaticQuorum { quorum_size, startup_confirm: false } => hub.view().len() < quorum_size as usize,
@@ -186,7 +209,12 @@ impl World {
         let copies = |nodes| if is_minority { 0 } else { config.redundancy.copies(nodes).min(nodes) };
         // A locked member stays an owner, and so counts for the number of copies.
         let is_outside = |member: &&Member| !hosts.iter().any(|host| name(host) == member.node);
-        let locked = hub.view().iter().filter(is_outside).filter(|member| judges_alone && is_locked(member)).count();
+        let locked = hub
+            .view()
+            .iter()
+            .filter(is_outside)
+            .filter(|member| judges_alone && is_locked(member))
+            .count();
         let most = copies(hosts.len() + locked).min(hosts.len());
         // Protocol 2 cannot report an unreadable child.
         let lacks_reports = hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));

@@ -155,7 +155,14 @@ impl Dice {
     /// Dice that replay the recorded `quirks`.
     pub(crate) fn replaying(seed: u64, quirks: &[Quirk], least: bool) -> Self {
         let source = Source::Recorded(quirks.iter().cloned().collect());
-        Self { seed, source, counts: BTreeMap::new(), uses_min_durations: least, has_new_quirk: false, is_quiet: false }
+        Self {
+            seed,
+            source,
+            counts: BTreeMap::new(),
+            uses_min_durations: least,
+            has_new_quirk: false,
+            is_quiet: false,
+        }
     }
 
     /// The faults recorded so far.

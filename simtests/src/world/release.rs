@@ -25,7 +25,11 @@ impl World {
     /// may be newer or older than its previous one.
     pub(super) fn install_release(&mut self, host: HostId) -> HubOptions {
         let former = self.hosts[host].protocols.last().copied();
-        let key = if former.is_some() { [u64::MAX, self.now / RELEASE_PERIOD] } else { [u64::MAX - 1, host as u64] };
+        let key = if former.is_some() {
+            [u64::MAX, self.now / RELEASE_PERIOD]
+        } else {
+            [u64::MAX - 1, host as u64]
+        };
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
         let protocol = match self.two_releases.then(|| (random.coin(), random.coin() && random.coin())) {
             _ if self.mail.has(MailDefect::PourIntoLink) => 7,
@@ -61,7 +65,8 @@ impl World {
         // The error is a violation only if the run has no malicious member, because such a member may claim to support
         // any version.
         if let (Err(error), None) = (written, self.insider) {
-            self.observer.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
+            self.observer
+                .fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
         }
     }
 
@@ -71,7 +76,9 @@ impl World {
         let known = hub.protocols();
         let used = hub.protocol();
         let is_wrong = hub.view().into_iter().any(|member| {
-            let other = self.host_named(&member.node).filter(|other| self.member(*other).as_ref() == Some(&member));
+            let other = self
+                .host_named(&member.node)
+                .filter(|other| self.member(*other).as_ref() == Some(&member));
             let spoken = other.and_then(|other| self.hosts[other].protocols.last());
             spoken.is_some_and(|spoken| known.get(&member.node) != Some(spoken))
         });
@@ -92,7 +99,10 @@ impl World {
 
     /// Whether a host's current incarnation was started by [`Self::retype`].
     pub(crate) fn is_retyped(&self, host: HostId) -> bool {
-        self.hosts[host].retyped.as_ref().is_some_and(|(incarnation, _)| *incarnation == self.hosts[host].incarnation)
+        self.hosts[host]
+            .retyped
+            .as_ref()
+            .is_some_and(|(incarnation, _)| *incarnation == self.hosts[host].incarnation)
     }
 
     pub(super) fn cannot_read(&self, host: HostId, child: &ChildId) -> bool {
@@ -103,11 +113,16 @@ impl World {
     /// spec, notifies the node, once for each start of the child.
     pub(super) fn check_spec(&mut self, host: HostId, child: &ChildId) {
         let hub = self.hub(host).filter(|_| self.cannot_read(host, child));
-        let Some(start) = hub.and_then(|hub| hub.registry().lookup(child)?.spec).map(|spec| ledger::version(&spec))
+        let Some(start) = hub
+            .and_then(|hub| hub.registry().lookup(child)?.spec)
+            .map(|spec| ledger::version(&spec))
         else {
             return;
         };
-        let checked = self.hosts[host].retyped.as_mut().map(|(_, checked)| checked.insert(child.clone(), start));
+        let checked = self.hosts[host]
+            .retyped
+            .as_mut()
+            .map(|(_, checked)| checked.insert(child.clone(), start));
         if checked == Some(Some(start)) {
             return;
         }

@@ -34,7 +34,11 @@ impl World {
         let Some(from) = self.hosts[host].resolves_from else { return true };
         let seed = addr.into();
         let resolves = from <= self.now || self.healed;
-        let event = if resolves { SearchEvent::Resolved { seed } } else { SearchEvent::LookUpFailed { seed } };
+        let event = if resolves {
+            SearchEvent::Resolved { seed }
+        } else {
+            SearchEvent::LookUpFailed { seed }
+        };
         self.defer_arrival(host, Arrival::Search(event));
         resolves
     }
@@ -66,7 +70,10 @@ impl World {
 
     /// Reports a stall if the node's last step and its next timeout are both long past.
     pub(super) fn report_stall(&mut self, host: HostId) {
-        if self.hosts[host].clock.has_stalled(self.now, || self.node(host).and_then(Node::next_timeout)) {
+        if self.hosts[host]
+            .clock
+            .has_stalled(self.now, || self.node(host).and_then(Node::next_timeout))
+        {
             self.count("stall_reported");
             self.step(host, Input::Search(SearchEvent::Stalled));
         }

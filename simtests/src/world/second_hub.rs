@@ -32,7 +32,9 @@ fn children() -> Vec<ChildSpec> {
         Ok(id) => id,
         Err(error) => unreachable!("a short name: {error}"),
     };
-    (0..CHILDREN).map(|number| ChildSpec::new(id(number), counter_kind(), ledger::args_with_version(0))).collect()
+    (0..CHILDREN)
+        .map(|number| ChildSpec::new(id(number), counter_kind(), ledger::args_with_version(0)))
+        .collect()
 }
 
 impl World {
@@ -171,7 +173,9 @@ impl World {
         if runs != wanted {
             return Some(format!("{runs} of {wanted} copies run"));
         }
-        hubs.iter().any(|hub| !hub.is_settled()).then(|| "some node is not at rest".to_owned())
+        hubs.iter()
+            .any(|hub| !hub.is_settled())
+            .then(|| "some node is not at rest".to_owned())
     }
 }
 

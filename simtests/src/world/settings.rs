@@ -37,7 +37,11 @@ fn digest(config: &HubConfig) -> u64 {
 impl World {
     /// Configures a host with this value of a setting from its next start on.
     pub(crate) fn set_startup_flag(&mut self, host: HostId, field: &str, value: &str) {
-        self.settings.flags.entry(host).or_default().insert(field.to_owned(), value.to_owned());
+        self.settings
+            .flags
+            .entry(host)
+            .or_default()
+            .insert(field.to_owned(), value.to_owned());
         self.expect_setting(field, value);
     }
 
@@ -133,7 +137,9 @@ impl World {
         let config = viewed.then(|| hub.config().clone());
         self.observer.truth.hosts[host].is_settled = is_settled;
         let Some(config) = config else { return };
-        self.contract_state.voters.retain(|voter, rule| *voter != host || *rule == config.partition);
+        self.contract_state
+            .voters
+            .retain(|voter, rule| *voter != host || *rule == config.partition);
         if self.settings.last_seen_configs.get(&host) != Some(&config) {
             let history = &mut self.observer.truth.hosts[host].settings_digests;
             let has_switched = history.last().is_some_and(|last| *last != digest(&config));
@@ -164,11 +170,15 @@ impl World {
             |hub: &&Hub| hub.is_settled() && hub.view().len() == up.len() && hub.view_hash() == hubs[0].view_hash();
         let serves = |key| truth.instances[key].serves() && truth.instances[key].stop_reason.is_none();
         let is_calm = hubs.iter().all(rests) && truth.live.values().flatten().all(serves);
-        let digests: BTreeSet<_> =
-            up.iter().filter_map(|host| truth.hosts[*host].settings_digests.last().copied()).collect();
+        let digests: BTreeSet<_> = up
+            .iter()
+            .filter_map(|host| truth.hosts[*host].settings_digests.last().copied())
+            .collect();
         // Wait a while after the last view change, because placement orders (grants) and registry updates may still be
         // in flight.
-        let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.allowed_overlap() < self.now);
+        let is_old = up
+            .iter()
+            .all(|host| truth.hosts[*host].view_since + truth.allowed_overlap() < self.now);
         if digests.len() != 1 || !(should_rest || is_calm && is_old) {
             return;
         }
@@ -205,7 +215,10 @@ impl World {
     /// The hub configuration that the hosts currently use: the run's initial one, unless it has been changed.
     pub(crate) fn hub_in_effect(&self) -> &HubConfig {
         let takes_part = |host: &HostId| self.hub(*host).filter(|hub| hub.phase() != Phase::Joining);
-        self.running_hosts().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
+        self.running_hosts()
+            .iter()
+            .find_map(takes_part)
+            .map_or(&self.config.hub, Hub::config)
     }
 
     /// Whether a host runs protocol version 2, which cannot change settings, in a run where settings may differ.
@@ -227,16 +240,26 @@ impl World {
 
     /// Whether the same partition rule is in effect on all running hosts.
     pub(crate) fn has_one_partition_rule(&self) -> bool {
-        let rules = self.running_hosts().into_iter().filter_map(|host| Some(&self.hub(host)?.config().partition));
+        let rules = self
+            .running_hosts()
+            .into_iter()
+            .filter_map(|host| Some(&self.hub(host)?.config().partition));
         rules.collect::<Vec<_>>().windows(2).all(|pair| pair[0] == pair[1])
     }
 
     /// Whether the running hosts disagree about the shared settings, counting both the settings in effect and those in
     /// each node's own configuration.
     pub(crate) fn settings_differ(&self) -> bool {
-        let hubs =
-            self.settings.initial_bounds.iter().flat_map(|_| self.running_hosts()).filter_map(|host| self.hub(host));
-        hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
+        let hubs = self
+            .settings
+            .initial_bounds
+            .iter()
+            .flat_map(|_| self.running_hosts())
+            .filter_map(|host| self.hub(host));
+        hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())])
+            .collect::<BTreeSet<_>>()
+            .len()
+            > 1
     }
 
     /// Describes a settings error on hosts that have converged, if there is one: their settings differ, or a node's
@@ -254,6 +277,8 @@ impl World {
             };
             digest(hub.config()) != digest(first.config()) || !settings.behind.is_empty() || waits_in_vain
         };
-        hubs.iter().find(is_wrong).map(|hub| format!("the settings have not converged: {:?}", hub.settings()))
+        hubs.iter()
+            .find(is_wrong)
+            .map(|hub| format!("the settings have not converged: {:?}", hub.settings()))
     }
 }

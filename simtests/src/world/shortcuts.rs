@@ -53,7 +53,11 @@ impl World {
             return;
         };
         if !has_shortcuts {
-            let input = if self.net_faults.uses_codec { super::codec::undecoded(input) } else { input };
+            let input = if self.net_faults.uses_codec {
+                super::codec::undecoded(input)
+            } else {
+                input
+            };
             return node.step(now, input, effects);
         }
         let is_periodic = matches!(input, Input::Tick) && shortcuts.recall_at.take_if(|at| *at <= now).is_some();
@@ -82,8 +86,12 @@ impl World {
             hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
         };
         let mut send = |to: &Member, message| {
-            let link =
-                self.observer.truth.members.get(to).and_then(|(peer, _)| this.link_driver.as_ref()?.open.get(peer));
+            let link = self
+                .observer
+                .truth
+                .members
+                .get(to)
+                .and_then(|(peer, _)| this.link_driver.as_ref()?.open.get(peer));
             let has_room = link.is_some_and(|link| !link.is_congested);
             if has_room {
                 effects.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
@@ -99,7 +107,9 @@ impl World {
                 };
                 let (peer, copy) = routes.get(to.id()).filter(|_| options.is_call && hub == ours && serves())?;
                 let call = Outgoing { to, payload, options: &options };
-                open.get_mut(peer)?.call(now, *copy, call, *id, |packet| send(peer, packet)).ok()?;
+                open.get_mut(peer)?
+                    .call(now, *copy, call, *id, |packet| send(peer, packet))
+                    .ok()?;
                 "shortcut_called"
             }
             Input::Child { hub, sequence, event: ChildEvent::Replied { call, reply: Ok(reply) } } if hub == ours => {
@@ -195,7 +205,11 @@ impl Shortcuts {
 
     /// Closes the shortcut to one node, or all shortcuts.
     fn close(&mut self, only: Option<&Member>) {
-        for (peer, shortcut) in self.open.iter_mut().filter(|(peer, _)| only.is_none_or(|it| it.node == peer.node)) {
+        for (peer, shortcut) in self
+            .open
+            .iter_mut()
+            .filter(|(peer, _)| only.is_none_or(|it| it.node == peer.node))
+        {
             shortcut.close();
             self.pending_updates.insert(peer.clone());
         }
@@ -203,7 +217,10 @@ impl Shortcuts {
 
     fn lend(&mut self, node: &mut Node, hub: &HubId, now: Time, effects: &mut Effects) {
         while let Some(peer) = self.pending_updates.pop_first() {
-            let shortcut = self.open.entry(peer.clone()).or_insert_with(|| Shortcut::new(hub.clone(), peer.clone()));
+            let shortcut = self
+                .open
+                .entry(peer.clone())
+                .or_insert_with(|| Shortcut::new(hub.clone(), peer.clone()));
             if !node.lend(shortcut) {
                 recall(node, now, shortcut, effects);
                 self.open.remove(&peer);

@@ -35,13 +35,21 @@ impl World {
         let has_waited = |at| this.clock.true_time_of(at).max(this.ticked_at) + MAX_TURN_TIME <= self.now;
         this.service_time > 0
             && this.inbox.front().is_none_or(|next| !next.overtakes())
-            && self.hosts[host].process.as_ref().and_then(Process::next_timeout).is_some_and(has_waited)
+            && self.hosts[host]
+                .process
+                .as_ref()
+                .and_then(Process::next_timeout)
+                .is_some_and(has_waited)
     }
 
     /// Queues an arrival on a busy host.
     pub(super) fn queue_up(&mut self, host: HostId, arrival: Arrival) {
         let inbox = &mut self.hosts[host].inbox;
-        let at = if arrival.overtakes() { inbox.iter().take_while(|it| it.overtakes()).count() } else { inbox.len() };
+        let at = if arrival.overtakes() {
+            inbox.iter().take_while(|it| it.overtakes()).count()
+        } else {
+            inbox.len()
+        };
         inbox.insert(at, arrival);
     }
 
@@ -62,6 +70,9 @@ impl Arrival {
     /// arrivals.
     pub(super) fn overtakes(&self) -> bool {
         use SocketEvent::{Accepted, Received, Writable};
-        matches!(self, Self::Persisted { .. } | Self::Socket(_, Accepted | Writable | Received { is_urgent: true, .. }))
+        matches!(
+            self,
+            Self::Persisted { .. } | Self::Socket(_, Accepted | Writable | Received { is_urgent: true, .. })
+        )
     }
 }

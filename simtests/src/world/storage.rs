@@ -90,7 +90,9 @@ impl World {
     pub(super) fn restore_backup(&mut self, host: HostId) {
         if self.hosts[host].disk.has_backup() {
             let hosts = &self.observer.truth.hosts;
-            let is_known = self.member(host).is_some_and(|it| hosts.iter().all(|other| other.view.contains(&it)));
+            let is_known = self
+                .member(host)
+                .is_some_and(|it| hosts.iter().all(|other| other.view.contains(&it)));
             self.end_process(host, false);
             self.hosts[host].disk.restore_backup(context!(self), is_known);
             self.observer.truth.has_disks = false;

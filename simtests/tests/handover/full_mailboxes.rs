@@ -8,13 +8,16 @@ pub(crate) const SECOND: u64 = 1_000_000;
 /// A planned run at 10 s, in which `c0` runs on `n1` and takes 10 ms for a message.
 pub(crate) fn cluster(migration: &str, mailbox: usize) -> Script {
     let mut script = Script::new(1, 3);
-    script.set("migration", migration).set("partition", "divergence").setup(|setup| {
-        setup.contract = Some(Contract { faults: Faults::Planned, quorum: false });
-        setup.mail = MailSetup { reports_room: true, handling: 10_000, ..MailSetup::default() };
-        setup.mailbox = Some(mailbox);
-        setup.long_quiet = false;
-        setup.brief = true;
-    });
+    script
+        .set("migration", migration)
+        .set("partition", "divergence")
+        .setup(|setup| {
+            setup.contract = Some(Contract { faults: Faults::Planned, quorum: false });
+            setup.mail = MailSetup { reports_room: true, handling: 10_000, ..MailSetup::default() };
+            setup.mailbox = Some(mailbox);
+            setup.long_quiet = false;
+            setup.brief = true;
+        });
     script.boot("n1").boot("n2").boot("n3");
     script.at(8 * SECOND).start("n1", &["c0"]);
     script.at(9 * SECOND).migrate("n1", "c0", "n1", 5 * SECOND).at(10 * SECOND);
@@ -29,14 +32,18 @@ pub(crate) fn finish(script: &mut Script) -> Report {
 /// The mailbox holds more bytes than a link's queue.
 pub(crate) fn large_casts(migration: &str) -> Script {
     let mut script = cluster(migration, 1_024);
-    script.burst("n1", "c0", 300, 64 << 10, false).migrate("n1", "c0", "n2", 5 * SECOND);
+    script
+        .burst("n1", "c0", 300, 64 << 10, false)
+        .migrate("n1", "c0", "n2", 5 * SECOND);
     script
 }
 
 /// One sender awaits each cast, while a mailbox of several parcels moves with belongings.
 pub(crate) fn awaited_casts(migration: &str) -> Script {
     let mut script = cluster(migration, 64);
-    script.setup(|setup| setup.mail.has_belongings = true).burst("n3", "c0", 100, 64 << 10, true);
+    script
+        .setup(|setup| setup.mail.has_belongings = true)
+        .burst("n3", "c0", 100, 64 << 10, true);
     script.at(10_200_000).migrate("n1", "c0", "n2", 5 * SECOND);
     script.at(10_500_000).migrate("n2", "c0", "n3", 5 * SECOND);
     script

@@ -29,7 +29,10 @@ fn count(c: &mut Cluster) -> Vec<u64> {
 }
 
 fn reports(c: &Cluster) -> usize {
-    ALL.iter().flat_map(|node| c.hooks(node)).filter(|event| event.kind() == HookKind::MigrationFailed).count()
+    ALL.iter()
+        .flat_map(|node| c.hooks(node))
+        .filter(|event| event.kind() == HookKind::MigrationFailed)
+        .count()
 }
 
 #[test]

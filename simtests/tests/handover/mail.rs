@@ -47,7 +47,9 @@ fn casts_beyond_a_mailbox_are_counted() {
 #[test]
 fn a_long_mailbox_outlasts_a_cold_move() {
     let mut script = cluster("cold", 10_000);
-    script.setup(|setup| setup.mail.handling = 1_000).burst("n1", "c0", 4_000, 0, false);
+    script
+        .setup(|setup| setup.mail.handling = 1_000)
+        .burst("n1", "c0", 4_000, 0, false);
     assert_passes(script.migrate("n1", "c0", "n2", 5 * SECOND), "MAILBOX", 4_000, 0);
 }
 

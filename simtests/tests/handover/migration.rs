@@ -28,7 +28,10 @@ fn child(name: &str) -> ChildId {
 }
 
 fn migrate(name: &str, to: &str) -> Request {
-    Request::Steer { hub: hub(), act: Steer::Migrate { id: child(name), to: node(to), timeout: 10 * SECOND } }
+    Request::Steer {
+        hub: hub(),
+        act: Steer::Migrate { id: child(name), to: node(to), timeout: 10 * SECOND },
+    }
 }
 
 fn drain() -> Request {
@@ -94,7 +97,13 @@ fn i15_states_move_to_nodes_that_join() {
     assert_counters_continue(&mut c, "n3", &children, 1);
     let delivered: usize = c
         .hooks("n1")
-        .map(|event| if let HookEvent::HandoverDelivered { children, .. } = event { children.len() } else { 0 })
+        .map(|event| {
+            if let HookEvent::HandoverDelivered { children, .. } = event {
+                children.len()
+            } else {
+                0
+            }
+        })
         .sum();
     assert!(delivered >= moved, "{delivered} delivered from n1, {moved} moved");
     c.assert_converged();

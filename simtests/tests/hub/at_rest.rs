@@ -123,7 +123,11 @@ fn pins_do_not_block_promotion_while_paused() {
             let (lost, _) = active(&c).expect("one is active");
             let others: Vec<String> = c.up().into_iter().filter(|node| *node != lost).collect();
             c.steer(&others[0], Steer::Pause).expect("the request is valid");
-            let free: Vec<String> = others.iter().filter(|node| !c.roles("a").contains_key(*node)).cloned().collect();
+            let free: Vec<String> = others
+                .iter()
+                .filter(|node| !c.roles("a").contains_key(*node))
+                .cloned()
+                .collect();
             for to in free.iter().take(moves) {
                 // Do not wait for the reply: it comes only once a copy runs on the target, which is after the pause.
                 let _ = c.ask(&others[0], migration("a", to));
@@ -156,12 +160,20 @@ fn drain_completes_while_rebalancing_is_paused() {
     c.steer("n1", DRAIN).expect("others can take it");
     c.run_for_secs(10);
     let nodes = |copies: &Vec<Pid>| copies.iter().map(|pid| pid.node.to_string()).collect::<BTreeSet<_>>();
-    let odd: Vec<_> = c.placed().into_iter().filter(|(_, copies)| nodes(copies) != others("n1")).collect();
+    let odd: Vec<_> = c
+        .placed()
+        .into_iter()
+        .filter(|(_, copies)| nodes(copies) != others("n1"))
+        .collect();
     assert!(odd.is_empty(), "{odd:?}");
 }
 
 fn others(than: &str) -> BTreeSet<String> {
-    ["n1", "n2", "n3"].into_iter().filter(|node| *node != than).map(str::to_owned).collect()
+    ["n1", "n2", "n3"]
+        .into_iter()
+        .filter(|node| *node != than)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// A cordoned node starts no new copies, even of children that it owns. Old copies must not keep running while they

@@ -16,7 +16,10 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 }
 
 fn tagged(c: &mut Cluster, children: &[String]) -> Vec<ChildSpec> {
-    children.iter().map(|child| c.spec(child).metadata(Metadata::new().with("tag", "all"))).collect()
+    children
+        .iter()
+        .map(|child| c.spec(child).metadata(Metadata::new().with("tag", "all")))
+        .collect()
 }
 
 fn hook_count(c: &Cluster, node: &str, wanted: impl Fn(&HookEvent) -> bool) -> usize {
@@ -94,7 +97,10 @@ fn i3_guided_start_and_removal() {
     let refused = start(&mut c, &["a", "b"], Some(mapping(&[("a", &["n2"])])));
     assert!(matches!(refused, Err(StartError::ChildMappingMismatch(_))), "{refused:?}");
     let refused = start(&mut c, &["a", "b"], Some(mapping(&[("a", &["n2", "n3"]), ("b", &["n4"])])));
-    assert!(matches!(refused, Err(StartError::ChildReplicationMismatch { nodes: 2, copies: 1, .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(StartError::ChildReplicationMismatch { nodes: 2, copies: 1, .. })),
+        "{refused:?}"
+    );
     assert_eq!(c.declared("n1"), 0);
     match start(&mut c, &["a", "b"], Some(mapping(&[("a", &["n2"]), ("b", &["n4"])]))) {
         Ok(StartOutcome::Done(started)) => assert_eq!(started.status, Status::Ok),

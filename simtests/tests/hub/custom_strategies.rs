@@ -72,7 +72,11 @@ fn invalid_owners(child: &ChildSpec, members: &[Candidate], _: usize) -> Vec<Nod
 
 /// Like `in_turn`, but children whose names begin with `x` get no owner.
 fn no_owner_for_x(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
-    if child.id.as_str().starts_with('x') { Vec::new() } else { in_turn(child, members, copies) }
+    if child.id.as_str().starts_with('x') {
+        Vec::new()
+    } else {
+        in_turn(child, members, copies)
+    }
 }
 
 /// Runs starts, a crash, a stop on one side of a partition, and a heal. The cluster must converge after each phase.
@@ -137,7 +141,10 @@ fn ownerless_child_waits_without_blocking_others() {
     c.settle();
     c.assert_converged();
     converges_under_faults(&mut c);
-    let waiting: Vec<_> = names("x", 5).into_iter().filter(|child| c.lookup("n4", child).is_some()).collect();
+    let waiting: Vec<_> = names("x", 5)
+        .into_iter()
+        .filter(|child| c.lookup("n4", child).is_some())
+        .collect();
     assert!(waiting.contains(&"x3".to_owned()) && waiting.contains(&"x4".to_owned()), "{waiting:?}");
     for child in &waiting {
         assert_eq!((c.owners("n4", child), c.placed().get(child)), (vec![], None));
@@ -242,8 +249,14 @@ fn never_holding_rule_locks_all_nodes() {
     c.settle();
     for node in c.up() {
         assert!(c.is_locked(&node) && matches!(c.call(&node, "a"), Err(CallError::Locked(_))), "{node}");
-        let lost = c.hooks(&node).filter(|event| matches!(event, HookEvent::QuorumLost { .. })).count();
-        let regained = c.hooks(&node).filter(|event| matches!(event, HookEvent::QuorumRegained { .. })).count();
+        let lost = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::QuorumLost { .. }))
+            .count();
+        let regained = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::QuorumRegained { .. }))
+            .count();
         // n2 has restarted, so it emits the event once in each incarnation.
         assert_eq!((lost, regained), (if node == "n2" { 2 } else { 1 }, 0), "{node}");
     }

@@ -14,7 +14,11 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 /// The children that run on a node.
 fn on(c: &Cluster, node: &str) -> BTreeSet<String> {
     let here = |pids: &Vec<process_hub_core::id::Pid>| pids.iter().any(|pid| pid.node.as_str() == node);
-    c.placed().into_iter().filter(|(_, pids)| here(pids)).map(|(child, _)| child).collect()
+    c.placed()
+        .into_iter()
+        .filter(|(_, pids)| here(pids))
+        .map(|(child, _)| child)
+        .collect()
 }
 
 /// The children for which a node has emitted `PreChildrenStart`.
@@ -56,8 +60,11 @@ fn d2_child_survives_two_owner_crashes() {
             matches!(event, HookEvent::ChildRegistered { id, pid } if id.as_str() == child && pid.node.as_str() == "n3")
         })
     };
-    let unheard: Vec<_> =
-        twice.iter().filter(|child| !has_registered("n1", child) && !has_registered("n4", child)).cloned().collect();
+    let unheard: Vec<_> = twice
+        .iter()
+        .filter(|child| !has_registered("n1", child) && !has_registered("n4", child))
+        .cloned()
+        .collect();
     assert!(unheard.len() > 5, "{unheard:?}");
     c.children_start_slowly(false);
     c.settle();
@@ -90,7 +97,10 @@ fn d8_stale_listings_remove_nothing() {
     // Wait until all delayed frames have arrived.
     c.run_for_secs(21);
     for node in c.up() {
-        let removed = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildUnregistered { .. })).count();
+        let removed = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::ChildUnregistered { .. }))
+            .count();
         assert_eq!((removed, c.declared(&node)), (0, all.len()), "{node}");
     }
     c.declare("n1", &names("last", 8));
@@ -132,7 +142,11 @@ fn d16_rollback_stops_late_starters() {
     let children = names("c", 60);
     let result = rolled_back(&mut c, &children, Duration::from_millis(20));
     assert_eq!((result.status, result.rollback), (Status::Error, true));
-    let late = result.errors.iter().filter(|failure| failure.reason == ChildFailure::Timeout).count();
+    let late = result
+        .errors
+        .iter()
+        .filter(|failure| failure.reason == ChildFailure::Timeout)
+        .count();
     assert!(late > 10, "{late} were late");
     assert!(c.started() > result.started.len() + 10, "they were being started when it was rolled back");
     assert_nothing_is_left(&mut c);

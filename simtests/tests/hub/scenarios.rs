@@ -33,7 +33,10 @@ fn started_and_removed_everywhere() {
     c.settle();
     for node in c.up() {
         assert_eq!(c.declared(&node), 1_000);
-        let reported = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildRegistered { .. })).count();
+        let reported = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::ChildRegistered { .. }))
+            .count();
         assert_eq!(reported, 1_000, "{node}");
     }
     c.assert_converged();
@@ -43,7 +46,10 @@ fn started_and_removed_everywhere() {
     c.settle();
     for node in c.up() {
         assert_eq!(c.declared(&node), 0);
-        let reported = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildUnregistered { .. })).count();
+        let reported = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::ChildUnregistered { .. }))
+            .count();
         assert_eq!(reported, 1_000, "{node}");
     }
 }
@@ -91,8 +97,11 @@ fn failed_children_are_restarted() {
         assert_eq!(before[child][0].node, after[child][0].node);
         assert_ne!(before[child], after[child]);
     }
-    let updated =
-        |node: &String| c.hooks(node).filter(|event| matches!(event, HookEvent::ChildPidUpdated { .. })).count();
+    let updated = |node: &String| {
+        c.hooks(node)
+            .filter(|event| matches!(event, HookEvent::ChildPidUpdated { .. }))
+            .count()
+    };
     for node in c.up() {
         assert_eq!(updated(&node), 100, "{node} reports each new instance, wherever it runs");
         for child in &children {
@@ -163,7 +172,12 @@ fn instances_of_crashed_nodes_are_unregistered() {
     let mut c = Cluster::new(3);
     c.start("n1", &names("c", 60));
     c.settle();
-    let theirs: Vec<_> = c.placed().into_values().flatten().filter(|pid| pid.node.as_str() == "n3").collect();
+    let theirs: Vec<_> = c
+        .placed()
+        .into_values()
+        .flatten()
+        .filter(|pid| pid.node.as_str() == "n3")
+        .collect();
     assert!(theirs.len() > 5);
     c.crash("n3");
     c.settle();
@@ -216,7 +230,10 @@ fn nodes_come_and_go() {
         assert_eq!(c.placed().values().filter(|pids| pids.len() == 1).count(), 120);
     }
     for node in c.up() {
-        let left = c.hooks(&node).filter(|event| matches!(event, HookEvent::PostNodeLeave { .. })).count();
+        let left = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::PostNodeLeave { .. }))
+            .count();
         assert_eq!(left, 6, "{node}");
     }
     c.assert_converged();
@@ -410,7 +427,9 @@ fn repeated_call_is_handled_once_after_reconnect() {
         mapped: 0,
     });
     script.at(3_000).cut("n1", "n3");
-    script.at(1_761_035).act(Act::Call { host: 0, child: 3, operation: 521, timeout: 225_981 });
+    script
+        .at(1_761_035)
+        .act(Act::Call { host: 0, child: 3, operation: 521, timeout: 225_981 });
     script.at(5_150_560).cut("n1", "n4");
     script.at(8_280_018).uncut("n1", "n4");
     script.until(9_260_327);
@@ -482,7 +501,10 @@ fn slow_node_stays_without_delaying_others() {
     let before = c.placed();
     let reported = |c: &Cluster| {
         let left = |event: &&HookEvent| matches!(event, HookEvent::PreNodeLeave { .. });
-        ["n1", "n3", "n4"].iter().map(|node| c.hooks(node).filter(left).count()).sum::<usize>()
+        ["n1", "n3", "n4"]
+            .iter()
+            .map(|node| c.hooks(node).filter(left).count())
+            .sum::<usize>()
     };
     c.slow("n2", Duration::from_millis(20));
     for round in 0..30 {

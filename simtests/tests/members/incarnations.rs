@@ -132,7 +132,10 @@ fn running_forgotten_node_is_rejected() {
     c.run_for_secs(30);
     assert_eq!(c.view("n1"), ["n1", "n2"]);
     assert!(c.lookup("n1", "there").is_none());
-    let reports = c.hooks("n3").filter(|event| matches!(event, HookEvent::NameForgotten { .. })).count();
+    let reports = c
+        .hooks("n3")
+        .filter(|event| matches!(event, HookEvent::NameForgotten { .. }))
+        .count();
     assert_eq!(reports, 1);
     c.crash("n3");
     c.boot("n3");

@@ -118,8 +118,11 @@ impl Cluster {
             Action::Meet { at, with } => {
                 let before = std::mem::replace(&mut state.peer_status[at][with], PeerStatus::Up);
                 let other = member(state, with);
-                let input =
-                    if before == PeerStatus::Broken { HubInput::Reachable(other) } else { HubInput::MemberUp(other) };
+                let input = if before == PeerStatus::Broken {
+                    HubInput::Reachable(other)
+                } else {
+                    HubInput::MemberUp(other)
+                };
                 self.feed(state, at, input);
             }
         }
@@ -278,7 +281,10 @@ impl Cluster {
 
     fn begin_instance(&self, state: &mut State, at: usize, (sequence, child): (u64, &ChildId), role: Role) {
         let beside = mutual(state, at);
-        let others = state.alive().filter(|(other, _)| *other != at).flat_map(|(_, side)| side.instances_of(child));
+        let others = state
+            .alive()
+            .filter(|(other, _)| *other != at)
+            .flat_map(|(_, side)| side.instances_of(child));
         let elsewhere = others.filter(|instance| instance.shared_view & (1 << at) != 0).count();
         if elsewhere >= self.copies() {
             state.broken.insert("COLD");
@@ -347,7 +353,9 @@ impl Cluster {
 
 /// A bit mask of the nodes that are in the view of `at` and have `at` in theirs.
 fn mutual(state: &State, at: usize) -> u8 {
-    (0..NODES).filter(|&other| other != at && state.is_mutual(at, other)).fold(0, |mask, other| mask | 1 << other)
+    (0..NODES)
+        .filter(|&other| other != at && state.is_mutual(at, other))
+        .fold(0, |mask, other| mask | 1 << other)
 }
 
 fn instance(state: &mut State, at: usize, sequence: u64) -> Option<&mut Instance> {

@@ -173,7 +173,11 @@ impl Cluster {
         }
         let mut due: Vec<Action> = self.reports(state);
         due.extend(
-            state.wires.keys().filter(|(from, _)| *from < NODES).map(|&(from, to)| Action::Deliver { from, to }),
+            state
+                .wires
+                .keys()
+                .filter(|(from, _)| *from < NODES)
+                .map(|&(from, to)| Action::Deliver { from, to }),
         );
         self.membership_events(state, &mut due);
         state.agenda.retain(|action| due.contains(action));
@@ -314,7 +318,12 @@ impl Model for Cluster {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = properties::always();
-        properties.extend(self.scenario.sometimes.iter().map(|(name, holds)| Property::sometimes(name, *holds)));
+        properties.extend(
+            self.scenario
+                .sometimes
+                .iter()
+                .map(|(name, holds)| Property::sometimes(name, *holds)),
+        );
         properties
     }
 }

@@ -35,12 +35,18 @@ fn writes() -> bool {
 }
 
 fn file(target: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(target).join("counts.txt")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests")
+        .join(target)
+        .join("counts.txt")
 }
 
 fn read(target: &str) -> BTreeMap<String, usize> {
     let text = std::fs::read_to_string(file(target)).unwrap_or_default();
-    let parse = |line: &str| line.rsplit_once(' ').map(|(name, count)| (name.to_owned(), count.parse().unwrap()));
+    let parse = |line: &str| {
+        line.rsplit_once(' ')
+            .map(|(name, count)| (name.to_owned(), count.parse().unwrap()))
+    };
     text.lines().filter_map(parse).collect()
 }
 
@@ -57,7 +63,12 @@ where
 {
     assert!(checker.state_count() >= QUICK, "the search ended early");
     let mut found = checker.discoveries();
-    for property in checker.model().properties().iter().filter(|one| one.expectation != Expectation::Sometimes) {
+    for property in checker
+        .model()
+        .properties()
+        .iter()
+        .filter(|one| one.expectation != Expectation::Sometimes)
+    {
         if let Some(path) = found.remove(property.name) {
             panic!("{} is violated by {:?}", property.name, path.into_actions());
         }

@@ -78,7 +78,9 @@ fn is_right(cluster: &Cluster, state: &State) -> bool {
             let declared = found.as_ref().is_some_and(|found| found.spec.is_some()) && !side.hub.is_locked();
             let runs = if declared { owners(side, child) } else { 0 };
             let rows = found.map_or(0, |found| found.placements.len());
-            let agreed = state.alive().all(|(_, other)| other.hub.owners(child) == side.hub.owners(child));
+            let agreed = state
+                .alive()
+                .all(|(_, other)| other.hub.owners(child) == side.hub.owners(child));
             agreed && serving(state, child) == runs && rows == runs
         })
     })
@@ -86,8 +88,11 @@ fn is_right(cluster: &Cluster, state: &State) -> bool {
 
 /// How many instances of a child serve anywhere.
 pub(crate) fn serving(state: &State, child: &ChildId) -> usize {
-    let serves =
-        |side: &LiveNode| side.instances_of(child).filter(|instance| instance.phase == InstancePhase::Serving).count();
+    let serves = |side: &LiveNode| {
+        side.instances_of(child)
+            .filter(|instance| instance.phase == InstancePhase::Serving)
+            .count()
+    };
     state.alive().map(|(_, side)| serves(side)).sum()
 }
 
@@ -95,7 +100,9 @@ pub(crate) fn serving(state: &State, child: &ChildId) -> usize {
 fn active(state: &State, child: &ChildId) -> usize {
     let active = |side: &LiveNode| {
         let copies = side.instances_of(child);
-        copies.filter(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active).count()
+        copies
+            .filter(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active)
+            .count()
     };
     state.alive().map(|(_, side)| active(side)).sum()
 }

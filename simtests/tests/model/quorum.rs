@@ -24,8 +24,9 @@ fn undirected(nodes: usize) -> impl Iterator<Item = Graph> {
 }
 
 fn directed(nodes: usize) -> impl Iterator<Item = Graph> {
-    let arcs: Vec<(usize, usize)> =
-        (0..nodes).flat_map(|a| (0..nodes).filter(move |b| *b != a).map(move |b| (a, b))).collect();
+    let arcs: Vec<(usize, usize)> = (0..nodes)
+        .flat_map(|a| (0..nodes).filter(move |b| *b != a).map(move |b| (a, b)))
+        .collect();
     (0..1_u32 << arcs.len()).map(move |chosen| {
         let mut graph: Graph = (0..nodes).map(|node| 1 << node).collect();
         for (bit, (from, to)) in arcs.iter().enumerate() {
@@ -39,7 +40,9 @@ fn directed(nodes: usize) -> impl Iterator<Item = Graph> {
 fn component(graph: &Graph, node: usize) -> u32 {
     let mut reached = 1 << node;
     loop {
-        let next = (0..graph.len()).filter(|at| reached & (1 << at) != 0).fold(reached, |all, at| all | graph[at]);
+        let next = (0..graph.len())
+            .filter(|at| reached & (1 << at) != 0)
+            .fold(reached, |all, at| all | graph[at]);
         if next == reached {
             return reached;
         }
@@ -65,7 +68,11 @@ fn rules(nodes: u32) -> Vec<Partition> {
     let majority = Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
     let dynamic = [1, 34, 50, 51, 67, 100]
         .map(|share| Partition::DynamicQuorum { quorum_size: share, threshold_time: Duration::from_secs(30) });
-    (1..=nodes).map(fixed).chain([Partition::Divergence, majority]).chain(dynamic).collect()
+    (1..=nodes)
+        .map(fixed)
+        .chain([Partition::Divergence, majority])
+        .chain(dynamic)
+        .collect()
 }
 
 /// Whether any two quorums under `rule` must share a member, in a cluster of `nodes` nodes.
@@ -130,11 +137,16 @@ fn any_two_leases_share_a_granter() {
     let (most_nodes, fewest_leases) = crate::counts::size((4, 1_000), (5, 1_000_000), (5, 1_000_000));
     let mut leases = 0_u64;
     for nodes in 1..=most_nodes {
-        let safe: Vec<u32> =
-            rules(nodes).iter().filter(|rule| is_safe(rule, nodes)).filter_map(|rule| grants(rule, nodes)).collect();
+        let safe: Vec<u32> = rules(nodes)
+            .iter()
+            .filter(|rule| is_safe(rule, nodes))
+            .filter_map(|rule| grants(rule, nodes))
+            .collect();
         for graph in directed(nodes as usize) {
             let both_ways = |node: usize| {
-                (0..nodes as usize).filter(|other| graph[*other] & (1 << node) != 0).fold(0, |set, at| set | 1 << at)
+                (0..nodes as usize)
+                    .filter(|other| graph[*other] & (1 << node) != 0)
+                    .fold(0, |set, at| set | 1 << at)
                     & graph[node]
             };
             let granters: Vec<u32> = (0..nodes as usize).map(both_ways).collect();

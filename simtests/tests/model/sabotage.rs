@@ -11,8 +11,17 @@ fn finds(defect: Sabotage, mut scenario: Scenario) -> (&'static str, usize) {
     scenario.config.sabotage = Some(defect);
     scenario.sometimes.clear();
     let failed = HasDiscoveries::AnyFailures;
-    let checker = Cluster::new(scenario).checker().threads(1).finish_when(failed).spawn_bfs().join();
-    let mut found: Vec<_> = checker.discoveries().into_iter().map(|(name, path)| (name, path.into_actions())).collect();
+    let checker = Cluster::new(scenario)
+        .checker()
+        .threads(1)
+        .finish_when(failed)
+        .spawn_bfs()
+        .join();
+    let mut found: Vec<_> = checker
+        .discoveries()
+        .into_iter()
+        .map(|(name, path)| (name, path.into_actions()))
+        .collect();
     found.sort_by_key(|(name, actions)| (actions.len(), *name));
     let (name, actions) = found.into_iter().next().expect("the defect is found");
     println!("{defect:?}: {name}, after {} steps: {actions:?}", actions.len());
@@ -29,7 +38,11 @@ fn forgotten_removals_bring_a_stopped_child_back() {
 fn checker_finds_ring_in_join_order() {
     // The restart makes the nodes meet in different orders, which exposes the defect: the others meet the restarted
     // node last, while it meets them in the order of their names.
-    let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, CHILD_OF_N3)], ..crash_and_restart() };
+    let scenario = Scenario {
+        crashable: vec![0],
+        before: vec![Ask::Start(1, CHILD_OF_N3)],
+        ..crash_and_restart()
+    };
     let (property, steps) = finds(Sabotage::RingInJoinOrder, scenario);
     assert!(property.starts_with("AGREE") && steps <= 120, "{property} {steps}");
 }

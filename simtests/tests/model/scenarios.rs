@@ -23,7 +23,12 @@ const CHILD_OF_N1: &str = "a";
 fn check(name: &str, scenario: Scenario) {
     let limit = counts::limit("model", name);
     // Zero means no limit.
-    let checker = Cluster::new(scenario).checker().threads(1).target_state_count(limit.unwrap_or(0)).spawn_dfs().join();
+    let checker = Cluster::new(scenario)
+        .checker()
+        .threads(1)
+        .target_state_count(limit.unwrap_or(0))
+        .spawn_dfs()
+        .join();
     if limit.is_some() {
         return counts::assert_no_counterexample(&checker);
     }
@@ -98,7 +103,9 @@ fn serves(state: &State, at: usize) -> bool {
 fn is_active(state: &State, at: usize) -> bool {
     let side = state.nodes[at].as_ref();
     side.is_some_and(|side| {
-        side.instances.values().any(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active)
+        side.instances
+            .values()
+            .any(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active)
     })
 }
 
@@ -135,7 +142,13 @@ fn two_children_of_two_nodes() {
     let sometimes: [Sometimes; 1] = [("each serves where it belongs", |_, state| serves(state, 0) && serves(state, 2))];
     check(
         "two children, a loss",
-        Scenario { script, budget: left, delays: delays(1), sometimes: sometimes.into(), ..Scenario::new() },
+        Scenario {
+            script,
+            budget: left,
+            delays: delays(1),
+            sometimes: sometimes.into(),
+            ..Scenario::new()
+        },
     );
 }
 
@@ -165,8 +178,11 @@ fn stop_survives_owner_restart() {
     let sometimes: [Sometimes; 1] = [("back, and it stays stopped", |cluster, state| {
         state.boots[2].0 == 2 && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
     })];
-    let scenario =
-        Scenario { script: vec![Ask::Stop(1, CHILD_OF_N3)], sometimes: sometimes.into(), ..crash_and_restart() };
+    let scenario = Scenario {
+        script: vec![Ask::Stop(1, CHILD_OF_N3)],
+        sometimes: sometimes.into(),
+        ..crash_and_restart()
+    };
     check("stop, crash and restart", scenario);
 }
 
@@ -228,7 +244,9 @@ fn join_races_with_a_stop() {
         ("the former copy ends while the joiner waits", |_, state| {
             let ends = |at: usize| {
                 state.nodes[at].as_ref().is_some_and(|side| {
-                    side.instances.values().any(|copy| matches!(copy.phase, InstancePhase::Ending { .. }))
+                    side.instances
+                        .values()
+                        .any(|copy| matches!(copy.phase, InstancePhase::Ending { .. }))
                 })
             };
             state.asked == 1 && (ends(0) || ends(1)) && state.nodes[2].is_some()
@@ -238,7 +256,14 @@ fn join_races_with_a_stop() {
     let script = vec![Ask::Stop(1, CHILD_OF_N3)];
     check(
         "join, stop",
-        Scenario { up: 2, script, budget: left, delays: delays(1), sometimes: sometimes.into(), ..starts(CHILD_OF_N3) },
+        Scenario {
+            up: 2,
+            script,
+            budget: left,
+            delays: delays(1),
+            sometimes: sometimes.into(),
+            ..starts(CHILD_OF_N3)
+        },
     );
 }
 
@@ -252,7 +277,13 @@ fn a_node_leaves() {
     let script = vec![Ask::Leave(2)];
     check(
         "leave, a loss, a timer",
-        Scenario { script, budget: left, delays: delays(1), sometimes: sometimes.into(), ..starts(CHILD_OF_N3) },
+        Scenario {
+            script,
+            budget: left,
+            delays: delays(1),
+            sometimes: sometimes.into(),
+            ..starts(CHILD_OF_N3)
+        },
     );
 }
 

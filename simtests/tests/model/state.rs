@@ -153,7 +153,10 @@ pub(crate) struct State {
 impl State {
     /// The nodes that are up.
     pub(crate) fn alive(&self) -> impl Iterator<Item = (usize, &LiveNode)> {
-        self.nodes.iter().enumerate().filter_map(|(at, side)| Some((at, side.as_ref()?)))
+        self.nodes
+            .iter()
+            .enumerate()
+            .filter_map(|(at, side)| Some((at, side.as_ref()?)))
     }
 
     /// Whether two nodes that are up have each other in their views.
@@ -172,7 +175,9 @@ impl State {
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         for side in &self.nodes {
-            side.as_ref().map(|side| (side.fingerprint, &side.instances, &side.removed)).hash(hasher);
+            side.as_ref()
+                .map(|side| (side.fingerprint, &side.instances, &side.removed))
+                .hash(hasher);
         }
         (self.boots, self.linked, self.peer_status, self.budget).hash(hasher);
         for (ends, letters) in &self.wires {

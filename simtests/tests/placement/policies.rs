@@ -39,8 +39,11 @@ impl Distribute for InTurn {
     }
 
     fn owners(&self, child: &ChildSpec, members: &[Candidate], _copies: usize) -> Vec<NodeId> {
-        let mut nodes: Vec<_> =
-            members.iter().filter(|member| member.weight > 0).map(|member| member.node.clone()).collect();
+        let mut nodes: Vec<_> = members
+            .iter()
+            .filter(|member| member.weight > 0)
+            .map(|member| member.node.clone())
+            .collect();
         let at = child.id.as_str().bytes().map(usize::from).sum::<usize>() % nodes.len().max(1);
         nodes.rotate_left(at);
         nodes
@@ -142,7 +145,10 @@ fn declare(c: &mut Cluster, at: usize, which: u8, guided: bool, copies: usize) {
         if id % 2 == 1 { spec.requires(["fast"]) } else { spec }
     });
     let children: Vec<_> = specs.collect();
-    let mapping = wanted.iter().map(|id| (child(*id), (0..copies).map(|copy| node_id(id + copy)).collect())).collect();
+    let mapping = wanted
+        .iter()
+        .map(|id| (child(*id), (0..copies).map(|copy| node_id(id + copy)).collect()))
+        .collect();
     let options = StartOptions { wait: false, child_mapping: guided.then_some(mapping), ..StartOptions::default() };
     c.ask(&node(at), Request::Start { hub: HubId::new("hub").expect("a name"), children, options });
 }

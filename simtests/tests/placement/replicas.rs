@@ -32,7 +32,11 @@ fn owners_of(c: &Cluster, child: &str) -> Vec<String> {
 }
 
 fn active(c: &Cluster, child: &str) -> Vec<String> {
-    c.roles(child).into_iter().filter(|(_, role)| *role == Role::Active).map(|(node, _)| node).collect()
+    c.roles(child)
+        .into_iter()
+        .filter(|(_, role)| *role == Role::Active)
+        .map(|(node, _)| node)
+        .collect()
 }
 
 /// Scenario I8 in `simtests/CONFORMANCE.md`: every node runs an active copy. A start that waits for its outcome reports
@@ -51,7 +55,10 @@ fn i8_a_copy_on_every_node() {
         assert_eq!(active(&c, &child).len(), 6);
     }
     for node in c.up() {
-        let reported = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildRegistered { .. })).count();
+        let reported = c
+            .hooks(&node)
+            .filter(|event| matches!(event, HookEvent::ChildRegistered { .. }))
+            .count();
         assert_eq!(reported, 200 * 6, "{node}");
     }
     c.assert_converged();
@@ -145,7 +152,11 @@ fn hosting_node_reports_role_changes() {
     };
     c.partition(&[&["n1"], &["n2"]]);
     c.run_for_secs(20);
-    let mut promoted: Vec<String> = ["n1", "n2"].iter().flat_map(|node| reported(&c, node)).map(|(id, _)| id).collect();
+    let mut promoted: Vec<String> = ["n1", "n2"]
+        .iter()
+        .flat_map(|node| reported(&c, node))
+        .map(|(id, _)| id)
+        .collect();
     promoted.sort();
     let mut expected = children.clone();
     expected.sort();
@@ -155,7 +166,10 @@ fn hosting_node_reports_role_changes() {
     let before = (reported(&c, "n1").len(), reported(&c, "n2").len());
     c.heal();
     c.settle();
-    let since = reported(&c, "n1").split_off(before.0).into_iter().chain(reported(&c, "n2").split_off(before.1));
+    let since = reported(&c, "n1")
+        .split_off(before.0)
+        .into_iter()
+        .chain(reported(&c, "n2").split_off(before.1));
     let mut stepped_back: Vec<String> = since
         .map(|(id, role)| {
             assert_eq!(role, Role::Passive, "{id}");

@@ -9,7 +9,8 @@ use process_hub_simtests::scenario::Cluster;
 const LABEL: &str = "store:00000000000000a7:cart";
 
 fn host_shards(c: &mut Cluster, node: &str) {
-    c.steer(node, Steer::Labels([LABEL].into_iter().collect())).expect("it may have labels");
+    c.steer(node, Steer::Labels([LABEL].into_iter().collect()))
+        .expect("it may have labels");
 }
 
 /// Lets the cluster converge, checks that nothing moves afterwards, and returns the number of shards on `node`.
@@ -31,7 +32,9 @@ fn shards_stay_even_as_nodes_come_and_go() {
         host_shards(&mut c, node);
     }
     c.settle();
-    let shards = (0..256).map(|number| c.spec(&format!("cart.shard.{number}")).requires([LABEL])).collect();
+    let shards = (0..256)
+        .map(|number| c.spec(&format!("cart.shard.{number}")).requires([LABEL]))
+        .collect();
     c.start_specs("n1", shards, StartOptions::default()).expect("they are started");
     assert_eq!(rest(&mut c, "n7"), 40);
 
@@ -44,6 +47,7 @@ fn shards_stay_even_as_nodes_come_and_go() {
 
     c.steer("n1", Steer::Weight(20)).expect("it may have that weight");
     assert!(rest(&mut c, "n1") >= 256 - 7 * 11);
-    c.steer("n1", Steer::Drain { deadline: Duration::from_secs(20) }).expect("other nodes take its shards");
+    c.steer("n1", Steer::Drain { deadline: Duration::from_secs(20) })
+        .expect("other nodes take its shards");
     assert_eq!(rest(&mut c, "n1"), 0);
 }

@@ -87,7 +87,11 @@ impl Cluster {
     fn send(&mut self, from: usize, to: usize, body: Body) {
         let boot = self.nodes[from].boot;
         let begins = |body: &Body| matches!(body, Body::Listing(..) | Body::Hello { .. });
-        let begins_before = || self.wires[from][to].iter().any(|message| matches!(message.body, Body::Listing(..)));
+        let begins_before = || {
+            self.wires[from][to]
+                .iter()
+                .any(|message| matches!(message.body, Body::Listing(..)))
+        };
         // If the receiver has dropped the sender, the message is lost, unless it begins a new stream or follows a
         // `Listing` in flight that begins one.
         let is_followed = begins(&body) || self.nodes[to].peers[from] == boot || begins_before();
@@ -105,20 +109,22 @@ impl Cluster {
     /// message on its way to `node` has. It also does if `node` is a child's home, and `other` reports an instance of a
     /// start that `node` has not seen.
     pub(crate) fn lags(&self, hub: &Hub, node: &Node, other: &Node) -> bool {
-        (0..hub.children).filter(|child| node.declared[*child] != other.declared[*child]).any(|child| {
-            let mut known = node.declared[child];
-            let is_unknown = node.reports[other.at].claims[child].is_some_and(|claim| !known.has_seen(claim.start));
-            for message in self.wires.iter().flat_map(|wires| &wires[node.at]) {
-                match &message.body {
-                    Body::Listing(_, declared) => known.merge(hub, &declared[child]),
-                    Body::Declare { child: of, change } if *of == child => known.merge(hub, change),
-                    _ => {}
+        (0..hub.children)
+            .filter(|child| node.declared[*child] != other.declared[*child])
+            .any(|child| {
+                let mut known = node.declared[child];
+                let is_unknown = node.reports[other.at].claims[child].is_some_and(|claim| !known.has_seen(claim.start));
+                for message in self.wires.iter().flat_map(|wires| &wires[node.at]) {
+                    match &message.body {
+                        Body::Listing(_, declared) => known.merge(hub, &declared[child]),
+                        Body::Declare { child: of, change } if *of == child => known.merge(hub, change),
+                        _ => {}
+                    }
                 }
-            }
-            let before = known;
-            known.merge(hub, &other.declared[child]);
-            known != before || is_unknown && hub.home(child, &node.view) == Some(node.at)
-        })
+                let before = known;
+                known.merge(hub, &other.declared[child]);
+                known != before || is_unknown && hub.home(child, &node.view) == Some(node.at)
+            })
     }
 
     /// Sends a hello from `at` to `other`, which asks `other` to begin its stream of messages to `at`.

@@ -30,7 +30,13 @@ fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
 /// Adds one move to the scenario, during which the move's target or the child's home may crash.
 fn move_and_crash(scenario: Scenario) -> Scenario {
     let left = Budget { crashes: 1, ..Budget::default() };
-    Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], budget: left, crashable: vec![1, 2], ..scenario }
+    Scenario {
+        runs: Some(PLAIN),
+        script: vec![move_to(0, 1)],
+        budget: left,
+        crashable: vec![1, 2],
+        ..scenario
+    }
 }
 
 #[test]

@@ -56,7 +56,11 @@ impl Decision<'_> {
 
     /// Placement with handover: orders one step of a move at a time, so that the state always has a single destination.
     fn place_with_state(&mut self) {
-        if self.claims.iter().any(|(_, claim)| claim.start != self.start || claim.is_ending()) {
+        if self
+            .claims
+            .iter()
+            .any(|(_, claim)| claim.start != self.start || claim.is_ending())
+        {
             return;
         }
         let mut serving = self.all(Phase::Serving);
@@ -112,7 +116,11 @@ impl Decision<'_> {
         let serving: Vec<usize> = self.all(Phase::Serving).into_iter().map(|(node, _)| node).collect();
         // Do not delay the promotion until a misplaced copy is replaced: the replacement may never come up.
         let is_replaced = serving.iter().any(|node| !self.targets.contains(node));
-        let first = if is_replaced { serving.first() } else { self.targets.iter().find(is_sound) };
+        let first = if is_replaced {
+            serving.first()
+        } else {
+            self.targets.iter().find(is_sound)
+        };
         if let Some(first) = first
             && serving.contains(first)
             && self.claims.iter().all(|(_, claim)| !claim.active)
@@ -132,7 +140,10 @@ impl Decision<'_> {
     }
 
     fn misplaced(&self, phase: Phase) -> Vec<(usize, Claim)> {
-        self.all(phase).into_iter().filter(|(node, _)| !self.targets.contains(node)).collect()
+        self.all(phase)
+            .into_iter()
+            .filter(|(node, _)| !self.targets.contains(node))
+            .collect()
     }
 
     fn claim(&self, node: usize) -> Option<Claim> {
@@ -141,7 +152,12 @@ impl Decision<'_> {
 
     /// Orders `act`, which starts a copy, on the first `count` target nodes that report no instance.
     fn fill(&mut self, count: usize, act: Act) {
-        let free: Vec<usize> = self.targets.iter().copied().filter(|node| self.claim(*node).is_none()).collect();
+        let free: Vec<usize> = self
+            .targets
+            .iter()
+            .copied()
+            .filter(|node| self.claim(*node).is_none())
+            .collect();
         for node in free.into_iter().take(count) {
             self.grant(node, act);
         }

@@ -38,14 +38,17 @@ impl Node {
     }
 
     fn partner(&self, child: usize, partner: Partner) -> Option<Claim> {
-        self.claim_of(child, partner.node, partner.sequence).filter(|_| self.peers[partner.node] == partner.boot)
+        self.claim_of(child, partner.node, partner.sequence)
+            .filter(|_| self.peers[partner.node] == partner.boot)
     }
 
     /// The source whose commit this standby would accept now. It accepts none while it sees a third copy.
     pub(crate) fn accepts_commit(&self, child: usize) -> Option<Partner> {
         let source = self.instances[child].source?;
         let is_source = |node: usize| node == source.node && self.partner(child, source).is_some();
-        self.claims(child).all(|(node, claim)| claim.phase == Phase::Standby || is_source(node)).then_some(source)
+        self.claims(child)
+            .all(|(node, claim)| claim.phase == Phase::Standby || is_source(node))
+            .then_some(source)
     }
 
     /// Lets a standby serve if it has received the state. Otherwise ends the standby, since it started too early to
@@ -86,7 +89,8 @@ impl Node {
                 source.node == node && self.partner(child, source).is_some_and(|claim| claim.token < token)
             })
         };
-        self.claims(child).any(|(node, claim)| node != self.at && claim.phase == Phase::Serving && !is_frozen(node))
+        self.claims(child)
+            .any(|(node, claim)| node != self.at && claim.phase == Phase::Serving && !is_frozen(node))
     }
 
     /// Resolves a committed handover at the source. The source ends when it sees its heir (the standby that it

@@ -63,7 +63,10 @@ impl Node {
             claim: self.reports[to].claim_without_token(child),
             act,
         };
-        decide(hub, start, claims, &wanted.targets(claims)).into_iter().map(grant).collect()
+        decide(hub, start, claims, &wanted.targets(claims))
+            .into_iter()
+            .map(grant)
+            .collect()
     }
 
     /// Withdraws the pending grants that are not in `decision`. Returns true if no withdrawal is pending.
@@ -85,7 +88,8 @@ impl Node {
     /// this node now knows whether the withdrawn grant was carried out.
     pub(crate) fn acknowledged(&mut self, hub: &Hub, by: usize, number: u8) {
         let is_meant = |withdrawn: u8| withdrawn == number || !hub.keeps(Rule::WithdrawalNumbers);
-        self.pending.retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
+        self.pending
+            .retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
     }
 
     /// Drops the pending grants to member `of` that are outdated: the member's claim is no longer the one that the

@@ -42,7 +42,9 @@ impl Lease {
     /// The state after a restart at `now`. The disk records which nodes were granted a lease, but not when, so those
     /// leases count as granted at `now`.
     pub(crate) fn restored(&self, hub: &Hub, now: u8) -> Self {
-        let granted = self.granted.map(|at| if at != 0 && hub.keeps(Rule::SavedGrants) { now } else { 0 });
+        let granted = self
+            .granted
+            .map(|at| if at != 0 && hub.keeps(Rule::SavedGrants) { now } else { 0 });
         Self { locked: hub.leases, granted, ..Self::default() }
     }
 

@@ -325,7 +325,12 @@ impl Node {
 
     fn learn(&mut self, from: usize, report: Report) {
         self.reports[from] = report;
-        self.token = report.claims.iter().flatten().map(|claim| claim.token).fold(self.token, u8::max);
+        self.token = report
+            .claims
+            .iter()
+            .flatten()
+            .map(|claim| claim.token)
+            .fold(self.token, u8::max);
         self.own_mut().pauses = self.own().pauses.max(report.pauses);
         self.drop_outdated_grants(from);
     }

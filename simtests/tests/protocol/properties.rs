@@ -41,8 +41,10 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
             },
         ),
         Property::sometimes("a child serves where an operator has put it", |scenario: &Scenario, cluster: &Cluster| {
-            let to =
-                scenario.script.iter().find_map(|ask| if let Ask::Move { to, .. } = ask { Some(*to) } else { None });
+            let to = scenario
+                .script
+                .iter()
+                .find_map(|ask| if let Ask::Move { to, .. } = ask { Some(*to) } else { None });
             let is_there = |to: usize| {
                 let node = &cluster.nodes[to];
                 let is_pinned = |start: u8| node.declared[0].pin(start).nodes().next() == Some(to);
@@ -84,10 +86,15 @@ fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
 /// Whether a child has the wanted number of serving copies in a part of the cluster that has come to rest.
 fn is_served(scenario: &Scenario, part: &[&Node], child: usize) -> bool {
     let hub = &scenario.hub;
-    let claims: Vec<_> = part.iter().filter_map(|node| Some((node.at, node.own().claims[child]?))).collect();
+    let claims: Vec<_> = part
+        .iter()
+        .filter_map(|node| Some((node.at, node.own().claims[child]?)))
+        .collect();
     let Some(wanted) = part[0].wanted(hub, child) else { return claims.is_empty() };
     let active = claims.iter().filter(|(_, claim)| claim.active).count();
-    claims.iter().all(|(_, claim)| claim.start == wanted.start && claim.phase == Phase::Serving)
+    claims
+        .iter()
+        .all(|(_, claim)| claim.start == wanted.start && claim.phase == Phase::Serving)
         && part.iter().all(|node| node.instances[child].heir.is_none())
         && active == usize::from(hub.copies > 1 && !claims.is_empty())
         && if part.iter().any(|node| node.own().is_steered()) {

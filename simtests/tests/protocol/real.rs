@@ -53,7 +53,11 @@ fn config(scenario: &Scenario) -> HubConfig {
 /// Finds a child id for which the real hash ring orders the nodes as the model does for its first child.
 fn child(scenario: &Scenario) -> ChildId {
     let ring = Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::Attributes::default().weight)));
-    let fits = |id: &String| ring.owners(stable_hash(id.as_bytes()), NODES).map(index).eq(scenario.hub.rings[0]);
+    let fits = |id: &String| {
+        ring.owners(stable_hash(id.as_bytes()), NODES)
+            .map(index)
+            .eq(scenario.hub.rings[0])
+    };
     ChildId::new((0..1000).map(|number| format!("c{number}")).find(fits).unwrap()).unwrap()
 }
 
@@ -109,7 +113,13 @@ impl<'a> RealCluster<'a> {
         // Make some links far slower than others, so that a whole exchange of messages on fast links can finish before
         // one message on a slow link arrives.
         let speeds = [[(); NODES]; NODES].map(|links| links.map(|()| [1, 8, 32][random.next_u32() as usize % 3]));
-        let weight = |action: Action| if let Action::Deliver(from, to) = action { speeds[from][to] } else { 2 };
+        let weight = |action: Action| {
+            if let Action::Deliver(from, to) = action {
+                speeds[from][to]
+            } else {
+                2
+            }
+        };
         let mut last_event = self.now;
         for _ in 0..10_000 {
             let count = self.seen.len();
@@ -119,7 +129,12 @@ impl<'a> RealCluster<'a> {
                 self.apply(actions[random.next_u32() as usize % actions.len()]);
             } else if !self.fire_timer(last_event + QUIET) {
                 let hub = self.hubs.iter().flatten().next().unwrap();
-                let owners = hub.owners(&self.child).into_iter().filter(|_| self.is_declared(hub)).map(index).collect();
+                let owners = hub
+                    .owners(&self.child)
+                    .into_iter()
+                    .filter(|_| self.is_declared(hub))
+                    .map(index)
+                    .collect();
                 return Trace { events: std::mem::take(&mut self.seen), owners };
             }
             // Fire the timers that pace the core's batches. They are due in less than a millisecond.
@@ -240,7 +255,8 @@ impl<'a> RealCluster<'a> {
         let mut answers = Vec::new();
         self.instances[at].step(hub, self.now, input, |output, instances| {
             let after = phase(instances);
-            self.seen.extend(after.and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));
+            self.seen
+                .extend(after.and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));
             before = after;
             match output {
                 Output::Send(to, body) => {

@@ -85,7 +85,9 @@ struct Search {
 
 impl Cluster {
     fn nodes_where(&self, wanted: impl Fn(&Node) -> bool) -> Set {
-        (0..NODES).filter(|at| wanted(&self.nodes[*at])).fold(0, |set, at| set | 1 << at)
+        (0..NODES)
+            .filter(|at| wanted(&self.nodes[*at]))
+            .fold(0, |set, at| set | 1 << at)
     }
 
     /// The nodes whose votes count for a node with this memory, once they have exchanged memories with it.
@@ -173,8 +175,9 @@ impl Search {
             let is_known = node.unaware == 0 || !self.keeps(Rule::AwaitMembers);
             let has_quorum = (node.leads & memory.names).count_ones() >= memory.needed();
             if is_known && has_quorum && cluster.steps < self.steps {
-                let dropped =
-                    subsets(memory.names & !node.leads).chain([0]).map(|gone| (memory.names & !gone, memory.size));
+                let dropped = subsets(memory.names & !node.leads)
+                    .chain([0])
+                    .map(|gone| (memory.names & !gone, memory.size));
                 let has_vacancy = memory.names.count_ones() < u32::from(memory.size);
                 for (names, size) in
                     dropped.chain((node.stepped && has_vacancy).then(|| (memory.names, memory.size - 1)))
@@ -337,7 +340,11 @@ impl Roll {
         let Cluster { nodes, views, steps, joins } = &mut self.cluster;
         for (at, node) in nodes.iter_mut().enumerate() {
             let is_gone = at > RESTARTS && self.down >> at & 1 == 1;
-            *node = if is_gone { Node::default() } else { Node { view: u8::from(node.view == *views), ..*node } };
+            *node = if is_gone {
+                Node::default()
+            } else {
+                Node { view: u8::from(node.view == *views), ..*node }
+            };
         }
         *views = 1;
         *steps = 0;

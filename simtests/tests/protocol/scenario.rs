@@ -143,7 +143,11 @@ impl Scenario {
     }
 
     fn requests(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
-        let open = self.script.iter().enumerate().filter(|(which, _)| cluster.asked & (1 << which) == 0);
+        let open = self
+            .script
+            .iter()
+            .enumerate()
+            .filter(|(which, _)| cluster.asked & (1 << which) == 0);
         for (which, ask) in open {
             let can_ask = |node: &&Node| {
                 let is_declared = |child: usize| node.declared[child].winner().is_some();
@@ -215,7 +219,12 @@ impl Scenario {
         if cluster.budget.ticks > 0 {
             actions.push(Action::Tick);
         }
-        actions.extend(cluster.up().filter(|node| node.lease.may_ask(now)).map(|node| Action::AskLease(node.at)));
+        actions.extend(
+            cluster
+                .up()
+                .filter(|node| node.lease.may_ask(now))
+                .map(|node| Action::AskLease(node.at)),
+        );
         let can_grant = |(to, by): &(usize, usize)| {
             let asks = &cluster.nodes[*to];
             let grants = &cluster.nodes[*by];
@@ -292,12 +301,18 @@ impl Scenario {
     }
 
     fn first_view(&self) -> View {
-        View { epoch: 1, members: std::array::from_fn(|at| u8::from(self.up.contains(&at))), ..View::default() }
+        View {
+            epoch: 1,
+            members: std::array::from_fn(|at| u8::from(self.up.contains(&at))),
+            ..View::default()
+        }
     }
 
     /// The nodes that run the first child at the beginning.
     pub(crate) fn first_owners(&self) -> Vec<usize> {
-        let wanted = self.runs.and_then(|start| Wanted::new(&self.hub, 0, &Starts::start(start), self.first_view()));
+        let wanted = self
+            .runs
+            .and_then(|start| Wanted::new(&self.hub, 0, &Starts::start(start), self.first_view()));
         wanted.map(|wanted| wanted.owners).unwrap_or_default()
     }
 
@@ -320,8 +335,17 @@ impl Scenario {
         let lease = if self.hub.leases { Lease::new(1) } else { Lease::default() };
         let node = |at: usize| {
             let streams = self.up.iter().copied().filter(|other| *other != at).collect();
-            let mut node =
-                Node { at, boot: 1, peers: members, streams, view, declared, reports, lease, ..Node::default() };
+            let mut node = Node {
+                at,
+                boot: 1,
+                peers: members,
+                streams,
+                view,
+                declared,
+                reports,
+                lease,
+                ..Node::default()
+            };
             node.complete_view(&self.hub);
             node
         };

@@ -75,7 +75,12 @@ fn more() -> u8 {
 fn explore(name: &str, scenario: Scenario) {
     let limit = counts::limit("protocol", name);
     // Zero means no limit.
-    let checker = scenario.checker().threads(1).target_state_count(limit.unwrap_or(0)).spawn_bfs().join();
+    let checker = scenario
+        .checker()
+        .threads(1)
+        .target_state_count(limit.unwrap_or(0))
+        .spawn_bfs()
+        .join();
     if limit.is_some() {
         return counts::assert_no_counterexample(&checker);
     }
@@ -151,15 +156,26 @@ fn false_suspicion_during_a_hot_move() {
 fn a_node_is_lost_during_a_hot_move() {
     let left = Budget { crashes: 1 - more(), splits: more(), ..Budget::default() };
     let either = vec![1, 2];
-    let scenario =
-        Scenario { script: vec![move_to(2, 1)], budget: left, crashable: either.clone(), splittable: either, ..hot() };
+    let scenario = Scenario {
+        script: vec![move_to(2, 1)],
+        budget: left,
+        crashable: either.clone(),
+        splittable: either,
+        ..hot()
+    };
     explore("hot move, crash", scenario);
 }
 
 /// Only two nodes run, one of them the child's home. That keeps the model small enough for many faults at once.
 pub(crate) fn two_nodes() -> Scenario {
     let left = Budget { cuts: 1, losses: 1, failures: 1, ends: 1, ..Budget::default() };
-    Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(2, 0)], budget: left, ..calm() }
+    Scenario {
+        up: vec![0, 2],
+        runs: Some(PLAIN),
+        script: vec![move_to(2, 0)],
+        budget: left,
+        ..calm()
+    }
 }
 
 #[test]
@@ -178,7 +194,10 @@ fn racing_starts_and_stop_survive_losses() {
 #[test]
 fn a_node_joins_and_is_given_a_child() {
     let left = Budget { restarts: 1, losses: 1, suspicions: more(), ..Budget::default() };
-    explore("join, move to the joiner, loss", Scenario { script: vec![move_to(2, 1)], budget: left, ..two_nodes() });
+    explore(
+        "join, move to the joiner, loss",
+        Scenario { script: vec![move_to(2, 1)], budget: left, ..two_nodes() },
+    );
 }
 
 #[test]
@@ -196,7 +215,10 @@ fn each_side_has_one_active_copy() {
 #[test]
 fn false_suspicion_during_replicated_start() {
     let left = Budget { suspicions: 1, ..Budget::default() };
-    explore("two copies, start, suspicion", Scenario { script: vec![start(0, PLAIN)], budget: left, ..two_copies() });
+    explore(
+        "two copies, start, suspicion",
+        Scenario { script: vec![start(0, PLAIN)], budget: left, ..two_copies() },
+    );
 }
 
 #[test]
@@ -275,7 +297,11 @@ fn replicas_follow_drain_cordon_and_pause() {
 /// Repeated moves make the deciding node change its decision while its earlier orders (grants) are still in flight.
 pub(crate) fn back_and_forth() -> Scenario {
     let script = vec![move_to(2, 0), move_to(2, 2), move_to(2, 0), move_to(2, 2)];
-    Scenario { script, budget: Budget { ends: 1, losses: more(), ..Budget::default() }, ..two_nodes() }
+    Scenario {
+        script,
+        budget: Budget { ends: 1, losses: more(), ..Budget::default() },
+        ..two_nodes()
+    }
 }
 
 #[test]
@@ -345,7 +371,10 @@ fn reversed_hot_move_stays_available() {
 fn reversed_hot_move_survives_stream_restart() {
     let script = vec![move_to(2, 0), move_to(2, 1)];
     let left = Budget { losses: 1, ..Budget::default() };
-    explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, budget: left, ..hot() });
+    explore(
+        "hot move between others and back, loss",
+        Scenario { runs: Some(ON_N2), script, budget: left, ..hot() },
+    );
 }
 
 /// A standby may outlive the instance whose state it has taken, and then be offered the state of a later instance.

@@ -25,7 +25,9 @@ pub(crate) struct Truth {
 /// The nodes that have `at` in their view and are in its view, and `at` itself.
 fn in_touch(nodes: &[Node; NODES], at: usize) -> Nodes {
     let sees = |a: usize, b: usize| nodes[a].is_up() && nodes[b].is_up() && nodes[a].has_in_view(&nodes[b]);
-    (0..NODES).filter(|other| *other == at || sees(at, *other) && sees(*other, at)).collect()
+    (0..NODES)
+        .filter(|other| *other == at || sees(at, *other) && sees(*other, at))
+        .collect()
 }
 
 impl Truth {

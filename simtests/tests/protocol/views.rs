@@ -17,14 +17,22 @@ impl Node {
     /// marks it with a higher epoch, the node adopts that epoch. So nodes soon agree on the epoch, and epochs never
     /// decrease.
     pub(crate) fn install(&mut self, hub: &Hub) {
-        let of =
-            |node: usize| if self.peers[node] == 0 { 0 } else { member(self.peers[node], self.reports[node].term) };
+        let of = |node: usize| {
+            if self.peers[node] == 0 {
+                0
+            } else {
+                member(self.peers[node], self.reports[node].term)
+            }
+        };
         let members = std::array::from_fn(of);
         let seats = self.reports.map(|report| report.seat);
         let view = View { epoch: self.view.epoch, members, seats, pauses: self.own().pauses };
         let marks = self.reports.iter().map(|report| &report.mark);
         let any = marks.clone().map(|mark| mark.epoch).fold(view.epoch, u8::max);
-        let this = marks.filter(|mark| is_alike(hub, mark, &view)).map(|mark| mark.epoch).fold(0, u8::max);
+        let this = marks
+            .filter(|mark| is_alike(hub, mark, &view))
+            .map(|mark| mark.epoch)
+            .fold(0, u8::max);
         let is_new = !is_alike(hub, &view, &self.view);
         self.view = view;
         if this > view.epoch && (is_new || hub.keeps(Rule::Epochs)) {

@@ -15,16 +15,25 @@ type Violation = (&'static str, Vec<Action>);
 /// The shortest counterexample that the checker has found.
 fn violation(checker: &impl Checker<Scenario>) -> Option<Violation> {
     let properties = checker.model().properties();
-    let is_always =
-        |name: &str| properties.iter().any(|one| one.name == name && one.expectation == Expectation::Always);
+    let is_always = |name: &str| {
+        properties
+            .iter()
+            .any(|one| one.name == name && one.expectation == Expectation::Always)
+    };
     let found = checker.discoveries().into_iter().filter(|(name, _)| is_always(name));
-    found.map(|(name, path)| (name, path.into_actions())).min_by_key(|(name, actions)| (actions.len(), *name))
+    found
+        .map(|(name, path)| (name, path.into_actions()))
+        .min_by_key(|(name, actions)| (actions.len(), *name))
 }
 
 /// Walks randomly until a property is violated, for at most `steps` steps. Equal seeds give equal walks.
 pub(crate) fn walk(scenario: Scenario, steps: usize) -> Option<Violation> {
     let seed = std::env::var("MODEL_SEED").map_or(1, |seed| seed.parse().expect("MODEL_SEED is a number"));
-    let checker = scenario.checker().threads(1).target_state_count(steps).finish_when(HasDiscoveries::AnyFailures);
+    let checker = scenario
+        .checker()
+        .threads(1)
+        .target_state_count(steps)
+        .finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_simulation(seed, UniformChooser).join();
     println!("{} steps, up to {} in a walk", checker.state_count(), checker.max_depth());
     violation(&checker)
@@ -50,7 +59,14 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
         ends: 1,
         ..Budget::default()
     };
-    Scenario { runs: None, script, budget: left, crashable: vec![0, 1, 2], splittable: vec![0, 1, 2], ..scenario }
+    Scenario {
+        runs: None,
+        script,
+        budget: left,
+        crashable: vec![0, 1, 2],
+        splittable: vec![0, 1, 2],
+        ..scenario
+    }
 }
 
 /// A scenario in which a child is moved twice while nodes lose contact with each other and lose their leases.
@@ -92,7 +108,11 @@ fn leases_allow_one_serving_instance() {
 /// Like `leases`, and any node may restart with its disk.
 pub(crate) fn restarts_under_leases() -> Scenario {
     let plain = leases();
-    Scenario { budget: Budget { crashes: 2, restarts: 2, ..plain.budget }, crashable: vec![0, 1, 2], ..plain }
+    Scenario {
+        budget: Budget { crashes: 2, restarts: 2, ..plain.budget },
+        crashable: vec![0, 1, 2],
+        ..plain
+    }
 }
 
 #[test]
@@ -103,7 +123,11 @@ fn restarts_with_disks_allow_one_serving_instance() {
 /// Like `leases`, with hot swap and one failing instance.
 fn hot_leases() -> Scenario {
     let cold = leases();
-    Scenario { hub: Hub { hot: true, ..cold.hub }, budget: Budget { failures: 1, ..cold.budget }, ..cold }
+    Scenario {
+        hub: Hub { hot: true, ..cold.hub },
+        budget: Budget { failures: 1, ..cold.budget },
+        ..cold
+    }
 }
 
 #[test]

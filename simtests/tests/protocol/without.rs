@@ -34,7 +34,9 @@ fn steps_to(property: &'static str, scenario: Scenario) -> Option<usize> {
 
 /// Asserts for each case that its scenario violates `property` within a few steps when its rule is turned off.
 fn assert_needed(property: &'static str, cases: &[(Rule, Scenario)]) {
-    let steps = cases.iter().map(|(rule, scenario)| (rule, steps_to(property, without(*rule, scenario.clone()))));
+    let steps = cases
+        .iter()
+        .map(|(rule, scenario)| (rule, steps_to(property, without(*rule, scenario.clone()))));
     let unneeded: Vec<_> = steps.filter(|(_, steps)| steps.is_none_or(|steps| steps > 21)).collect();
     assert_eq!(unneeded, []);
 }

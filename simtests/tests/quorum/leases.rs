@@ -126,7 +126,12 @@ fn reset_starts_new_token_lineage_everywhere() {
     let later: Vec<String> = (0..12).map(|at| format!("later{at}")).collect();
     c.start("n2", &later);
     for child in &later {
-        let lineages = c.lookup("n3", child).unwrap().placements.into_iter().map(|copy| copy.token.lineage);
+        let lineages = c
+            .lookup("n3", child)
+            .unwrap()
+            .placements
+            .into_iter()
+            .map(|copy| copy.token.lineage);
         assert_eq!(lineages.collect::<Vec<_>>(), [1], "{child}");
     }
 }

@@ -44,7 +44,12 @@ fn lose(c: &mut Cluster, node: usize) {
 
 /// The nodes on which children serve.
 fn serving(c: &Cluster) -> Vec<String> {
-    let mut nodes: Vec<_> = c.placed().into_values().flatten().map(|pid| pid.node.as_str().to_owned()).collect();
+    let mut nodes: Vec<_> = c
+        .placed()
+        .into_values()
+        .flatten()
+        .map(|pid| pid.node.as_str().to_owned())
+        .collect();
     nodes.sort();
     nodes.dedup();
     nodes
@@ -555,7 +560,12 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
     for child in ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7"] {
         script.start("n1", &[child]).quirk("hangs_on_stop", "n1", child, 0);
     }
-    script.at(20_000_000).cut("n1", "n2").cut("n2", "n1").cut("n1", "n3").cut("n3", "n1");
+    script
+        .at(20_000_000)
+        .cut("n1", "n2")
+        .cut("n2", "n1")
+        .cut("n1", "n3")
+        .cut("n3", "n1");
     script.until(45_000_000);
     let report = replay(script.decisions(), false).unwrap_or_else(|error| panic!("{error}"));
     report.violations.iter().map(|violation| violation.oracle).collect()

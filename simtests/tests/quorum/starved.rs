@@ -16,7 +16,11 @@ fn three(children: usize, slice: Option<usize>) -> Cluster {
         hub.slice = slice;
     });
     // These starts take no simulated time, and ROBUST limits the steps of one moment.
-    for ids in (0..children).map(|number| format!("c{number}")).collect::<Vec<_>>().chunks(10_000) {
+    for ids in (0..children)
+        .map(|number| format!("c{number}"))
+        .collect::<Vec<_>>()
+        .chunks(10_000)
+    {
         c.start("n1", ids);
         c.settle();
     }
@@ -24,7 +28,10 @@ fn three(children: usize, slice: Option<usize>) -> Cluster {
 }
 
 fn events(c: &Cluster, kind: HookKind) -> usize {
-    ALL.iter().flat_map(|node| c.hooks(node)).filter(|event| event.kind() == kind).count()
+    ALL.iter()
+        .flat_map(|node| c.hooks(node))
+        .filter(|event| event.kind() == kind)
+        .count()
 }
 
 /// The takeover keeps each survivor busy for longer than a lease lasts.

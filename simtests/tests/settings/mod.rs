@@ -6,7 +6,15 @@ use process_hub_simtests::decisions::{Act, Declared, Restarts, Script};
 fn start(host: usize, children: impl IntoIterator<Item = usize>) -> Act {
     let declared = |child| Declared { child, version: child as u64 + 1, restart: Restarts::Permanent, tagged: false };
     let children = children.into_iter().map(declared).collect();
-    Act::Start { host, children, wait: true, timeout: 1_000_000, check_existing: true, rollback: false, mapped: 0 }
+    Act::Start {
+        host,
+        children,
+        wait: true,
+        timeout: 1_000_000,
+        check_existing: true,
+        rollback: false,
+        mapped: 0,
+    }
 }
 
 /// n3 and n4 share a view, but the custom partition rule locks only n3. A switch to the load balancer must then lose no
@@ -30,11 +38,19 @@ fn lease_change_during_partition_is_safe() {
     for (before, after) in [("8s", "1s"), ("1s", "8s")] {
         for late in [0, 300, 700, 1_500] {
             let mut script = Script::new(1, 3);
-            script.set("partition", "majority:3").set("lease", before).set("stop_timeout", "100ms");
+            script
+                .set("partition", "majority:3")
+                .set("lease", before)
+                .set("stop_timeout", "100ms");
             script.at(0).boot("n1").boot("n2").boot("n3");
             script.at(2_000_000).act(start(0, 0..12));
             script.at(3_000_000).order("n2", "lease", after);
-            script.at(3_000_000 + late).cut("n1", "n2").cut("n2", "n1").cut("n1", "n3").cut("n3", "n1");
+            script
+                .at(3_000_000 + late)
+                .cut("n1", "n2")
+                .cut("n2", "n1")
+                .cut("n1", "n3")
+                .cut("n3", "n1");
             script.until(20_000_000);
             script.assert_holds();
         }
@@ -53,7 +69,15 @@ fn children_of_displaced_member_are_hidden() {
         setup.clocks_jump = true;
     });
     script.set("partition", "majority");
-    script.at(0).boot("n6").wish("n2", "partition", "divergence").boot("n2").pause("n2", 8_204_375);
-    script.at(3_000_000).act(start(1, [10])).heal_without(&["n2", "n4", "n6"], &[], &[]);
+    script
+        .at(0)
+        .boot("n6")
+        .wish("n2", "partition", "divergence")
+        .boot("n2")
+        .pause("n2", 8_204_375);
+    script
+        .at(3_000_000)
+        .act(start(1, [10]))
+        .heal_without(&["n2", "n4", "n6"], &[], &[]);
     script.assert_holds();
 }

@@ -26,7 +26,12 @@ fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
         script.start("n1", &[child]).quirk("hangs_on_stop", "n1", child, 0);
     }
     for _ in 0..times {
-        script.at(20_000_000).cut("n1", "n2").cut("n2", "n1").cut("n1", "n3").cut("n3", "n1");
+        script
+            .at(20_000_000)
+            .cut("n1", "n2")
+            .cut("n2", "n1")
+            .cut("n1", "n3")
+            .cut("n3", "n1");
     }
     script.until(45_000_000);
     script.decisions().clone()
@@ -93,14 +98,26 @@ fn the_program_writes_both_runs() {
     let page = file("beside.html");
     std::fs::write(&made, two_sides_serve(&["c0"], 1).to_json()).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_process-hub-sim"));
-    let output = command.arg("replay").arg(&made).arg("--history").arg(&kept).arg("--html").arg(&page).arg("--beside");
+    let output = command
+        .arg("replay")
+        .arg(&made)
+        .arg("--history")
+        .arg(&kept)
+        .arg("--html")
+        .arg(&page)
+        .arg("--beside");
     let stdout = String::from_utf8(output.output().unwrap().stdout).unwrap();
-    assert!(stdout.ends_with("beside it: the same run without c0 hangs at n1 in stop 1\nviolations: 1\n"), "{stdout}");
+    assert!(
+        stdout.ends_with("beside it: the same run without c0 hangs at n1 in stop 1\nviolations: 1\n"),
+        "{stdout}"
+    );
     let history = History::read(&std::fs::read_to_string(&kept).unwrap()).unwrap();
     assert_eq!(history.beside.as_ref().unwrap().without, ["c0 hangs at n1 in stop 1"]);
     assert_eq!(std::fs::read_to_string(&page).unwrap(), history.page().unwrap());
 
-    let refused = Command::new(env!("CARGO_BIN_EXE_process-hub-sim")).args(["run", "--seed", "1", "--beside"]).output();
+    let refused = Command::new(env!("CARGO_BIN_EXE_process-hub-sim"))
+        .args(["run", "--seed", "1", "--beside"])
+        .output();
     let refused = refused.unwrap();
     assert_eq!(refused.status.code(), Some(2), "--beside needs an output file");
 }

@@ -12,7 +12,10 @@ fn traces_match_the_fixture() {
         return std::fs::write(path, golden_traces(GOLDEN_SEEDS)).unwrap();
     }
     let traces = golden_traces(if crate::long() { GOLDEN_SEEDS } else { 1 });
-    let changed: Vec<_> = traces.lines().filter(|line| !FIXTURE.lines().any(|known| known == *line)).collect();
+    let changed: Vec<_> = traces
+        .lines()
+        .filter(|line| !FIXTURE.lines().any(|known| known == *line))
+        .collect();
     assert!(
         changed.is_empty(),
         "these runs have changed:\n{}\nIf the change is intended, write the fixture again:\n\

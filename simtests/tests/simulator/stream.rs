@@ -31,7 +31,13 @@ fn random_decisions_exercise_oracles_and_faults() {
             (state >> 24) as u8
         });
         let report = core_cluster::replay_of(&core_cluster::decisions(&bytes.collect::<Vec<_>>()));
-        checked.extend(report.checked.into_iter().filter(|(_, count)| *count > 0).map(|(oracle, _)| oracle));
+        checked.extend(
+            report
+                .checked
+                .into_iter()
+                .filter(|(_, count)| *count > 0)
+                .map(|(oracle, _)| oracle),
+        );
         faults.extend(report.faults.into_keys());
     }
     for oracle in [

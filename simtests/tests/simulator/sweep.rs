@@ -8,7 +8,9 @@ use process_hub_simtests::{Options, run, sweep};
 fn range() -> std::ops::Range<u64> {
     let usual = if crate::long() { "0..600" } else { "0..8" };
     let text = std::env::var("PROCESS_HUB_SEEDS").unwrap_or_else(|_| usual.to_owned());
-    let ends = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    let ends = text
+        .split_once("..")
+        .and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..600"))
 }
 

@@ -35,7 +35,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let name = args.next().unwrap_or("n1".to_owned());
     let port = args.next().unwrap_or("0".to_owned());
-    let node = Node::builder(&name).listen(format!("127.0.0.1:{port}")).join(args).start().await?;
+    let node = Node::builder(&name)
+        .listen(format!("127.0.0.1:{port}"))
+        .join(args)
+        .start()
+        .await?;
 
     // When a game moves to another node, its score moves along.
     let mut config = HubConfig::new(HubId::new("scores")?);
@@ -46,7 +50,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // Reading standard input blocks, so it gets a thread.
     let (send, mut lines) = tokio::sync::mpsc::channel(1);
-    std::thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| send.blocking_send(line)));
+    std::thread::spawn(move || {
+        stdin()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| send.blocking_send(line))
+    });
     while let Some(line) = lines.recv().await {
         let answer = command(&hub, &line).await.unwrap_or_else(|error| format!("error: {error}"));
         println!("{answer}");

@@ -14,9 +14,17 @@ struct Service(Child);
 impl Service {
     fn start(dir: &Path) -> (Self, Client) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_carts"));
-        command.arg("127.0.0.1:0").env("TOKEN", TOKEN).current_dir(dir).stdout(Stdio::piped());
+        command
+            .arg("127.0.0.1:0")
+            .env("TOKEN", TOKEN)
+            .current_dir(dir)
+            .stdout(Stdio::piped());
         let mut service = Self(command.spawn().unwrap());
-        let url = BufReader::new(service.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let url = BufReader::new(service.0.stdout.take().unwrap())
+            .lines()
+            .next()
+            .unwrap()
+            .unwrap();
         (service, Client::new([url], TOKEN).unwrap())
     }
 }
@@ -39,7 +47,14 @@ fn the_manual_prints_the_whole_service_in_fifty_lines() {
 async fn items_and_keys_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let (service, client) = Service::start(dir.path());
-    assert_eq!(client.child("cart", "ann").call_once::<usize>("k1", "add", &"tea").await.unwrap(), 1);
+    assert_eq!(
+        client
+            .child("cart", "ann")
+            .call_once::<usize>("k1", "add", &"tea")
+            .await
+            .unwrap(),
+        1
+    );
     drop(service);
 
     let (_service, client) = Service::start(dir.path());

@@ -18,7 +18,9 @@ impl Lot {
 
     #[call]
     fn bid(&mut self, ctx: &mut Context<Self>) -> Result<(), String> {
-        (ctx.wall_clock() < self.0).then(|| process_hub::mark("bid")).ok_or_else(|| "closed".to_owned())
+        (ctx.wall_clock() < self.0)
+            .then(|| process_hub::mark("bid"))
+            .ok_or_else(|| "closed".to_owned())
     }
 
     #[call]
@@ -43,21 +45,30 @@ fn a_test_that_requires_a_bid_and_places_none_fails() {
     simulation.clone().run(|cluster| bid(cluster, 3));
     let failure = simulation.clone().try_run(|cluster| bid(cluster, 0)).unwrap_err();
     assert_eq!(failure.promise, Promise::Reached);
-    assert!(["no successful calls", "the mark \"bid\""].iter().all(|it| failure.message.contains(it)), "{failure}");
+    assert!(
+        ["no successful calls", "the mark \"bid\""]
+            .iter()
+            .all(|it| failure.message.contains(it)),
+        "{failure}"
+    );
     simulation.case("1").run(|cluster| bid(cluster, 0));
 }
 
 #[test]
 fn the_summary_counts_and_warns() {
     if std::env::var_os("INNER_TEST").is_some() {
-        let faults =
-            Faults::only([Fault::Migration]).at_most(1).between(Duration::from_secs(2)..Duration::from_secs(3));
+        let faults = Faults::only([Fault::Migration])
+            .at_most(1)
+            .between(Duration::from_secs(2)..Duration::from_secs(3));
         lots().faults(faults.clone()).run(|cluster| bid(cluster, 3));
         lots().faults(faults).run(async |_| {});
         return;
     }
     let printed = in_another_process();
-    assert!(printed.contains("tested 0 takeovers, 2 moves, 0 aborted moves, 0 locks, 2 successful calls"), "{printed}");
+    assert!(
+        printed.contains("tested 0 takeovers, 2 moves, 0 aborted moves, 0 locks, 2 successful calls"),
+        "{printed}"
+    );
     assert_eq!(printed.matches("no fault has reached a child").count(), 1, "{printed}");
 }
 
@@ -79,8 +90,14 @@ fn a_story_shows_an_uncalled_child_that_the_failure_names() {
 fn a_story_shows_a_watch_and_its_end() {
     let failure = lots().try_run(async |cluster| {
         bid(cluster.clone(), 3).await;
-        cluster.call_or_start::<Lot>("urn", cluster.wall_clock(), LotMessage::Follow("vase".into())).await;
-        cluster.hub(0).stop_children(["vase".parse::<process_hub::ChildId>().unwrap()]).await.unwrap();
+        cluster
+            .call_or_start::<Lot>("urn", cluster.wall_clock(), LotMessage::Follow("vase".into()))
+            .await;
+        cluster
+            .hub(0)
+            .stop_children(["vase".parse::<process_hub::ChildId>().unwrap()])
+            .await
+            .unwrap();
         cluster.quiet().await;
         panic!("the end");
     });
@@ -97,7 +114,10 @@ fn an_old_case_is_refused_by_name() {
 #[test]
 #[should_panic = "names f1,s0,h0,d, which this simulation lacks: run only the test"]
 fn a_case_with_unplanned_faults_is_refused() {
-    lots().faults(Faults::only([Fault::Migration]).at_most(1)).case("1:v2:0:f0,f1,s0,h0,d").run(async |_| {});
+    lots()
+        .faults(Faults::only([Fault::Migration]).at_most(1))
+        .case("1:v2:0:f0,f1,s0,h0,d")
+        .run(async |_| {});
 }
 
 #[test]

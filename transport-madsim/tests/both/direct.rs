@@ -62,7 +62,10 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
         let notes = number * 100..number * 100 + 30;
         if number.is_multiple_of(3) {
             // Ignore the result: the move fails if the child is already on that node, or if a later move supersedes it.
-            let _ = hub.operator().migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
+            let _ = hub
+                .operator()
+                .migrate(child.id(), &hub.member().node, Duration::from_secs(5))
+                .await;
         }
         for note in notes.clone() {
             child.call(Some(Note(note, true))).await.unwrap();

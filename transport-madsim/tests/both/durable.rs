@@ -154,7 +154,11 @@ fn durable_children_keep_their_promises_under_a_quorum_and_a_small_budget() {
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         config.first_start = true;
     });
-    simulation.resources(|hub, _| cramped(hub)).faults(Faults::any()).seeds(0..3).run(busy_day);
+    simulation
+        .resources(|hub, _| cramped(hub))
+        .faults(Faults::any())
+        .seeds(0..3)
+        .run(busy_day);
 }
 
 /// Checks that each call takes effect once, with a user's own assertion instead of the harness's checks.
@@ -162,7 +166,10 @@ fn durable_children_keep_their_promises_under_a_quorum_and_a_small_budget() {
 fn each_deposit_is_booked_once() {
     accounts().faults(Faults::any()).seeds(0..3).run(|cluster| async move {
         let deposit = async |number| {
-            cluster.call_durable::<Account<true>>(cluster.pick(number, &NAMES), Ask::Deposit(number)).await.unwrap();
+            cluster
+                .call_durable::<Account<true>>(cluster.pick(number, &NAMES), Ask::Deposit(number))
+                .await
+                .unwrap();
             number
         };
         let acknowledged = cluster.workload(60, deposit).await;
@@ -208,17 +215,25 @@ fn states_survive_a_rolling_upgrade_and_its_reversal() {
     let new: fn(_) -> _ = HubBuilder::durable::<Upgraded<1>>;
     for (from, to) in [(old, new), (new, old)] {
         let faults = Faults::only([crate::sim::Fault::Upgrade]).at_most(2);
-        Simulation::of(from).upgrade(to).faults(faults).seeds(0..1).run(|cluster| async move {
-            let deposit = async |number| {
-                cluster.call_durable::<Upgraded<0>>(cluster.pick(number, &NAMES), number).await.map(|_| number).unwrap()
-            };
-            let acknowledged = cluster.workload(40, deposit).await;
-            cluster.quiet().await;
-            let mut booked = Vec::new();
-            for name in NAMES {
-                booked.extend(cluster.query_durable::<Upgraded<0>>(name, ()).await.unwrap());
-            }
-            cluster.assert_applied_once(acknowledged, booked);
-        });
+        Simulation::of(from)
+            .upgrade(to)
+            .faults(faults)
+            .seeds(0..1)
+            .run(|cluster| async move {
+                let deposit = async |number| {
+                    cluster
+                        .call_durable::<Upgraded<0>>(cluster.pick(number, &NAMES), number)
+                        .await
+                        .map(|_| number)
+                        .unwrap()
+                };
+                let acknowledged = cluster.workload(40, deposit).await;
+                cluster.quiet().await;
+                let mut booked = Vec::new();
+                for name in NAMES {
+                    booked.extend(cluster.query_durable::<Upgraded<0>>(name, ()).await.unwrap());
+                }
+                cluster.assert_applied_once(acknowledged, booked);
+            });
     }
 }

@@ -46,7 +46,11 @@ pub(super) fn probes(faults: Faults) -> Simulation {
 }
 
 pub(super) async fn start(cluster: &Cluster) {
-    cluster.hub(0).start_children(NAMES.map(|name| ChildSpec::of::<Probe<1>>(name, ()).unwrap())).await.unwrap();
+    cluster
+        .hub(0)
+        .start_children(NAMES.map(|name| ChildSpec::of::<Probe<1>>(name, ()).unwrap()))
+        .await
+        .unwrap();
 }
 
 /// Collects the symptoms of faults that a scenario observes over a few seeds.
@@ -117,7 +121,9 @@ fn disabled_fault_families_have_no_symptoms() {
 
 #[test]
 fn surviving_full_restart_needs_writable_disks() {
-    let full = Faults::only([Fault::FullDisk]).at_most(60).between(Duration::ZERO..Duration::from_millis(1));
+    let full = Faults::only([Fault::FullDisk])
+        .at_most(60)
+        .between(Duration::ZERO..Duration::from_millis(1));
     for (faults, disks, left) in [(Faults::none(), true, NAMES.len()), (Faults::none(), false, 0), (full, true, 0)] {
         probes(faults).nodes(1).disks(disks).run(move |cluster| async move {
             cluster.sleep(Duration::from_millis(10)).await;
@@ -132,38 +138,47 @@ fn surviving_full_restart_needs_writable_disks() {
 
 #[test]
 fn a_new_version_reaches_all_nodes() {
-    only([Fault::Upgrade]).upgrade(|hub| hub.child::<Probe<2>>()).run(|cluster| async move {
-        start(&cluster).await;
-        assert_eq!(cluster.call::<Probe<1>>("a", 0).await, 1);
-        cluster.quiet().await;
-        for name in NAMES {
-            assert_eq!(cluster.call::<Probe<2>>(name, 0).await, 2);
-        }
-    });
+    only([Fault::Upgrade])
+        .upgrade(|hub| hub.child::<Probe<2>>())
+        .run(|cluster| async move {
+            start(&cluster).await;
+            assert_eq!(cluster.call::<Probe<1>>("a", 0).await, 1);
+            cluster.quiet().await;
+            for name in NAMES {
+                assert_eq!(cluster.call::<Probe<2>>(name, 0).await, 2);
+            }
+        });
 }
 
 #[test]
 fn new_settings_reach_all_nodes() {
-    only([Fault::Settings]).reconfigure(|config| config.migration = Migration::hot_swap()).run(|cluster| async move {
-        start(&cluster).await;
-        cluster.quiet().await;
-        for hub in (0..3).map(|index| cluster.hub(index)) {
-            assert_eq!((&hub.config().migration, hub.children().count()), (&Migration::hot_swap(), NAMES.len()));
-            assert_eq!(hub.operator().settings().effective, hub.config().shared_fields());
-        }
-    });
+    only([Fault::Settings])
+        .reconfigure(|config| config.migration = Migration::hot_swap())
+        .run(|cluster| async move {
+            start(&cluster).await;
+            cluster.quiet().await;
+            for hub in (0..3).map(|index| cluster.hub(index)) {
+                assert_eq!((&hub.config().migration, hub.children().count()), (&Migration::hot_swap(), NAMES.len()));
+                assert_eq!(hub.operator().settings().effective, hub.config().shared_fields());
+            }
+        });
 }
 
 async fn keeps_its_children(cluster: Arc<Cluster>) {
     start(&cluster).await;
-    cluster.workload(20, async |id| cluster.call::<Probe<1>>(cluster.pick(id, &NAMES), id).await).await;
+    cluster
+        .workload(20, async |id| cluster.call::<Probe<1>>(cluster.pick(id, &NAMES), id).await)
+        .await;
     cluster.quiet().await;
     assert_eq!(cluster.hub(0).children().count(), NAMES.len());
 }
 
 #[test]
 fn the_invariants_hold_with_replicas() {
-    probes(Faults::any()).nodes(5).hub(|config| config.redundancy = Redundancy::replication(2)).run(keeps_its_children);
+    probes(Faults::any())
+        .nodes(5)
+        .hub(|config| config.redundancy = Redundancy::replication(2))
+        .run(keeps_its_children);
 }
 
 #[test]

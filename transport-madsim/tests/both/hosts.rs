@@ -51,14 +51,23 @@ impl Reader {
     #[call]
     async fn download(&mut self) -> bool {
         let mut bytes = Vec::new();
-        TcpStream::connect("bank:80").await.unwrap().read_to_end(&mut bytes).await.unwrap();
+        TcpStream::connect("bank:80")
+            .await
+            .unwrap()
+            .read_to_end(&mut bytes)
+            .await
+            .unwrap();
         bytes.into_iter().eq((0..=250).cycle().take(40_000))
     }
 }
 
 fn readers() -> Simulation {
     let reader = |hub: process_hub::HubBuilder| hub.child::<Reader>().static_children(ChildSpec::of::<Reader>("r", ()));
-    Simulation::of(reader).host("device:80", device).nodes(1).seeds(0..1).shrink_time(Duration::MAX)
+    Simulation::of(reader)
+        .host("device:80", device)
+        .nodes(1)
+        .seeds(0..1)
+        .shrink_time(Duration::MAX)
 }
 
 async fn read(cluster: &Cluster) -> Option<u64> {
@@ -127,11 +136,14 @@ fn a_host_delivers_all_bytes_before_its_close() {
         }
     };
     for name in ["bank", "bank:80"] {
-        readers().host(name, sender).faults(Faults::only([Fault::HostFragments])).run(async |cluster| {
-            cluster.sleep(Duration::from_millis(50)).await;
-            let download = async |_| cluster.ask("r", async |it: ChildRef<Reader>| it.download().await).await;
-            assert_eq!(cluster.workload(10, download).await, [true; 10]);
-        });
+        readers()
+            .host(name, sender)
+            .faults(Faults::only([Fault::HostFragments]))
+            .run(async |cluster| {
+                cluster.sleep(Duration::from_millis(50)).await;
+                let download = async |_| cluster.ask("r", async |it: ChildRef<Reader>| it.download().await).await;
+                assert_eq!(cluster.workload(10, download).await, [true; 10]);
+            });
     }
 }
 

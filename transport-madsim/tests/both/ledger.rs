@@ -51,7 +51,11 @@ impl Ledger {
                 stored.unwrap_or_default().payments == self.book.payments || self.bug == Some(Bug::Overwrites)
             };
             let written = self.database.put_if(name, &next, unchanged).await;
-            self.book = if written { next } else { self.database.get(name).await.unwrap_or_default() };
+            self.book = if written {
+                next
+            } else {
+                self.database.get(name).await.unwrap_or_default()
+            };
         }
     }
 }
@@ -102,7 +106,11 @@ fn simulation() -> Simulation {
 
 async fn payday(cluster: Arc<Cluster>, bug: Option<Bug>) {
     let names = ["rent", "food", "fuel", "tax"];
-    cluster.hub(0).start_children(names.map(|name| ChildSpec::of::<Ledger>(name, bug).unwrap())).await.unwrap();
+    cluster
+        .hub(0)
+        .start_children(names.map(|name| ChildSpec::of::<Ledger>(name, bug).unwrap()))
+        .await
+        .unwrap();
     let pay = async |id| {
         cluster.call::<Ledger>(cluster.pick(id, &names), Ask::Pay { id }).await;
         id
@@ -126,7 +134,10 @@ fn find(bug: Bug, promise: Promise) -> Box<Failure> {
     assert!(
         page.contains(&promise.to_string()) && page.contains("Pay { id: ") && page.contains("\"fate\":\"arrived\"")
     );
-    let again = simulation().case(&failure.case).try_run(move |cluster| payday(cluster, Some(bug))).unwrap_err();
+    let again = simulation()
+        .case(&failure.case)
+        .try_run(move |cluster| payday(cluster, Some(bug)))
+        .unwrap_err();
     assert_eq!((&again.message, &again.story), (&failure.message, &failure.story));
     simulation().case(&failure.case).run(|cluster| payday(cluster, None));
     failure
@@ -139,17 +150,27 @@ fn the_correct_ledger_survives_all_faults() {
 
 #[test]
 fn a_reply_before_the_save_loses_a_payment() {
-    assert!(find(Bug::RepliesEarly, Promise::NoCallLost).to_string().contains("} is acknowledged"));
+    assert!(
+        find(Bug::RepliesEarly, Promise::NoCallLost)
+            .to_string()
+            .contains("} is acknowledged")
+    );
 }
 
 #[test]
 fn a_handover_without_ids_books_a_payment_twice() {
-    assert!(find(Bug::ForgetsIds, Promise::AppliedOnce).to_string().contains("], seen: [] }"));
+    assert!(
+        find(Bug::ForgetsIds, Promise::AppliedOnce)
+            .to_string()
+            .contains("], seen: [] }")
+    );
 }
 
 #[test]
 fn unconditional_writes_lose_payments_in_partitions() {
     let simulation = simulation().faults(Faults::only([Fault::Partition])).shrink_runs(0);
-    let failure = simulation.try_run(|cluster| payday(cluster, Some(Bug::Overwrites))).unwrap_err();
+    let failure = simulation
+        .try_run(|cluster| payday(cluster, Some(Bug::Overwrites)))
+        .unwrap_err();
     assert_eq!((failure.promise, failure.events), (Promise::NoCallLost, failure.drawn));
 }

@@ -18,14 +18,23 @@ impl Child for Broken {
     type Reply = ();
 
     async fn start(hangs: bool, _: &mut Context<Self>) -> Result<Self, ChildError> {
-        if hangs { std::future::pending().await } else { Err(ChildError::new("it cannot start")) }
+        if hangs {
+            std::future::pending().await
+        } else {
+            Err(ChildError::new("it cannot start"))
+        }
     }
 
     async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
 }
 
 async fn start_broken(cluster: Arc<Cluster>, hangs: bool) {
-    cluster.hub(0).start_children([ChildSpec::of::<Broken>("c", hangs).unwrap()]).initiate().await.unwrap();
+    cluster
+        .hub(0)
+        .start_children([ChildSpec::of::<Broken>("c", hangs).unwrap()])
+        .initiate()
+        .await
+        .unwrap();
 }
 
 #[test]
@@ -64,7 +73,11 @@ fn shrinking_keeps_to_the_assertion_that_failed() {
         assert!(done.contains(&2), "another failure");
         assert!(!done.contains(&5), "the first failure");
     };
-    let failure = probes(Faults::none()).nodes(1).shrink_time(std::time::Duration::MAX).try_run(scenario).unwrap_err();
+    let failure = probes(Faults::none())
+        .nodes(1)
+        .shrink_time(std::time::Duration::MAX)
+        .try_run(scenario)
+        .unwrap_err();
     assert_eq!((failure.promise, failure.message.as_str()), (Promise::Assertion, "the first failure"));
     assert!(failure.case.ends_with(":o2,o5"), "{failure}");
 }
@@ -74,7 +87,10 @@ fn bad_config_and_directory_are_reported() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let simulation = Simulation::of(|hub| hub).hub(|config| config.concurrent_moves = 0).record(file);
     let report = simulation.try_run(|_| async {}).unwrap_err().to_string();
-    assert!(report.contains("concurrent_moves") && report.contains("give `record` a writable directory"), "{report}");
+    assert!(
+        report.contains("concurrent_moves") && report.contains("give `record` a writable directory"),
+        "{report}"
+    );
 }
 
 /// Seed 3 runs without recording the nodes' inputs, so the harness must repeat it with recording on to list the calls

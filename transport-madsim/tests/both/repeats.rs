@@ -42,7 +42,9 @@ impl Dice {
 #[test]
 fn select_and_watch_repeat_in_another_process() {
     if std::env::var_os("INNER_TEST").is_some() {
-        let faults = Faults::only([Fault::Restart]).at_most(1).between(Duration::ZERO..Duration::from_millis(300));
+        let faults = Faults::only([Fault::Restart])
+            .at_most(1)
+            .between(Duration::ZERO..Duration::from_millis(300));
         let dice = Simulation::of(|hub| hub.child::<Dice>().static_children(ChildSpec::of::<Dice>("d", ())));
         dice.nodes(2).faults(faults).seeds(0..20).threads(2).run(async |cluster| {
             let roll = async |_| cluster.ask("d", async |it: ChildRef<Dice>| it.roll().await).await;
@@ -51,8 +53,14 @@ fn select_and_watch_repeat_in_another_process() {
         });
         return;
     }
-    let rolls =
-        || BTreeSet::from_iter(in_another_process().lines().filter(|it| it.starts_with("rolls")).map(str::to_owned));
+    let rolls = || {
+        BTreeSet::from_iter(
+            in_another_process()
+                .lines()
+                .filter(|it| it.starts_with("rolls"))
+                .map(str::to_owned),
+        )
+    };
     let first = rolls();
     assert_eq!((first.len(), first), (20, rolls()));
 }

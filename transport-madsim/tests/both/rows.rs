@@ -92,7 +92,13 @@ fn rows_match_their_state_and_every_event_is_stored() {
         let mut published = Vec::new();
         for name in NAMES {
             assert_eq!(cluster.call_durable::<Depot>(name, 1_000).await, Ok(true));
-            let mut updates = cluster.hub(0).durable_ref::<Depot>(name).unwrap().subscribe_after(0).await.unwrap();
+            let mut updates = cluster
+                .hub(0)
+                .durable_ref::<Depot>(name)
+                .unwrap()
+                .subscribe_after(0)
+                .await
+                .unwrap();
             loop {
                 match updates.next().await {
                     Some(Update::Event(_, number)) if *number == 1_000 => break,

@@ -61,7 +61,12 @@ async fn open<const VERSION: u8>(node: NodeHandle) -> Result<Hub, OpenHubError> 
     tills.migration = Migration::cold_swap().with_handover();
     clerks.redundancy = Redundancy::replication(2);
     node.hub(tills).child::<Till>().start().await?;
-    node.hub(clerks).child::<Clerk>().resource(VERSION).static_children(ChildSpec::of::<Clerk>("a", ())).start().await
+    node.hub(clerks)
+        .child::<Clerk>()
+        .resource(VERSION)
+        .static_children(ChildSpec::of::<Clerk>("a", ()))
+        .start()
+        .await
 }
 
 fn shop(faults: Faults) -> Simulation {
@@ -70,12 +75,21 @@ fn shop(faults: Faults) -> Simulation {
 }
 
 async fn trade(cluster: Arc<Cluster>) {
-    cluster.until("the tills' hub is ready", || cluster.hub(0).readiness().is_ok()).await;
-    let specs = TILLS.into_iter().chain(["spare"]).map(|id| ChildSpec::of::<Till>(id, ()).unwrap());
+    cluster
+        .until("the tills' hub is ready", || cluster.hub(0).readiness().is_ok())
+        .await;
+    let specs = TILLS
+        .into_iter()
+        .chain(["spare"])
+        .map(|id| ChildSpec::of::<Till>(id, ()).unwrap());
     cluster.hub(0).start_children(specs).await.unwrap();
     let _monitor = cluster.hub(0).monitor(&"spare".parse().unwrap()).await;
     cluster.hub(1).stop_children(ChildId::new("spare")).await.unwrap();
-    let charge = async |id| cluster.ask(cluster.pick(id, &TILLS), async |it: ChildRef<Till>| it.charge().await).await;
+    let charge = async |id| {
+        cluster
+            .ask(cluster.pick(id, &TILLS), async |it: ChildRef<Till>| it.charge().await)
+            .await
+    };
     cluster.workload(20, charge).await;
     cluster.quiet().await;
 }
@@ -89,12 +103,15 @@ fn two_hubs_keep_their_guarantees() {
 
 #[test]
 fn a_typed_call_finds_the_hub_of_its_kind_in_each_version() {
-    shop(Faults::only([Fault::Upgrade])).upgrade_service(open::<2>).seeds(1..2).run(|cluster| async move {
-        let version = async || cluster.ask("a", async |clerk: ChildRef<Clerk>| clerk.version().await).await;
-        assert_eq!(version().await, 1);
-        cluster.quiet().await;
-        assert_eq!((version().await, cluster.hub_named(2, "clerks").children().count()), (2, 1));
-    });
+    shop(Faults::only([Fault::Upgrade]))
+        .upgrade_service(open::<2>)
+        .seeds(1..2)
+        .run(|cluster| async move {
+            let version = async || cluster.ask("a", async |clerk: ChildRef<Clerk>| clerk.version().await).await;
+            assert_eq!(version().await, 1);
+            cluster.quiet().await;
+            assert_eq!((version().await, cluster.hub_named(2, "clerks").children().count()), (2, 1));
+        });
 }
 
 #[test]
@@ -130,7 +147,10 @@ fn a_crash_strikes_at_a_mark_and_threads_find_the_same_case() {
     };
     let simulation = shop(Faults::only([Fault::Restart]).at_most(2)).shrink_runs(0);
     let failure = simulation.clone().try_run(scenario).unwrap_err();
-    let mark = failure.story.iter().position(|line| line.ends_with("reaches the mark \"charged, not yet saved\"."));
+    let mark = failure
+        .story
+        .iter()
+        .position(|line| line.ends_with("reaches the mark \"charged, not yet saved\"."));
     assert!(mark.is_some_and(|at| failure.story[at + 1].contains("crashes")), "{failure}");
     assert!(failure.to_string().contains("Judged by "), "{failure}");
     assert_eq!(simulation.threads(3).try_run(scenario).unwrap_err().story, failure.story);
@@ -144,7 +164,9 @@ fn a_story_shows_a_permitted_panic() {
     });
     let story = failure.unwrap_err().story;
     assert!(
-        story.iter().any(|line| line.contains("services.rs") && line.ends_with("the drawer is stuck.")),
+        story
+            .iter()
+            .any(|line| line.contains("services.rs") && line.ends_with("the drawer is stuck.")),
         "{story:#?}"
     );
 }
@@ -159,6 +181,9 @@ fn a_time_budget_ends_an_endless_search() {
 fn a_passing_search_names_its_checks_and_its_unreached_marks() {
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
     let report = String::from_utf8(test.arg("a_time_budget_ends_an_endless_search").output().unwrap().stderr).unwrap();
-    assert!(report.contains("judged by ") && report.contains("none has reached the mark \"refunded\""), "{report}");
+    assert!(
+        report.contains("judged by ") && report.contains("none has reached the mark \"refunded\""),
+        "{report}"
+    );
     assert!(!report.contains("charged"), "{report}");
 }

@@ -54,7 +54,9 @@ fn rooms() -> Simulation {
 async fn post(cluster: &Cluster, count: u64) -> Vec<String> {
     let post = async |number| {
         let line = format!("m{number}");
-        cluster.call_or_start::<Room>(cluster.pick(number, &["red", "green", "blue"]), (), line.clone()).await;
+        cluster
+            .call_or_start::<Room>(cluster.pick(number, &["red", "green", "blue"]), (), line.clone())
+            .await;
         line
     };
     cluster.workload(count, post).await
@@ -106,7 +108,11 @@ fn a_durable_story_leaves_the_shards_out() {
         cluster.quiet().await;
         panic!("the end");
     };
-    let failure = accounts().faults(Faults::only([Fault::Restart])).seeds(1..2).shrink_runs(0).try_run(scenario);
+    let failure = accounts()
+        .faults(Faults::only([Fault::Restart]))
+        .seeds(1..2)
+        .shrink_runs(0)
+        .try_run(scenario);
     let report = failure.unwrap_err().to_string();
     assert!(report.contains("A caller sends Deposit(7)") && report.contains("write by"), "{report}");
     assert!(!report.contains(".shard."), "{report}");
@@ -118,8 +124,11 @@ pub(super) fn in_another_process() -> String {
     for variable in ["RUST_TEST_NOCAPTURE", "SIM_CASE", "SIM_SEEDS", "MADSIM_TEST_SEED"] {
         command.env_remove(variable);
     }
-    let output =
-        command.args(["--exact", std::thread::current().name().unwrap()]).env("INNER_TEST", "1").output().unwrap();
+    let output = command
+        .args(["--exact", std::thread::current().name().unwrap()])
+        .env("INNER_TEST", "1")
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
@@ -133,7 +142,11 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
         let scenario = |cluster: Arc<Cluster>| async move {
             assert!(cluster.workload(5_000, async |_| ()).await.len() < 5_000, "too many");
         };
-        let simulation = rooms().nodes(1).seeds(5..99).shrink_runs(usize::MAX).shrink_time(Duration::from_millis(300));
+        let simulation = rooms()
+            .nodes(1)
+            .seeds(5..99)
+            .shrink_runs(usize::MAX)
+            .shrink_time(Duration::from_millis(300));
         let failure = simulation.try_run(scenario).unwrap_err();
         assert_eq!((failure.promise, failure.seed), (Promise::Assertion, 5));
         return assert!(failure.to_string().contains("raise `shrink_time`"), "{failure}");
@@ -181,7 +194,10 @@ impl Durable for Greeter {
 #[test]
 fn story_names_each_ask_with_its_reply() {
     let greet = |cluster: Arc<Cluster>| async move {
-        cluster.call_durable::<Greeter>("ann", Greeting::Greet("bob".into())).await.unwrap();
+        cluster
+            .call_durable::<Greeter>("ann", Greeting::Greet("bob".into()))
+            .await
+            .unwrap();
         cluster.sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.query_durable::<Greeter>("ann", ()).await.unwrap(), 1);
     };

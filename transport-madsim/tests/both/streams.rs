@@ -198,7 +198,12 @@ fn a_subscription_to_a_durable_child_survives_sleep_and_moves_without_a_gap() {
             cluster.sleep(Duration::from_secs(12)).await;
             assert!((0..3).all(|node| process_hub_durable::simulation::awake(&cluster.hub(node)) == 0));
             if round < 3 {
-                cluster.hub(round as usize).operator().drain(Duration::from_secs(30)).await.unwrap();
+                cluster
+                    .hub(round as usize)
+                    .operator()
+                    .drain(Duration::from_secs(30))
+                    .await
+                    .unwrap();
             }
         }
     });

@@ -72,12 +72,20 @@ struct CallLog {
 }
 
 pub(crate) fn run(children: usize, rounds: usize) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(cluster(children, rounds));
 }
 
 async fn start(name: &str, join: Option<&NodeHandle>) -> (NodeHandle, Hub) {
-    let node = Node::builder(name).join(join.map(|node| node.listens_at().to_string())).start().await.unwrap();
+    let node = Node::builder(name)
+        .join(join.map(|node| node.listens_at().to_string()))
+        .start()
+        .await
+        .unwrap();
     let hub = node.hub(config()).child::<Counter>().start().await.unwrap();
     (node, hub)
 }
@@ -193,7 +201,13 @@ async fn check(hub: &Hub, book: &Mutex<CallLog>) {
     let mut acknowledged = 0;
     let mut applied = 0;
     for (n, sent) in book.children.iter().enumerate() {
-        let reply = hub.child(&id(n)).typed::<Counter>().with_timeout(TIMEOUT).call(Ask::Applied).await.unwrap();
+        let reply = hub
+            .child(&id(n))
+            .typed::<Counter>()
+            .with_timeout(TIMEOUT)
+            .call(Ask::Applied)
+            .await
+            .unwrap();
         let once: BTreeSet<u64> = reply.iter().copied().collect();
         assert_eq!(once.len(), reply.len(), "{}: an increment was applied twice", id(n));
         let lost: Vec<_> = sent.acknowledged.difference(&once).collect();

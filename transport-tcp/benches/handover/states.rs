@@ -82,7 +82,10 @@ pub(crate) fn run(count: usize, mib: usize) {
     row("until all are there, and known to be whole", format!("{:.1?}", began.elapsed()));
     // The source's baseline already includes its states, so it may use one extra copy of a state.
     let bound = size + MAX_OVERHEAD;
-    row("the old end took beside what it held, at most", format!("{:.1} MiB of {} MiB", mebi(given), bound / MIB));
+    row(
+        "the old end took beside what it held, at most",
+        format!("{:.1} MiB of {} MiB", mebi(given), bound / MIB),
+    );
     assert!(given <= bound);
     // The destination ends up with all `count` states, and may use one extra copy of a state.
     let bound = (count as u64 + 1) * size + MAX_OVERHEAD;
@@ -112,7 +115,9 @@ struct NodeProcess {
 impl NodeProcess {
     fn start(role: &str, count: usize, mib: usize, more: &[String]) -> NodeProcess {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args([role, "--count", &count.to_string(), "--mib", &mib.to_string()]).args(more);
+        command
+            .args([role, "--count", &count.to_string(), "--mib", &mib.to_string()])
+            .args(more);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let to = process.stdin.take().unwrap();
         let from = BufReader::new(process.stdout.take().unwrap());
@@ -124,7 +129,9 @@ impl NodeProcess {
         let mut line = String::new();
         self.from.read_line(&mut line).unwrap();
         let rest = line.trim().strip_prefix(word);
-        rest.unwrap_or_else(|| panic!("`{word}` was to come, and not `{line}`")).trim().to_owned()
+        rest.unwrap_or_else(|| panic!("`{word}` was to come, and not `{line}`"))
+            .trim()
+            .to_owned()
     }
 
     fn send_line(&mut self, word: &str) {
@@ -146,7 +153,11 @@ async fn open(name: &str, join: Option<String>) -> (NodeHandle, Hub) {
 }
 
 fn block_on(end: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(end);
 }
 
@@ -155,7 +166,9 @@ pub(crate) fn source(count: usize, mib: usize) {
     block_on(async {
         let (node, hub) = open("n1", None).await;
         let words = mib as u64 * MIB / 8;
-        let specs: Vec<_> = (0..count).map(|n| ChildSpec::of::<Blob>(id(n), (n as u64, words)).unwrap()).collect();
+        let specs: Vec<_> = (0..count)
+            .map(|n| ChildSpec::of::<Blob>(id(n), (n as u64, words)).unwrap())
+            .collect();
         assert_eq!(hub.start_children(specs).timeout(TIMEOUT).await.unwrap().errors(), []);
         all_are(&hub, count, || Ask::Fill).await;
         let before = memory("VmRSS:");
@@ -189,7 +202,13 @@ pub(crate) fn destination(count: usize, _: usize) {
 
 async fn all_are(hub: &Hub, count: usize, ask: impl Fn() -> Ask) {
     for n in 0..count {
-        let whole = hub.child(&id(n)).typed::<Blob>().with_timeout(TIMEOUT).call(ask()).await.unwrap();
+        let whole = hub
+            .child(&id(n))
+            .typed::<Blob>()
+            .with_timeout(TIMEOUT)
+            .call(ask())
+            .await
+            .unwrap();
         assert!(whole, "the state of {} is corrupt", id(n));
     }
 }

@@ -42,7 +42,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         let record = dir.path().join("record");
-        let node = Node::builder("n1").data_dir(&data).record(&record, 1 << 20).start().await.unwrap();
+        let node = Node::builder("n1")
+            .data_dir(&data)
+            .record(&record, 1 << 20)
+            .start()
+            .await
+            .unwrap();
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;

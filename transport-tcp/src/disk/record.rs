@@ -61,7 +61,9 @@ impl RecordFiles {
         let waiting = Arc::new(AtomicUsize::new(0));
         let limit = limit.max(MIN_LIMIT);
         let writer = Writer { dir, limit, backlog_bytes: waiting.clone(), record: None };
-        let writer = thread::Builder::new().name("record".to_owned()).spawn(move || writer.run(&pieces))?;
+        let writer = thread::Builder::new()
+            .name("record".to_owned())
+            .spawn(move || writer.run(&pieces))?;
         Ok(Self { to_writer: Some(to_writer), backlog_bytes: waiting, writer: Some(writer) })
     }
 }
@@ -221,8 +223,11 @@ impl Writer {
             }
         }
         // A file name ends in `-BOOT-NUMBER`. Strip the number to group files by incarnation.
-        let incarnation =
-            |path: &PathBuf| path.to_string_lossy().rsplit_once('-').map(|(incarnation, _)| incarnation.to_owned());
+        let incarnation = |path: &PathBuf| {
+            path.to_string_lossy()
+                .rsplit_once('-')
+                .map(|(incarnation, _)| incarnation.to_owned())
+        };
         files.sort_by(|(one, _), (other, _)| incarnation(other).cmp(&incarnation(one)).then(one.cmp(other)));
         Ok(files)
     }
@@ -268,7 +273,10 @@ fn name(beginning: &Beginning, segment: u32) -> String {
 
 /// Replaces the characters of a node name that are unsafe in a file name.
 fn sanitize_name(name: &NodeId) -> String {
-    name.as_str().chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' || c == '_' { c } else { '_' }).collect()
+    name.as_str()
+        .chars()
+        .map(|c| if c.is_ascii_alphanumeric() || c == '.' || c == '_' { c } else { '_' })
+        .collect()
 }
 
 #[cfg(all(test, unix))]
@@ -344,7 +352,11 @@ mod tests {
     fn empty_backlog_accepts_an_oversized_step() {
         let dir = tempfile::tempdir().unwrap();
         let files = RecordFiles::create(dir.path(), MIN_LIMIT).unwrap();
-        assert!(files.put(Piece::Steps { first: 0, count: 1, bytes: vec![0; MAX_BACKLOG_BYTES + 1] }).is_ok());
+        assert!(
+            files
+                .put(Piece::Steps { first: 0, count: 1, bytes: vec![0; MAX_BACKLOG_BYTES + 1] })
+                .is_ok()
+        );
     }
 
     /// A FIFO without a reader simulates a hanging disk.
@@ -353,7 +365,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("n1-00000000000000000007-000000.phrec");
         assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
-        let node = crate::Node::builder("n1").boot(Boot(7)).record(dir.path(), 1 << 20).start().await.unwrap();
+        let node = crate::Node::builder("n1")
+            .boot(Boot(7))
+            .record(dir.path(), 1 << 20)
+            .start()
+            .await
+            .unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
         let ended = tokio::time::timeout(Duration::from_secs(120), node.shutdown()).await;
         // Opening the FIFO unblocks the writer thread, so that the test process can exit.

@@ -46,7 +46,11 @@ pub(super) async fn resolve(addr: &str) -> Result<Vec<SocketAddr>, StartError> {
 pub(super) fn first_bindable(resolved: &[SocketAddr]) -> SocketAddr {
     let can_listen = |addr: &&SocketAddr| std::net::TcpListener::bind(addr).is_ok();
     let first = resolved[0];
-    if resolved.len() == 1 { first } else { *resolved.iter().find(can_listen).unwrap_or(&first) }
+    if resolved.len() == 1 {
+        first
+    } else {
+        *resolved.iter().find(can_listen).unwrap_or(&first)
+    }
 }
 
 pub(super) fn check_exposure(

@@ -28,7 +28,9 @@ pub(crate) async fn report_while_unhandled(node: NodeHandle) {
             let layer = Layer::of(hub);
             // Finding `sigterm_unhandled` (note): while a node has peers, and its program
             //   [does not handle SIGTERM](../operate/running.md#your-own-program). Only on Linux
-            layer.vitals().report(layer.now(), 2 * PERIOD, Symptom::new("sigterm_unhandled", "", PROBLEM, REMEDY));
+            layer
+                .vitals()
+                .report(layer.now(), 2 * PERIOD, Symptom::new("sigterm_unhandled", "", PROBLEM, REMEDY));
         }
     }
 }
@@ -36,7 +38,9 @@ pub(crate) async fn report_while_unhandled(node: NodeHandle) {
 /// Whether a process's status shows that SIGTERM is not caught, ignored or blocked.
 fn is_unhandled(status: &str) -> bool {
     ["SigCgt:", "SigIgn:", "SigBlk:"].into_iter().all(|name| {
-        let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok());
+        let mask = status
+            .lines()
+            .find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok());
         mask.is_some_and(|mask| mask & SIGTERM_BIT == 0)
     })
 }

@@ -92,7 +92,9 @@ impl NodeBuilder {
         options.join = self.join.iter().map(Addr::new).collect();
         // By default, wait for former peers only on a fixed port. A port chosen by the system changes on each restart,
         // so they cannot reconnect to it.
-        options.awaits_others = self.awaits_others.unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
+        options.awaits_others = self
+            .awaits_others
+            .unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
         if options.cookies.is_empty() {
             tracing::warn!(target: LOG, "no cookie was given: using the public development cookie, on loopback only");
             let public = Cookie::new(DEVELOPMENT_COOKIE).map_err(|error| StartError::Node(error.into()))?;
@@ -207,7 +209,10 @@ mod tests {
 
         let mut limits = LinkLimits::default();
         limits.strangers = 3;
-        let builder = Node::builder("n1").mailbox_capacity(7).limits(limits.clone()).awaits_others(true);
+        let builder = Node::builder("n1")
+            .mailbox_capacity(7)
+            .limits(limits.clone())
+            .awaits_others(true);
         let options = builder.options().await.unwrap();
         assert_eq!((options.mailbox_capacity, options.awaits_others, options.limits), (7, true, limits));
     }
@@ -218,7 +223,11 @@ mod tests {
         let [unused, data, record] = ["unused", "data", "record"].map(|name| dir.path().join(name));
         let builder = Node::builder("n1").data_dir(&unused).record(&unused, 1 << 20);
         let builder = builder.saved_store(DataDir::open(&data, "default").unwrap());
-        let node = builder.record_sink(RecordFiles::create(&record, 1 << 20).unwrap()).start().await.unwrap();
+        let node = builder
+            .record_sink(RecordFiles::create(&record, 1 << 20).unwrap())
+            .start()
+            .await
+            .unwrap();
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;
         // The data directory has a lock file and the hub's file.

@@ -47,7 +47,11 @@ mod quota {
             // Check all ancestors too: a container sees its own group as the root, and `path` may exist
             // only on the host.
             let group = root.join(path.trim_start_matches('/'));
-            group.ancestors().take_while(|dir| dir.starts_with(&root)).filter_map(limit).min()
+            group
+                .ancestors()
+                .take_while(|dir| dir.starts_with(&root))
+                .filter_map(limit)
+                .min()
         });
         limits.min()
     }

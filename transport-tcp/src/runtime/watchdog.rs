@@ -60,8 +60,11 @@ mod tests {
     #[test]
     fn timers_fire_while_one_worker_is_blocked() {
         for workers in [2, 8] {
-            let tokio =
-                tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build().unwrap();
+            let tokio = tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(workers)
+                .enable_all()
+                .build()
+                .unwrap();
             let _runtime = tokio.block_on(async { crate::Tokio::current() });
             let (release, released) = mpsc::channel();
             let (block, blocks) = mpsc::channel();

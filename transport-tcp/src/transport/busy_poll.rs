@@ -149,7 +149,11 @@ mod tests {
                 }
             }
             polls += 1;
-            if read.is_ready() || polls == 1_000 { Poll::Ready(polls - 1) } else { Poll::Pending }
+            if read.is_ready() || polls == 1_000 {
+                Poll::Ready(polls - 1)
+            } else {
+                Poll::Pending
+            }
         })
         .await
     }

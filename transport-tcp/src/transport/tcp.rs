@@ -172,8 +172,10 @@ mod tests {
         while let Ok(stream) = timeout(Duration::from_millis(100), TcpStream::connect(silent)).await {
             queued.push(stream.unwrap());
         }
-        let stream =
-            timeout(Duration::from_secs(60), connect_first([silent, there].into_iter())).await.unwrap().unwrap();
+        let stream = timeout(Duration::from_secs(60), connect_first([silent, there].into_iter()))
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(stream.peer_addr().unwrap(), there);
         let refused = listener.local_addr().unwrap();
         drop(listener);

@@ -119,7 +119,9 @@ impl Transport for Tls {
         let Connection { stream, peer, .. } = Tcp.connect(addr).await?;
         on_accept();
         let placeholder = ServerName::try_from(PLACEHOLDER_NAME).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.configs().await?.client).connect(placeholder, stream).await;
+        let stream = TlsConnector::from(self.configs().await?.client)
+            .connect(placeholder, stream)
+            .await;
         let mut stream = stream.map_err(handshake_error)?;
         let channel = self.channel(stream.get_mut().1)?;
         Ok(Connection { stream: stream.into(), peer, channel })
@@ -261,7 +263,12 @@ mod tests {
         ];
         for (at, (change, ways)) in changes.into_iter().enumerate() {
             let files = authority.files("n2", change);
-            assert!(Tls::new(files.clone(), identity("n2")).unwrap_err().to_string().contains("no node would take"));
+            assert!(
+                Tls::new(files.clone(), identity("n2"))
+                    .unwrap_err()
+                    .to_string()
+                    .contains("no node would take")
+            );
             let n2 = Tls::with(Credentials::unchecked(files, identity("n2")).unwrap());
             assert_eq!(refused(&n1, &n2).await, ways, "{at}");
         }
@@ -380,7 +387,12 @@ mod tests {
             params.not_before = rcgen::date_time_ymd(2001, 1, 1);
             params.not_after = rcgen::date_time_ymd(3000, 1, 1);
         };
-        assert_eq!(Tls::new(root.files("n1", dates), identity("n1")).unwrap().certificate_validity(), span(2001, 3000));
+        assert_eq!(
+            Tls::new(root.files("n1", dates), identity("n1"))
+                .unwrap()
+                .certificate_validity(),
+            span(2001, 3000)
+        );
 
         let mut params = CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");

@@ -88,7 +88,11 @@ struct Flawed {
 
 impl Clone for Flawed {
     fn clone(&self) -> Self {
-        let origin = if self.flaw == "each clone has its own origin" { Instant::now() } else { self.origin };
+        let origin = if self.flaw == "each clone has its own origin" {
+            Instant::now()
+        } else {
+            self.origin
+        };
         Self { flaw: self.flaw, origin, turn: self.turn.clone() }
     }
 }
@@ -128,12 +132,16 @@ impl Runtime for Flawed {
         };
         let at = self.origin + Duration::from_micros(micros.min(1 << 44));
         async move {
-            let mut sleep = Box::pin(if flaw == "sleeps from the first poll" { sleep(left) } else { sleep_until(at) });
+            let mut sleep = Box::pin(if flaw == "sleeps from the first poll" {
+                sleep(left)
+            } else {
+                sleep_until(at)
+            });
             let mut first = None;
             poll_fn(|cx| match flaw {
-                "sleep keeps its first waker" => {
-                    sleep.as_mut().poll(&mut Context::from_waker(first.get_or_insert_with(|| cx.waker().clone())))
-                }
+                "sleep keeps its first waker" => sleep
+                    .as_mut()
+                    .poll(&mut Context::from_waker(first.get_or_insert_with(|| cx.waker().clone()))),
                 _ => sleep.as_mut().poll(cx),
             })
             .await;
@@ -181,7 +189,11 @@ impl Memory {
             "certifies the wrong node" => Channel { exporter: [0; 32], certified: Some(vec!["n1".parse().unwrap()]) },
             _ => Channel::default(),
         };
-        Connection { stream: Stream { flaw: self.flaw, inner: Some(stream), waker: None }, peer: peer(), channel }
+        Connection {
+            stream: Stream { flaw: self.flaw, inner: Some(stream), waker: None },
+            peer: peer(),
+            channel,
+        }
     }
 }
 
@@ -208,16 +220,33 @@ impl Transport for Memory {
         }
         let (sender, incoming) = mpsc::channel(if self.flaw == "backlog of one" { 1 } else { 128 });
         listeners.insert(addr.clone(), sender);
-        Ok(Accepting(if self.flaw == "local address lacks the port" { asked.clone() } else { addr }, incoming))
+        Ok(Accepting(
+            if self.flaw == "local address lacks the port" {
+                asked.clone()
+            } else {
+                addr
+            },
+            incoming,
+        ))
     }
 
     async fn resolve(&self, addr: &Addr) -> io::Result<Vec<Addr>> {
-        Ok(if self.flaw == "resolves to nothing" { Vec::new() } else { vec![addr.clone()] })
+        Ok(if self.flaw == "resolves to nothing" {
+            Vec::new()
+        } else {
+            vec![addr.clone()]
+        })
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<Stream>, ConnectError> {
         let (ours, theirs) = tokio::io::duplex(16 << 10);
-        match self.listeners.lock().unwrap().get(addr).and_then(|listener| listener.try_send(theirs).ok()) {
+        match self
+            .listeners
+            .lock()
+            .unwrap()
+            .get(addr)
+            .and_then(|listener| listener.try_send(theirs).ok())
+        {
             Some(()) => Ok(self.connection(ours, 1)),
             None if self.flaw == "refusal is another error" => Err(ConnectError::Other(io::Error::other("refused"))),
             None => Err(ConnectError::Refused),
@@ -267,7 +296,11 @@ impl AsyncRead for Stream {
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(self.inner().poll_write(cx, bytes))?;
-        Poll::Ready(Ok(if self.flaw == "reports partial writes as whole" { bytes.len() } else { written }))
+        Poll::Ready(Ok(if self.flaw == "reports partial writes as whole" {
+            bytes.len()
+        } else {
+            written
+        }))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -276,7 +309,11 @@ impl AsyncWrite for Stream {
 
     /// Leaves the end of the stream to `drop`.
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(if self.flaw == "shutdown fails" { Err(ErrorKind::Unsupported.into()) } else { Ok(()) })
+        Poll::Ready(if self.flaw == "shutdown fails" {
+            Err(ErrorKind::Unsupported.into())
+        } else {
+            Ok(())
+        })
     }
 }
 

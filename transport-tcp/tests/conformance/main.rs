@@ -11,7 +11,9 @@ use process_hub_tcp::{Tcp, Tokio};
 #[tokio::test(flavor = "multi_thread")]
 async fn tokio_and_tcp_conform() -> Result<(), Violations> {
     // Spawned, to show that the test can run on any thread.
-    tokio::spawn(conformance::run(Tokio::current(), tokio::time::sleep, |_| (Tcp, "127.0.0.1:0"))).await.unwrap()
+    tokio::spawn(conformance::run(Tokio::current(), tokio::time::sleep, |_| (Tcp, "127.0.0.1:0")))
+        .await
+        .unwrap()
 }
 
 #[test]

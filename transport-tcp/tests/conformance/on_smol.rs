@@ -31,15 +31,22 @@ impl Runtime for Smol {
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        let timer =
-            self.origin.checked_add(Duration::from_micros(at.0)).map_or_else(smol::Timer::never, smol::Timer::at);
+        let timer = self
+            .origin
+            .checked_add(Duration::from_micros(at.0))
+            .map_or_else(smol::Timer::never, smol::Timer::at);
         async move {
             timer.await;
         }
     }
 
     fn wall_clock_ms(&self) -> u64 {
-        UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+        UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_millis()
+            .try_into()
+            .unwrap_or(u64::MAX)
     }
 
     fn fill(&self, bytes: &mut [u8]) {
@@ -67,7 +74,11 @@ impl Transport for SmolTcp {
 
     async fn establish(&self, stream: TcpStream) -> io::Result<Connection<Self::Stream>> {
         stream.set_nodelay(true)?;
-        Ok(Connection { peer: peer(stream.peer_addr()?), stream: stream.compat(), channel: Channel::default() })
+        Ok(Connection {
+            peer: peer(stream.peer_addr()?),
+            stream: stream.compat(),
+            channel: Channel::default(),
+        })
     }
 }
 

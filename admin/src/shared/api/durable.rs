@@ -136,7 +136,11 @@ pub struct ImportedRow {
 impl From<Imported> for ImportedRow {
     fn from(imported: Imported) -> Self {
         let names = |ids: &[ChildId]| ids.iter().map(ToString::to_string).collect();
-        Self { written: imported.written, kept: names(&imported.kept), differing: Some(names(&imported.differing)) }
+        Self {
+            written: imported.written,
+            kept: names(&imported.kept),
+            differing: Some(names(&imported.differing)),
+        }
     }
 }
 

@@ -69,7 +69,11 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
             input::display_name(&args.ids_from)
         ));
     }
-    let (route, unreplied) = if message.is_some() { ("call-each", "null") } else { ("delete-each", "deleted") };
+    let (route, unreplied) = if message.is_some() {
+        ("call-each", "null")
+    } else {
+        ("delete-each", "deleted")
+    };
     let hub = resolve_hub(&args.at)?;
     let route = format!("/{route}/{}", encode_segment(&args.kind));
     let mut ids = BufReader::new(copy).lines();
@@ -101,7 +105,11 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
                 (None, None) => (&mut done, reply.as_deref().map_or(unreplied, RawValue::get).to_owned()),
             };
             *count += 1;
-            line(if args.at.client.json { result.get().to_owned() } else { format!("{id}  {text}") });
+            line(if args.at.client.json {
+                result.get().to_owned()
+            } else {
+                format!("{id}  {text}")
+            });
         }
         let counts = format!("{done} of {total} done, {skipped} skipped, {failed} failed");
         match (is_last, failed) {

@@ -63,7 +63,8 @@ impl Eraser {
             }
             self.erasure.after = page.next.take();
             found.sum.append(page);
-            self.progress.report_if_due(format_args!("{doing} {kind}: {} children so far", found.children()));
+            self.progress
+                .report_if_due(format_args!("{doing} {kind}: {} children so far", found.children()));
             if self.erasure.after.is_none() {
                 return Ok(());
             }
@@ -114,7 +115,8 @@ impl Eraser {
                 let failure = Failure::failed("messages to these children keep arriving in the inbox");
                 return Err(failure.hint(format!("stop the application that sends them, {again}")));
             } else if found.sum.unsent > 0 {
-                self.progress.report("waiting for the deliveries that were under way, which could revive a child");
+                self.progress
+                    .report("waiting for the deliveries that were under way, which could revive a child");
                 thread::sleep(WAIT);
             } else if number > 1 {
                 thread::sleep(PAUSE);
@@ -170,13 +172,19 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
         return Err(Failure::usage("nothing was erased").hint("add --yes to erase these children for good"));
     }
     let erased = if has_own { eraser.erase_all(&own)? } else { 0 };
-    line(if eraser.is_json { json!({"erased": erased}).to_string() } else { format!("{erased} erased") });
+    line(if eraser.is_json {
+        json!({"erased": erased}).to_string()
+    } else {
+        format!("{erased} erased")
+    });
     if has_own {
         warn("any call or message to these ids creates a child again, even a repeat under an earlier key");
     }
     if foreign.is_empty() {
         return Ok(());
     }
-    Err(Failure::failed(format!("the children of {} remain, because this node lacks that kind", foreign.join(", ")))
-        .hint("ask a node that has the kind with --admin, or see `process-hub durable retire --help`"))
+    Err(
+        Failure::failed(format!("the children of {} remain, because this node lacks that kind", foreign.join(", ")))
+            .hint("ask a node that has the kind with --admin, or see `process-hub durable retire --help`"),
+    )
 }

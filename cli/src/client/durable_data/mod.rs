@@ -37,7 +37,11 @@ impl Progress {
     fn report(&mut self, text: impl Display) {
         self.0 = Instant::now();
         let text = text.to_string();
-        print_error(if is_json() { json!({"progress": {"message": text}}).to_string() } else { text });
+        print_error(if is_json() {
+            json!({"progress": {"message": text}}).to_string()
+        } else {
+            text
+        });
     }
 
     fn report_if_due(&mut self, text: impl Display) {
@@ -49,7 +53,9 @@ impl Progress {
 
 /// A further parameter of a query, or nothing.
 pub(super) fn parameter(name: &str, value: Option<&str>) -> String {
-    value.map(|value| format!("&{name}={}", encode_segment(value))).unwrap_or_default()
+    value
+        .map(|value| format!("&{name}={}", encode_segment(value)))
+        .unwrap_or_default()
 }
 
 /// The error that a line has in place of its value.
@@ -64,9 +70,13 @@ fn error_in(entry: &RawValue) -> Option<String> {
 /// Fails if a child's state cannot be shown. Only a listing tells such a state from one that is null.
 pub(super) fn check_state(hub: &HubClient, DurableId { kind, id, .. }: &DurableId) -> Outcome {
     let route = format!("/durable/{}?states=true&limit=1&prefix={}", encode_segment(kind), encode_segment(id));
-    let error = hub.get::<LinesRow<Box<RawValue>>>(&route).ok().and_then(|page| error_in(page.lines.first()?));
-    error
-        .map_or(Ok(()), |error| Err(Failure::failed(format!("{kind} `{id}`: {error}")).hint("query the child instead")))
+    let error = hub
+        .get::<LinesRow<Box<RawValue>>>(&route)
+        .ok()
+        .and_then(|page| error_in(page.lines.first()?));
+    error.map_or(Ok(()), |error| {
+        Err(Failure::failed(format!("{kind} `{id}`: {error}")).hint("query the child instead"))
+    })
 }
 
 /// Prints up to `limit` lines of a route's pages, as the node has written them. Returns their number.

@@ -79,7 +79,9 @@ fn ending(path: &Path) -> Option<Ending> {
     let mut file = File::open(path).ok()?;
     let mut tail = Vec::new();
     let start = file.metadata().ok()?.len().saturating_sub(TAIL);
-    file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut tail)).ok()?;
+    file.seek(SeekFrom::Start(start))
+        .and_then(|_| file.read_to_end(&mut tail))
+        .ok()?;
     match serde_json::from_slice(tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?).ok()? {
         Line::End(ending) => Some(ending),
         _ => None,

@@ -75,7 +75,9 @@ pub(super) fn read<E>(
             return Err(error(number, "it is compressed".to_owned(), "unpack it first, with `gunzip`"));
         }
         // The decoder sees one line, so its own count of lines would mislead.
-        let text = input::decode(&bytes).map_err(|problem| bad(problem.to_string().replace("line 1 ", "it ")))?.trim();
+        let text = input::decode(&bytes)
+            .map_err(|problem| bad(problem.to_string().replace("line 1 ", "it ")))?
+            .trim();
         if text.is_empty() {
             continue;
         }

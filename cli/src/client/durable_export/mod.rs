@@ -68,7 +68,9 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
         note(format_args!("erasing the children of {kind}"));
     }
     if shards == 0 && (!erase || is_unknown) {
-        warn(format_args!("the hub has no shards of `{kind}`: that kind is retired already, or its name is misspelt"));
+        warn(format_args!(
+            "the hub has no shards of `{kind}`: that kind is retired already, or its name is misspelt"
+        ));
     }
     let children = match erase {
         true if is_unknown => "the store has no such children; any inbox messages to that kind are erased",
@@ -87,7 +89,9 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
 fn exported_kinds(hub: &HubClient) -> Outcome<Vec<String>> {
     let own = super::durable::kinds(hub)?;
     for kind in stored_kinds(hub)?.unwrap_or_default().iter().filter(|kind| !own.contains(kind)) {
-        warn(format_args!("the export omits the kind `{kind}`, which this node lacks; name that kind to export it"));
+        warn(format_args!(
+            "the export omits the kind `{kind}`, which this node lacks; name that kind to export it"
+        ));
     }
     Ok(own)
 }
@@ -104,11 +108,21 @@ pub(super) fn export(hub: &HubClient, kind: Option<&str>) -> Outcome {
         progress.add(kind, &row);
         records += 1;
         print(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })?;
-        if is_closed() { Err(Failure::failed("the output is closed")) } else { Ok(()) }
+        if is_closed() {
+            Err(Failure::failed("the output is closed"))
+        } else {
+            Ok(())
+        }
     });
     let whole =
         copied.and_then(|pulled| print(Line::End(Ending { records, ..Ending::default() })).and(pulled.require_all()));
-    whole.or_else(|failure| if is_closed() { Ok(()) } else { Err(failure.with_context("the export is incomplete")) })
+    whole.or_else(|failure| {
+        if is_closed() {
+            Ok(())
+        } else {
+            Err(failure.with_context("the export is incomplete"))
+        }
+    })
 }
 
 /// Passes the records of a page to `take`. Returns where the next page begins.
@@ -196,7 +210,11 @@ fn open_file(path: &Path) -> Outcome<File> {
 }
 
 fn open(path: &Path) -> Outcome<Box<dyn Read>> {
-    Ok(if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(open_file(path)?) })
+    Ok(if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(open_file(path)?)
+    })
 }
 
 /// A private file without a name, which is gone when this process ends.
@@ -211,7 +229,9 @@ fn spool() -> Outcome<File> {
 fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<Ending>> {
     let name = input::display_name(path);
     let mut source = BufReader::new(source);
-    let head = source.fill_buf().map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    let head = source
+        .fill_buf()
+        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     let other = file_type::describe_mismatch(Type::Backup, head);
     format::read(
         source,
@@ -250,7 +270,11 @@ impl Progress {
     fn report(&mut self) {
         if self.reported.elapsed() >= REPORT_EVERY {
             self.reported = Instant::now();
-            let size = if self.bytes > 0 { format!(", {} MB", self.bytes / 1_000_000) } else { String::new() };
+            let size = if self.bytes > 0 {
+                format!(", {} MB", self.bytes / 1_000_000)
+            } else {
+                String::new()
+            };
             note(format_args!("{} {} children{size}", self.verb, self.children));
         }
     }

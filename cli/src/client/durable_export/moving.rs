@@ -68,7 +68,10 @@ impl<'a> Mover<Failure> for Moving<'a> {
     }
 
     async fn open(&self, pause: &Pause) -> Outcome<Opened<'a>> {
-        Ok(Opened(self.runtime, wait(self.runtime, Archive::open(self.store.clone(), &pause.origin, &pause.kinds))?))
+        Ok(Opened(
+            self.runtime,
+            wait(self.runtime, Archive::open(self.store.clone(), &pause.origin, &pause.kinds))?,
+        ))
     }
 
     async fn stream(
@@ -79,8 +82,11 @@ impl<'a> Mover<Failure> for Moving<'a> {
         with_events: bool,
     ) -> Outcome<(Pulled, Tally)> {
         let archive = target.1.clone();
-        let (archive, source) =
-            if with_events { (archive.with_events(), Source::RowsAndEvents) } else { (archive, Source::Rows) };
+        let (archive, source) = if with_events {
+            (archive.with_events(), Source::RowsAndEvents)
+        } else {
+            (archive, Source::Rows)
+        };
         let mut importer = Importer::new(Target::Store(self.runtime, &archive), Mode::Replace);
         let pulled = pull(self.hub, kinds, source, |kind, row| held.check().and_then(|()| importer.add(kind, row)))?;
         importer.flush().map(|()| (pulled, importer.tally))
@@ -106,7 +112,10 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
         (_, Some(path)) => crate::store::read(path)?,
         (url, None) => url.as_ref().map(|url| url.expose().to_owned()).unwrap_or_default(),
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
     let runtime = runtime.map_err(Failure::failed)?;
     let hub = resolve_hub(args)?;
     let _context = runtime.enter();
@@ -123,7 +132,9 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
 pub(crate) fn refuse_empty_store(hub: &HubClient) -> Outcome {
     let kinds = durable::kinds(hub)?;
     let mut has_children = false;
-    let listed = kinds.first().map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", encode_segment(kind))));
+    let listed = kinds
+        .first()
+        .map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", encode_segment(kind))));
     if !matches!(listed, Some(Err(failure)) if failure.code() == "other_store") {
         return Ok(());
     }

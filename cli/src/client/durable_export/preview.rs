@@ -29,10 +29,17 @@ impl Preview {
         if !row.bytes().is_some_and(|record| self.work.add(kind, &row.id, &record)) {
             return;
         }
-        let present = self.present.entry(kind.to_owned()).or_insert_with(|| hashed_ids(hub, kind, &self.hasher).ok());
-        if present.as_ref().is_some_and(|ids| ids.binary_search(&self.hasher.hash_one(&row.id)).is_err()) {
+        let present = self
+            .present
+            .entry(kind.to_owned())
+            .or_insert_with(|| hashed_ids(hub, kind, &self.hasher).ok());
+        if present
+            .as_ref()
+            .is_some_and(|ids| ids.binary_search(&self.hasher.hash_one(&row.id)).is_err())
+        {
             self.absent += 1;
-            self.examples.extend((self.examples.len() < EXAMPLES).then(|| format!("{kind} `{}`", row.id)));
+            self.examples
+                .extend((self.examples.len() < EXAMPLES).then(|| format!("{kind} `{}`", row.id)));
         }
     }
 

@@ -88,7 +88,9 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
     let archive = none_if_unknown_route::<ArchiveRow>(hub.get("/archive"))?;
     let before = reason(&hub)?;
-    let is_own = archive.as_ref().is_some_and(|row| row.store.is_some() && row.store == ending.store);
+    let is_own = archive
+        .as_ref()
+        .is_some_and(|row| row.store.is_some() && row.store == ending.store);
     let is_upgraded = archive.is_some_and(|row| row.settings.is_some());
     if hold && !is_upgraded {
         return Err(untouched(Failure::failed("--hold needs protocol 7 on all nodes").hint("upgrade the nodes")));
@@ -148,9 +150,10 @@ fn check_backup(hub: &HubClient, path: &Path, any_kind: bool) -> Outcome<(File, 
             checker.flush().map_err(explained)?;
             return file.rewind().map(|()| (file, ending, preview)).map_err(Failure::failed);
         }
-        Some(name) => {
-            (format!("a backup of hub {name}, not of {}", hub.name), "name that hub with --hub, or `import` the file")
-        }
+        Some(name) => (
+            format!("a backup of hub {name}, not of {}", hub.name),
+            "name that hub with --hub, or `import` the file",
+        ),
         None => ("not one backup".to_owned(), "an export may lack children: use `process-hub durable import` for it"),
     };
     Err(Failure::usage(format!("{} is {problem}", input::display_name(path))).hint(hint))

@@ -59,10 +59,17 @@ impl Children<Failure> for HubClient {
     }
 
     async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Outcome<VersionPage> {
-        let query = after.map(|id| format!("?after={}", encode_segment(id.as_str()))).unwrap_or_default();
+        let query = after
+            .map(|id| format!("?after={}", encode_segment(id.as_str())))
+            .unwrap_or_default();
         let row: VersionsRow = self.get(&format!("/archive/{}/versions{query}", encode_segment(kind)))?;
         let mut page = VersionPage::default();
-        page.ids = row.ids.into_iter().map(ChildId::new).collect::<Result<_, _>>().map_err(Failure::failed)?;
+        page.ids = row
+            .ids
+            .into_iter()
+            .map(ChildId::new)
+            .collect::<Result<_, _>>()
+            .map_err(Failure::failed)?;
         page.digest = row.digest.parse().map_err(Failure::failed)?;
         page.next = row.next.map(ChildId::new).transpose().map_err(Failure::failed)?;
         Ok(page)
@@ -70,7 +77,8 @@ impl Children<Failure> for HubClient {
 
     async fn erase(&self, kind: &str, ids: &[ChildId]) -> Outcome {
         let body = EraseBody { ids: ids.iter().map(ToString::to_string).collect() };
-        self.delete::<Value>(&format!("/archive/{}", encode_segment(kind)), &body, BATCH_TIME).map(drop)
+        self.delete::<Value>(&format!("/archive/{}", encode_segment(kind)), &body, BATCH_TIME)
+            .map(drop)
     }
 }
 
@@ -89,7 +97,8 @@ impl Session<Failure> for HubClient {
     }
 
     async fn hold(&self, token: u64, reason: Maintenance) -> Outcome {
-        self.post::<Value>("/maintenance/hold", &HoldBody { token, reason: reason.into() }, BATCH_TIME).map(drop)
+        self.post::<Value>("/maintenance/hold", &HoldBody { token, reason: reason.into() }, BATCH_TIME)
+            .map(drop)
     }
 
     async fn end(&self, token: Option<u64>) -> Outcome {

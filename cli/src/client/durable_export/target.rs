@@ -37,7 +37,9 @@ pub(super) enum Mode {
 /// Awaits an operation on the store to which children move.
 pub(super) fn wait<T>(runtime: &Runtime, work: impl Future<Output = Result<T, DurableError>>) -> Outcome<T> {
     let result = runtime.block_on(async { tokio::time::timeout(BATCH_TIME, work).await });
-    result.map_err(|_| Failure::failed("the new store does not answer"))?.map_err(Failure::failed)
+    result
+        .map_err(|_| Failure::failed("the new store does not answer"))?
+        .map_err(Failure::failed)
 }
 
 impl Target<'_> {
@@ -99,7 +101,9 @@ impl<'a> Importer<'a> {
         if self.batch.records.is_empty() {
             return Ok(());
         }
-        let done = self.target.import(&self.kind, &std::mem::take(&mut self.batch), self.mode, self.any_kind)?;
+        let done = self
+            .target
+            .import(&self.kind, &std::mem::take(&mut self.batch), self.mode, self.any_kind)?;
         self.bytes = 0;
         // A node of an earlier release does not compare records.
         let differing = done.differing.as_ref().unwrap_or(&done.kept);

@@ -23,7 +23,10 @@ pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
         return Err(io::Error::other("the keeper has ended"));
     }
     setrlimit(Resource::Nofile, Rlimit { current: plan.open_files, ..getrlimit(Resource::Nofile) })?;
-    let (file, args) = plan.command.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
+    let (file, args) = plan
+        .command
+        .split_first()
+        .ok_or_else(|| io::Error::other("the command is empty"))?;
     let mut command = Command::new(file);
     if let Some(directory) = &plan.directory {
         if let Err(error) = std::env::set_current_dir(directory) {

@@ -128,7 +128,11 @@ impl Machine {
             (_, Input::MainEnded(exit)) => {
                 self.end.exit = Some(exit);
                 // A wrapper script ends at the stop signal, while its worker still needs the grace.
-                Some(if matches!(self.state, State::Stopping { .. }) { Action::SignalRest } else { self.kill(now) })
+                Some(if matches!(self.state, State::Stopping { .. }) {
+                    Action::SignalRest
+                } else {
+                    self.kill(now)
+                })
             }
             (_, Input::AllReaped) => Some(self.finish()),
             (_, Input::Lease { .. } | Input::Locked | Input::Stop(_) | Input::Idle) => None,

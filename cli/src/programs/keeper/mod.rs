@@ -45,7 +45,10 @@ pub(crate) fn act_as_helper() -> Option<ExitCode> {
         if name == LAUNCHER {
             return launcher::launch(&plan);
         }
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run_keeper(plan))
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(run_keeper(plan))
     };
     Some(act().unwrap_or_else(|error| {
         print_error(format_args!("{}: {error}", name.display()));
@@ -98,7 +101,11 @@ async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
         let timeout = machine.next_timeout().map(|at| at.saturating_sub(protocol::now()));
         let timeout = timeout.or(keeper.lock.is_none().then_some(LOCK_RETRY_INTERVAL));
         let stopped = poll_fn(|cx| {
-            if stops.iter_mut().any(|stop| stop.poll_recv(cx).is_ready()) { Poll::Ready(()) } else { Poll::Pending }
+            if stops.iter_mut().any(|stop| stop.poll_recv(cx).is_ready()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         });
         tokio::select! {
             _ = keeper.orders.readable(), if !keeper.is_orphaned => {}

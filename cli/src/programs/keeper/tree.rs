@@ -40,7 +40,9 @@ pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Si
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
     let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
-    let all = stats.filter_map(|stat| Process::parse(&String::from_utf8_lossy(&stat))).collect();
+    let all = stats
+        .filter_map(|stat| Process::parse(&String::from_utf8_lossy(&stat)))
+        .collect();
     let mut found = descendants(keeper.as_raw_pid(), all);
     found.retain(|process| Some(process.group) != except.map(Pid::as_raw_pid));
     // Signal zombies too, because a live process whose main thread has ended also appears as a zombie.

@@ -23,7 +23,11 @@ impl Backoff {
     pub(super) fn record_exit(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
         // Drop long-expired entries. They belong to children that were removed or have moved to another node.
         self.delays.retain(|_, (_, until)| now < *until + MAX_DELAY);
-        let delay = if ran >= MAX_DELAY { FIRST_DELAY } else { (waited * 2).clamp(FIRST_DELAY, MAX_DELAY) };
+        let delay = if ran >= MAX_DELAY {
+            FIRST_DELAY
+        } else {
+            (waited * 2).clamp(FIRST_DELAY, MAX_DELAY)
+        };
         self.delays.insert(id.clone(), (delay, now + delay));
     }
 

@@ -112,7 +112,12 @@ fn parse(line: &[u8]) -> Option<(u64, Value)> {
 
 /// Extracts the call id from a truncated reply, provided that `id` is the first field.
 fn leading_id(line: &[u8]) -> Option<u64> {
-    let head: String = line.iter().take(64).filter(|byte| **byte != b' ').map(|byte| char::from(*byte)).collect();
+    let head: String = line
+        .iter()
+        .take(64)
+        .filter(|byte| **byte != b' ')
+        .map(|byte| char::from(*byte))
+        .collect();
     head.strip_prefix(r#"{"id":"#)?.split_once(r#","reply":"#)?.0.parse().ok()
 }
 

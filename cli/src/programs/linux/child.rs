@@ -69,7 +69,9 @@ impl Child for Program {
         let Some(program) = shared.allowed.get(&name).cloned() else {
             return Err(ChildError::new(format!("this node does not allow it: add [programs.{name}] to its --config")));
         };
-        program.check_shared_settings(&allowed::effective_config(ctx.hub())).map_err(ChildError::new)?;
+        program
+            .check_shared_settings(&allowed::effective_config(ctx.hub()))
+            .map_err(ChildError::new)?;
         let rule = program.job.filter(|_| ctx.id().as_str() == name);
         // A program that fails everywhere comes back from other nodes, and its delay must keep growing.
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
@@ -90,7 +92,13 @@ impl Child for Program {
         // Launch from a timer, because timers fire only once the instance is serving. Only then is its fencing token,
         // which the program gets in `PROCESS_HUB_TOKEN`, final.
         ctx.run_after(Duration::ZERO, move |this, ctx| this.launch(program, &args, not_before, ctx));
-        Ok(Self { shared, restart_rule: rule, last_restart_delay: waited, calls, stop: watch::Sender::new(false) })
+        Ok(Self {
+            shared,
+            restart_rule: rule,
+            last_restart_delay: waited,
+            calls,
+            stop: watch::Sender::new(false),
+        })
     }
 
     async fn handle(&mut self, AnyJson(message): AnyJson, ctx: &mut Context<Self>) -> AnyJson {
@@ -112,7 +120,12 @@ impl Program {
     fn launch(&self, program: Allowed, args: &Value, not_before: Time, ctx: &mut Context<Self>) {
         let mut environment = program.environment(std::env::vars_os());
         let own = [ctx.id().to_string(), ctx.token().to_sortable_text(), args.to_string()];
-        environment.extend(allowed::NODE_SET_VARIABLES.map(OsString::from).into_iter().zip(own.map(OsString::from)));
+        environment.extend(
+            allowed::NODE_SET_VARIABLES
+                .map(OsString::from)
+                .into_iter()
+                .zip(own.map(OsString::from)),
+        );
         let hub = ctx.hub().clone();
         let id = ctx.id().clone();
         let calls = self.calls.clone();
@@ -123,7 +136,9 @@ impl Program {
             self.stop.subscribe(),
         );
         ctx.spawn(task, |this, (ran, outcome), ctx| {
-            this.shared.backoff().record_exit(ctx.now(), ctx.id(), this.last_restart_delay, ran);
+            this.shared
+                .backoff()
+                .record_exit(ctx.now(), ctx.id(), this.last_restart_delay, ran);
             match outcome {
                 Ok(()) => ctx.stop(),
                 Err(cause) => ctx.fail(ChildError::new(cause)),
@@ -169,7 +184,11 @@ async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> 
 /// Whether the child should still run on this node.
 async fn is_wanted(hub: &Hub, id: &ChildId) -> bool {
     !matches!(hub.readiness(), Err(NotReady::Leaving | NotReady::Locked))
-        && hub.operator().explain(id).await.is_ok_and(|explained| explained.owners.contains(&hub.member().node))
+        && hub
+            .operator()
+            .explain(id)
+            .await
+            .is_ok_and(|explained| explained.owners.contains(&hub.member().node))
         && hub.child(id).lookup().is_some_and(|lookup| lookup.spec.is_some())
 }
 
@@ -242,7 +261,11 @@ async fn supervise(
 }
 
 fn describe(Ended { end, last_stderr_line: last_line, .. }: &Ended) -> String {
-    let quote = if last_line.is_empty() { String::new() } else { format!("; its last error line: {last_line}") };
+    let quote = if last_line.is_empty() {
+        String::new()
+    } else {
+        format!("; its last error line: {last_line}")
+    };
     let Some(End { cause, exit, outlasted_grace }) = end else {
         return format!("the program was killed, because its keeper has ended{quote}");
     };

@@ -61,7 +61,10 @@ pub(super) fn check(program: &Allowed) -> Result<(), String> {
         std::env::split_paths(&path).map(|dir| directory.join(dir).join(name)).collect()
     };
     // Like `execvp`, try the next file on the path if a script lacks its interpreter.
-    let found = files.iter().filter(|file| is_executable(file)).map(|file| check_interpreter(file, name, directory));
+    let found = files
+        .iter()
+        .filter(|file| is_executable(file))
+        .map(|file| check_interpreter(file, name, directory));
     found
         .reduce(Result::or)
         .ok_or_else(|| format!("the program's file `{name}` is missing or not executable: check its path"))?
@@ -71,10 +74,21 @@ fn check_interpreter(file: &Path, name: &str, directory: &Path) -> Result<(), St
     let mut head = Vec::new();
     // Ignore errors: a binary need not be readable. Linux reads this much of a script's first line.
     let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
-    let line = head.strip_prefix(b"#!").and_then(|rest| rest.split(|byte| *byte == b'\n').next()).unwrap_or_default();
-    match line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty()).map(OsStr::from_bytes) {
+    let line = head
+        .strip_prefix(b"#!")
+        .and_then(|rest| rest.split(|byte| *byte == b'\n').next())
+        .unwrap_or_default();
+    match line
+        .split(|byte| b" \t".contains(byte))
+        .find(|word| !word.is_empty())
+        .map(OsStr::from_bytes)
+    {
         Some(interpreter) if !is_executable(&directory.join(interpreter)) => {
-            let remedy = if line.ends_with(b"\r") { "save the script with Unix line ends" } else { "install it" };
+            let remedy = if line.ends_with(b"\r") {
+                "save the script with Unix line ends"
+            } else {
+                "install it"
+            };
             Err(format!("the interpreter {interpreter:?} of `{name}` is missing: {remedy}"))
         }
         _ => Ok(()),
@@ -82,5 +96,6 @@ fn check_interpreter(file: &Path, name: &str, directory: &Path) -> Result<(), St
 }
 
 fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+    path.metadata()
+        .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }

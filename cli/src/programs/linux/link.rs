@@ -79,7 +79,10 @@ impl Launch {
         let stderr = tokio::spawn(self.stream("stderr", None).drain(receiver(stderr)?));
 
         let mut command = keeper::helper_command(KEEPER);
-        command.env_clear().envs(&self.environment).env(PLAN_VARIABLE, serde_json::to_string(&self.plan())?);
+        command
+            .env_clear()
+            .envs(&self.environment)
+            .env(PLAN_VARIABLE, serde_json::to_string(&self.plan())?);
         command.stdin(OwnedFd::from(theirs)).stdout(their_stdout).stderr(their_stderr);
         let mut keeper = tokio::task::spawn_blocking(move || command.spawn().map(Keeper::new)).await??;
 
@@ -141,10 +144,16 @@ impl Launch {
             let own = layer.now();
             let left = layer.lease_end().map_or(NODE_SILENCE_TIMEOUT, |end| end.since(own));
             let grace = self.program.grace_in(&allowed::effective_config(&self.hub));
-            if orders.write_all(&protocol::to_json_line(&Order::Lease { until: shared + left, grace })).await.is_err() {
+            if orders
+                .write_all(&protocol::to_json_line(&Order::Lease { until: shared + left, grace }))
+                .await
+                .is_err()
+            {
                 return;
             }
-            if waits_since.take_if(|since| !left.is_zero() || since.elapsed() >= LONG_LEASE_WAIT).is_some()
+            if waits_since
+                .take_if(|since| !left.is_zero() || since.elapsed() >= LONG_LEASE_WAIT)
+                .is_some()
                 && left.is_zero()
             {
                 let hub = self.hub.id();

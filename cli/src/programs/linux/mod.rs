@@ -66,8 +66,11 @@ impl Programs {
             }
             let withheld = entry.withheld_variables().join(" ");
             if !withheld.is_empty() {
-                let remedy =
-                    if entry.job.is_some() { "--env NAME or --inherit-env" } else { "`inherit` or `inherit_env`" };
+                let remedy = if entry.job.is_some() {
+                    "--env NAME or --inherit-env"
+                } else {
+                    "`inherit` or `inherit_env`"
+                };
                 tracing::info!(program, withheld, "the program does not get these variables: pass them with {remedy}");
             }
         }
@@ -82,14 +85,22 @@ impl Programs {
     /// Registers the kind `program`. Even a node that allows no program needs the kind, to start and call programs that
     /// run on other nodes.
     pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
-        let hub = hub.resource(Shared::new(self.allowed.clone())).resource(SettingCheck(check_setting));
+        let hub = hub
+            .resource(Shared::new(self.allowed.clone()))
+            .resource(SettingCheck(check_setting));
         let problems = self.problems.clone();
         let is_installed = move |args: Args| problems.of(&args.program).map(ChildError::new).map_or(Ok(()), Err);
-        let hub = hub.move_after_failures::<Program>(MAX_FAILURES).precondition::<Program>(is_installed);
+        let hub = hub
+            .move_after_failures::<Program>(MAX_FAILURES)
+            .precondition::<Program>(is_installed);
         // If the only program is that of `process-hub run`, register the kind as stateless, so the last node to end
         // does not warn of a lost child. Every such node creates the child again if it is missing.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
-        if is_only_job { hub.stateless_child::<Program>() } else { hub.child::<Program>() }
+        if is_only_job {
+            hub.stateless_child::<Program>()
+        } else {
+            hub.child::<Program>()
+        }
     }
 
     /// Gives this node the label of each program that can run in the hub, so that those programs can be placed here.
@@ -137,7 +148,9 @@ fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
     let is_job = |(name, program): (&String, &Allowed)| {
         program.job.is_some() && name.parse().is_ok_and(|id| hub.child(&id).lookup().is_some())
     };
-    let has_job = layer.resource::<Shared>(KIND).is_ok_and(|shared| shared.allowed.iter().any(is_job));
+    let has_job = layer
+        .resource::<Shared>(KIND)
+        .is_ok_and(|shared| shared.allowed.iter().any(is_job));
     // A hub that is already unfit may need several changes. The hub itself reports a malformed value.
     if check_strategies(&config, has_job).is_err() || config.set(name, value).is_err() {
         return Ok(());
@@ -162,7 +175,9 @@ async fn report_setting_conflicts(hub: Hub, name: String, program: Allowed) {
                 Err(_) => ("program_ruled_out", format!("`{name}` cannot start or be taken over: {problem}")),
             };
             let remedy = "change the setting back with `process-hub settings`";
-            layer.vitals().report(layer.now(), 3 * POLL_INTERVAL, Symptom::new(check, &name, &message, remedy));
+            layer
+                .vitals()
+                .report(layer.now(), 3 * POLL_INTERVAL, Symptom::new(check, &name, &message, remedy));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -170,5 +185,8 @@ async fn report_setting_conflicts(hub: Hub, name: String, program: Allowed) {
 
 /// Starts the child unless it already exists. Only one child results, even if all nodes call this at the same time.
 async fn declare(hub: Hub, spec: ChildSpec) -> Result<(), String> {
-    hub.get_or_start_spec::<Program>(spec, DECLARE_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
+    hub.get_or_start_spec::<Program>(spec, DECLARE_TIMEOUT)
+        .await
+        .map(drop)
+        .map_err(|error| error.to_string())
 }

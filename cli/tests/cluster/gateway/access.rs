@@ -42,7 +42,9 @@ async fn a_customer_reads_finds_calls_and_follows_nothing_of_another() {
         assert_eq!(bob.search("order", &search.descending().limit(1)).await.unwrap().next, None);
     }
 
-    let reader = Grant::new("eve").allow("order", "", &[Verb::Query]).allow("stock", "", Verb::ALL);
+    let reader = Grant::new("eve")
+        .allow("order", "", &[Verb::Query])
+        .allow("stock", "", Verb::ALL);
     shop.tokens.insert(token("eve"), reader).unwrap();
     let eve = client(&url, "eve");
     let order = client(&url, "eve").child("order", "bob:1");
@@ -50,17 +52,24 @@ async fn a_customer_reads_finds_calls_and_follows_nothing_of_another() {
     assert_eq!(code(order.call::<i64>("add", &1).await), "forbidden");
     assert_eq!(code(order.subscribe::<i64>().await), "forbidden");
     assert_eq!(code(eve.search("order", &Search::equal("total", 5)).await), "forbidden");
-    shop.tokens.insert(token("eve"), customer("eve").allow("order", "ann:", Verb::ALL)).unwrap();
+    shop.tokens
+        .insert(token("eve"), customer("eve").allow("order", "ann:", Verb::ALL))
+        .unwrap();
     assert_eq!(code(eve.search("order", &Search::equal("total", 5)).await), "forbidden");
 }
 
 #[tokio::test]
 async fn a_grant_of_named_routes_reaches_no_others() {
     let shop = Shop::open().await;
-    let orders = Exposed::<Order>::new().ask::<Add>("add").ask::<Charged>("clear").read::<Total>("add");
+    let orders = Exposed::<Order>::new()
+        .ask::<Add>("add")
+        .ask::<Charged>("clear")
+        .read::<Total>("add");
     let gateway = Gateway::new(shop.hub.clone()).expose(orders.read::<Total>("total").events());
     let url = serve(gateway.tokens(shop.tokens.clone())).await;
-    let grant = Grant::new("eve").allow_calls("order", "eve:", &["add"]).allow_queries("order", "", &["total"]);
+    let grant = Grant::new("eve")
+        .allow_calls("order", "eve:", &["add"])
+        .allow_queries("order", "", &["total"]);
     shop.tokens.insert(token("eve"), grant).unwrap();
     let eve = client(&url, "eve");
     let own = eve.child("order", "eve:1");
@@ -104,7 +113,12 @@ async fn only_the_named_parts_of_a_kind_are_exposed() {
         assert_eq!(status(url, line, name).await, expected, "{line}");
     }
     let mut text = String::new();
-    send(&url, "GET /openapi.json", "ann", "connection: close\n\n").await.1.read_to_string(&mut text).await.unwrap();
+    send(&url, "GET /openapi.json", "ann", "connection: close\n\n")
+        .await
+        .1
+        .read_to_string(&mut text)
+        .await
+        .unwrap();
     let document: serde_json::Value = serde_json::from_str(&text).unwrap();
     let paths = ["search", "{id}/call/add", "{id}/events", "{id}/query/total"].map(|path| format!("/v1/order/{path}"));
     assert!(document["paths"].as_object().unwrap().keys().eq(&paths), "{text}");
@@ -124,11 +138,27 @@ async fn keys_belong_to_a_principal_and_outlast_its_token() {
     let url = serve(shop.gateway()).await;
     let mut replies = Vec::new();
     for (name, principal, key) in [("1", "a", "bc"), ("2", "b", "bc"), ("3", "ab", "c"), ("4", "a", "bc")] {
-        shop.tokens.replace([(token(name), Grant::new(principal).allow("order", "", Verb::ALL))]).unwrap();
-        replies.push(client(&url, name).child("order", "shared").call_once::<i64>(key, "add", &1).await.unwrap());
+        shop.tokens
+            .replace([(token(name), Grant::new(principal).allow("order", "", Verb::ALL))])
+            .unwrap();
+        replies.push(
+            client(&url, name)
+                .child("order", "shared")
+                .call_once::<i64>(key, "add", &1)
+                .await
+                .unwrap(),
+        );
     }
     assert_eq!(replies, [1, 2, 3, 1]);
-    assert_eq!(code(client(&url, "4").child("order", "shared").call_once::<i64>("bc", "add", &2).await), "key_reused");
+    assert_eq!(
+        code(
+            client(&url, "4")
+                .child("order", "shared")
+                .call_once::<i64>("bc", "add", &2)
+                .await
+        ),
+        "key_reused"
+    );
     // A later release must find the keys that this one has stored.
     let order = shop.hub.durable_ref::<Order>("shared").unwrap();
     assert_eq!(order.ask_once("gateway:-sTXUoLj3jWOikLy4RZr_oeS", Add(1)).await, Ok(1));
@@ -143,7 +173,11 @@ async fn revoking_a_token_ends_its_streams_in_a_users_router() {
     let session = is_valid.clone();
     let check = move |shown: String| {
         let grant = (shown == token("eve") && session.load(Ordering::SeqCst)).then(|| customer("eve"));
-        std::future::ready(if shown == token("joe") { Err("the sessions are down".into()) } else { Ok(grant) })
+        std::future::ready(if shown == token("joe") {
+            Err("the sessions are down".into())
+        } else {
+            Ok(grant)
+        })
     };
     let router =
         axum::Router::new().nest("/{tenant}", shop.gateway().authorize(check).limits(limits).router().unwrap());

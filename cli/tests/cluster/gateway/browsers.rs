@@ -51,7 +51,12 @@ async fn only_an_event_source_receives_transient_errors_as_a_stream() {
         let (head, stream) = send(&url, line, name, rest).await;
         assert!(head.starts_with("200") && head.contains("text/event-stream"), "{head}");
         let text = body(stream).await;
-        assert!(["retry: ", "event: unavailable\n", "id: 7\n", code].iter().all(|part| text.contains(part)), "{text}");
+        assert!(
+            ["retry: ", "event: unavailable\n", "id: 7\n", code]
+                .iter()
+                .all(|part| text.contains(part)),
+            "{text}"
+        );
         assert_eq!(status(&url, line, name).await, refusal);
     }
     for (name, begins) in [("eve", "401"), ("bob", "403")] {

@@ -62,7 +62,10 @@ async fn requests_without_a_token_keep_no_connection_open() {
     for (path, answered) in [("/openapi.json", 1), ("/other", 2)] {
         let mut stream = send(&url, "GET /openapi.json", "ann", "\n").await.1;
         let mut text = String::new();
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: shop\r\n\r\n").repeat(3).as_bytes()).await.unwrap();
+        stream
+            .write_all(format!("GET {path} HTTP/1.1\r\nhost: shop\r\n\r\n").repeat(3).as_bytes())
+            .await
+            .unwrap();
         stream.read_to_string(&mut text).await.unwrap();
         assert_eq!(text.matches("HTTP/1.1 4").count(), answered);
     }

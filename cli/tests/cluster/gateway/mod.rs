@@ -108,13 +108,22 @@ impl Shop {
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let mut config = HubConfig::new("shop".parse().unwrap());
         config.first_start = true;
-        let hub = node.hub(config).state_store(Sqlite::open(dir.path().join("store.db"))).durable::<Order>();
-        tokens.replace(["ann", "bob"].map(|name| (token(name), customer(name)))).unwrap();
+        let hub = node
+            .hub(config)
+            .state_store(Sqlite::open(dir.path().join("store.db")))
+            .durable::<Order>();
+        tokens
+            .replace(["ann", "bob"].map(|name| (token(name), customer(name))))
+            .unwrap();
         Self { hub: hub.start().await.unwrap(), tokens, _kept: (node, dir) }
     }
 
     fn gateway(&self) -> Gateway {
-        let orders = Exposed::<Order>::new().ask::<Add>("add").read::<Total>("total").search(["total"]).events();
+        let orders = Exposed::<Order>::new()
+            .ask::<Add>("add")
+            .read::<Total>("total")
+            .search(["total"])
+            .events();
         Gateway::new(self.hub.clone()).expose(orders).tokens(self.tokens.clone())
     }
 }
@@ -149,7 +158,11 @@ fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
 /// Returns the head of the answer, and the open connection.
 async fn send(url: &str, line: &str, name: &str, rest: &str) -> (String, TcpStream) {
     let mut stream = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
-    let token = if name.is_empty() { String::new() } else { format!("authorization: Bearer {}\n", token(name)) };
+    let token = if name.is_empty() {
+        String::new()
+    } else {
+        format!("authorization: Bearer {}\n", token(name))
+    };
     let request = format!("{line} HTTP/1.1\nhost: shop\n{token}{rest}").replace('\n', "\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut head = String::new();

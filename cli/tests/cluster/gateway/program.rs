@@ -61,7 +61,11 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
         let _ = plain.read_to_end(&mut Vec::new()).await;
     }
     let tally = |name, pem: &str| {
-        Client::new([url], token(name)).unwrap().with_authorities(pem.as_bytes()).unwrap().child("tally", "ann:1")
+        Client::new([url], token(name))
+            .unwrap()
+            .with_authorities(pem.as_bytes())
+            .unwrap()
+            .child("tally", "ann:1")
     };
     let mut updates = tally("old", &first).subscribe::<Value>().await.unwrap();
     assert_eq!(tally("old", &first).call("add", &3).await, Ok(json!({"value": 3})));
@@ -74,7 +78,13 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
     assert_eq!(tally("new", &issue()).query("get", &()).await, Ok(json!({"value": 3})));
     let warning = node.logs(&["WARN", "TLS handshake"]);
     assert!(warning.contains("from=127.0.0.1:") && warning.contains("corrupt message"), "{warning}");
-    assert_eq!(node.log().iter().filter(|line| line.contains("WARN") && line.contains("TLS handshake")).count(), 1);
+    assert_eq!(
+        node.log()
+            .iter()
+            .filter(|line| line.contains("WARN") && line.contains("TLS handshake"))
+            .count(),
+        1
+    );
     fs::write(&path, file("new").replace("ann:", "ann")).unwrap();
     node.logs(&["WARN", "the prefix `ann` also covers"]);
 }

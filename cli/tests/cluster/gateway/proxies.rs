@@ -61,7 +61,11 @@ async fn the_probe_needs_no_token_and_fails_before_the_node_leaves() {
     };
     tokio::time::timeout(crate::support::WAIT_TIMEOUT, ready).await.unwrap();
     // A user's server may have that route already, and axum panics at a second one.
-    let _ = shop.gateway().router::<()>().unwrap().route("/v1/ready", axum::routing::get("mine"));
+    let _ = shop
+        .gateway()
+        .router::<()>()
+        .unwrap()
+        .route("/v1/ready", axum::routing::get("mine"));
     assert!(probes.leave(), "the node waits for a balancer that has polled");
     assert_eq!(status(&url, "HEAD /v1/ready", "").await, 503);
     probes.stay();

@@ -49,7 +49,11 @@ async fn a_subscription_resumes_without_a_gap() {
     let (listener, url) = listen().await;
     let listener = listener.into_std().unwrap();
     let order = shop.hub.durable_ref::<Order>("ann:1").unwrap();
-    let start = || shop.gateway().serve(TcpListener::from_std(listener.try_clone().unwrap()).unwrap()).unwrap();
+    let start = || {
+        shop.gateway()
+            .serve(TcpListener::from_std(listener.try_clone().unwrap()).unwrap())
+            .unwrap()
+    };
     let mut server = start();
     let mut updates = client(&url, "ann").child("order", "ann:1").subscribe::<Totals>().await.unwrap();
     assert_eq!(updates.next().await, Ok(Update::Gap));
@@ -81,7 +85,10 @@ async fn a_gateway_is_not_asked_before_its_retry_after() {
         tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
         assert_eq!(code(client(&busy, "ann").child("order", "ann:1").query::<i64>("total", &()).await), "unreachable");
         let asked = asked.lock().unwrap().clone();
-        assert!(asked.len() == times && asked.windows(2).all(|two| (two[1] - two[0]).as_secs() >= 1), "{retry_after}");
+        assert!(
+            asked.len() == times && asked.windows(2).all(|two| (two[1] - two[0]).as_secs() >= 1),
+            "{retry_after}"
+        );
         // One gateway's pause does not hold for another.
         let order = Client::new([&busy, &working], token("ann")).unwrap().child("order", "ann:1");
         assert_eq!(order.query("total", &()).await, Ok(0));

@@ -85,8 +85,16 @@ async fn bank() -> Shop {
     let tokens = Tokens::default();
     let mut config = HubConfig::new("bank".parse().unwrap());
     config.first_start = true;
-    let hub = node.hub(config).state_store(Memory::default()).durable::<Account>().start().await.unwrap();
-    tokens.insert(token("ann"), Grant::new("ann").allow("account", "", Verb::ALL)).unwrap();
+    let hub = node
+        .hub(config)
+        .state_store(Memory::default())
+        .durable::<Account>()
+        .start()
+        .await
+        .unwrap();
+    tokens
+        .insert(token("ann"), Grant::new("ann").allow("account", "", Verb::ALL))
+        .unwrap();
     Shop { hub, tokens, _kept: (node, tempfile::tempdir().unwrap()) }
 }
 
@@ -155,8 +163,12 @@ async fn a_mistyped_id_gets_404_and_leaves_no_record() {
 async fn a_grant_of_one_id_covers_no_longer_id_and_no_search() {
     let bank = bank().await;
     let url = serve(gateway(&bank, Exposed::public().search(["cents"]))).await;
-    let grant = Grant::new("bob").allow_id("account", "acme", Verb::ALL).allow_id_queries("account", "main", &["show"]);
-    bank.tokens.insert(token("bob"), grant.allow_id_calls("account", "tips", &["pay"])).unwrap();
+    let grant = Grant::new("bob")
+        .allow_id("account", "acme", Verb::ALL)
+        .allow_id_queries("account", "main", &["show"]);
+    bank.tokens
+        .insert(token("bob"), grant.allow_id_calls("account", "tips", &["pay"]))
+        .unwrap();
     let bob = client(&url, "bob");
     let account = |id: &str| client(&url, "bob").remote::<Account>(id);
     assert_eq!(account("acme").call(PAY, &1).await, paid(1, "bob"));
@@ -169,7 +181,9 @@ async fn a_grant_of_one_id_covers_no_longer_id_and_no_search() {
     let search = process_hub_client::Search::equal("cents", 1).id_prefix("acme");
     assert_eq!(code(bob.search("account", &search).await), "forbidden");
 
-    bank.tokens.insert(token("long"), Grant::new("x".repeat(2_000)).allow_id("account", "x", Verb::ALL)).unwrap();
+    bank.tokens
+        .insert(token("long"), Grant::new("x".repeat(2_000)).allow_id("account", "x", Verb::ALL))
+        .unwrap();
     let unknown = client(&url, "long").remote::<Account>("x").call(PAY, &1).await;
     assert_eq!(unknown, Ok(Ok(Account { cents: 1, payer: None })));
 }
@@ -192,8 +206,9 @@ async fn the_document_has_each_type_and_status_and_the_path_of_its_router() {
     let opaque = Endpoint::<Account, Opaque, Result<u8, ChildError>>::call("opaque", |_| 1, |_| None);
     let opaque = opaque.statuses().body_schema().reply_schema().error_schema();
     let fields = Endpoint::<Account, Value, Opaque>::call("fields", |_| 1, |_| None).reply_schema();
-    let fields =
-        fields.field(Field::<bool>::required("flag").schema()).field(Field::<Opaque>::optional("note").schema());
+    let fields = fields
+        .field(Field::<bool>::required("flag").schema())
+        .field(Field::<Opaque>::optional("note").schema());
     let bank = bank().await;
     let accounts = Exposed::public().endpoint(tree.schemas()).endpoint(opaque).endpoint(fields);
     let inner = axum::Router::new().nest("/{tenant}", gateway(&bank, accounts).router().unwrap());
@@ -206,8 +221,14 @@ async fn the_document_has_each_type_and_status_and_the_path_of_its_router() {
     let at = |name: &str, path: &str| {
         let start = &document["paths"][format!("/v1/account/{{id}}/call/{name}")]["post"];
         let found = path.split(' ').fold(start, |value, key| {
-            let value = if key == "json" { &value["content"]["application/json"]["schema"] } else { &value[key] };
-            value["$ref"].as_str().map_or(value, |target| document.pointer(&target[1..]).unwrap())
+            let value = if key == "json" {
+                &value["content"]["application/json"]["schema"]
+            } else {
+                &value[key]
+            };
+            value["$ref"]
+                .as_str()
+                .map_or(value, |target| document.pointer(&target[1..]).unwrap())
         });
         found.clone()
     };
@@ -220,7 +241,11 @@ async fn the_document_has_each_type_and_status_and_the_path_of_its_router() {
         ("top_up", "responses 404 json required", json!(["error"])),
         ("plain", "responses 409", Value::Null),
         ("tree", "requestBody json properties branches items properties account required", json!(["cents"])),
-        ("tree", "responses 200 json properties branches items properties account required", json!(["cents", "payer"])),
+        (
+            "tree",
+            "responses 200 json properties branches items properties account required",
+            json!(["cents", "payer"]),
+        ),
         ("opaque", "requestBody json", json!({})),
         ("fields", "responses 200 json", json!({})),
         ("fields", "requestBody json required", json!(["flag"])),
@@ -247,6 +272,8 @@ impl HttpStatus for Redirect {
 #[tokio::test]
 async fn a_status_that_is_no_error_is_refused_at_the_start() {
     let moved = Endpoint::<Account, (), Result<(), Redirect>>::call("move", |()| 1, |_| Some(Err(Redirect))).statuses();
-    let error = gateway(&bank().await, Exposed::new().endpoint(moved)).router::<()>().unwrap_err();
+    let error = gateway(&bank().await, Exposed::new().endpoint(moved))
+        .router::<()>()
+        .unwrap_err();
     assert!(error.to_string().contains("use 400 to 599"), "{error}");
 }

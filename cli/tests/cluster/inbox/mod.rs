@@ -38,7 +38,10 @@ fn a_restore_brings_messages_back_and_keeps_later_ones() {
     let node = alone(dir.path());
     let copy = dir.path().join("copy.jsonl").display().to_string();
     let send = "INSERT INTO process_hub_send VALUES ('demo', 'unknown', 'x', NULL, '\"later\"')";
-    rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap();
+    rusqlite::Connection::open(dir.path().join("store.db"))
+        .unwrap()
+        .execute_batch(send)
+        .unwrap();
     fails(&node, &["import", BACKUP], 1, "NOT imported");
     assert_prints(&node, &["durable", "restore", BACKUP], "2 restored, 0 erased");
     reaches(&node, "c", 3);
@@ -71,7 +74,9 @@ fn an_old_store_parks_its_binary_ids_and_refuses_new_ones() {
         when(parked >= 2.0, parked)
     });
     database.execute_batch("DROP VIEW process_hub_send").unwrap();
-    database.execute_batch(&client(&node, &["durable", "inbox", "--sql"]).1).unwrap();
+    database
+        .execute_batch(&client(&node, &["durable", "inbox", "--sql"]).1)
+        .unwrap();
     assert_prints(&node, &["durable", "inbox", "--sql"], "needs no repair");
 }
 
@@ -82,7 +87,10 @@ fn no_application_can_send_beside_protocol_5() {
     let node = Node::start("n1", &["--store", &store, "--set", "first_start=true", "--max-protocol", "5"]);
     node.ready();
     let send = "INSERT INTO process_hub_send VALUES ('demo', 'tally', 'c', NULL, '1')";
-    let error = rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap_err();
+    let error = rusqlite::Connection::open(dir.path().join("store.db"))
+        .unwrap()
+        .execute_batch(send)
+        .unwrap_err();
     assert!(error.to_string().contains("no such table"), "{error}");
     assert_prints(&node, &["durable", "inbox"], "the inbox is empty");
 }
@@ -94,7 +102,9 @@ fn an_erasure_drops_the_messages_to_its_children() {
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     for (kind, id) in [("tally", "a"), ("tally", "a:1"), ("tally", "b"), ("unknown", "a:1"), ("unknown", "c")] {
         // A tally cannot decode this message, so the message stays in the inbox.
-        database.execute("INSERT INTO process_hub_send VALUES ('demo', ?, ?, NULL, '1')", [kind, id]).unwrap();
+        database
+            .execute("INSERT INTO process_hub_send VALUES ('demo', ?, ?, NULL, '1')", [kind, id])
+            .unwrap();
     }
     let left = || {
         let ids = "SELECT group_concat(id, ' ') FROM (SELECT id FROM process_hub_inbox ORDER BY number)";

@@ -34,12 +34,18 @@ fn sql(url: &str, statement: &str) -> String {
 /// The receiver of a client's transaction, the amounts of its two messages, and whether it commits.
 fn transaction(client: usize, number: usize) -> (String, [usize; 2], bool) {
     let amounts = [0, 1].map(|part| (2 * number + part) * CLIENTS + client);
-    (format!("t{}", number / 250 * 50 + number % 50), amounts, !(number + number / 50 + client).is_multiple_of(10))
+    (
+        format!("t{}", number / 250 * 50 + number % 50),
+        amounts,
+        !(number + number / 50 + client).is_multiple_of(10),
+    )
 }
 
 fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
     let mut psql = Command::new("psql");
-    psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut psql = psql.spawn().unwrap();
     let mut input = psql.stdin.take().unwrap();
     let mut output = BufReader::new(psql.stdout.take().unwrap()).lines();
@@ -51,7 +57,11 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
                 r#"process_hub_send('demo', 'tally', '{id}', {key}, '{{"later":{{"add":{add},"after_ms":86400000}}}}')"#
             )
         });
-        let pause = if number % 1_000 == 7 + 30 * client { "SELECT pg_sleep(2);" } else { "" };
+        let pause = if number % 1_000 == 7 + 30 * client {
+            "SELECT pg_sleep(2);"
+        } else {
+            ""
+        };
         let end = if commits { "COMMIT" } else { "ROLLBACK" };
         writeln!(input, "BEGIN; SELECT {first}; {pause} SELECT {second}; {end};").unwrap();
         if number % 5 == 4 {
@@ -78,7 +88,9 @@ fn exact_under_kills(name: &str, messages: usize) -> Option<(String, Vec<Node>)>
     for node in &nodes {
         until("the node serves", || when(node.get("/v1/ready/durable").0 == 200, ()));
     }
-    until("the inbox exists", || when(sql(&url, "SELECT to_regclass('process_hub_inbox') IS NOT NULL") == "t", ()));
+    until("the inbox exists", || {
+        when(sql(&url, "SELECT to_regclass('process_hub_inbox') IS NOT NULL") == "t", ())
+    });
     sql(&url, WATCH);
     thread::scope(|scope| {
         let pooled = pooled.as_str();
@@ -113,8 +125,10 @@ fn exact_under_kills(name: &str, messages: usize) -> Option<(String, Vec<Node>)>
         applied.sort_by_key(|amount| amount % CLIENTS);
         assert_eq!(&applied, expected, "{id}: {stored}");
     }
-    let delays =
-        sql(&url, "SELECT percentile_disc('{0.5, 0.9, 0.99, 1}'::float8[]) WITHIN GROUP (ORDER BY ms) FROM delays");
+    let delays = sql(
+        &url,
+        "SELECT percentile_disc('{0.5, 0.9, 0.99, 1}'::float8[]) WITHIN GROUP (ORDER BY ms) FROM delays",
+    );
     let all = 2 * CLIENTS * transactions;
     let count = committed.values().map(Vec::len).sum::<usize>();
     println!("{count} of {all} messages were committed, and each took effect once and in order");
@@ -126,7 +140,13 @@ fn exact_under_kills(name: &str, messages: usize) -> Option<(String, Vec<Node>)>
 fn processor_ms(pids: &[String]) -> u64 {
     let ticks = |pid: &String| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2).map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
+        stat.rsplit_once(") ")?
+            .1
+            .split(' ')
+            .skip(11)
+            .take(2)
+            .map(|it| it.parse::<u64>().ok())
+            .sum::<Option<u64>>()
     };
     10 * pids.iter().filter_map(ticks).sum::<u64>()
 }
@@ -156,7 +176,12 @@ fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
     let node = start(&url.replacen("test:", "modest:", 1));
     until("`doctor` reports the inbox", || {
         let (_, printed) = client(&node, &["doctor"]);
-        when(["inbox_failing", "store_schema", "store_unchecked"].iter().all(|check| printed.contains(check)), printed)
+        when(
+            ["inbox_failing", "store_schema", "store_unchecked"]
+                .iter()
+                .all(|check| printed.contains(check)),
+            printed,
+        )
     });
     assert!(client(&node, &["durable", "inbox"]).1.contains("process_hub_send is missing"));
     node.logs(&["an administrator must run: ", "CREATE OR REPLACE FUNCTION"]);

@@ -214,8 +214,14 @@ fn labels_keep_children_off_nodes_that_lack_their_kind() {
 fn the_manual_shows_this_code_and_these_bytes() {
     let page = include_str!("../../../../docs/core/mixed-clusters.md");
     let code = include_str!("mod.rs");
-    for block in page.split("```rust,ignore\n").skip(1).map(|rest| rest.split("```").next().unwrap()) {
-        let items = block.split_once("Serialize};\n").map_or(block, |(_, after_imports)| after_imports);
+    for block in page
+        .split("```rust,ignore\n")
+        .skip(1)
+        .map(|rest| rest.split("```").next().unwrap())
+    {
+        let items = block
+            .split_once("Serialize};\n")
+            .map_or(block, |(_, after_imports)| after_imports);
         assert!(code.contains(items), "{items}");
     }
     assert!(page.contains(DEVELOPMENT_COOKIE));

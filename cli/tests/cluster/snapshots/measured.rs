@@ -41,14 +41,21 @@ fn peak_mb(pid: u32) -> Option<u64> {
 fn latencies(node: &Node, work: impl FnOnce()) -> String {
     let is_done = AtomicBool::new(false);
     let url = format!("{}{HUB}/durable/tally/load/call", node.admin);
-    let agent = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).proxy(None).build().new_agent();
+    let agent = ureq::Agent::config_builder()
+        .timeout_global(Some(WAIT_TIMEOUT))
+        .proxy(None)
+        .build()
+        .new_agent();
     thread::scope(|scope| {
         let caller = scope.spawn(|| {
             let mut waits = Vec::new();
             while waits.is_empty() || !is_done.load(SeqCst) {
                 let began = Instant::now();
-                let mut answer =
-                    agent.post(&url).header("content-type", "application/json").send(r#"{"add":1}"#).unwrap();
+                let mut answer = agent
+                    .post(&url)
+                    .header("content-type", "application/json")
+                    .send(r#"{"add":1}"#)
+                    .unwrap();
                 answer.body_mut().read_to_string().unwrap();
                 waits.push(began.elapsed());
                 thread::sleep(PAUSE);
@@ -100,7 +107,11 @@ fn measure(store: &str, execute: impl Fn(&str)) {
         let undisturbed = latencies(&node, || thread::sleep(UNDISTURBED));
         let before_mb = peak_mb(node.os_pid()).unwrap_or(0);
         let began = Instant::now();
-        let mut backup = program().args(["durable", "backup", "--admin", &node.admin]).arg(&file).spawn().unwrap();
+        let mut backup = program()
+            .args(["durable", "backup", "--admin", &node.admin])
+            .arg(&file)
+            .spawn()
+            .unwrap();
         let disturbed = latencies(&node, || {
             while backup.try_wait().unwrap().is_none() {
                 command_mb = peak_mb(backup.id()).unwrap_or(command_mb);

@@ -61,8 +61,11 @@ pub(crate) fn sees(node: &Node, names: &[&str]) {
 pub(crate) fn with_state(node: &Node, state: &str) -> Vec<String> {
     let (_, members) = node.get("/v1/members");
     let rows = members.as_array().cloned().unwrap_or_default();
-    let mut names: Vec<String> =
-        rows.iter().filter(|row| row["state"] == state).map(|row| row["name"].as_str().unwrap().to_owned()).collect();
+    let mut names: Vec<String> = rows
+        .iter()
+        .filter(|row| row["state"] == state)
+        .map(|row| row["name"].as_str().unwrap().to_owned())
+        .collect();
     names.sort();
     names
 }
@@ -76,13 +79,21 @@ fn hub_nodes(node: &Node) -> Vec<String> {
 /// The incarnation (boot number) of `name`, as `node` sees it.
 pub(crate) fn boot_of(node: &Node, name: &str) -> u64 {
     let (_, members) = node.get("/v1/members");
-    let row = members.as_array().unwrap().iter().find(|row| row["name"] == name).cloned().unwrap();
+    let row = members
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|row| row["name"] == name)
+        .cloned()
+        .unwrap();
     row["boot"].as_str().unwrap().parse().unwrap()
 }
 
 /// Starts the counters `PREFIX0` to `PREFIX{count - 1}` through `node`.
 pub(crate) fn start_counters(node: &Node, prefix: &str, count: usize) {
-    let children: Vec<Value> = (0..count).map(|n| json!({"id": format!("{prefix}{n}"), "kind": "counter"})).collect();
+    let children: Vec<Value> = (0..count)
+        .map(|n| json!({"id": format!("{prefix}{n}"), "kind": "counter"}))
+        .collect();
     let (status, result) = node.post(CHILDREN, &json!({ "children": children, "timeout_ms": TIMEOUT_MS }));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
     assert_eq!(result["started"].as_array().unwrap().len(), count);

@@ -34,13 +34,18 @@ const TIMED_OUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// If an answer cannot be explained, an addition counts twice, or a chain contradicts the real-time order of the calls.
 pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
-    let answered: BTreeMap<i64, Addition> =
-        additions.iter().filter_map(|addition| Some((addition.value?, *addition))).collect();
+    let answered: BTreeMap<i64, Addition> = additions
+        .iter()
+        .filter_map(|addition| Some((addition.value?, *addition)))
+        .collect();
     if answered.len() != additions.iter().filter(|addition| addition.value.is_some()).count() {
         return Err("two additions were answered with one count".to_owned());
     }
-    let mut lost: BTreeSet<i64> =
-        additions.iter().filter(|addition| addition.value.is_none()).map(|addition| addition.amount).collect();
+    let mut lost: BTreeSet<i64> = additions
+        .iter()
+        .filter(|addition| addition.value.is_none())
+        .map(|addition| addition.amount)
+        .collect();
     // Maps each value to the answered values that directly follow it.
     let mut next: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (value, addition) in &answered {
@@ -72,8 +77,15 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
 
 /// The last [`BACKLOG`] of the `lost` amounts that were sent before `time` and timed out.
 fn backlog(additions: &[Addition], lost: &BTreeSet<i64>, time: Duration) -> BTreeSet<i64> {
-    let timed_out = additions.iter().rev().filter(|it| it.asked <= time && it.done - it.asked >= TIMED_OUT);
-    timed_out.map(|it| it.amount).filter(|amount| lost.contains(amount)).take(BACKLOG).collect()
+    let timed_out = additions
+        .iter()
+        .rev()
+        .filter(|it| it.asked <= time && it.done - it.asked >= TIMED_OUT);
+    timed_out
+        .map(|it| it.amount)
+        .filter(|amount| lost.contains(amount))
+        .take(BACKLOG)
+        .collect()
 }
 
 /// Finds the fewest `lost` amounts (additions that got no answer) whose sum leads to `count` from zero or from a value

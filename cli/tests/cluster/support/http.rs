@@ -45,7 +45,10 @@ pub(crate) fn text(url: &str) -> String {
 }
 
 pub(crate) fn send(timeout: Duration, method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
-    let config = Agent::config_builder().http_status_as_error(false).proxy(None).allow_non_standard_methods(true);
+    let config = Agent::config_builder()
+        .http_status_as_error(false)
+        .proxy(None)
+        .allow_non_standard_methods(true);
     let agent: Agent = config.timeout_global(Some(timeout)).build().into();
     let mut request = Request::builder().method(method).uri(url);
     for (name, value) in headers {

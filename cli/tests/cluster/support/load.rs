@@ -85,7 +85,11 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
         }
         let began = Instant::now();
         let url = format!("{}{CHILDREN}/c{child}/call?timeout_ms={TIMEOUT_MS}", targets[at].admin);
-        let sent = agents[at].1.post(&url).header("content-type", "application/json").send(r#"{"add":1}"#);
+        let sent = agents[at]
+            .1
+            .post(&url)
+            .header("content-type", "application/json")
+            .send(r#"{"add":1}"#);
         took.push(began.elapsed());
         let answer = sent.and_then(|mut answer| Ok((answer.status().as_u16(), answer.body_mut().read_to_string()?)));
         match answer {

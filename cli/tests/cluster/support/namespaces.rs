@@ -40,7 +40,8 @@ impl Namespace {
         run("ip", &["netns", "add", &name], "")?;
         let file = File::open(format!("/run/netns/{name}"));
         run("ip", &["netns", "delete", &name], "")?;
-        file.map(|file| Namespace(Arc::new(file))).map_err(|error| format!("/run/netns/{name}: {error}"))
+        file.map(|file| Namespace(Arc::new(file)))
+            .map_err(|error| format!("/run/netns/{name}: {error}"))
     }
 
     /// Runs `act` on a new thread inside the namespace. Threads and processes that it spawns inherit the namespace.
@@ -107,8 +108,15 @@ impl Namespaces {
         let hosts = names.iter().map(|_| Namespace::new().unwrap()).collect();
         let addrs = (0..names.len()).map(|at| format!("{}:7401", host(0, at))).collect();
         let names = names.iter().map(ToString::to_string).collect();
-        let network =
-            Namespaces { names, hosts, middle, addrs, secret, certificates: Certificates::new(), ways: Vec::new() };
+        let network = Namespaces {
+            names,
+            hosts,
+            middle,
+            addrs,
+            secret,
+            certificates: Certificates::new(),
+            ways: Vec::new(),
+        };
         network.connect();
         Some(network)
     }
@@ -126,7 +134,9 @@ impl Namespaces {
         self.middle.within(|| ip(&lines)).unwrap();
         for (at, inside) in self.hosts.iter().enumerate() {
             let addrs = format!("addr add {}/24 dev nodes\naddr add {}/24 dev callers\n", host(0, at), host(1, at));
-            inside.within(|| ip(&(addrs + "link set lo up\nlink set nodes up\nlink set callers up\n"))).unwrap();
+            inside
+                .within(|| ip(&(addrs + "link set lo up\nlink set nodes up\nlink set callers up\n")))
+                .unwrap();
         }
     }
 
@@ -181,7 +191,9 @@ impl Namespaces {
     /// Lets the nodes reach a server on the current thread's loopback, and returns its address for them.
     #[allow(dead_code, reason = "only the slower test programs use it")]
     pub(crate) fn expose(&self, server: String) -> String {
-        self.middle.within(|| ip(&format!("addr add {}/24 dev callers\n", host(1, SERVER)))).unwrap();
+        self.middle
+            .within(|| ip(&format!("addr add {}/24 dev callers\n", host(1, SERVER))))
+            .unwrap();
         let listener = self.middle.within(|| TcpListener::bind((host(1, SERVER), 0))).unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         thread::spawn(move || {
@@ -282,7 +294,11 @@ fn cable(name: &str, switch: &str) -> String {
 /// If the tool cannot run or fails. The error includes its standard error.
 fn run(tool: &str, args: &[&str], input: &str) -> Result<(), String> {
     let mut command = Command::new(tool);
-    command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(args)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("{tool}: {error}"))?;
     // Ignore write errors: if the tool exited early, its standard error explains why.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());

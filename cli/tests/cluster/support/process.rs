@@ -31,7 +31,11 @@ pub(crate) fn run(args: &[&str]) -> Output {
 /// Like [`run`], but lets `prepare` adjust the command, for example its standard input.
 pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Output {
     let mut command = Command::new(PROGRAM);
-    command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(args)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     prepare(&mut command);
     let mut child = command.spawn().unwrap();
     let pid = Pid::from_child(&child);
@@ -46,7 +50,11 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
         }
         thread::sleep(Duration::from_millis(10));
     }
-    Output { status: child.wait().unwrap(), stdout: stdout.join().unwrap(), stderr: stderr.join().unwrap() }
+    Output {
+        status: child.wait().unwrap(),
+        stdout: stdout.join().unwrap(),
+        stderr: stderr.join().unwrap(),
+    }
 }
 
 /// Runs a client command against `node`. Returns its exit status, and its stdout followed by its stderr.
@@ -59,7 +67,10 @@ pub(crate) fn client(node: &Node, args: &[&str]) -> (i32, String) {
 /// Asserts that a client command succeeds and that its output contains `words`.
 pub(crate) fn assert_prints(node: &Node, args: &[&str], words: &str) {
     let (status, printed) = client(node, args);
-    assert!(status == 0 && printed.contains(words), "{args:?} ended with {status} and said {printed:?}, not {words:?}");
+    assert!(
+        status == 0 && printed.contains(words),
+        "{args:?} ended with {status} and said {printed:?}, not {words:?}"
+    );
 }
 
 /// Like [`assert_prints`], but repeats the command until `node` has caught up with a change on another node.
@@ -140,7 +151,11 @@ impl Node {
         if !args.contains(&"--leave-timeout") {
             command.args(["--leave-timeout", "90"]);
         }
-        command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(args)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let log = Arc::new(Mutex::new(Vec::new()));
         let log_reader = keep(child.stderr.take().unwrap(), log.clone());
@@ -200,7 +215,10 @@ impl Node {
     /// Waits for a log line that contains all of `parts`, and returns it.
     pub(crate) fn logs(&self, parts: &[&str]) -> String {
         until(&format!("{} logs {parts:?}", self.name), || {
-            self.log().into_iter().find(|line| parts.iter().all(|part| line.contains(part))).ok_or("no such line")
+            self.log()
+                .into_iter()
+                .find(|line| parts.iter().all(|part| line.contains(part)))
+                .ok_or("no such line")
         })
     }
 
@@ -275,5 +293,9 @@ pub(crate) fn keep(stream: impl Read + Send + 'static, log: Arc<Mutex<Vec<String
 
 fn field(line: &str, key: &str) -> String {
     let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
-    pairs.filter(|(name, _)| *name == key).map(|(_, value)| value.trim_matches('"').to_owned()).next().unwrap()
+    pairs
+        .filter(|(name, _)| *name == key)
+        .map(|(_, value)| value.trim_matches('"').to_owned())
+        .next()
+        .unwrap()
 }

@@ -57,7 +57,10 @@ impl<S: Site> Cluster<S> {
     pub(crate) fn new(site: S, names: &'static [&'static str], flags: &[&str]) -> Self {
         let dir = TempDir::with_prefix("cluster-").unwrap();
         let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(dir.path().file_name().unwrap());
-        let flags = flags.iter().map(|flag| flag.replace("{dir}", dir.path().to_str().unwrap())).collect();
+        let flags = flags
+            .iter()
+            .map(|flag| flag.replace("{dir}", dir.path().to_str().unwrap()))
+            .collect();
         let (nodes, notes, logs) = Default::default();
         Self { nodes, site, dir, began: Instant::now(), kept, names, flags, notes, logs }
     }
@@ -79,12 +82,19 @@ impl<S: Site> Cluster<S> {
 
     /// A node's index in `nodes`.
     fn place(&self, at: usize) -> usize {
-        self.nodes.iter().filter(|node| self.names[..at].iter().any(|name| *name == node.name)).count()
+        self.nodes
+            .iter()
+            .filter(|node| self.names[..at].iter().any(|name| *name == node.name))
+            .count()
     }
 
     pub(crate) fn signal(&mut self, at: usize, signal: Signal) {
         self.note(&format!("{signal:?} {}", self.names[at]));
-        self.nodes.iter().find(|node| node.name == self.names[at]).unwrap().signal(signal);
+        self.nodes
+            .iter()
+            .find(|node| node.name == self.names[at])
+            .unwrap()
+            .signal(signal);
     }
 
     /// Waits for a node to exit, which frees its addresses. Returns whether the node has succeeded, and its log.
@@ -125,7 +135,8 @@ impl<S: Site> Cluster<S> {
 impl<S> Drop for Cluster<S> {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.notes.push(format!("all this began {:?} before {:?}", self.began.elapsed(), SystemTime::now()));
+            self.notes
+                .push(format!("all this began {:?} before {:?}", self.began.elapsed(), SystemTime::now()));
             eprintln!("the faults and the nodes' logs are kept in {}", self.kept.display());
             keep(&self.kept, "faults", &self.notes);
             let last = self.nodes.iter().map(|node| (node.name.as_str(), node.log()));

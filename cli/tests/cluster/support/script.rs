@@ -53,7 +53,11 @@ impl Script {
 
     /// The lines that the script has written to `$LOG`.
     pub(crate) fn log(&self) -> Vec<String> {
-        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default().lines().map(str::to_owned).collect()
+        fs::read_to_string(self.dir.path().join("log"))
+            .unwrap_or_default()
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Waits until `$LOG` has this many lines.
@@ -67,7 +71,9 @@ impl Script {
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
             let variables = fs::read_to_string(entry.path().join("environ")).ok()?;
             variables.split('\0').find(|variable| *variable == self.variable)?;
-            let token = variables.split('\0').find_map(|variable| variable.strip_prefix("PROCESS_HUB_TOKEN="))?;
+            let token = variables
+                .split('\0')
+                .find_map(|variable| variable.strip_prefix("PROCESS_HUB_TOKEN="))?;
             let is_keeper = fs::read(entry.path().join("cmdline")).ok()? == b"ph-keeper\0";
             Some(Process { pid, is_keeper, token: token.to_owned() })
         };

@@ -94,7 +94,9 @@ pub(crate) fn command(release: u8) -> Command {
 /// If this process was started by [`command`], runs the node and then exits. Otherwise does nothing.
 pub(crate) fn run_if_asked() {
     let Ok(flags) = std::env::var("SERVICE") else { return };
-    let left_behind = tokio::runtime::Runtime::new().unwrap().block_on(run(&flags.split(' ').collect::<Vec<_>>()));
+    let left_behind = tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(run(&flags.split(' ').collect::<Vec<_>>()));
     std::process::exit(i32::from(left_behind > 0));
 }
 
@@ -105,7 +107,11 @@ async fn run(flags: &[&str]) -> u64 {
     let node = node.data_dir(value("--data-dir")).start().await.unwrap();
     let migration = Migration::cold_swap().with_handover();
     let hub = node.hub(HubConfig { migration, ..HubConfig::new("demo".parse().unwrap()) });
-    let hub = if value("--release") == "1" { hub.child::<Counter<First>>() } else { hub.child::<Counter<Second>>() };
+    let hub = if value("--release") == "1" {
+        hub.child::<Counter<First>>()
+    } else {
+        hub.child::<Counter<Second>>()
+    };
     hub.start().await.unwrap();
     let admin = Admin::new(node.clone());
     let probes = admin.probes();

@@ -43,7 +43,11 @@ fn is_upgraded(nodes: &[&Node], expected: &[&str]) {
     agreed(nodes, COUNT);
     until("the cluster is healthy", || {
         let (_, report) = nodes[0].get("/v1/findings");
-        let grave = report["findings"].as_array().unwrap().iter().filter(|finding| finding["level"] != "note");
+        let grave = report["findings"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|finding| finding["level"] != "note");
         // Other tests may keep the machine busy.
         let checks = grave.map(|it| it["check"].as_str().unwrap()).filter(|it| *it != "overloaded");
         when(BTreeSet::from_iter(checks).iter().eq(expected), report.clone())

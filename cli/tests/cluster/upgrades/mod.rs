@@ -120,8 +120,9 @@ const STEPS: &[Step] = &[
         assert_eq!(start_with_bonus(nodes[0], "second"), 7)
     }),
     ("back to the former arguments", Release::Service(1), |nodes| {
-        let values: Vec<_> =
-            (0..3).flat_map(|at| ["first", "second"].map(|id| add(nodes[at], &format!("{id}{at}"), 0))).collect();
+        let values: Vec<_> = (0..3)
+            .flat_map(|at| ["first", "second"].map(|id| add(nodes[at], &format!("{id}{at}"), 0)))
+            .collect();
         assert_eq!(values, [5, 7, 5, 7, 5, 7]);
         assert_eq!(start_with_bonus(nodes[0], "third"), 5);
     }),
@@ -160,7 +161,9 @@ fn declared(node: &Node) -> usize {
 
 fn flags(dir: &Path, name: &str, join: &str) -> Vec<String> {
     let data = dir.join(name).display().to_string();
-    ["--handover", "--leave-delay", "1", "--data-dir", &data, "--join", join].map(str::to_owned).into()
+    ["--handover", "--leave-delay", "1", "--data-dir", &data, "--join", join]
+        .map(str::to_owned)
+        .into()
 }
 
 #[test]
@@ -178,7 +181,11 @@ fn changes_roll_out_and_back_under_load() {
     start_counters(&nodes[0], "c", COUNT);
 
     let count = std::env::var("UPGRADE_STEPS").unwrap_or("1".into());
-    let steps = if count == "all" { STEPS } else { &STEPS[..count.parse::<usize>().unwrap()] };
+    let steps = if count == "all" {
+        STEPS
+    } else {
+        &STEPS[..count.parse::<usize>().unwrap()]
+    };
     for (description, release, has_taken_effect) in steps {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
@@ -215,8 +222,10 @@ fn node_limiting_the_protocol_is_reported() {
     let held = format!("protocol={PREVIOUS} held_by=\"n3\"");
     until("the version has fallen and risen", || {
         let log = n1.log();
-        let printed: Vec<_> =
-            log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
+        let printed: Vec<_> = log
+            .iter()
+            .filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1))
+            .collect();
         when(printed == [&newest, &held, &newest], format!("{printed:?}"))
     });
 

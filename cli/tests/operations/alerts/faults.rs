@@ -115,7 +115,13 @@ fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], 
 
 pub(super) fn a_minority_is_cut_off(job: &Job<'_>) {
     let args = [&MAJORITY[..], &["--migration", "hot", "--handover"]].concat();
-    cut(job, &["n1", "n2", "n3"], &args, (&["Locked", "Partitioned"], "locked"), &["WasLocked", "StatesLost"]);
+    cut(
+        job,
+        &["n1", "n2", "n3"],
+        &args,
+        (&["Locked", "Partitioned"], "locked"),
+        &["WasLocked", "StatesLost"],
+    );
 }
 
 pub(super) fn both_sides_serve(job: &Job<'_>) {
@@ -171,7 +177,11 @@ impl Durable for Buggy {
     fn query(&self, (): ()) {}
 
     async fn alarm(&mut self, _: &str, _: &mut Turn<Self>) -> Result<(), ChildError> {
-        if HAS_BUGS.load(Relaxed) { Err(ChildError::new("a bug")) } else { Ok(()) }
+        if HAS_BUGS.load(Relaxed) {
+            Err(ChildError::new("a bug"))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -200,13 +210,25 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let recorder = PrometheusBuilder::new().install_recorder().unwrap();
     let hub = runtime.block_on(async {
-        let node = process_hub_tcp::Node::builder("n1").listen(job.listen(1)).start().await.unwrap();
+        let node = process_hub_tcp::Node::builder("n1")
+            .listen(job.listen(1))
+            .start()
+            .await
+            .unwrap();
         let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Buggy>();
         let hub = hub.state_store(Sqlite::open(job.path("store.db"))).durable::<Buggy>();
-        let hub = hub.durable::<Hoarder<true>>().durable::<Hoarder<false>>().start().await.unwrap();
+        let hub = hub
+            .durable::<Hoarder<true>>()
+            .durable::<Hoarder<false>>()
+            .start()
+            .await
+            .unwrap();
         let listener = tokio::net::TcpListener::bind(job.admin(1)).await.unwrap();
         Admin::new(node).metrics(move || recorder.render()).serve(listener).unwrap();
-        hub.start_child(ChildSpec::of::<Buggy>("b", ()).unwrap()).await.unwrap().unwrap();
+        hub.start_child(ChildSpec::of::<Buggy>("b", ()).unwrap())
+            .await
+            .unwrap()
+            .unwrap();
         hub
     });
     job.scrape(1);
@@ -214,7 +236,11 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
     let reminder = hub.durable_ref::<Buggy>("r").unwrap();
     runtime.block_on(async { reminder.call(()).await }).unwrap();
     runtime.block_on(async {
-        hub.durable_ref::<Hoarder<true>>("h").unwrap().call(Some(600_000)).await.unwrap();
+        hub.durable_ref::<Hoarder<true>>("h")
+            .unwrap()
+            .call(Some(600_000))
+            .await
+            .unwrap();
         hub.durable_ref::<Hoarder<false>>("h").unwrap().call(Some(0)).await.unwrap();
     });
     let call = || {
@@ -267,7 +293,10 @@ pub(super) fn a_record_is_damaged(job: &Job<'_>) {
     let call = || node.post("/v1/hubs/demo/durable/tally/t/call", &json!({"add": 1})).0;
     assert_eq!(call(), 200);
     let damage = "UPDATE process_hub_children SET body = x'00', version = randomblob(16) WHERE id = 't'";
-    rusqlite::Connection::open(job.path("store.db")).unwrap().execute_batch(damage).unwrap();
+    rusqlite::Connection::open(job.path("store.db"))
+        .unwrap()
+        .execute_batch(damage)
+        .unwrap();
     assert_eq!(call(), 500);
     job.fires(&["Finding"]);
     job.doctor_finds(1, "record_unreadable");
@@ -304,7 +333,9 @@ pub(super) fn disk_and_descriptors_run_out(job: &Job<'_>) {
     start_counters(&node, "c", 1);
     let saved = until("the hub is saved", || {
         let mut files = fs::read_dir(job.path("data")).unwrap().map(|entry| entry.unwrap().path());
-        files.find(|path| path.extension().is_some_and(|extension| extension == "phsaved")).ok_or("no file")
+        files
+            .find(|path| path.extension().is_some_and(|extension| extension == "phsaved"))
+            .ok_or("no file")
     });
     // A directory at the path of the temporary file makes saves fail.
     let obstacle = saved.with_added_extension("new");

@@ -31,7 +31,10 @@ fn run(first: usize, scenarios: &[(&'static str, Scenario)]) -> Option<Prometheu
             (name, scope.spawn(move || scenario(&job)))
         };
         let running: Vec<_> = scenarios.iter().zip(first..).map(run).collect();
-        running.into_iter().filter_map(|(name, scenario)| scenario.join().is_err().then_some(name)).collect()
+        running
+            .into_iter()
+            .filter_map(|(name, scenario)| scenario.join().is_err().then_some(name))
+            .collect()
     });
     assert_eq!(failed, [""; 0]);
     Some(prometheus)
@@ -90,7 +93,9 @@ fn dashboard_has_data(prometheus: &Prometheus, job: &str, wanted: fn(&String) ->
     let queries: Vec<String> = panels.chain(variables).filter(wanted).collect();
     let is_empty = |query: &&String| {
         let values = [("$job", job), ("$namespace", ""), ("$hub", ".*"), ("$node", ".*"), ("$__rate_interval", "1m")];
-        let query = values.iter().fold((*query).clone(), |query, (name, value)| query.replace(name, value));
+        let query = values
+            .iter()
+            .fold((*query).clone(), |query, (name, value)| query.replace(name, value));
         let series = prometheus.history(&query);
         let mut samples = series.iter().flat_map(|series| items(&series["values"]));
         !samples.any(|sample| sample[1].as_str().unwrap().parse().is_ok_and(f64::is_finite))

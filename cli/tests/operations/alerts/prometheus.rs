@@ -129,11 +129,15 @@ impl Job<'_> {
 
     /// Starts node number `node` of a cluster of `size` nodes, with a `--join` for each of the other nodes.
     pub(super) fn node(&self, node: usize, size: usize, args: &[&str]) -> Node {
-        let joins = (1..=size).filter(|other| *other != node).map(|other| format!("--join={}", self.listen(other)));
+        let joins = (1..=size)
+            .filter(|other| *other != node)
+            .map(|other| format!("--join={}", self.listen(other)));
         let joins = Vec::from_iter(joins);
         let listen = self.listen(node);
         let admin = self.admin(node);
-        let own = ["--listen", &listen, "--admin", &admin].into_iter().chain(joins.iter().map(String::as_str));
+        let own = ["--listen", &listen, "--admin", &admin]
+            .into_iter()
+            .chain(joins.iter().map(String::as_str));
         Node::start(&format!("n{node}"), &Vec::from_iter(own.chain(args.iter().copied())))
     }
 
@@ -150,7 +154,9 @@ impl Job<'_> {
     pub(super) fn scrape(&self, size: usize) {
         self.discover(size);
         wait(&format!("{}: all are scraped", self.name), || {
-            let scraped = self.prometheus.query(&format!("process_hub_build_info{{job=\"{}\"}}", self.name));
+            let scraped = self
+                .prometheus
+                .query(&format!("process_hub_build_info{{job=\"{}\"}}", self.name));
             when(scraped.len() == size, scraped)
         });
         assert_eq!(self.firing(), BTreeSet::new(), "{}: before the fault", self.name);
@@ -158,7 +164,10 @@ impl Job<'_> {
 
     fn alerts(&self, series: impl Fn(&Prometheus, &str) -> Vec<Value>) -> BTreeSet<String> {
         let series = series(self.prometheus, &format!("ALERTS{{job=\"{}\", alertstate=\"firing\"}}", self.name));
-        series.iter().map(|alert| alert["metric"]["alertname"].as_str().unwrap().to_owned()).collect()
+        series
+            .iter()
+            .map(|alert| alert["metric"]["alertname"].as_str().unwrap().to_owned())
+            .collect()
     }
 
     fn firing(&self) -> BTreeSet<String> {
@@ -178,13 +187,21 @@ impl Job<'_> {
             when(wanted.is_subset(&firing), firing)
         });
         let alerts = self.prometheus.get("alerts", &[]);
-        for alert in items(&alerts["alerts"]).iter().filter(|alert| alert["labels"]["job"] == self.name) {
+        for alert in items(&alerts["alerts"])
+            .iter()
+            .filter(|alert| alert["labels"]["job"] == self.name)
+        {
             let summary = alert["annotations"]["summary"].as_str().unwrap();
             // Two spaces in a row reveal that the summary uses a label that the rule has aggregated away, which expands
             // to nothing.
             assert!(!summary.contains("<error") && !format!(" {summary} ").contains("  "), "{alert}");
             if alert["labels"]["check"] == "store_down" && alert["state"] == "firing" {
-                assert!(alert["annotations"]["description"].to_string().contains("The cause: the store "), "{alert}");
+                assert!(
+                    alert["annotations"]["description"]
+                        .to_string()
+                        .contains("The cause: the store "),
+                    "{alert}"
+                );
             }
         }
         eprintln!("{}: {names:?} fired after {seconds} s", self.name);

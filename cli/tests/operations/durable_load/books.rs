@@ -63,10 +63,20 @@ impl Run {
     /// The updates of `t0` that a node sends within five seconds, with their ids.
     fn updates(&self, node: usize, after: Option<&str>) -> impl Iterator<Item = (Value, Option<String>)> + use<> {
         thread::sleep(Duration::from_millis(20));
-        let config = ureq::Agent::config_builder().timeout_global(Some(Duration::from_secs(5))).proxy(None).build();
-        let request = config.new_agent().get(format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]));
-        let response = after.iter().fold(request, |request, id| request.header("last-event-id", *id)).call();
-        let lines = response.into_iter().flat_map(|it| BufReader::new(it.into_body().into_reader()).lines());
+        let config = ureq::Agent::config_builder()
+            .timeout_global(Some(Duration::from_secs(5)))
+            .proxy(None)
+            .build();
+        let request = config
+            .new_agent()
+            .get(format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]));
+        let response = after
+            .iter()
+            .fold(request, |request, id| request.header("last-event-id", *id))
+            .call();
+        let lines = response
+            .into_iter()
+            .flat_map(|it| BufReader::new(it.into_body().into_reader()).lines());
         let mut data = None;
         let mut id = None;
         lines.map_while(Result::ok).filter_map(move |line| {

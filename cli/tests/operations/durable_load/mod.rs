@@ -122,7 +122,11 @@ impl Run {
     fn operate(&self, random: &mut ChaCha8Rng, caller: u32, key: &str, tally: usize, add: i64) {
         let now = || i64::try_from(self.began.elapsed().as_micros()).unwrap();
         let call_time = now();
-        let (verb, message) = if add == 0 { ("query", json!({"get": null})) } else { ("call", json!({ "add": add })) };
+        let (verb, message) = if add == 0 {
+            ("query", json!({"get": null}))
+        } else {
+            ("call", json!({ "add": add }))
+        };
         let op = Step { add, value: self.ask(random, &format!("t{tally}/{verb}"), key, &message) };
         self.histories.lock().unwrap()[tally].push(Operation {
             client_id: Some(caller),
@@ -218,7 +222,12 @@ impl Site for Proxies<'_> {
         let held = held.map(|version| format!("--max-protocol={version}"));
         let mut args = [args, &["--advertise", &door.addr]].concat();
         args.extend(held.as_deref());
-        args.extend(site.doors.iter().filter(|other| !other.is_empty()).flat_map(|other| ["--join", other]));
+        args.extend(
+            site.doors
+                .iter()
+                .filter(|other| !other.is_empty())
+                .flat_map(|other| ["--join", other]),
+        );
         let mut command = Command::new(site.programs.0[at]);
         command.env("PROCESS_HUB_STORE", site.store);
         let node = Node::start_by(command, NAMES[at], &args);
@@ -231,7 +240,13 @@ impl Site for Proxies<'_> {
 impl Cluster<Proxies<'_>> {
     fn kill(&mut self, at: usize) {
         self.signal(at, Signal::KILL);
-        assert!(!self.reap(at).1.iter().any(|line| line.contains("only-for-tests") || line.contains("panicked")));
+        assert!(
+            !self
+                .reap(at)
+                .1
+                .iter()
+                .any(|line| line.contains("only-for-tests") || line.contains("panicked"))
+        );
     }
 
     fn disturb(&mut self, fault: Fault, at: usize, span: Duration, crash_store: Option<&str>) {
@@ -328,7 +343,9 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     let mut memory = Vec::new();
     thread::scope(|scope| {
         let ending = Ending(&run);
-        let callers: Vec<_> = (0..CALLERS).map(|caller| scope.spawn(move || ending.0.call(seed, caller))).collect();
+        let callers: Vec<_> = (0..CALLERS)
+            .map(|caller| scope.spawn(move || ending.0.call(seed, caller)))
+            .collect();
         // The subscriber goes on until the audit has ended, or failed.
         let (_auditing, audit) = std::sync::mpsc::channel::<()>();
         if old == BANK {
@@ -353,7 +370,11 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
             }
             let fault = round.pop().unwrap();
             let at = random.random_range(0..3);
-            let at = if matches!(fault, Fault::Kill) && !lasts.is_zero() { at.max(1) } else { at };
+            let at = if matches!(fault, Fault::Kill) && !lasts.is_zero() {
+                at.max(1)
+            } else {
+                at
+            };
             let [pause, span] = [500..2_500, 500..5_000].map(|ms| Duration::from_millis(random.random_range(ms)));
             thread::sleep(pause);
             run.await_work();
@@ -373,7 +394,10 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         }
     });
     if !lasts.is_zero() {
-        let thirds: Vec<_> = memory.chunks(memory.len().div_ceil(3)).map(|third| third.iter().max().unwrap()).collect();
+        let thirds: Vec<_> = memory
+            .chunks(memory.len().div_ceil(3))
+            .map(|third| third.iter().max().unwrap())
+            .collect();
         println!("the most memory of the first node in each third of the run, in KiB: {thirds:?}");
         assert!(*thirds[2] < thirds[1] + thirds[1] / 10);
     }
@@ -391,7 +415,11 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         assert_eq!(stored["state"], json!({"value": 1}), "{id}");
     }
     let operations = run.histories.lock().unwrap().iter().map(Vec::len).sum::<usize>();
-    println!("{} faults, {operations} calls and queries ({rate:.0} a second), {} alarms", memory.len(), alarms.len());
+    println!(
+        "{} faults, {operations} calls and queries ({rate:.0} a second), {} alarms",
+        memory.len(),
+        alarms.len()
+    );
 }
 
 /// The program to upgrade from. `.ci/run upgrades` names each earlier release that has durable children in turn.

@@ -76,8 +76,14 @@ fn the_queues_in_an_old_store_and_its_backup_spill_and_take_effect_once() {
     fill(&old, COUNT);
     let has_rows = protocol != "5";
     let (bytes, queued) = if has_rows { spilled(&old) } else { stored(&old) };
-    assert!((has_rows || bytes > 32 << 10) && queued == whole, "{program} has stored {queued:?} in {bytes} bytes");
-    let output = Command::new(previous()).args(["durable", "backup", &backup, "--admin", &old.admin]).output().unwrap();
+    assert!(
+        (has_rows || bytes > 32 << 10) && queued == whole,
+        "{program} has stored {queued:?} in {bytes} bytes"
+    );
+    let output = Command::new(previous())
+        .args(["durable", "backup", &backup, "--admin", &old.admin])
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     old.signal(Signal::TERM);
     let (status, log) = old.ended();

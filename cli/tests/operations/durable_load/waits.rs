@@ -38,7 +38,9 @@ const FAULTS: &[Row] = &[
     }),
     ("stall, 4 s", 0..4, |it| it.stall(4)),
     ("stall, 20 s", 0..4, |it| it.stall(20)),
-    ("split 3/2, 20 s", ALL, |it| it.cut(|network| network.cut_by(Way::Dropped, &NAMES[..3], &NAMES[3..]))),
+    ("split 3/2, 20 s", ALL, |it| {
+        it.cut(|network| network.cut_by(Way::Dropped, &NAMES[..3], &NAMES[3..]))
+    }),
     ("one-way, 20 s", ALL, |it| it.cut(|network| network.cut_by(Way::Deaf, &NAMES[..3], &NAMES[3..]))),
     ("all links cut, 2 s", ALL, |it| it.site.isolate(&NAMES, Duration::from_secs(2))),
     ("all links cut, 20 s", ALL, |it| it.site.isolate(&NAMES, Duration::from_secs(20))),
@@ -63,8 +65,11 @@ impl Cluster<Namespaces> {
             self.signal(at, signal);
         }
         for (_, log) in nodes.clone().map(|at| self.reap(at)) {
-            let is_alarming =
-                |line: &&String| ["panicked", "run twice", "lost their states"].iter().any(|it| line.contains(it));
+            let is_alarming = |line: &&String| {
+                ["panicked", "run twice", "lost their states"]
+                    .iter()
+                    .any(|it| line.contains(it))
+            };
             assert_eq!(log.iter().find(is_alarming), None);
         }
         sleep(after);

@@ -104,7 +104,9 @@ pub fn read_block(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, Bad
 }
 
 fn block<V>(bytes: &[u8], at: usize) -> Result<(&[u8], usize), BadFile<V>> {
-    read_block(bytes, at).and_then(|block| block.ok_or(BadBlock::Torn)).map_err(|bad| BadFile::Block(at, bad))
+    read_block(bytes, at)
+        .and_then(|block| block.ok_or(BadBlock::Torn))
+        .map_err(|bad| BadFile::Block(at, bad))
 }
 
 /// The beginning of a file of children. [`write_part`] appends the rest.
@@ -131,7 +133,10 @@ pub fn write_part(part: &SavedPart, out: &mut Vec<u8>) -> Result<(), EncodeError
 /// # Errors
 /// When the file is damaged, incomplete or in an unknown format.
 pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[u8; 2]>> {
-    let version = *bytes.strip_prefix(CHILDREN_MAGIC).and_then(<[u8]>::first_chunk).ok_or(BadFile::Mark)?;
+    let version = *bytes
+        .strip_prefix(CHILDREN_MAGIC)
+        .and_then(<[u8]>::first_chunk)
+        .ok_or(BadFile::Mark)?;
     if version != CHILDREN_VERSION {
         return Err(BadFile::Version(version));
     }

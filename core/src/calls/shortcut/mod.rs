@@ -181,17 +181,34 @@ impl<T> Shortcut<T> {
             return Err(caller);
         }
         let number = self.lent_numbers.start;
-        let wait = if options.waits_for_room { wait_for_room(options.timeout) } else { Wait::Never };
+        let wait = if options.waits_for_room {
+            wait_for_room(options.timeout)
+        } else {
+            Wait::Never
+        };
         let terms = CallTerms { form: Form::Call, wait };
         let trace = wire_trace(options.trace.as_ref());
-        let call =
-            CallRef { number, id: to.id(), sequence: copy.sequence, terms, kind: None, trace: trace.as_ref(), payload };
+        let call = CallRef {
+            number,
+            id: to.id(),
+            sequence: copy.sequence,
+            terms,
+            kind: None,
+            trace: trace.as_ref(),
+            payload,
+        };
         if !send(self.packet(call.into_message(self.version))) {
             return Err(caller);
         }
         self.lent_numbers.start += 1;
-        let open =
-            OpenCall { caller, to: to.clone(), copy, payload: payload.clone(), options: options.clone(), sent_at: now };
+        let open = OpenCall {
+            caller,
+            to: to.clone(),
+            copy,
+            payload: payload.clone(),
+            options: options.clone(),
+            sent_at: now,
+        };
         self.sent.insert(number, Box::new(open));
         Ok(())
     }
@@ -235,8 +252,10 @@ impl<T> Shortcut<T> {
             return None;
         }
         // Only the core can tell whether a lower number is a duplicate.
-        let received =
-            self.caller_history.as_mut().filter(|received| !self.is_closed && number > received.highest_seen())?;
+        let received = self
+            .caller_history
+            .as_mut()
+            .filter(|received| !self.is_closed && number > received.highest_seen())?;
         if !deliver(id, sequence, kind, call.queued(&self.peer)) {
             return None;
         }

@@ -204,8 +204,11 @@ fn saving_tolerates_changes_between_parts() {
         assert_eq!(restored.contains(id), at >= 4 || first.contains(id), "{id}");
     }
     let others = restored.iter().filter(|id| !ids.contains(id)).count();
-    let listed: usize =
-        parts[1..].iter().flat_map(|part| part.children()).filter(|spec| !ids.contains(&spec.id)).count();
+    let listed: usize = parts[1..]
+        .iter()
+        .flat_map(|part| part.children())
+        .filter(|spec| !ids.contains(&spec.id))
+        .count();
     assert_eq!(others, listed);
 }
 /// If two incarnations created equal dots, each would treat the other's starts as removed.

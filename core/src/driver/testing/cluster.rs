@@ -101,7 +101,10 @@ impl Cluster {
 
     /// How far the run has got, on all nodes and across their restarts.
     pub fn reached(&self) -> Reached {
-        self.network.machines.iter().fold(self.replaced_counts, |sum, seat| sum + seat.host.reached())
+        self.network
+            .machines
+            .iter()
+            .fold(self.replaced_counts, |sum, seat| sum + seat.host.reached())
     }
 
     /// Makes one thing happen: time passes, a node gets a request, a child is slow, fails or exits, a link is cut or
@@ -287,6 +290,10 @@ impl Machine for PacedHost {
     }
 
     fn take_traffic(&mut self) -> Vec<Traffic> {
-        if self.is_slow { core::mem::take(&mut self.host.traffic) } else { self.host.take_traffic() }
+        if self.is_slow {
+            core::mem::take(&mut self.host.traffic)
+        } else {
+            self.host.take_traffic()
+        }
     }
 }

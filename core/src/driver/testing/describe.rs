@@ -23,7 +23,11 @@ pub(super) fn setup(nodes: usize, config: HubConfig) -> impl Display {
         let changed = config.fields().into_iter().filter(|field| !usual.contains(field));
         let mut settings: Vec<String> = changed.map(|(name, value)| format!("{name} = {value}")).collect();
         settings.extend(config.first_start.then(|| "first_start".into()));
-        let settings = if settings.is_empty() { "the default settings".into() } else { settings.join(", ") };
+        let settings = if settings.is_empty() {
+            "the default settings".into()
+        } else {
+            settings.join(", ")
+        };
         match nodes {
             1 => write!(f, "n1 opens the hub with {settings}."),
             _ => write!(f, "{nodes} nodes form a cluster with {settings}."),
@@ -76,7 +80,10 @@ fn describe_request(request: &Request) -> String {
     match request {
         Request::Start { children, options, .. } => {
             let StartOptions { wait, timeout, check_existing, on_failure, child_mapping } = options;
-            let mapping = child_mapping.as_ref().map(|mapping| format!(" on {mapping:?}")).unwrap_or_default();
+            let mapping = child_mapping
+                .as_ref()
+                .map(|mapping| format!(" on {mapping:?}"))
+                .unwrap_or_default();
             let check = if *check_existing { ", unless one exists" } else { "" };
             let rollback = if *on_failure == OnFailure::Rollback { ", all or none" } else { "" };
             format!(
@@ -116,9 +123,15 @@ fn describe_request(request: &Request) -> String {
 
 fn child(spec: &ChildSpec) -> String {
     let restart = (spec.restart != Restart::Permanent).then(|| format!("{:?}", spec.restart).to_lowercase());
-    let traits: Vec<String> =
-        restart.into_iter().chain(spec.requires.iter().map(|label| format!("needs {label}"))).collect();
-    if traits.is_empty() { spec.id.to_string() } else { format!("{} ({})", spec.id, list(traits)) }
+    let traits: Vec<String> = restart
+        .into_iter()
+        .chain(spec.requires.iter().map(|label| format!("needs {label}")))
+        .collect();
+    if traits.is_empty() {
+        spec.id.to_string()
+    } else {
+        format!("{} ({})", spec.id, list(traits))
+    }
 }
 
 fn describe_timeout(waits: bool, timeout: Duration) -> String {

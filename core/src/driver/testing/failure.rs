@@ -97,8 +97,14 @@ impl Failure {
     }
 
     fn of(panic: &PanicHookInfo<'_>) -> Self {
-        let story = STORY.try_with(|story| story.borrow().upgrade()).ok().flatten().unwrap_or_default();
-        let acts = story.try_lock().map(|acts| acts.iter().map(|(words, left)| (words.to_string(), *left)).unzip());
+        let story = STORY
+            .try_with(|story| story.borrow().upgrade())
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        let acts = story
+            .try_lock()
+            .map(|acts| acts.iter().map(|(words, left)| (words.to_string(), *left)).unzip());
         let (acts, left) = acts.unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or("a panic without a message").into();
         Self {
@@ -111,17 +117,23 @@ impl Failure {
     }
 
     fn write_acts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.acts.iter().try_for_each(|act| match act.char_indices().nth(MAX_ACT_WIDTH).filter(|_| !f.alternate()) {
-            Some((end, _)) => writeln!(f, "  {}…", &act[..end]),
-            None => writeln!(f, "  {act}"),
-        })
+        self.acts
+            .iter()
+            .try_for_each(|act| match act.char_indices().nth(MAX_ACT_WIDTH).filter(|_| !f.alternate()) {
+                Some((end, _)) => writeln!(f, "  {}…", &act[..end]),
+                None => writeln!(f, "  {act}"),
+            })
     }
 
     /// The offsets at which the input and its acts begin or end.
     fn act_boundaries(&self) -> Vec<usize> {
         let len = self.bytes.len();
-        let mut cuts: Vec<usize> =
-            self.bytes_left.iter().map(|left| len.saturating_sub(*left)).chain([0, len]).collect();
+        let mut cuts: Vec<usize> = self
+            .bytes_left
+            .iter()
+            .map(|left| len.saturating_sub(*left))
+            .chain([0, len])
+            .collect();
         cuts.sort_unstable();
         cuts.dedup();
         cuts
@@ -166,7 +178,10 @@ fn attempt(bytes: Vec<u8>, target: &mut dyn FnMut(&[u8])) -> Option<Failure> {
     STORY.take();
     let outer = CAUGHT.replace(Some(Failure::default()));
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| target(&bytes)));
-    CAUGHT.replace(outer).filter(|_| outcome.is_err()).map(|failure| Failure { bytes, ..failure })
+    CAUGHT
+        .replace(outer)
+        .filter(|_| outcome.is_err())
+        .map(|failure| Failure { bytes, ..failure })
 }
 
 type Edit = fn(&mut Vec<u8>, Range<usize>);
@@ -204,6 +219,9 @@ impl Shrinker<'_> {
     fn try_candidate(&mut self, bytes: Vec<u8>) -> bool {
         self.runs += 1;
         let is_better = |next: &Failure| next.location == self.best.location && next.acts.len() <= self.best.acts.len();
-        attempt(bytes, self.target).filter(is_better).map(|next| self.best = next).is_some()
+        attempt(bytes, self.target)
+            .filter(is_better)
+            .map(|next| self.best = next)
+            .is_some()
     }
 }

@@ -191,12 +191,19 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     /// The children whose instances on this node have finished starting.
     pub fn running(&self) -> impl Iterator<Item = &ChildId> {
-        self.instances.iter().filter(|instance| instance.up).map(|instance| &instance.id)
+        self.instances
+            .iter()
+            .filter(|instance| instance.up)
+            .map(|instance| &instance.id)
     }
 
     /// Returns how many instances of a child handle messages on this node, and how many are frozen for a snapshot.
     pub fn copies(&self, id: &ChildId) -> (usize, usize) {
-        let up = || self.instances.iter().filter(|instance| instance.id == *id && instance.up && instance.serves);
+        let up = || {
+            self.instances
+                .iter()
+                .filter(|instance| instance.id == *id && instance.up && instance.serves)
+        };
         (up().filter(|instance| !instance.frozen).count(), up().filter(|instance| instance.frozen).count())
     }
 
@@ -248,8 +255,9 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         assert!(effects.len() <= MAX_EFFECTS_PER_STEP, "{} effects of one step", effects.len());
         // As in a real driver, probes (small, urgent messages such as keep-alives) are sent before the other messages
         // of the same step.
-        let (probes, rest): (Vec<_>, Vec<_>) =
-            effects.into_iter().partition(|effect| matches!(effect, Effect::Send { lane: Lane::Probe, .. }));
+        let (probes, rest): (Vec<_>, Vec<_>) = effects
+            .into_iter()
+            .partition(|effect| matches!(effect, Effect::Send { lane: Lane::Probe, .. }));
         for effect in probes.into_iter().chain(rest) {
             self.carry_out(effect);
         }
@@ -328,7 +336,13 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     pub(super) fn any_running(&self, which: u8) -> Option<(HubId, u64)> {
-        let up = || self.instances.all.iter().filter(|(_, instance)| instance.up).map(|(key, _)| key);
+        let up = || {
+            self.instances
+                .all
+                .iter()
+                .filter(|(_, instance)| instance.up)
+                .map(|(key, _)| key)
+        };
         up().nth(usize::from(which) % up().count().max(1)).cloned()
     }
 
@@ -375,7 +389,11 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                     let pid = placement.pid;
                     assert!(view.iter().any(|member| member.node == pid.node), "{pid} of {id} is not in view (INVIEW)");
                     let key = (hub.config().id.clone(), pid.sequence);
-                    let here = self.instances.all.get(&key).is_some_and(|instance| instance.pid == pid && instance.up);
+                    let here = self
+                        .instances
+                        .all
+                        .get(&key)
+                        .is_some_and(|instance| instance.pid == pid && instance.up);
                     assert!(here || pid.node != self.node.member().node, "{pid} of {id} does not run here (OWNROWS)");
                 }
             }
@@ -406,7 +424,12 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// Answers all effects, except the starts of children in `hangs`. Then removes and returns the outgoing traffic.
     pub(crate) fn settle(&mut self) -> Vec<T> {
         while let Some(due) = self.due.pop_front() {
-            let hangs = |key| self.instances.all.get(&key).is_some_and(|instance| self.hangs.contains(&instance.id));
+            let hangs = |key| {
+                self.instances
+                    .all
+                    .get(&key)
+                    .is_some_and(|instance| self.hangs.contains(&instance.id))
+            };
             if !matches!(&due, Due::Start(hub, sequence) if hangs((hub.clone(), *sequence))) {
                 self.answer(due, 0);
             }

@@ -144,7 +144,11 @@ impl Instances {
     /// Abandons the instances of a closed hub. Returns how many of them the node had not asked to stop.
     pub(super) fn close(&mut self, hub: &HubId) -> usize {
         self.children.retain(|(of, _)| of != hub);
-        let abandoned = self.all.iter().filter(|((of, _), instance)| of == hub && !instance.ending).count();
+        let abandoned = self
+            .all
+            .iter()
+            .filter(|((of, _), instance)| of == hub && !instance.ending)
+            .count();
         self.all.retain(|(of, _), _| of != hub);
         abandoned
     }

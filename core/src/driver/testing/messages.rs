@@ -114,7 +114,11 @@ impl Draw<'_> {
             9 => HubMessage::Pull { round: self.short(), root: self.number(), lives: self.number() },
             10 => HubMessage::Same { round: self.short(), context: self.context() },
             11 => {
-                let buckets = if self.coin() { vec![self.number(); 1_024] } else { self.some(Self::number) };
+                let buckets = if self.coin() {
+                    vec![self.number(); 1_024]
+                } else {
+                    self.some(Self::number)
+                };
                 HubMessage::Digests { round: self.short(), context: self.context(), buckets }
             }
             12 => {
@@ -212,8 +216,10 @@ impl Draw<'_> {
             }
             _ => {
                 let waits = [Wait::Never, Wait::InBacklog, Wait::ForRoom(self.span())];
-                let terms =
-                    CallTerms { form: self.one(&[Form::Call, Form::Cast, Form::PinnedCast]), wait: self.one(&waits) };
+                let terms = CallTerms {
+                    form: self.one(&[Form::Call, Form::Cast, Form::PinnedCast]),
+                    wait: self.one(&waits),
+                };
                 let sequence = self.number();
                 let kind = self.coin().then_some(kind);
                 let payload = self.raw(4).into();
@@ -269,7 +275,11 @@ impl Draw<'_> {
         let honest = self.byte() > 15;
         Hello {
             config: if honest { config.digest() } else { self.number() },
-            terms: WireTerms::from(if honest { config.fields() } else { self.some(|_| ("a".into(), "b".into())) }),
+            terms: WireTerms::from(if honest {
+                config.fields()
+            } else {
+                self.some(|_| ("a".into(), "b".into()))
+            }),
             phase: self.phase(),
             minted: self.boot(),
             position: self.coin().then(|| (self.short(), self.number())),
@@ -298,7 +308,12 @@ impl Draw<'_> {
     }
 
     fn known(&mut self) -> Known {
-        Known { epoch: self.short(), size: self.short(), lineage: self.short(), ballot: self.number() }
+        Known {
+            epoch: self.short(),
+            size: self.short(),
+            lineage: self.short(),
+            ballot: self.number(),
+        }
     }
 
     fn memory(&mut self) -> WireMemory {
@@ -339,7 +354,9 @@ impl Draw<'_> {
             key: draw.one(&["a", "b", "tag"]).into(),
             version: draw.number(),
             by: draw.number(),
-            value: draw.coin().then(|| MetaValue::Text("x".repeat(usize::from(draw.byte()) * 100).into())),
+            value: draw
+                .coin()
+                .then(|| MetaValue::Text("x".repeat(usize::from(draw.byte()) * 100).into())),
         });
         let metadata = Arc::new(VersionedMetadata { floor: self.number(), entries });
         vec![WireMetadata { id: self.child(), dot: self.dot(), metadata }]

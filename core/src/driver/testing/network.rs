@@ -297,7 +297,8 @@ impl<M: Machine> Network<M> {
             last_arrival_at: later,
         };
         self.links.push(Link([end(from), end(to)]));
-        self.machines_by_name.extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
+        self.machines_by_name
+            .extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
         for (at, other, when) in [(to, from, self.now), (from, to, later)] {
             let member = self.machines[other].member().clone();
             let addr = self.machine_states[other].addr.clone();
@@ -384,8 +385,10 @@ impl<M: Machine> Network<M> {
     }
 
     fn link_to(&self, at: usize, member: &Member) -> Option<usize> {
-        let others =
-            self.machines_by_name.range((member.node.clone(), 0)..).take_while(|(node, _)| *node == member.node);
+        let others = self
+            .machines_by_name
+            .range((member.node.clone(), 0)..)
+            .take_while(|(node, _)| *node == member.node);
         let mut links = others.filter_map(|(_, other)| self.machine_states[at].links.get(other).copied());
         links.find(|link| self.links[*link].other(at).member == *member)
     }
@@ -437,7 +440,11 @@ impl<M: Machine> Network<M> {
             }
             Some(to) => return self.connect(from, to),
         };
-        let time = if reason == DialFailure::Unreachable { self.now + DIAL_TIMEOUT } else { self.arrival_time() };
+        let time = if reason == DialFailure::Unreachable {
+            self.now + DIAL_TIMEOUT
+        } else {
+            self.arrival_time()
+        };
         let process = self.machine_states[from].process_number;
         let event = LinkEvent::Failed { addr, reason, node };
         self.push(time, from, Event::Link { process, link: None, event });

@@ -106,7 +106,11 @@ impl Draw<'_> {
             9 => {
                 let fields = self.config().shared_fields();
                 let (name, value) = self.one(&fields);
-                if self.coin() { Steer::Set { name, value } } else { Steer::Unset { name } }
+                if self.coin() {
+                    Steer::Set { name, value }
+                } else {
+                    Steer::Unset { name }
+                }
             }
             _ => Steer::Forget { node: self.node() },
         }

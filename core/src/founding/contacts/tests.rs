@@ -60,7 +60,10 @@ fn a_link_that_keeps_closing_must_work_for_longer() {
 #[test]
 fn a_lost_link_counts_for_a_while() {
     let events = [(0, Up), (1_000, Down)];
-    assert_eq!([20_999, 21_000].map(|now| search_reason(&events, now)), [Some(SearchReason::BrokenLink(ADDR)), None]);
+    assert_eq!(
+        [20_999, 21_000].map(|now| search_reason(&events, now)),
+        [Some(SearchReason::BrokenLink(ADDR)), None]
+    );
 }
 
 #[test]
@@ -73,7 +76,10 @@ fn a_lost_member_counts_until_it_is_known_to_be_gone() {
 #[test]
 fn a_lost_member_of_a_joined_hub_counts_like_a_lost_link() {
     let events = [(0, Up), (10, InView), (20, Event::HubJoined), (1_000, Down)];
-    assert_eq!([20_999, 21_000].map(|now| search_reason(&events, now)), [Some(SearchReason::BrokenLink(ADDR)), None]);
+    assert_eq!(
+        [20_999, 21_000].map(|now| search_reason(&events, now)),
+        [Some(SearchReason::BrokenLink(ADDR)), None]
+    );
 }
 
 #[test]

@@ -45,7 +45,9 @@ impl Cluster {
         self.ballot += 1;
         let members = self.members(view);
         for at in view.iter() {
-            self.nodes[*at].1.record_confirmed_view(self.ballot, members.clone(), view.len() < 5);
+            self.nodes[*at]
+                .1
+                .record_confirmed_view(self.ballot, members.clone(), view.len() < 5);
         }
     }
 
@@ -105,7 +107,9 @@ fn search(cluster: &Cluster, is_stale: bool, has_restarted: bool, depth: usize) 
         restarted.restart(at);
         next.push((restarted, is_stale, true));
     }
-    let found = next.iter().map(|(cluster, is_stale, has_restarted)| search(cluster, *is_stale, *has_restarted, depth));
+    let found = next
+        .iter()
+        .map(|(cluster, is_stale, has_restarted)| search(cluster, *is_stale, *has_restarted, depth));
     found.fold(counts, |sum, found| (sum.0 + found.0, sum.1 + found.1))
 }
 

@@ -48,7 +48,11 @@ impl Nodes {
                 "ends" => Stopping,
                 _ => Running,
             };
-            let stamp = Stamp { sequence: 1, state, role: if does == "leads" { Role::Active } else { Role::Passive } };
+            let stamp = Stamp {
+                sequence: 1,
+                state,
+                role: if does == "leads" { Role::Active } else { Role::Passive },
+            };
             Claim {
                 node: self.named(node)[0],
                 stamp,
@@ -246,10 +250,18 @@ fn decisions_never_duplicate_children_or_lose_state() {
         Policy { merges_surplus_state: false, ..HOT_HANDOVER },
     ];
     for number in 0..states.len().pow(3) {
-        let all = [("a", number % 9), ("b", number / 9 % 9), ("c", number / 81)].into_iter().filter(|(_, at)| *at > 0);
-        let text = all.map(|(node, at)| format!("{node}:{}", states[at])).collect::<Vec<_>>().join(" ");
+        let all = [("a", number % 9), ("b", number / 9 % 9), ("c", number / 81)]
+            .into_iter()
+            .filter(|(_, at)| *at > 0);
+        let text = all
+            .map(|(node, at)| format!("{node}:{}", states[at]))
+            .collect::<Vec<_>>()
+            .join(" ");
         let claims = nodes.claims(&text);
-        for (policy, target) in ways.into_iter().flat_map(|policy| ["a", "b", "c"].map(|target| (policy, target))) {
+        for (policy, target) in ways
+            .into_iter()
+            .flat_map(|policy| ["a", "b", "c"].map(|target| (policy, target)))
+        {
             let grants = decide(&claims, &nodes.named(target), policy);
             let context = format!("{text} -> {target}, {policy:?}: {grants:?}");
             for grant in &grants {
@@ -261,7 +273,9 @@ fn decisions_never_duplicate_children_or_lose_state() {
                 }
             }
             let ends = |claim: &Claim<'_>| {
-                grants.iter().any(|grant| grant.to == *claim.node && matches!(grant.act, Act::End(_)))
+                grants
+                    .iter()
+                    .any(|grant| grant.to == *claim.node && matches!(grant.act, Act::End(_)))
             };
             let states: Vec<_> = claims
                 .iter()
@@ -302,7 +316,12 @@ fn copies_stay_when_paused_or_unowned() {
         (&leaves, "b", "b", true, ""),
         (&ready, "", "", false, ""),
     ] {
-        let members: Members = nodes.0.iter().cloned().zip([of_a, &ready, &ready].map(ViewMember::clone)).collect();
+        let members: Members = nodes
+            .0
+            .iter()
+            .cloned()
+            .zip([of_a, &ready, &ready].map(ViewMember::clone))
+            .collect();
         let copies = owners.len().max(1);
         let owners = nodes.named(owners).into();
         let cordoned = nodes.named(cordoned).into();

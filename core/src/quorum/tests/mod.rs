@@ -43,9 +43,18 @@ fn name(text: &str) -> NodeId {
 fn answers(quorum: &mut Quorum, now: Time, standings: &[Standing]) {
     let round = quorum.lease.begin_round(now, RoundPurpose::Recover);
     for (at, standing) in standings.iter().enumerate() {
-        let answer =
-            LeaseAnswer { round, granted: true, marked_epoch: 0, standing: *standing, known: Default::default() };
-        assert!(quorum.lease.record_answer(&Member { node: name(&alloc::format!("n{at}")), boot: Boot(1) }, answer));
+        let answer = LeaseAnswer {
+            round,
+            granted: true,
+            marked_epoch: 0,
+            standing: *standing,
+            known: Default::default(),
+        };
+        assert!(
+            quorum
+                .lease
+                .record_answer(&Member { node: name(&alloc::format!("n{at}")), boot: Boot(1) }, answer)
+        );
     }
 }
 
@@ -359,7 +368,10 @@ fn memory_is_monotonic_and_keeps_recent_losses() {
     memory.record_loss(&gone.node, Time::from_millis(30_000));
     memory.record_lost_boot(&gone);
     memory.expire_losses(Time::from_millis(29_999));
-    assert_eq!((memory.loss_expires_at(), memory.lost_members()), (Some(Time::from_millis(30_000)), alloc::vec![gone]));
+    assert_eq!(
+        (memory.loss_expires_at(), memory.lost_members()),
+        (Some(Time::from_millis(30_000)), alloc::vec![gone])
+    );
     memory.admit(&name("a"));
     assert!(memory.lost_members().is_empty());
 }

@@ -28,7 +28,14 @@ fn member(node: &str) -> Member {
 impl Node {
     fn new(quorum: Quorum, phase: Phase) -> Self {
         let view = View::new(name("a"), &HubConfig::new(HubId::new("h").unwrap()));
-        Self { quorum, now: Time::ZERO, phase, peers: Peers::default(), view, effects: Effects::new() }
+        Self {
+            quorum,
+            now: Time::ZERO,
+            phase,
+            peers: Peers::default(),
+            view,
+            effects: Effects::new(),
+        }
     }
 
     /// A first start, with `b` and `c` in the view.
@@ -64,14 +71,18 @@ impl Node {
     fn install(&mut self, others: &[&str]) {
         let seat =
             |node: &str, phase| (name(node), ViewMember { boot: Boot(1), phase, attributes: Attributes::default() });
-        let seats = others.iter().map(|node| seat(node, Phase::Ready)).chain([seat("a", self.phase)]);
+        let seats = others
+            .iter()
+            .map(|node| seat(node, Phase::Ready))
+            .chain([seat("a", self.phase)]);
         self.view.install(seats.collect(), self.now);
         self.peers = Peers::default();
         for node in others {
             let mut peer = Peer::new(member(node), self.now).with_protocol(PROTOCOL);
             peer.advance_phase(Phase::Ready, false);
             peer.channel.skip_listing(Default::default(), ME);
-            peer.channel.replace_mark(Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 }));
+            peer.channel
+                .replace_mark(Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 }));
             self.peers.insert(peer);
         }
         self.quorum.unmark();

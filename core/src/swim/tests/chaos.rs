@@ -66,8 +66,10 @@ fn chaos(seed: u64) -> Duration {
 /// Runs 5 seeds, 100 with `SIM_LONG=1`, or as many as `MEMBERSHIP_SEEDS` specifies.
 #[test]
 fn membership_converges_after_random_faults() {
-    let seeds =
-        std::env::var("MEMBERSHIP_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(5 * super::seeds());
+    let seeds = std::env::var("MEMBERSHIP_SEEDS")
+        .ok()
+        .and_then(|seeds| seeds.parse().ok())
+        .unwrap_or(5 * super::seeds());
     for seed in 0..seeds {
         let outcome = std::panic::catch_unwind(|| chaos(seed));
         assert!(outcome.is_ok(), "seed {seed}");

@@ -211,7 +211,10 @@ impl Cluster {
 
     pub(super) fn deaths(&self) -> usize {
         let histories = self.machines.iter().map(|machine| &machine.history);
-        histories.flatten().filter(|(_, fact)| matches!(fact, Fact::MemberDown(_))).count()
+        histories
+            .flatten()
+            .filter(|(_, fact)| matches!(fact, Fact::MemberDown(_)))
+            .count()
     }
 
     /// Runs until `done` holds and returns the elapsed time. Panics after `most`.
@@ -225,6 +228,8 @@ impl Cluster {
     }
 
     pub(super) fn report(&self) -> String {
-        self.running().map(|at| format!("{}: up {:?}\n", name(at), self.machines[at].up)).collect()
+        self.running()
+            .map(|at| format!("{}: up {:?}\n", name(at), self.machines[at].up))
+            .collect()
     }
 }

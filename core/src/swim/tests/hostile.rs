@@ -18,7 +18,12 @@ use crate::swim::{Fact, FailureDetector, Route};
 use crate::time::Time;
 
 pub(super) fn id(node: &str, boot: u64, generation: u32) -> Id {
-    Id { node: NodeId::new(node).unwrap(), boot: Boot(boot), generation, addr: Addr::new("host:1") }
+    Id {
+        node: NodeId::new(node).unwrap(),
+        boot: Boot(boot),
+        generation,
+        addr: Addr::new("host:1"),
+    }
 }
 
 pub(super) fn linked() -> (FailureDetector, Member) {
@@ -29,7 +34,12 @@ pub(super) fn linked() -> (FailureDetector, Member) {
 }
 
 fn up(member: &Member) -> LinkEvent {
-    LinkEvent::Up { member: member.clone(), addr: Addr::new("host1:7400"), dialled: None, known: None }
+    LinkEvent::Up {
+        member: member.clone(),
+        addr: Addr::new("host1:7400"),
+        dialled: None,
+        known: None,
+    }
 }
 
 #[test]
@@ -329,7 +339,9 @@ fn full_table_admits_several_new_members() {
         let mut bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
         bytes.extend(u16::try_from(all.len()).unwrap().to_be_bytes());
         for (name, state) in all {
-            Codec.encode_member(&foca::Member::new(id(name, 1, 0), 0, *state), &mut bytes).unwrap();
+            Codec
+                .encode_member(&foca::Member::new(id(name, 1, 0), 0, *state), &mut bytes)
+                .unwrap();
         }
         detector.receive_datagram(Time::from_millis(millis), &from, &bytes, &mut facts);
     };
@@ -348,7 +360,10 @@ fn full_table_admits_several_new_members() {
     }
     let new: Vec<(String, State)> = (0..5).map(|number| (format!("new{number}"), State::Alive)).collect();
     receive_gossip(&mut detector, 2_000, &new);
-    let up = detector.members().into_iter().filter(|info| info.member.node.as_str().starts_with("new"));
+    let up = detector
+        .members()
+        .into_iter()
+        .filter(|info| info.member.node.as_str().starts_with("new"));
     assert!(up.filter(|info| info.state == MemberState::Up).count() == 5);
     assert!(detector.is_up(&early));
     assert_eq!(detector.members().len(), limits::MEMBERS);

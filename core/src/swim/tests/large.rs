@@ -115,8 +115,14 @@ fn with_a_small_node() -> Cluster {
 fn ends_of_a_link_may_disagree_on_the_size() {
     let mut cluster = with_a_small_node();
     let ages = |cluster: &Cluster| {
-        let links = cluster.machines[NODES - 1].detector.names.linked().filter_map(|(_, name)| name.link.as_ref());
-        links.map(|link| (link.since, link.pinged_at.is_some(), link.peer_pings)).collect::<Vec<_>>()
+        let links = cluster.machines[NODES - 1]
+            .detector
+            .names
+            .linked()
+            .filter_map(|(_, name)| name.link.as_ref());
+        links
+            .map(|link| (link.since, link.pinged_at.is_some(), link.peer_pings))
+            .collect::<Vec<_>>()
     };
     let before = ages(&cluster);
     cluster.run(secs(20));

@@ -13,7 +13,11 @@ mod verdicts;
 
 /// The size of a test: `small` in `cargo test`, and `long` with `SIM_LONG=1`.
 fn size<T>(small: T, long: T) -> T {
-    if std::env::var_os("SIM_LONG").is_some_and(|long| long == "1") { long } else { small }
+    if std::env::var_os("SIM_LONG").is_some_and(|long| long == "1") {
+        long
+    } else {
+        small
+    }
 }
 
 /// How many seeds a scenario runs.

@@ -307,9 +307,11 @@ fn fifty_simultaneous_joiners_converge() {
     assert!(took <= secs(5), "{took:?}");
     cluster.run(secs(20));
     assert_eq!(cluster.deaths(), 0);
-    let unlinked = (0..50).flat_map(|at| (0..50).map(move |other| (at, other))).filter(|(at, other)| {
-        at != other && cluster.machines[*at].detector.route(&cluster.member(*other)) != Route::Direct
-    });
+    let unlinked = (0..50)
+        .flat_map(|at| (0..50).map(move |other| (at, other)))
+        .filter(|(at, other)| {
+            at != other && cluster.machines[*at].detector.route(&cluster.member(*other)) != Route::Direct
+        });
     assert_eq!(unlinked.count(), 0);
 }
 
@@ -322,7 +324,10 @@ fn stalled_node_declares_no_peer_down() {
         assert!((0..5).filter(|at| *at != 2).all(|at| !cluster.sees(at, 2)));
         let took = cluster.run_until(secs(20), "its return", |cluster| cluster.agree());
         assert!(took <= secs(5), "{took:?}");
-        let downs = cluster.machines[2].history.iter().filter(|(_, fact)| matches!(fact, Fact::MemberDown(_)));
+        let downs = cluster.machines[2]
+            .history
+            .iter()
+            .filter(|(_, fact)| matches!(fact, Fact::MemberDown(_)));
         assert_eq!(downs.count(), 0, "seed {seed}: {:?}", cluster.machines[2].history);
     }
 }
@@ -386,7 +391,10 @@ fn lost_datagrams_cause_no_deaths() {
 /// datagrams only, then of all messages.
 #[test]
 fn sustained_loss_rarely_causes_false_deaths() {
-    let hours = std::env::var("MEMBERSHIP_HOURS").ok().and_then(|hours| hours.parse().ok()).unwrap_or(0);
+    let hours = std::env::var("MEMBERSHIP_HOURS")
+        .ok()
+        .and_then(|hours| hours.parse().ok())
+        .unwrap_or(0);
     for lose_all in [false, true] {
         let mut cluster = Cluster::formed(10, 24);
         cluster.loss = 50;

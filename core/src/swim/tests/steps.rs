@@ -59,7 +59,9 @@ fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<(Time, Fact)> {
 }
 
 fn raised(facts: &[Fact]) -> Option<Boot> {
-    facts.iter().find_map(|fact| if let Fact::BootRaised(boot) = fact { Some(*boot) } else { None })
+    facts
+        .iter()
+        .find_map(|fact| if let Fact::BootRaised(boot) = fact { Some(*boot) } else { None })
 }
 
 #[test]
@@ -170,7 +172,9 @@ fn full_table_keeps_live_members() {
     }
     assert_eq!(detector.members().len(), limits::MEMBERS);
     assert!(
-        [(2, 5), (3, 1)].into_iter().all(|(at, boot)| detector.is_up(&Member { node: name(at), boot: Boot(boot) }))
+        [(2, 5), (3, 1)]
+            .into_iter()
+            .all(|(at, boot)| detector.is_up(&Member { node: name(at), boot: Boot(boot) }))
     );
 }
 
@@ -179,7 +183,11 @@ fn failed_relay_is_avoided_for_a_second() {
     let mut detector = linked_to_n002();
     gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Alive);
     let reported = run_timers(&mut detector, 400);
-    assert!(!reported.iter().any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3))));
+    assert!(
+        !reported
+            .iter()
+            .any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3)))
+    );
     let [relay, target] = [(2, 5), (3, 1)].map(|(at, boot)| Member { node: name(at), boot: Boot(boot) });
     assert_eq!(detector.route(&target), Route::Via(relay.clone()));
     detector.relay_failed(at(400), &relay, &target);
@@ -285,8 +293,9 @@ fn unreachable_host_makes_only_its_member_suspect() {
 
 #[test]
 fn silent_link_closes_after_three_periods() {
-    let closed =
-        run_timers(&mut linked_to_n002(), 5_000).into_iter().find(|(_, fact)| matches!(fact, Fact::Hangup { .. }));
+    let closed = run_timers(&mut linked_to_n002(), 5_000)
+        .into_iter()
+        .find(|(_, fact)| matches!(fact, Fact::Hangup { .. }));
     assert_eq!(closed.map(|(now, _)| now), Some(at(1_500)));
 }
 

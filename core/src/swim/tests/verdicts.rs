@@ -76,20 +76,33 @@ fn probe_requests(reported: &[(Time, Fact)]) -> Vec<(Time, Member)> {
 }
 
 fn died(reported: &[(Time, Fact)]) -> Vec<Time> {
-    reported.iter().filter(|(_, fact)| matches!(fact, Fact::MemberDown(_))).map(|(now, _)| *now).collect()
+    reported
+        .iter()
+        .filter(|(_, fact)| matches!(fact, Fact::MemberDown(_)))
+        .map(|(now, _)| *now)
+        .collect()
 }
 
 /// Whether `facts` send the member `whose` a notice that other members have declared it down.
 fn is_contested(facts: &[Fact], whose: &Member) -> bool {
-    facts.iter().filter_map(sent).any(|(to, message, _)| to == whose && message == Message::TurnUndead)
+    facts
+        .iter()
+        .filter_map(sent)
+        .any(|(to, message, _)| to == whose && message == Message::TurnUndead)
 }
 
 /// Whether the facts gossip to `n002` that `n003` is down.
 fn is_denied(facts: &[Fact]) -> bool {
     let gossip_from_peer = |bytes| {
-        Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Down))
+        Datagram::parse(bytes)
+            .unwrap()
+            .updates()
+            .any(|(_, of)| (of.id.node, of.state) == ("n003", State::Down))
     };
-    facts.iter().filter_map(sent).any(|(to, _, bytes)| *to == member(2, 5) && gossip_from_peer(bytes))
+    facts
+        .iter()
+        .filter_map(sent)
+        .any(|(to, _, bytes)| *to == member(2, 5) && gossip_from_peer(bytes))
 }
 
 #[test]
@@ -184,8 +197,10 @@ fn indirect_probe_rounds_rotate_helpers() {
         link(&mut detector, up(node));
     }
     lose(&mut detector, 40);
-    let mut asked: Vec<Member> =
-        probe_requests(&run_timers(&mut detector, 999)).into_iter().map(|(_, helper)| helper).collect();
+    let mut asked: Vec<Member> = probe_requests(&run_timers(&mut detector, 999))
+        .into_iter()
+        .map(|(_, helper)| helper)
+        .collect();
     asked.sort();
     asked.dedup();
     assert_eq!(asked.len(), 32);
@@ -233,7 +248,10 @@ fn live_suspect_is_reminded_and_stays_up() {
     gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Suspect);
     let reported = run_timers(&mut detector, 5_000);
     let reminded = |bytes| {
-        Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Suspect))
+        Datagram::parse(bytes)
+            .unwrap()
+            .updates()
+            .any(|(_, of)| (of.id.node, of.state) == ("n003", State::Suspect))
     };
     let sent = reported.iter().filter_map(|(_, fact)| sent(fact));
     assert!(sent.into_iter().any(|(to, _, bytes)| *to == member(3, 1) && reminded(bytes)));
@@ -272,5 +290,10 @@ fn later_incarnation_does_not_use_old_link() {
     link(&mut detector, up(3));
     gossip_from_peer(&mut detector, id("n003", 2, 0), 0, State::Alive);
     let reported = run_timers(&mut detector, 1_000);
-    assert!(!reported.iter().filter_map(|(_, fact)| sent(fact)).any(|(to, ..)| *to == member(3, 2)));
+    assert!(
+        !reported
+            .iter()
+            .filter_map(|(_, fact)| sent(fact))
+            .any(|(to, ..)| *to == member(3, 2))
+    );
 }

@@ -146,7 +146,11 @@ impl Outbound {
     /// The sequence number after which the listing of this node's instances continues. `None` if the listing is
     /// complete, or the window has no room.
     pub(crate) fn listing_from(&self) -> Option<u64> {
-        if self.has_overflowed || self.is_full() { None } else { self.listing_cursor }
+        if self.has_overflowed || self.is_full() {
+            None
+        } else {
+            self.listing_cursor
+        }
     }
 
     /// Queues batches of the stream's opening, and records the request and child from which to collect the next ones.
@@ -162,7 +166,8 @@ impl Outbound {
     /// The request number and child index from which to collect more changes of open requests. `None` unless the queued
     /// ones are sent and the window has room.
     pub(crate) fn refill_opening_from(&self) -> Option<(u64, usize)> {
-        self.opening_cursor.filter(|_| self.opening.is_empty() && self.listing_from().is_some())
+        self.opening_cursor
+            .filter(|_| self.opening.is_empty() && self.listing_from().is_some())
     }
 
     /// Takes the next batch of the stream's opening, if the window has room. Also returns its size, and whether it is
@@ -236,7 +241,11 @@ impl Outbound {
 
     /// The epoch, and the number of the next batch. After an overflow it is the beginning of the next epoch.
     pub(crate) fn position(&self) -> (u32, u64) {
-        if self.has_overflowed { (self.stream_epoch + 1, 0) } else { (self.stream_epoch, self.next_number) }
+        if self.has_overflowed {
+            (self.stream_epoch + 1, 0)
+        } else {
+            (self.stream_epoch, self.next_number)
+        }
     }
 
     /// The position that the stream will have after `batches` more batches. After an overflow it is the beginning of
@@ -331,7 +340,10 @@ impl Outbound {
         }
         self.progress_at = now;
         self.tries = 1;
-        self.unacked.iter().rfind(|sent| sent.is_sent).map(|sent| (sent.number, sent.batch.clone()))
+        self.unacked
+            .iter()
+            .rfind(|sent| sent.is_sent)
+            .map(|sent| (sent.number, sent.batch.clone()))
     }
 
     /// The next batches to resend, now that the peer has acknowledged a retransmission through `number`.
@@ -340,7 +352,12 @@ impl Outbound {
         if number < repeated {
             return Vec::new();
         }
-        let left = self.unacked.iter().take(RESEND_BURST).take_while(|sent| sent.number < end).count();
+        let left = self
+            .unacked
+            .iter()
+            .take(RESEND_BURST)
+            .take_while(|sent| sent.number < end)
+            .count();
         let batches = self.oldest(left);
         self.resend_range = batches.last().map(|(number, _)| (*number, end));
         batches
@@ -366,16 +383,23 @@ impl Outbound {
 
     /// When to retransmit, or to begin a new epoch.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let by_size =
-            self.unacked.front().map_or(0, |sent| u32::try_from(sent.bytes / BYTES_PER_TIMEOUT).unwrap_or(u32::MAX));
+        let by_size = self
+            .unacked
+            .front()
+            .map_or(0, |sent| u32::try_from(sent.bytes / BYTES_PER_TIMEOUT).unwrap_or(u32::MAX));
         let times = (1 << self.tries.min(MAX_DOUBLINGS)).max(by_size.min(1 << MAX_DOUBLINGS));
-        let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT_TIMEOUT * times };
+        let wait = if self.next_is_unsent() {
+            GOSSIP_TIMEOUT
+        } else {
+            RETRANSMIT_TIMEOUT * times
+        };
         (self.has_overflowed || !self.unacked.is_empty()).then(|| self.progress_at + wait)
     }
 
     /// Like [`Outbound::deadline`], but waits at least `timeout` for an acknowledgement, and twice that after a retry.
     pub(crate) fn deadline_after(&self, timeout: Duration) -> Option<Time> {
-        self.deadline().max(self.awaits_ack().then(|| self.progress_at + timeout * (1 + self.tries.min(1))))
+        self.deadline()
+            .max(self.awaits_ack().then(|| self.progress_at + timeout * (1 + self.tries.min(1))))
     }
 
     /// When the oldest and the newest unacknowledged batch were appended.
@@ -542,7 +566,10 @@ impl Inbound {
     /// All registry indices under which the peer's instances are stored: those of the arriving, the current and the
     /// interrupted listings.
     pub(crate) fn all_hosts(&self) -> impl Iterator<Item = HostIx> {
-        self.staged_host.into_iter().chain(self.current_host).chain(self.interrupted_listings.iter().copied())
+        self.staged_host
+            .into_iter()
+            .chain(self.current_host)
+            .chain(self.interrupted_listings.iter().copied())
     }
 
     /// The registry index under which arriving reports of the peer's instances are stored.

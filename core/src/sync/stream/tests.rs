@@ -250,7 +250,10 @@ fn complete_listing_replaces_older_rows() {
     assert!(inbound.mark().is_none(), "rows of the new listing are missing");
     assert_eq!((inbound.host(), inbound.finish_listing(&last)), (Some(3), none()), "listing incomplete");
     inbound.note_batch_applied(&last);
-    assert_eq!((inbound.host(), inbound.finish_listing(&last), inbound.host()), (Some(3), Vec::from([2, 1]), Some(3)));
+    assert_eq!(
+        (inbound.host(), inbound.finish_listing(&last), inbound.host()),
+        (Some(3), Vec::from([2, 1]), Some(3))
+    );
 }
 
 #[test]

@@ -303,7 +303,11 @@ impl Handshake {
                 let (peer, boot) = self.check_hello(version, body)?;
                 let peer = Peer { known: boot, ..peer };
                 let first = secret::transcript(&hello, message);
-                let known = if self.has_same_name(&peer) { Some(self.age()) } else { known(&peer.member.node) };
+                let known = if self.has_same_name(&peer) {
+                    Some(self.age())
+                } else {
+                    known(&peer.member.node)
+                };
                 let proof = self.prove(&first, known)?;
                 self.state = State::ProofSent { peer, transcript: secret::transcript(&first, &proof) };
                 Ok(Step::Send(proof))
@@ -316,8 +320,9 @@ impl Handshake {
                 let covered = covered_proof_bytes(message, None);
                 let claim = self.proof_input(Prover::Responder, &transcript, &covered);
                 // The responder must send exactly one proof, for the cookie that matched.
-                let key =
-                    self.matching_key(&claim, &proof.macs).filter(|_| proof.macs.len() == 1 && proof.known.is_none());
+                let key = self
+                    .matching_key(&claim, &proof.macs)
+                    .filter(|_| proof.macs.len() == 1 && proof.known.is_none());
                 let Some(key) = key.cloned() else { return Err(HandshakeError::Cookie { node: peer.member.node }) };
                 if self.has_same_name(&peer) {
                     return Err(HandshakeError::Malformed("it takes another process for itself"));
@@ -354,7 +359,12 @@ impl Handshake {
         if member == self.config.member {
             return Err(HandshakeError::Myself);
         }
-        if self.config.certified.as_ref().is_some_and(|names| !names.contains(&member.node)) {
+        if self
+            .config
+            .certified
+            .as_ref()
+            .is_some_and(|names| !names.contains(&member.node))
+        {
             return Err(HandshakeError::Certificate { node: member.node });
         }
         if !(1..=256).contains(&addr.len()) {
@@ -405,7 +415,10 @@ impl Handshake {
     ) -> Result<HandshakeError, HandshakeError> {
         let Taken { holder, addr, mac } = messages::read(body)?;
         let covered = covered_taken_bytes(message, &holder, &addr);
-        if self.matching_key(&self.proof_input(prover, transcript, &covered), &[mac]).is_none() {
+        if self
+            .matching_key(&self.proof_input(prover, transcript, &covered), &[mac])
+            .is_none()
+        {
             return Err(HandshakeError::Cookie { node: by.node });
         }
         if holder.node != self.config.member.node {
@@ -435,7 +448,9 @@ impl Handshake {
             return Err(HandshakeError::Malformed("it gives too many proofs"));
         }
         let received = covered_proof_bytes(message, known);
-        let Some(key) = self.matching_key(&self.proof_input(Prover::Initiator, transcript, &received), &macs).cloned()
+        let Some(key) = self
+            .matching_key(&self.proof_input(Prover::Initiator, transcript, &received), &macs)
+            .cloned()
         else {
             return Err(HandshakeError::Cookie { node: peer.member.node });
         };
@@ -458,10 +473,13 @@ impl Handshake {
 
     /// The key that verifies one of `proofs`. All keys are tried, even after a match.
     fn matching_key(&self, claim: &ProofInput<'_>, proofs: &[[u8; HASH_LEN]]) -> Option<&Key> {
-        self.config.keys.iter().fold(None, |found, key| match key.verifies(claim, proofs) {
-            true => found.or(Some(key)),
-            false => found,
-        })
+        self.config
+            .keys
+            .iter()
+            .fold(None, |found, key| match key.verifies(claim, proofs) {
+                true => found.or(Some(key)),
+                false => found,
+            })
     }
 
     fn refuse(&mut self, error: &HandshakeError) {

@@ -53,7 +53,9 @@ impl Cookie {
     #[expect(clippy::expect_used, reason = "HKDF gives up to 255 hashes of output, this is one")]
     pub(super) fn key(&self) -> Key {
         let mut key = Zeroizing::new([0; HASH_LEN]);
-        Hkdf::<Sha256>::new(None, &self.0).expand(b"ph-auth-v1", &mut *key).expect("one hash of output");
+        Hkdf::<Sha256>::new(None, &self.0)
+            .expand(b"ph-auth-v1", &mut *key)
+            .expect("one hash of output");
         Key(key)
     }
 }
@@ -109,7 +111,10 @@ impl Key {
     /// Whether one of `proofs` is valid for the claim. The comparison takes constant time.
     pub(super) fn verifies(&self, claim: &ProofInput<'_>, proofs: &[[u8; HASH_LEN]]) -> bool {
         let expected = self.prove(claim);
-        proofs.iter().fold(subtle::Choice::from(0), |found, proof| found | expected.ct_eq(proof)).into()
+        proofs
+            .iter()
+            .fold(subtle::Choice::from(0), |found, proof| found | expected.ct_eq(proof))
+            .into()
     }
 }
 

@@ -21,7 +21,10 @@ impl Children {
         let core = node.hub(hub).filter(|core| !core.is_locked())?;
         let local = self.hubs.get(hub)?;
         let sequence = core.local_instance(to.id())?;
-        let instance = local.instances.get(&sequence).filter(|it| sender == CurrentInstance::of(&it.mailbox))?;
+        let instance = local
+            .instances
+            .get(&sequence)
+            .filter(|it| sender == CurrentInstance::of(&it.mailbox))?;
         let kind = local.hub.shared().kinds.at(instance.kind_index)?.0;
         if options.kind.as_ref().is_some_and(|expected| expected != kind) {
             return None;
@@ -39,10 +42,18 @@ impl Children {
         };
         if must_wait {
             // The core would wait for a serving instance, and so for the end of the sender's callback.
-            let envelope =
-                Envelope { payload: payload.clone(), call: None, trace: options.trace.take(), shortcut: None };
+            let envelope = Envelope {
+                payload: payload.clone(),
+                call: None,
+                trace: options.trace.take(),
+                shortcut: None,
+            };
             return Some(
-                instance.mailbox.push(envelope, capacity).map(|waker| self.wakeups.wake(waker)).map_err(|_| refusal),
+                instance
+                    .mailbox
+                    .push(envelope, capacity)
+                    .map(|waker| self.wakeups.wake(waker))
+                    .map_err(|_| refusal),
             );
         }
         // Only the sender itself could make room.

@@ -44,14 +44,19 @@ impl BlockedInstances {
     /// forgotten the child.
     pub(super) fn explain(&self, hub: &Hub, core: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
         let mut why = match core {
-            Err(SteerError::NotFound(id)) if self.0.values().any(|blocked| *blocked == id) => {
-                Explanation { id, rule: Rule::Other, owners: Vec::new(), copies: Vec::new(), obstacles: Vec::new() }
-            }
+            Err(SteerError::NotFound(id)) if self.0.values().any(|blocked| *blocked == id) => Explanation {
+                id,
+                rule: Rule::Other,
+                owners: Vec::new(),
+                copies: Vec::new(),
+                obstacles: Vec::new(),
+            },
             other => other?,
         };
         for (sequence, _) in self.0.iter().filter(|(_, id)| **id == why.id) {
             let reason = format_smolstr!("instance {sequence} blocks its thread, and {}", consequence(hub));
-            why.obstacles.insert(0, Obstacle::Failed { node: hub.member().node.clone(), reason });
+            why.obstacles
+                .insert(0, Obstacle::Failed { node: hub.member().node.clone(), reason });
         }
         Ok(why)
     }

@@ -74,8 +74,13 @@ impl Children {
     /// Whether an instance that moves now has a state that the hub has not asked for.
     pub(crate) fn moves_without_its_state(&self, config: &HubConfig, sequence: u64) -> bool {
         let Some(local) = self.hubs.get(&config.id).filter(|_| omits_handover(config)) else { return false };
-        let instance = local.instances.get(&sequence).filter(|instance| instance.frozen_attempt.is_none());
-        instance.and_then(|it| local.hub.shared().kinds.at(it.kind_index)).is_some_and(|(_, kind)| kind.has_handover())
+        let instance = local
+            .instances
+            .get(&sequence)
+            .filter(|instance| instance.frozen_attempt.is_none());
+        instance
+            .and_then(|it| local.hub.shared().kinds.at(it.kind_index))
+            .is_some_and(|(_, kind)| kind.has_handover())
     }
 
     /// Notes a loss for `doctor`. The casts that a stopped child leaves are no fault.
@@ -121,8 +126,11 @@ impl HubInstances {
             // Finding `callback_hanging`, `start_hanging` (warning): while a callback of an ordinary child has run for
             //   over 30 s. A node with 100,000 children notices up to two minutes later. `explain` shows the callback's
             //   age and the mailbox's length
-            let (check, callback) =
-                if has_started { ("callback_hanging", "a callback") } else { ("start_hanging", "the start") };
+            let (check, callback) = if has_started {
+                ("callback_hanging", "a callback")
+            } else {
+                ("start_hanging", "the start")
+            };
             let message = format!("{callback} of {id} ({kind}) has run for {age} s, and the child handles no message");
             let remedy =
                 "stop the child and start it again; give its waits a timeout, or move long work to `ctx.spawn`";
@@ -148,7 +156,10 @@ impl HubInstances {
             let message = format!("the hub never calls `prepare_handover` of {names}, so each move loses a state");
             // Finding `handover_unused` (warning): while children with `prepare_handover` run on several nodes without
             //   [handover](../children/handover.md). Their moves count as lost states
-            shared.timing.vitals.report(now, lasts, Symptom::new("handover_unused", "", &message, HANDOVER_HINT));
+            shared
+                .timing
+                .vitals
+                .report(now, lasts, Symptom::new("handover_unused", "", &message, HANDOVER_HINT));
         }
     }
 

@@ -272,7 +272,10 @@ impl Children {
         within: Duration,
     ) {
         if let Some(job) = self.hubs.get_mut(hub).and_then(|local| local.takeovers.remove(sequence)) {
-            return job.hub.shared().report(sequence, ChildEvent::StartFailed { reason: KILLED_EARLY });
+            return job
+                .hub
+                .shared()
+                .report(sequence, ChildEvent::StartFailed { reason: KILLED_EARLY });
         }
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
@@ -370,13 +373,19 @@ impl Children {
         if !shared.allows_direct || local.routed.contains_key(&sequence) {
             return None;
         }
-        let instance =
-            local.instances.get(&sequence).filter(|it| it.frozen_attempt.is_none() && it.stop_deadlines.is_none())?;
+        let instance = local
+            .instances
+            .get(&sequence)
+            .filter(|it| it.frozen_attempt.is_none() && it.stop_deadlines.is_none())?;
         let id = core.child_of(sequence).filter(|id| !core.keeps_messages_for(id))?;
         // The core keeps nothing, so an earlier wait for room has ended.
         local.room_waits.remove(&sequence);
         let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
-        core.registry().lookup(id)?.placements.iter().find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
+        core.registry()
+            .lookup(id)?
+            .placements
+            .iter()
+            .find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
         let child = shared.kinds.child_type(instance.kind_index)?;
         shared
             .routes

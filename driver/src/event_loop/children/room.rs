@@ -19,7 +19,9 @@ impl RoomWait {
     /// How many of the core's messages may enter now.
     pub(super) fn free(&self, (queued, capacity): (usize, usize)) -> usize {
         let share = if self.is_half { cast_capacity(capacity) } else { capacity };
-        share.saturating_sub(queued.saturating_sub(self.overtakers)).min(capacity.saturating_sub(queued))
+        share
+            .saturating_sub(queued.saturating_sub(self.overtakers))
+            .min(capacity.saturating_sub(queued))
     }
 
     /// Whether another message would take the last place, which is due to the core's messages.
@@ -49,8 +51,9 @@ impl Children {
             let Some((wait, instance)) = local.room_waits.get(&sequence).zip(local.instances.get(&sequence)) else {
                 continue;
             };
-            let free =
-                instance.mailbox.room_or_watch(local.hub.shared().node.mailbox_capacity, |usage| wait.free(usage));
+            let free = instance
+                .mailbox
+                .room_or_watch(local.hub.shared().node.mailbox_capacity, |usage| wait.free(usage));
             if free > 0 {
                 local.room_waits.remove(&sequence);
                 let event = ChildEvent::Room { free: free.try_into().unwrap_or(u32::MAX) };

@@ -50,7 +50,16 @@ impl Driver {
     }
 
     fn is_lost(&self, hub: &HubId, member: &Member) -> bool {
-        let in_view = self.node.hub(hub).is_some_and(|core| core.registry().shown().any(|shown| shown == *member));
-        !in_view && !self.shared.members.borrow().iter().any(|it| it.member == *member && it.state == MemberState::Left)
+        let in_view = self
+            .node
+            .hub(hub)
+            .is_some_and(|core| core.registry().shown().any(|shown| shown == *member));
+        !in_view
+            && !self
+                .shared
+                .members
+                .borrow()
+                .iter()
+                .any(|it| it.member == *member && it.state == MemberState::Left)
     }
 }

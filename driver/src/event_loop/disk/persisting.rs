@@ -111,7 +111,8 @@ impl Persister {
             if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
                 tracing::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
             }
-            self.unconfirmed.insert(hub, UnconfirmedWrite { due_at: now + HANG_TIMEOUT, ..write });
+            self.unconfirmed
+                .insert(hub, UnconfirmedWrite { due_at: now + HANG_TIMEOUT, ..write });
         }
     }
 

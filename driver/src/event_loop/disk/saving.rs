@@ -96,7 +96,12 @@ impl Saver {
     pub(crate) fn stats(&self, hub: &HubId, now: Time) -> Option<SaveStats> {
         let HubSaveState { last_save: (last_ms, took), failures, dirty_since: changed, .. } = self.hubs.get(hub)?;
         let unsaved = changed.map_or(Duration::ZERO, |since| now.since(since));
-        Some(SaveStats { last_ms: *last_ms, last_duration: *took, unsaved_for: unsaved, failures: *failures })
+        Some(SaveStats {
+            last_ms: *last_ms,
+            last_duration: *took,
+            unsaved_for: unsaved,
+            failures: *failures,
+        })
     }
 
     /// Loads the parts that an earlier incarnation saved for `hub`.

@@ -29,7 +29,9 @@ pub(crate) struct Dialler<R, T> {
 
 impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
     fn dial(&self, addr: Addr) {
-        self.links.runtime.spawn(session::dial(self.links.clone(), addr).instrument(self.span.clone()));
+        self.links
+            .runtime
+            .spawn(session::dial(self.links.clone(), addr).instrument(self.span.clone()));
     }
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {

@@ -83,8 +83,17 @@ impl Driver {
     }
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
-        let Opened { link, member, addr, known_boot: known, version, dialled, outbox, urgent, keep_reply: keep } =
-            opened;
+        let Opened {
+            link,
+            member,
+            addr,
+            known_boot: known,
+            version,
+            dialled,
+            outbox,
+            urgent,
+            keep_reply: keep,
+        } = opened;
         // Drop the new link if a lookup of a host name led to a member that already has a link. The member will not
         // keep it either, because the accepting end follows the decision of the dialling end (see the core's
         // `Table::offer`).

@@ -54,7 +54,9 @@ impl Links {
 
     /// Whether there is a link to `member`, or to a later incarnation of it.
     pub(crate) fn has(&self, member: &Member) -> bool {
-        self.open.named(&member.node).is_some_and(|link| link.member.boot >= member.boot)
+        self.open
+            .named(&member.node)
+            .is_some_and(|link| link.member.boot >= member.boot)
     }
 
     /// Whether `id` is the link to `member`.
@@ -74,7 +76,11 @@ impl Links {
 
     /// The members that have sent bytes since the last call, even if their messages are not handled yet.
     pub(crate) fn take_activity(&self) -> Vec<Member> {
-        self.open.links().filter(|link| link.data.urgent.pulse().take_news()).map(|link| link.member.clone()).collect()
+        self.open
+            .links()
+            .filter(|link| link.data.urgent.pulse().take_news())
+            .map(|link| link.member.clone())
+            .collect()
     }
 
     /// Records that the core is about to get a message from `member`, and so needs no other sign of its life.

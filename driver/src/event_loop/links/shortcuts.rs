@@ -41,7 +41,11 @@ impl Shortcuts {
         let traffic = message.traffic();
         let (Traffic::ToChild { hub, .. } | Traffic::ToNode { hub }) = traffic else { return };
         let key = (hub.clone(), to.node.clone());
-        let is_open = self.open.get(&key).inspect(|(_, shortcut)| shortcut.lock().overtake()).is_some();
+        let is_open = self
+            .open
+            .get(&key)
+            .inspect(|(_, shortcut)| shortcut.lock().overtake())
+            .is_some();
         if let Traffic::ToChild { id, reply: true, .. } = traffic {
             self.called_children.push((hub.clone(), id.clone()));
         } else if !is_open {
@@ -61,7 +65,11 @@ impl Shortcuts {
     /// How many calls of local callers in this hub wait in shortcuts.
     #[cfg(feature = "metrics")]
     pub(crate) fn open_calls(&self, hub: &HubId) -> usize {
-        self.open.iter().filter(|((of, _), _)| of == hub).map(|(_, (_, shortcut))| shortcut.lock().sent()).sum()
+        self.open
+            .iter()
+            .filter(|((of, _), _)| of == hub)
+            .map(|(_, (_, shortcut))| shortcut.lock().sent())
+            .sum()
     }
 }
 
@@ -144,7 +152,10 @@ impl Driver {
 
     fn open_shortcut(&mut self, key: Key) {
         // A flight record would lack the calls of a shortcut.
-        let hub = self.children.hub(&key.0).filter(|hub| hub.shared().allows_direct && self.recorder.is_none());
+        let hub = self
+            .children
+            .hub(&key.0)
+            .filter(|hub| hub.shared().allows_direct && self.recorder.is_none());
         let (Some(hub), Some((link, peer, outbox))) = (hub, self.links.link_to_node(&key.1)) else { return };
         let shortcut = Arc::new(SharedShortcut::new(key.0.clone(), link, peer.clone(), outbox.clone()));
         if self.node.lend(&mut shortcut.lock()) {

@@ -35,7 +35,10 @@ impl Driver {
             _ => None,
         };
         if !matches!(request, Request::TryLeave { .. }) {
-            let hubs = self.node.hubs().filter(|core| hub.as_ref().is_none_or(|hub| *hub == core.config().id));
+            let hubs = self
+                .node
+                .hubs()
+                .filter(|core| hub.as_ref().is_none_or(|hub| *hub == core.config().id));
             for needed in hubs.filter_map(Hub::needed_for_quorum) {
                 tracing::warn!(target: LOG, hub = %needed.hub, "this leave ends a quorum, and all of the hub's children stop: {needed}");
             }
@@ -49,7 +52,10 @@ impl Driver {
 
     /// The children that would end if this node left.
     pub(crate) fn last_copies(&self) -> Vec<LastCopies> {
-        self.node.hubs().filter_map(|hub| self.node.last_copies(&hub.config().id)).collect()
+        self.node
+            .hubs()
+            .filter_map(|hub| self.node.last_copies(&hub.config().id))
+            .collect()
     }
 
     /// Counts a child that is stopped because this node leaves and no other node takes it over.
@@ -87,8 +93,11 @@ impl Driver {
         // With a store, count only running children: a saved child that is not running loses nothing.
         let all = if is_saved { view.copy_counts().values().sum() } else { view.len() };
         let has_stateless = !handle.shared().stateless_kinds.is_empty();
-        let stateless =
-            has_stateless.then(|| view.dump()).into_iter().flat_map(BTreeMap::into_values).filter(|child| {
+        let stateless = has_stateless
+            .then(|| view.dump())
+            .into_iter()
+            .flat_map(BTreeMap::into_values)
+            .filter(|child| {
                 child.spec.as_ref().is_some_and(|spec| handle.shared().is_stateless(spec))
                     && !(is_saved && child.placements.is_empty())
             });
@@ -101,7 +110,12 @@ impl Driver {
     /// Adds the number of lost children to the reply to a leave of `hub`, or of all hubs. Logs that number once.
     pub(crate) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
         let is_saved = self.saver.is_some();
-        for (id, ended) in self.leave_losses.0.iter_mut().filter(|(id, _)| hub.is_none_or(|hub| hub == *id)) {
+        for (id, ended) in self
+            .leave_losses
+            .0
+            .iter_mut()
+            .filter(|(id, _)| hub.is_none_or(|hub| hub == *id))
+        {
             if !std::mem::replace(&mut ended.is_logged, true) {
                 ended.log(id, is_saved);
             }

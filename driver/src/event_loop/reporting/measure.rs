@@ -228,7 +228,11 @@ fn describe() {
         ("process_hub_link_queue_bytes", Unit::Bytes, "Bytes queued on all links, estimated"),
         // Section: The node itself
         // Manual: Beyond 1,024, callers wait
-        ("process_hub_queued_requests", Unit::Count, "Requests of callers on this node that it has yet to look at"),
+        (
+            "process_hub_queued_requests",
+            Unit::Count,
+            "Requests of callers on this node that it has yet to look at",
+        ),
         // Manual: 1 when calm, up to 8 when [busy](../strategies/membership.md#busy-machines)
         (
             "process_hub_timeout_factor",
@@ -243,27 +247,59 @@ fn describe() {
         // Manual: The label is `version`
         ("process_hub_build_info", Unit::Count, "Always 1; the label has the version of ProcessHub"),
         // Manual: NaN without TLS
-        ("process_hub_certificate_expiry_timestamp_seconds", Unit::Seconds, "When the certificate expires, since 1970"),
-        ("process_hub_certificate_lifetime_seconds", Unit::Seconds, "For how long the certificate is valid in all"),
+        (
+            "process_hub_certificate_expiry_timestamp_seconds",
+            Unit::Seconds,
+            "When the certificate expires, since 1970",
+        ),
+        (
+            "process_hub_certificate_lifetime_seconds",
+            Unit::Seconds,
+            "For how long the certificate is valid in all",
+        ),
         // Section: Hubs
         // Manual: See [readiness](../operate/running.md#is-it-ready)
         ("process_hub_ready", Unit::Count, "1 while this node is ready in the hub, else 0"),
         ("process_hub_paused", Unit::Count, "1 while an operator has paused rebalancing, else 0"),
         ("process_hub_protocol", Unit::Count, "The protocol version that the hub uses"),
-        ("process_hub_down_children", Unit::Count, "Declared children that have run nowhere for about ten seconds"),
+        (
+            "process_hub_down_children",
+            Unit::Count,
+            "Declared children that have run nowhere for about ten seconds",
+        ),
         ("process_hub_locked", Unit::Count, "1 while the hub has no quorum on this node, else 0"),
         // Manual: NaN if no quorum counts nodes
-        ("process_hub_quorum_margin", Unit::Count, "How many more nodes may fail before the hub loses its quorum"),
-        ("process_hub_quorum_absent_nodes", Unit::Count, "Nodes that count in the quorum's size and are not connected"),
+        (
+            "process_hub_quorum_margin",
+            Unit::Count,
+            "How many more nodes may fail before the hub loses its quorum",
+        ),
+        (
+            "process_hub_quorum_absent_nodes",
+            Unit::Count,
+            "Nodes that count in the quorum's size and are not connected",
+        ),
         ("process_hub_nodes", Unit::Count, "Nodes of the hub, as this node sees it"),
         ("process_hub_declared_children", Unit::Count, "Children that should run somewhere in the hub"),
         // Manual: `state` is `running`, `starting`, or `waiting` to retry
         ("process_hub_children", Unit::Count, "Children of this node, by state"),
         // Manual: The label `on` names the node. Starting and stopping instances count too
         ("process_hub_instances", Unit::Count, "Instances on each node of the hub, as this node knows"),
-        ("process_hub_moving_children", Unit::Count, "Moves of children that are under way here or wait to be"),
-        ("process_hub_open_requests", Unit::Count, "Requests and calls of callers on this node without an answer yet"),
-        ("process_hub_unacknowledged_bytes", Unit::Bytes, "Of all nodes, the most that one has yet to acknowledge"),
+        (
+            "process_hub_moving_children",
+            Unit::Count,
+            "Moves of children that are under way here or wait to be",
+        ),
+        (
+            "process_hub_open_requests",
+            Unit::Count,
+            "Requests and calls of callers on this node without an answer yet",
+        ),
+        (
+            "process_hub_unacknowledged_bytes",
+            Unit::Bytes,
+            "Of all nodes, the most that one has yet to acknowledge",
+        ),
         (
             "process_hub_waiting_messages",
             Unit::Count,
@@ -272,7 +308,11 @@ fn describe() {
         // Manual: Unchanged hubs are not saved
         ("process_hub_last_save_timestamp_seconds", Unit::Seconds, "When the hub was saved last, since 1970"),
         ("process_hub_last_save_duration_seconds", Unit::Seconds, "How long it took to save the hub"),
-        ("process_hub_unsaved_seconds", Unit::Seconds, "For how long a change of the hub has waited to be saved"),
+        (
+            "process_hub_unsaved_seconds",
+            Unit::Seconds,
+            "For how long a change of the hub has waited to be saved",
+        ),
     ];
     let counters = [
         ("process_hub_starts_total", "Instances that came up on this node"),
@@ -283,7 +323,10 @@ fn describe() {
         // Manual: See [locked hubs](../children/handover.md#while-a-hub-is-locked)
         ("process_hub_lost_states_total", "States of children with handover that this node has had to drop"),
         // Manual: Counted when the instances meet; replicas do not count
-        ("process_hub_duplicates_total", "Instances that ended here because their child served on another node too"),
+        (
+            "process_hub_duplicates_total",
+            "Instances that ended here because their child served on another node too",
+        ),
         // Section: The node itself
         ("process_hub_stalls_total", "Times that this node has stood still for a second or more"),
         // Manual: `process_hub_stalls_total` counts the stalls

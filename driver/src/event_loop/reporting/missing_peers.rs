@@ -43,8 +43,12 @@ impl Driver {
         self.missing_peers.hubs.retain(|id, _| self.node.hub(id).is_some());
         let me = &self.shared.member.node;
         let disk = self.persister.as_ref().and_then(|persister| persister.states());
-        let has_lost_one =
-            || self.node.members().iter().any(|it| matches!(it.state, MemberState::Suspect | MemberState::Down));
+        let has_lost_one = || {
+            self.node
+                .members()
+                .iter()
+                .any(|it| matches!(it.state, MemberState::Suspect | MemberState::Down))
+        };
         for core in self.node.hubs() {
             let id = &core.config().id;
             let Some(layer) = self.children.hub(id).map(Layer::of) else { continue };
@@ -67,8 +71,12 @@ impl Driver {
             if let Some(disk) = disk.filter(|_| was_last != (*peers == Peers::Left)) {
                 disk.set_last(id, (!was_last).then(|| Vec::from_iter(seeds()).join("\n")));
             }
-            let missing =
-                Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(MAX_NAMED));
+            let missing = Vec::from_iter(
+                core.remembered_nodes()
+                    .filter(|it| *it != me)
+                    .map(NodeId::as_str)
+                    .take(MAX_NAMED),
+            );
             if *peers != Peers::Awaited || missing.is_empty() || core.readiness().is_err() {
                 layer.vitals().withdraw_symptoms(CHECK);
                 continue;

@@ -64,9 +64,15 @@ impl Driver {
             troubles.log_leave(now, core);
             let id = &core.config().id;
             let me = &self.node.member().node;
-            let last = if core.phase() == Phase::Leaving { self.node.last_copies(id) } else { None };
+            let last = if core.phase() == Phase::Leaving {
+                self.node.last_copies(id)
+            } else {
+                None
+            };
             let serving = last.filter(|_| {
-                self.children.hub(id).is_some_and(|hub| hub.shared().view.copy_counts().keys().any(|it| it.node == *me))
+                self.children
+                    .hub(id)
+                    .is_some_and(|hub| hub.shared().view.copy_counts().keys().any(|it| it.node == *me))
             });
             troubles.log_no_target(now, serving);
             if checks_history {

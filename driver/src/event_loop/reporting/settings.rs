@@ -78,7 +78,11 @@ impl SettingsMonitor {
         if self.overrides.insert(hub.clone(), text.clone()).as_ref() == Some(&text) || text.is_empty() {
             return;
         }
-        let risk = if settings.is_saved { "" } else { ". This node has no data directory to keep the order" };
+        let risk = if settings.is_saved {
+            ""
+        } else {
+            ". This node has no data directory to keep the order"
+        };
         tracing::warn!(
             target: LOG,
             %hub,
@@ -114,7 +118,8 @@ impl Driver {
             }
             self.settings_monitor.log_restored_steering(core, &self.node.member().node);
             let mine = settings.overridden.get(&self.node.member().node);
-            self.settings_monitor.log_overrides(hub, &settings, mine.map_or(&[], Vec::as_slice));
+            self.settings_monitor
+                .log_overrides(hub, &settings, mine.map_or(&[], Vec::as_slice));
             if let Some(hub) = self.children.hub(hub) {
                 hub.shared().view.set_settings(settings);
             }

@@ -47,7 +47,10 @@ pub(crate) fn pack<C: Child>(ctx: &Context<C>) -> Result<Bytes, ChildError> {
         let message = State::encoded(message, C::ENCODING).map_err(|error| unfit(name, &error))?;
         pending.push((name.clone(), timer.at.0, message.into_bytes(), timer.trail.clone()));
     }
-    Ok(codec::encode_named(&Packed { clock: clock_id(ctx), pending, used: named.used.clone() }, State::MAX_LEN)?)
+    Ok(codec::encode_named(
+        &Packed { clock: clock_id(ctx), pending, used: named.used.clone() },
+        State::MAX_LEN,
+    )?)
 }
 
 pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) -> Result<(), ChildError> {
@@ -66,7 +69,9 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         timers.named_mut().used.insert(name);
     }
     for (name, due, message, mut trail) in pending {
-        let message = State::received(message).read::<C::Message>().map_err(|error| unfit(&name, &error))?;
+        let message = State::received(message)
+            .read::<C::Message>()
+            .map_err(|error| unfit(&name, &error))?;
         let mut at = belongings.local_time(Time(due));
         trail.push((clock, due));
         if let Some(visit) = trail.iter().position(|(clock, _)| *clock == here) {
@@ -75,7 +80,9 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         } else if trail.len() > MAX_TRAIL {
             trail.remove(0);
         }
-        timers.narrator.note(format_args!("inherits timer {name:?}, due in {:?}", at.since(now)));
+        timers
+            .narrator
+            .note(format_args!("inherits timer {name:?}, due in {:?}", at.since(now)));
         timers.set_named(name, at, Event::Message(message), trail);
     }
     Ok(())
@@ -100,8 +107,16 @@ pub(crate) fn report_left_behind<C: Child>(ctx: &Context<C>, cause: &StopCause) 
         None => count_lost(ctx, ctx.named_timer_count()),
     }
     if *why == Moved
-        && ctx.background.as_ref().is_some_and(|background| background.timers.has_late_one_shot())
-        && ctx.hub().shared().kinds_with_dropped_timers.lock().is_ok_and(|mut kinds| kinds.insert(C::KIND))
+        && ctx
+            .background
+            .as_ref()
+            .is_some_and(|background| background.timers.has_late_one_shot())
+        && ctx
+            .hub()
+            .shared()
+            .kinds_with_dropped_timers
+            .lock()
+            .is_ok_and(|mut kinds| kinds.insert(C::KIND))
     {
         crate::witness::Narrator::of(ctx).note(format_args!("loses an unnamed timer in its move: use `set_timer`"));
         tracing::warn!(
@@ -113,6 +128,8 @@ pub(crate) fn report_left_behind<C: Child>(ctx: &Context<C>, cause: &StopCause) 
 
 fn count_lost<C: Child>(ctx: &Context<C>, count: usize) {
     if count > 0 {
-        ctx.hub().shared().report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Timer, count as u64));
+        ctx.hub()
+            .shared()
+            .report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Timer, count as u64));
     }
 }

@@ -47,7 +47,8 @@ pub(super) struct NamedTimers<M> {
 
 impl<M> Timers<M> {
     pub(super) fn named_mut(&mut self) -> &mut NamedTimers<M> {
-        self.named.get_or_insert_with(|| Box::new(NamedTimers { pending: BTreeMap::new(), used: UsedNames::default() }))
+        self.named
+            .get_or_insert_with(|| Box::new(NamedTimers { pending: BTreeMap::new(), used: UsedNames::default() }))
     }
 
     pub(super) fn set_named(&mut self, name: SmolStr, at: Time, message: M, trail: Trail) {

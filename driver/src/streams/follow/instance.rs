@@ -77,7 +77,11 @@ impl InstanceFollower {
 
     /// A follower that continues where another has stopped, even if that instance has ended since.
     pub(in crate::streams) fn resume(cursor: Option<Cursor>) -> Self {
-        Self { source: cursor.as_ref().map(|(pid, _)| Source::new(pid.clone())), cursor, ..Self::default() }
+        Self {
+            source: cursor.as_ref().map(|(pid, _)| Source::new(pid.clone())),
+            cursor,
+            ..Self::default()
+        }
     }
 
     fn position(&self) -> Option<Position> {
@@ -86,7 +90,8 @@ impl InstanceFollower {
 
     fn replace_cursor(&mut self, now: Time, cursor: Option<Cursor>) {
         self.former_sources.retain(|(_, at)| now.since(*at) < MAX_TRANSIT_TIME);
-        self.former_sources.extend(std::mem::replace(&mut self.cursor, cursor).map(|(_, position)| (position, now)));
+        self.former_sources
+            .extend(std::mem::replace(&mut self.cursor, cursor).map(|(_, position)| (position, now)));
         self.is_beginning = false;
     }
 
@@ -135,7 +140,11 @@ impl InstanceFollower {
             source.is_exhausted = true;
             source.successor = batch.successor.take().map(|pid| *pid);
         }
-        if self.cursor.as_mut().is_some_and(|(_, position)| advance(position, batch, outputs)) {
+        if self
+            .cursor
+            .as_mut()
+            .is_some_and(|(_, position)| advance(position, batch, outputs))
+        {
             source.fetch_at = now;
         }
     }
@@ -143,7 +152,10 @@ impl InstanceFollower {
     /// The instance to read after the source. While the child is awaited, the source's successor is only a standby.
     fn next_pid(&self) -> Option<&Pid> {
         let successor = self.source.as_ref().and_then(|source| source.successor.as_ref());
-        successor.filter(|_| !self.is_awaited).or(self.skipped_pid.as_ref()).or(self.registered_pid.as_ref())
+        successor
+            .filter(|_| !self.is_awaited)
+            .or(self.skipped_pid.as_ref())
+            .or(self.registered_pid.as_ref())
     }
 
     /// Whether the wait for the source's last events is over. Begins that wait if the registry does not show the source.
@@ -152,7 +164,9 @@ impl InstanceFollower {
         let is_registered = self.registered_pid.as_ref() == Some(&source.pid);
         source.leave_at = (!is_registered).then_some(source.leave_at.unwrap_or(now + LINGER));
         self.skipped_pid.take_if(|pid| is_registered || *pid == source.pid);
-        source.leave_at.is_some_and(|at| at <= now || source.is_exhausted || self.cursor.is_none())
+        source
+            .leave_at
+            .is_some_and(|at| at <= now || source.is_exhausted || self.cursor.is_none())
     }
 
     /// When to report that the child has no instance.
@@ -203,6 +217,9 @@ impl Follower for InstanceFollower {
 
     fn deadline(&self) -> Option<Time> {
         let Some(source) = &self.source else { return self.absent_at() };
-        [Some(source.fetch_at), self.next_pid().and(source.leave_at), self.absent_at()].into_iter().flatten().min()
+        [Some(source.fetch_at), self.next_pid().and(source.leave_at), self.absent_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

@@ -130,6 +130,9 @@ impl Follower for StoredFollower {
 
     fn deadline(&self) -> Option<Time> {
         let check_at = self.running_check.is_none().then_some(self.check_at);
-        [Some(self.fetch_at), check_at, self.awaited_position.map(|(_, until)| until)].into_iter().flatten().min()
+        [Some(self.fetch_at), check_at, self.awaited_position.map(|(_, until)| until)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

@@ -76,7 +76,13 @@ pub(in crate::streams) struct Receiver {
 
 impl Receiver {
     pub(in crate::streams) fn new(now: Time) -> Self {
-        Self { next_part: 0, has_room: false, pull_at: now + REFETCH_PERIOD, received_at: now, end: None }
+        Self {
+            next_part: 0,
+            has_room: false,
+            pull_at: now + REFETCH_PERIOD,
+            received_at: now,
+            end: None,
+        }
     }
 
     /// Records that the caller has room for one more part.

@@ -32,7 +32,9 @@ pub struct Streamed<T> {
 
 impl<T> fmt::Debug for Streamed<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Streamed").field("node", &self.sender.node).finish_non_exhaustive()
+        f.debug_struct("Streamed")
+            .field("node", &self.sender.node)
+            .finish_non_exhaustive()
     }
 }
 

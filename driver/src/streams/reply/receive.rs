@@ -128,6 +128,8 @@ impl<T: DeserializeOwned> Stream for ReplyStream<T> {
 
 impl<T> fmt::Debug for ReplyStream<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplyStream").field("has_ended", &self.parts.is_none()).finish_non_exhaustive()
+        f.debug_struct("ReplyStream")
+            .field("has_ended", &self.parts.is_none())
+            .finish_non_exhaustive()
     }
 }

@@ -106,7 +106,11 @@ fn poll_items<S: Stream<Item: Serialize>>(
     let mut items = Vec::new();
     let mut bytes = 0;
     while items.len() < MAX_PART_ITEMS && bytes < MAX_PART_BYTES {
-        let end = match stream.as_mut().as_pin_mut().map_or(Poll::Ready(None), |stream| stream.poll_next(cx)) {
+        let end = match stream
+            .as_mut()
+            .as_pin_mut()
+            .map_or(Poll::Ready(None), |stream| stream.poll_next(cx))
+        {
             Poll::Pending if items.is_empty() => return Poll::Pending,
             Poll::Pending => break,
             Poll::Ready(None) => Ok(()),

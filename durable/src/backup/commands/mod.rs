@@ -74,7 +74,11 @@ pub trait Session<E> {
 
 impl CommandError for DurableError {
     fn found(problem: &str, hint: &str) -> Self {
-        if hint.is_empty() { invalid(problem) } else { invalid(format_args!("{problem}: {hint}")) }
+        if hint.is_empty() {
+            invalid(problem)
+        } else {
+            invalid(format_args!("{problem}: {hint}"))
+        }
     }
 
     fn context(self, context: &str) -> Self {

@@ -57,8 +57,18 @@ pub async fn move_store<E: CommandError>(session: &impl Session<E>, mover: &impl
     // A wrong address or password must not hold up the hub.
     let has_rows = mover.connect().await.map_err(not_begun)?;
     finish_attempts(session, mover).await.map_err(not_begun)?;
-    let held = Held::begin(session, Maintenance::Moved).await.map_err(|error| error.context(UNFINISHED))?;
-    let mut steps = Move { session, mover, held: &held, is_earlier, has_rows, is_marked: false, error: PhantomData };
+    let held = Held::begin(session, Maintenance::Moved)
+        .await
+        .map_err(|error| error.context(UNFINISHED))?;
+    let mut steps = Move {
+        session,
+        mover,
+        held: &held,
+        is_earlier,
+        has_rows,
+        is_marked: false,
+        error: PhantomData,
+    };
     let moved = session.renewing(&held, steps.run()).await;
     held.end_lease(session).await;
     moved.map_err(|error| error.context(if steps.is_marked { STILL_MARKED } else { UNFINISHED }))
@@ -96,7 +106,11 @@ impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
     async fn run(&mut self) -> Result<usize, E> {
         let target = self.mover.open(&self.held.pause).await?;
         if !self.keeps_events() {
-            let cause = if self.has_rows { "this node has an earlier release" } else { "the new store has no rows" };
+            let cause = if self.has_rows {
+                "this node has an earlier release"
+            } else {
+                "the new store has no rows"
+            };
             self.session.warn(&format!("the move omits any stored events, because {cause}"));
         }
         if self.is_earlier {

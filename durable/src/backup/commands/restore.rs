@@ -73,7 +73,12 @@ impl Restore {
         // A message that waits in the inbox is committed, and has had no effect that the restore could undo.
         let mut replaced: Vec<_> = held.pause.kinds.iter().filter(|kind| *kind != INBOX).cloned().collect();
         // A backup of an earlier release could not contain a retired kind, so the lack of its records proves nothing.
-        for kind in held.pause.retired.iter().filter(|kind| !self.any_kind && !tally.kinds.contains(*kind)) {
+        for kind in held
+            .pause
+            .retired
+            .iter()
+            .filter(|kind| !self.any_kind && !tally.kinds.contains(*kind))
+        {
             replaced.retain(|other| other != kind);
             session.warn(&format!(
                 "any children of kind `{kind}` are kept, since neither a node nor the backup has that kind; \
@@ -83,7 +88,9 @@ impl Restore {
         let erased = tally.erase_others(session, held, session.children(), &replaced).await?;
         // The nodes may have been restarted on an empty store, in place of a lost one.
         restorer.adopt_store().await?;
-        session.hold(held.pause.token, if self.hold { Maintenance::Held } else { Maintenance::Backup }).await?;
+        session
+            .hold(held.pause.token, if self.hold { Maintenance::Held } else { Maintenance::Backup })
+            .await?;
         Ok((tally.written, erased))
     }
 }

@@ -77,7 +77,8 @@ impl Tally {
             let child = format!("{kind} `{id}`");
             if child != self.last_differing {
                 self.differing += 1;
-                self.examples.extend((self.examples.len() < NAMED_DIFFERING).then(|| child.clone()));
+                self.examples
+                    .extend((self.examples.len() < NAMED_DIFFERING).then(|| child.clone()));
                 self.last_differing = child;
             }
         }
@@ -113,7 +114,8 @@ impl Tally {
         let mut erased = 0;
         while let Some((kind, mut page)) = pages.next(target).await? {
             count(page.ids.len());
-            page.ids.retain(|id| self.children.binary_search(&self.hasher.hash_one((kind, id.as_str()))).is_err());
+            page.ids
+                .retain(|id| self.children.binary_search(&self.hasher.hash_one((kind, id.as_str()))).is_err());
             if !page.ids.is_empty() {
                 held.check::<E>()?;
                 target.erase(kind, &page.ids).await?;

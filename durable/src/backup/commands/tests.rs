@@ -149,7 +149,10 @@ fn a_move_releases_only_a_whole_copy_and_reports_a_remaining_mark() {
         let new = Ids::of(&["b", "leftover"]);
         let (control, is_released, halves, now) = Default::default();
         let bench = Bench { old: &old, new: &new, control, is_released, failing, halves, now };
-        let moved = move_store(&bench, &bench).now_or_never().unwrap().map_err(|error| error.to_string());
+        let moved = move_store(&bench, &bench)
+            .now_or_never()
+            .unwrap()
+            .map_err(|error| error.to_string());
         let is_marked = bench.control.borrow().reason() == Some(Maintenance::Moved);
         match &moved {
             Ok(children) => assert_eq!((*children, bench.is_released.get()), (3, true)),

@@ -22,7 +22,9 @@ impl Durable for Job {
     type Reply = Option<u32>;
 
     async fn handle(&mut self, cron: String, ctx: &mut Turn<Self>) -> Option<u32> {
-        ctx.set_alarm_cron("run", &cron).inspect_err(|error| assert_eq!(error.kind(), ErrorKind::Invalid)).ok()?;
+        ctx.set_alarm_cron("run", &cron)
+            .inspect_err(|error| assert_eq!(error.kind(), ErrorKind::Invalid))
+            .ok()?;
         self.cron = cron;
         Some(self.runs)
     }

@@ -33,14 +33,20 @@ fn error(text: &str) -> String {
 fn a_skipped_time_fires_when_the_clocks_change() {
     fires("30 2 * * * Europe/Berlin", &["2027-03-27T02:30+01", "2027-03-28T03:00+02", "2027-03-29T02:30+02"]);
     fires("30 2 * * * Europe/Berlin", &["2027-03-28T01:59:59.999+01", "2027-03-28T03:00+02"]);
-    fires("0,30 2,3 * * * Europe/Berlin", &["2027-03-28T01:00+01", "2027-03-28T03:00+02", "2027-03-28T03:30+02"]);
+    fires(
+        "0,30 2,3 * * * Europe/Berlin",
+        &["2027-03-28T01:00+01", "2027-03-28T03:00+02", "2027-03-28T03:30+02"],
+    );
     fires("0 1 30 3 * Europe/Lisbon", &["2024-11-15T00:00Z", "2025-03-30T02:00+01", "2026-03-30T01:00+01"]);
 }
 
 #[test]
 fn a_repeated_time_fires_once() {
     fires("30 2 * * * Europe/Berlin", &["2027-10-30T02:30+02", "2027-10-31T02:30+02", "2027-11-01T02:30+01"]);
-    fires("30 1 * * * America/New_York", &["2027-11-06T01:30-04", "2027-11-07T01:30-04", "2027-11-08T01:30-05"]);
+    fires(
+        "30 1 * * * America/New_York",
+        &["2027-11-06T01:30-04", "2027-11-07T01:30-04", "2027-11-08T01:30-05"],
+    );
     // A late callback sets the alarm within the repeated hour.
     fires("30 2 * * * Europe/Berlin", &["2027-10-31T02:10+01", "2027-11-01T02:30+01"]);
 }
@@ -98,7 +104,11 @@ fn only_named_zones_need_a_database() {
     for (zone, hour) in [("UTC", 7), ("utc", 7), ("Etc/UTC", 7), ("+02:00", 5), ("UTC+2", 9)] {
         assert_eq!(next(zone), Ok(hour * 3_600_000), "{zone}");
     }
-    assert!(next("Europe/Berlin").unwrap_err().contains("this system has none; install the package `tzdata`"));
+    assert!(
+        next("Europe/Berlin")
+            .unwrap_err()
+            .contains("this system has none; install the package `tzdata`")
+    );
     assert!(next("+99").unwrap_err().contains("is unknown"));
 }
 

@@ -95,7 +95,9 @@ struct Times {
 
 impl Times {
     fn new(minute: Form<i64>, hour: Form<i64>) -> Self {
-        let seconds = (0..DAY).step_by(60).filter(|second| hour.1(second / HOUR) && minute.1(second / 60 % 60));
+        let seconds = (0..DAY)
+            .step_by(60)
+            .filter(|second| hour.1(second / HOUR) && minute.1(second / 60 % 60));
         Self { text: format!("{} {}", minute.0, hour.0), seconds: seconds.collect() }
     }
 
@@ -122,7 +124,9 @@ impl Decade {
     fn from_year(year: i16) -> Self {
         let second = |year| Offset::UTC.to_timestamp(date(year, 1, 1).into()).unwrap().as_second();
         let span = second(year)..second(year + 10);
-        let dates: Vec<_> = Self::midnights(&span).map(|at| Offset::UTC.to_datetime(instant(at)).date()).collect();
+        let dates: Vec<_> = Self::midnights(&span)
+            .map(|at| Offset::UTC.to_datetime(instant(at)).date())
+            .collect();
         let table = |matches: &dyn Fn(Date) -> bool| dates.iter().map(|date| matches(*date)).collect();
         Self {
             days: DAYS.iter().map(|form| table(&form.1)).collect(),
@@ -179,7 +183,11 @@ impl Zone<'_> {
                     |step: i64| (1_i64..).map(|n| reading + n * step).find(|it| !self.instants(*it).is_empty());
                 let before = nearest(-60).unwrap();
                 let after = nearest(60).unwrap();
-                if after - before - 60 <= 3 * HOUR { self.instants(after) } else { shown }
+                if after - before - 60 <= 3 * HOUR {
+                    self.instants(after)
+                } else {
+                    shown
+                }
             }
             _ => shown,
         }
@@ -235,14 +243,25 @@ fn compare(names: &[&str], year: i16, seed: u64) {
     for name in names {
         let rules = super::super::zone(name, &TimeZoneDatabase::bundled()).unwrap();
         let offset = |at| i64::from(rules.to_offset(instant(at)).seconds());
-        let offsets = BTreeSet::from_iter(Decade::midnights(&decade.span).map(offset)).into_iter().collect();
-        let changes = rules.following(instant(decade.span.start)).map(|change| change.timestamp().as_second());
+        let offsets = BTreeSet::from_iter(Decade::midnights(&decade.span).map(offset))
+            .into_iter()
+            .collect();
+        let changes = rules
+            .following(instant(decade.span.start))
+            .map(|change| change.timestamp().as_second());
         let mut moments: Vec<_> = changes.take_while(|at| *at < decade.span.end).collect();
         // The daily time is one that a change skips or repeats.
-        let daily = moments.first().map_or(0, |at| (at + offset(at - 1).min(offset(*at))).rem_euclid(DAY));
+        let daily = moments
+            .first()
+            .map_or(0, |at| (at + offset(at - 1).min(offset(*at))).rem_euclid(DAY));
         moments.push(random.random_range(decade.span.clone()));
-        let mut zone =
-            Zone { name, rules: rules.clone(), offsets, random: ChaCha8Rng::from_rng(&mut random), compared: 0 };
+        let mut zone = Zone {
+            name,
+            rules: rules.clone(),
+            offsets,
+            random: ChaCha8Rng::from_rng(&mut random),
+            compared: 0,
+        };
 
         // Each form of a date, through all ten years. The first expression is `* * *`.
         let month = random.random_range(0..8);

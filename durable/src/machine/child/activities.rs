@@ -123,12 +123,21 @@ impl Child {
         // After a conflict, only the rows of spilled queues show whether that write has landed.
         let is_unread = draft.lacks_attempts();
         let must_read = is_unread && step.is_hosted;
-        for claim in self.claims.written.extract_if(.., |claim| claim.changes <= stored && !must_read) {
+        for claim in self
+            .claims
+            .written
+            .extract_if(.., |claim| claim.changes <= stored && !must_read)
+        {
             let request = claim.request;
-            match draft.record.pending.get(&request).filter(|it| it.stage == Stage::Running(claim.attempt)) {
-                Some(_) => {
-                    draft.record.change_if(|it| it.pending.get_mut(&request).is_some_and(|it| !it.launch(claim, step)))
-                }
+            match draft
+                .record
+                .pending
+                .get(&request)
+                .filter(|it| it.stage == Stage::Running(claim.attempt))
+            {
+                Some(_) => draft
+                    .record
+                    .change_if(|it| it.pending.get_mut(&request).is_some_and(|it| !it.launch(claim, step))),
                 None if is_unread => claim.give_up(step),
                 None => step.permits_mut().release(claim.permit),
             }
@@ -152,7 +161,10 @@ impl Child {
         let is_unstarted = attempted.is_unstarted();
         let Attempted { request, attempt, result, skips_pause, is_interrupted } = attempted;
         let is_open = |pending: &Pending| pending.key().is_some() && !matches!(pending.stage, Stage::Ended(Ok(_)));
-        let fits = result.as_ref().ok().is_none_or(|output| draft.has_room_for_result(output, step));
+        let fits = result
+            .as_ref()
+            .ok()
+            .is_none_or(|output| draft.has_room_for_result(output, step));
         let growth = result.as_ref().map_or(0, |output| Pending::growth(output));
         let is_pending = draft.record.pending.contains_key(&request);
         let is_awaited = draft.record.pending.get(&request).is_some_and(is_open);
@@ -194,7 +206,13 @@ impl Draft {
         let is_behind = self.is_behind_with_results(step);
         let changes = self.record.changes() + 1;
         self.record.change_if(|record| claims.advance(record, is_behind, changes, step));
-        let due_ms = self.record.pending.values().filter(|it| is_under_way(it)).map(Pending::due_ms).min();
+        let due_ms = self
+            .record
+            .pending
+            .values()
+            .filter(|it| is_under_way(it))
+            .map(Pending::due_ms)
+            .min();
         self.advanced = (self.record.changes(), due_ms.unwrap_or(u64::MAX));
     }
 }
@@ -323,7 +341,10 @@ impl Pending {
     /// Plans the next check of a runner. There is none while an abandoned attempt may still run. The sides of a partition
     /// would otherwise keep replacing each other's attempts, and an attempt that kills its node would soon kill all.
     fn runner_from(&self, id: RunnerId, step: &Step<'_>) -> Runner {
-        Runner { id, check_ms: next_check_ms(step.now.wall_ms, step.address.shard).max(self.abandoned_ms) }
+        Runner {
+            id,
+            check_ms: next_check_ms(step.now.wall_ms, step.address.shard).max(self.abandoned_ms),
+        }
     }
 
     fn begin_attempt(&mut self, policy: &Policy, step: &mut Step<'_>) -> AttemptId {
@@ -344,7 +365,10 @@ impl Pending {
     /// Waits for a permit. A crash loses the place in the queue, so the child also looks again before its time is up.
     fn queue(&mut self, wall_ms: u64) {
         if self.retry.at_ms <= wall_ms {
-            let latest_ms = wall_ms.midpoint(self.until_ms).max(wall_ms + LOOK_AGAIN_MS.0).min(self.until_ms);
+            let latest_ms = wall_ms
+                .midpoint(self.until_ms)
+                .max(wall_ms + LOOK_AGAIN_MS.0)
+                .min(self.until_ms);
             self.retry.at_ms = self.look_again_ms(wall_ms).min(latest_ms);
             self.stage = Stage::Queued;
         }
@@ -358,7 +382,9 @@ impl Pending {
     /// Starts an attempt that is stored. Returns false if it takes the attempt back instead.
     fn launch(&mut self, Claim { request, attempt, mut permit, .. }: Claim, step: &mut Step<'_>) -> bool {
         // Rule 62: an attempt must end by its deadline, since the child may then undo the activity.
-        let ends_ms = step.policy(&self.name).map_or(u64::MAX, |policy| step.now.wall_ms + millis(policy.timeout));
+        let ends_ms = step
+            .policy(&self.name)
+            .map_or(u64::MAX, |policy| step.now.wall_ms + millis(policy.timeout));
         let is_late = ends_ms > self.retry.at_ms;
         let is_paused = step.permits().is_paused(permit.name());
         if is_late || is_paused || self.is_cancelled || !step.is_hosted || step.is_stopping() {

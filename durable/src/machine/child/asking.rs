@@ -34,7 +34,10 @@ impl Draft {
 
     /// The ask that awaits the reply to this message.
     fn ask(&self, number: u64) -> Option<RequestId> {
-        self.record.pending.iter().find_map(|(id, pending)| (pending.awaited_message() == Some(number)).then_some(*id))
+        self.record
+            .pending
+            .iter()
+            .find_map(|(id, pending)| (pending.awaited_message() == Some(number)).then_some(*id))
     }
 
     /// Takes the reply to a message. Returns false if the record has no room for it yet.
@@ -79,7 +82,11 @@ impl Draft {
         let Record { pending, outbox, .. } = self.record.change();
         for ask in pending.values_mut().filter(|pending| is_overdue(pending)) {
             let Some(number) = ask.awaited_message() else { continue };
-            ask.error = outbox.messages.get(&number).and_then(|sent| sent.error.clone()).unwrap_or_default();
+            ask.error = outbox
+                .messages
+                .get(&number)
+                .and_then(|sent| sent.error.clone())
+                .unwrap_or_default();
             ask.time_out(wall_ms);
             step.note(Note::Request(ask.name.clone(), Mishap::AskFailed, "it has timed out".to_owned()));
         }

@@ -92,7 +92,11 @@ impl Child {
         let Some(draft) = self.draft.as_mut().filter(|draft| !draft.lacks_items_for(&call.op)) else {
             return Progress::LacksRow(call);
         };
-        let state = if is_cached(&call.op, step) { &draft.stored.state } else { &draft.record.state };
+        let state = if is_cached(&call.op, step) {
+            &draft.stored.state
+        } else {
+            &draft.record.state
+        };
         let ran = match &call.op {
             // Rule 114: the refusal is not stored, so it waits for the store like a query's answer.
             _ if call.must_exist && state.is_none() => Some(Ran::Refused(Refusal::not_found())),
@@ -230,7 +234,11 @@ fn deleted(orders: Vec<Order>) -> Ran {
 
 /// The result of an operator's act on one item. There are no orders if the item is absent.
 fn acted(orders: Vec<Order>) -> Ran {
-    Ran::Done { state: None, reply: Bytes::from_static(if orders.is_empty() { b"" } else { b"found" }), orders }
+    Ran::Done {
+        state: None,
+        reply: Bytes::from_static(if orders.is_empty() { b"" } else { b"found" }),
+        orders,
+    }
 }
 
 fn unparked(orders: Found<Vec<Order>>) -> Option<Ran> {

@@ -50,7 +50,10 @@ impl Draft {
 
     /// The rows that the next step of a clean-up must look at.
     pub(super) fn rows_to_clean(&self) -> Select {
-        self.record.rows.garbage().map_or(Select::Expiring, |(_, from, to)| Select::Ascending(from, to))
+        self.record
+            .rows
+            .garbage()
+            .map_or(Select::Expiring, |(_, from, to)| Select::Ascending(from, to))
     }
 
     /// Takes one step with the page that the store has returned for [`Draft::rows_to_clean`].
@@ -64,12 +67,21 @@ impl Draft {
                 self.layers.remove(entry.key);
             }
             let garbage = self.record.rows.garbage().filter(|_| is_current && last.is_none());
-            return garbage.into_iter().for_each(|(area, ..)| self.record.change().rows.garbage_removed(area));
+            return garbage
+                .into_iter()
+                .for_each(|(area, ..)| self.record.change().rows.garbage_removed(area));
         }
-        let stored = page.entries.iter().filter_map(|entry| entry.expires_ms).find(|at_ms| *at_ms > now_ms);
+        let stored = page
+            .entries
+            .iter()
+            .filter_map(|entry| entry.expires_ms)
+            .find(|at_ms| *at_ms > now_ms);
         // Rule 31: a row that has changed since the read left may have a later expiry.
         let is_changed = |key| self.layers.changes().any(|layer| layer.contains_key(key));
-        let expired = page.entries.iter().filter(|entry| entry.expires_ms.is_some_and(|at_ms| at_ms <= now_ms));
+        let expired = page
+            .entries
+            .iter()
+            .filter(|entry| entry.expires_ms.is_some_and(|at_ms| at_ms <= now_ms));
         let expired = expired.filter(|entry| !is_changed(&entry.key));
         let expired: Vec<_> = expired.map(|entry| entry.key.clone()).collect();
         for key in expired {

@@ -95,7 +95,10 @@ impl Stored {
     /// Publishes this record's last events. Even an empty list lets subscribers detect that they have missed events.
     pub(super) fn publish(&self, events: Vec<Bytes>, step: &mut Step<'_>) {
         if self.position.number > 0 {
-            let before = Position { number: self.position.number.saturating_sub(events.len() as u64), ..self.position };
+            let before = Position {
+                number: self.position.number.saturating_sub(events.len() as u64),
+                ..self.position
+            };
             step.effects.push(Effect::Publish(step.address.clone(), before, events));
         }
     }
@@ -241,7 +244,11 @@ impl Draft {
 
     /// Puts a row, whose key is still its name.
     pub(super) fn put(&mut self, entry: Entry, step: &mut Step<'_>) {
-        let key = self.record.upkeep().rows.key_to_put(&entry.key, step.now.wall_ms, || step.random());
+        let key = self
+            .record
+            .upkeep()
+            .rows
+            .key_to_put(&entry.key, step.now.wall_ms, || step.random());
         let expires_ms = entry.expires_ms.map(|at_ms| at_ms.min(LATEST));
         for at_ms in expires_ms {
             self.record.upkeep().rows.clean_by(step.clean_time_ms(at_ms));
@@ -267,9 +274,16 @@ impl Draft {
             self.record.change().outbox.messages.remove(&number);
             self.hold_deliveries();
         }
-        let origin = call.origin.as_deref().copied().filter(|_| step.shared.settings.mark >= Mark::Six);
+        let origin = call
+            .origin
+            .as_deref()
+            .copied()
+            .filter(|_| step.shared.settings.mark >= Mark::Six);
         let identity = matches!(key, CallKey::Named(_)).then(|| (digest(&call.message()), origin));
-        self.record.change().keys.insert(key, outcome.clone(), identity, call.expires_ms(step));
+        self.record
+            .change()
+            .keys
+            .insert(key, outcome.clone(), identity, call.expires_ms(step));
         self.unwritten.0 += ENTRY + outcome.size();
         self.apply(turn, cause, outcome.reply(), step);
     }

@@ -25,7 +25,14 @@ impl Draft {
         let outbox = &self.record.outbox;
         let mut orders = vec![Order::Delete];
         if self.record.spilled.is_none() {
-            orders.extend(outbox.messages.keys().chain(outbox.parked.keys()).copied().map(Order::DropMessage));
+            orders.extend(
+                outbox
+                    .messages
+                    .keys()
+                    .chain(outbox.parked.keys())
+                    .copied()
+                    .map(Order::DropMessage),
+            );
         }
         orders.push(Order::EraseKeys(names.to_vec()));
         Some(orders)
@@ -41,7 +48,9 @@ impl Draft {
                     // Rule 27: the head may have taken in a caller whose row had expired by another node's clock.
                     let any_call = CallKey::Numbered { caller, number: 0, floor: 0, is_send: false };
                     let is_kept = row.expires_ms > Some(step.expiry_ms()) && self.record.keys.find(&any_call).is_none();
-                    erased_row(&name, &row.value).filter(|_| is_kept).map(|value| (value, row.expires_ms))
+                    erased_row(&name, &row.value)
+                        .filter(|_| is_kept)
+                        .map(|value| (value, row.expires_ms))
                 }
                 _ => continue,
             };

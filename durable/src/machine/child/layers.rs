@@ -46,7 +46,11 @@ impl Layers {
 
     /// How many entries the next write appends to logs.
     pub(super) fn appended(&self) -> usize {
-        self.open.values().flatten().filter(|entry| entry.key.get(PREFIX) == Some(&b'l')).count()
+        self.open
+            .values()
+            .flatten()
+            .filter(|entry| entry.key.get(PREFIX) == Some(&b'l'))
+            .count()
     }
 
     /// The changes that a read under way may not see, the oldest first. Rule 23: they include the write under way.
@@ -58,7 +62,11 @@ impl Layers {
 
     /// The row with this key, or its absence. `None` if only the store can tell.
     pub(super) fn get(&self, key: &Bytes) -> Option<Option<&Entry>> {
-        self.changes().rev().chain([&self.cache]).find_map(|layer| layer.get(key)).map(Option::as_ref)
+        self.changes()
+            .rev()
+            .chain([&self.cache])
+            .find_map(|layer| layer.get(key))
+            .map(Option::as_ref)
     }
 
     /// Closes the open layer for the write with this version, and returns its puts and removals.

@@ -151,7 +151,13 @@ struct Running {
 
 impl Running {
     fn new(call: Option<Call>, step: &Step<'_>) -> Self {
-        Self { call, began: step.now.time, is_outdated: false, lookups: VecDeque::new(), held: None }
+        Self {
+            call,
+            began: step.now.time,
+            is_outdated: false,
+            lookups: VecDeque::new(),
+            held: None,
+        }
     }
 
     fn waits_for_rows(&self) -> bool {
@@ -255,7 +261,10 @@ impl Child {
     }
 
     fn retries(&self) -> impl Iterator<Item = &Retry> {
-        self.trip.iter().map(|trip| &trip.retry).chain(self.fetch.iter().map(|fetch| &fetch.retry))
+        self.trip
+            .iter()
+            .map(|trip| &trip.retry)
+            .chain(self.fetch.iter().map(|fetch| &fetch.retry))
     }
 
     /// How many calls are unanswered.

@@ -83,7 +83,9 @@ impl Call {
 
     /// Whether the message that is next is an ask.
     pub(super) fn is_ask(&self) -> bool {
-        self.batch.as_ref().is_some_and(|batch| batch.is_ask && self.applied == batch.more.len())
+        self.batch
+            .as_ref()
+            .is_some_and(|batch| batch.is_ask && self.applied == batch.more.len())
     }
 
     /// The key of the message that is next.
@@ -146,7 +148,11 @@ impl Child {
         if self.calls() == 0 {
             self.first_deadline = None;
         }
-        let call = Call { arrived: self.trips, has_queued: self.running.is_some() || !self.queue.is_empty(), ..call };
+        let call = Call {
+            arrived: self.trips,
+            has_queued: self.running.is_some() || !self.queue.is_empty(),
+            ..call
+        };
         // A repeat must not queue again: under overload it would miss its deadline, although the call has taken effect.
         let may_pass = call.has_queued && !call.is_message();
         let keys = self.draft.as_ref().filter(|_| may_pass).map(|it| &it.record.keys);
@@ -166,7 +172,11 @@ impl Child {
 
     /// Updates the pace. It falls quickly, so that one slow callback does not make the child refuse a burst of calls.
     pub(super) fn measure(&mut self, took: Duration) {
-        self.pace = if self.pace.is_zero() { took } else { ((self.pace * 3 + took) / 4).min(took * 2) };
+        self.pace = if self.pace.is_zero() {
+            took
+        } else {
+            ((self.pace * 3 + took) / 4).min(took * 2)
+        };
     }
 
     /// Whether a call that has queued would end after its caller has given up. A call that finds the child free always
@@ -215,7 +225,10 @@ impl Child {
     pub(super) fn release_answers(&mut self, step: &mut Step<'_>) {
         let Some(stored) = self.draft.as_ref().map(|draft| draft.stored.changes) else { return };
         let verified = self.verified;
-        for waiting in self.waiting.extract_if(.., |waiting| waiting.changes <= stored && waiting.trip <= verified) {
+        for waiting in self
+            .waiting
+            .extract_if(.., |waiting| waiting.changes <= stored && waiting.trip <= verified)
+        {
             step.answer(&waiting.call, waiting.answer);
         }
     }
@@ -242,7 +255,12 @@ impl Child {
     /// The reason why a call has not been answered in time.
     pub(super) fn expiry(&self) -> Refusal {
         let is_busy = self.running.as_ref().is_some_and(|running| !running.waits_for_rows());
-        match self.retries().filter(|_| !is_busy).map(Retry::failure).max_by_key(Option::is_some) {
+        match self
+            .retries()
+            .filter(|_| !is_busy)
+            .map(Retry::failure)
+            .max_by_key(Option::is_some)
+        {
             Some(Some(error)) => Refusal::new(Why::Store, error),
             Some(None) => {
                 Refusal::new(Why::Store, "the store has not answered in time: check that it runs and is not overloaded")

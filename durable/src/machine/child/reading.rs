@@ -57,7 +57,9 @@ impl Fetch {
 
 /// Turns the stored keys of a page back into names.
 fn named(Page { entries, last }: Page) -> Page {
-    let entries = entries.into_iter().map(|entry| Entry { key: entry.key.slice(PREFIX..), ..entry });
+    let entries = entries
+        .into_iter()
+        .map(|entry| Entry { key: entry.key.slice(PREFIX..), ..entry });
     Page { entries: entries.collect(), last: last.map(|key| key.slice(PREFIX..)) }
 }
 
@@ -78,15 +80,32 @@ impl Draft {
         let Some(select) = self.locate(&lookup.select) else { return Some(Page::default()) };
         let Select::Keys(keys) = select else { return None };
         let known: Vec<_> = keys.iter().map_while(|key| self.layers.get(key)).collect();
-        let last = if known.len() < keys.len() { Some(keys[..known.len()].last()?.clone()) } else { None };
+        let last = if known.len() < keys.len() {
+            Some(keys[..known.len()].last()?.clone())
+        } else {
+            None
+        };
         Some(named(Page { entries: known.into_iter().flatten().cloned().collect(), last }))
     }
 
     /// The rows that a call needs before it can run.
     fn rows_for(&self, call: &Call, step: &Step<'_>) -> impl Iterator<Item = Bytes> + use<> {
-        let parked = if let Op::Unpark { number, .. } = call.op { self.parked_row(number) } else { None };
-        let erased = if let Op::Erase { rows, .. } = &call.op { self.rows_to_erase(rows) } else { Vec::new() };
-        call.op.key().and_then(|key| self.key_row(key, step)).into_iter().chain(parked).chain(erased)
+        let parked = if let Op::Unpark { number, .. } = call.op {
+            self.parked_row(number)
+        } else {
+            None
+        };
+        let erased = if let Op::Erase { rows, .. } = &call.op {
+            self.rows_to_erase(rows)
+        } else {
+            Vec::new()
+        };
+        call.op
+            .key()
+            .and_then(|key| self.key_row(key, step))
+            .into_iter()
+            .chain(parked)
+            .chain(erased)
     }
 
     /// A read of those keys that are not in memory, if there are any.
@@ -116,7 +135,14 @@ impl Child {
     /// When a call is dropped whose read keeps failing.
     pub(super) fn lookup_deadline(&self) -> Option<Time> {
         self.fetch.as_ref()?.retry.failure()?;
-        Some(self.running.as_ref().filter(|running| running.waits_for_rows())?.call.as_ref()?.deadline)
+        Some(
+            self.running
+                .as_ref()
+                .filter(|running| running.waits_for_rows())?
+                .call
+                .as_ref()?
+                .deadline,
+        )
     }
 
     /// Answers the callback's lookups from memory, and sends the read that the child needs next.
@@ -129,14 +155,20 @@ impl Child {
         while let Some(lookups) = self.running.as_mut().map(|running| &mut running.lookups)
             && let Some(page) = lookups.front().and_then(|lookup| draft.answer(lookup))
         {
-            step.effects.extend(lookups.pop_front().map(|lookup| Effect::Rows(lookup.ticket, Some(page))));
+            step.effects
+                .extend(lookups.pop_front().map(|lookup| Effect::Rows(lookup.ticket, Some(page))));
         }
         if self.fetch.is_some() {
             return;
         }
         let for_queues = |(select, limit): Wanted| (select, limit, Purpose::Queues);
-        let wanted = self.read_ahead(true, step).or_else(|| self.items_for_turn(step)).map(for_queues);
-        let wanted = wanted.or_else(|| self.other_rows(step)).or_else(|| self.read_ahead(false, step).map(for_queues));
+        let wanted = self
+            .read_ahead(true, step)
+            .or_else(|| self.items_for_turn(step))
+            .map(for_queues);
+        let wanted = wanted
+            .or_else(|| self.other_rows(step))
+            .or_else(|| self.read_ahead(false, step).map(for_queues));
         if let (Some((select, limit, purpose)), Some(draft)) = (wanted, &mut self.draft) {
             let value_bytes = (!matches!(purpose, Purpose::Cleaning)).then_some(step.sizes().rows);
             let read = RowRead { key: step.shared.config.key(step.address), select, limit, value_bytes };
@@ -228,7 +260,10 @@ impl Child {
         match (purpose, &read.select) {
             (Purpose::Range(ticket), range) => {
                 let lookups = self.running.as_mut().map(|running| &mut running.lookups);
-                if lookups.and_then(|lookups| lookups.pop_front_if(|lookup| lookup.ticket == *ticket)).is_some() {
+                if lookups
+                    .and_then(|lookups| lookups.pop_front_if(|lookup| lookup.ticket == *ticket))
+                    .is_some()
+                {
                     let page = page.under(range, read.limit, draft.layers.changes());
                     step.effects.push(Effect::Rows(*ticket, Some(named(page))));
                 }

@@ -41,7 +41,11 @@ impl Child {
 
     /// Ends a delivery with the reply to its last message. There is none if that message first arrived as a plain one.
     pub(super) fn ask_applied(&mut self, call: Call, reply: Bytes, step: &mut Step<'_>) {
-        let receipt = Receipt { applied: call.applied + 1, stop: None, reply: Some(reply).filter(|it| !it.is_empty()) };
+        let receipt = Receipt {
+            applied: call.applied + 1,
+            stop: None,
+            reply: Some(reply).filter(|it| !it.is_empty()),
+        };
         self.hold(call, Answer::Delivered(receipt), Needs::Write, step);
     }
 
@@ -68,7 +72,11 @@ impl Child {
     }
 
     pub(super) fn end_delivery(&mut self, call: Call, stop: Option<(Stop, String)>, step: &mut Step<'_>) {
-        let needs = if matches!(stop, Some((Stop::Refused, _))) { Needs::Proof } else { Needs::Write };
+        let needs = if matches!(stop, Some((Stop::Refused, _))) {
+            Needs::Proof
+        } else {
+            Needs::Write
+        };
         let answer = match stop {
             stop if call.batch.is_some() => Answer::Delivered(Receipt { applied: call.applied, stop, reply: None }),
             // A sender of protocol 4 drops a message that has an outcome, and later resends one that was refused.

@@ -104,7 +104,10 @@ impl Child {
     /// The names of the items that the held turn and the next call wait for.
     fn awaited<'a>(&'a self, draft: &Draft) -> impl Iterator<Item = Bytes> + use<'a> {
         let for_call = self.queue.front().map(|call| draft.names_for(&call.op)).unwrap_or_default();
-        self.held().into_iter().flat_map(|held| held.names.iter().cloned()).chain(for_call)
+        self.held()
+            .into_iter()
+            .flat_map(|held| held.names.iter().cloned())
+            .chain(for_call)
     }
 
     /// The names of the items that must stay in memory through the write that begins.
@@ -121,8 +124,15 @@ impl Child {
             _ => None,
         };
         let is_cancelled = |key: &SmolStr| self.held().is_some_and(|held| held.keys.contains(key));
-        let cancelled = draft.record.pending.iter().filter(|(_, pending)| pending.key().is_some_and(is_cancelled));
-        self.awaited(draft).chain(task).chain(cancelled.map(|(id, _)| request_name(*id))).collect()
+        let cancelled = draft
+            .record
+            .pending
+            .iter()
+            .filter(|(_, pending)| pending.key().is_some_and(is_cancelled));
+        self.awaited(draft)
+            .chain(task)
+            .chain(cancelled.map(|(id, _)| request_name(*id)))
+            .collect()
     }
 
     /// The read that the held turn or the next call waits for.
@@ -135,7 +145,10 @@ impl Child {
     /// A read for the work that comes next. These alternate with the reads for calls, so that neither sort starves: with
     /// `must_yield`, there is none right after another.
     pub(super) fn read_ahead(&mut self, must_yield: bool, step: &Step<'_>) -> Option<Wanted> {
-        let draft = self.draft.as_mut().filter(|draft| draft.record.spilled.is_some() && step.is_hosted)?;
+        let draft = self
+            .draft
+            .as_mut()
+            .filter(|draft| draft.record.spilled.is_some() && step.is_hosted)?;
         // A call that waits for memory gets it only in a moment without a read or a write.
         if must_yield && std::mem::take(&mut draft.window.has_read_ahead)
             || !self.queue.is_empty() && !draft.may_run(step)
@@ -145,7 +158,9 @@ impl Child {
         let lacking = draft.lacking(step.now.wall_ms).find_map(|agenda| draft.rest_of(agenda));
         let mut wanted = lacking.map(|select| (select, step.sizes().window));
         if wanted.is_none() && !draft.window.is_filled {
-            wanted = draft.next_items(&self.deliveries, step).or_else(|| draft.next_messages(&self.deliveries, step));
+            wanted = draft
+                .next_items(&self.deliveries, step)
+                .or_else(|| draft.next_messages(&self.deliveries, step));
         }
         draft.window.is_filled = wanted.is_none();
         draft.window.has_read_ahead = wanted.is_some();
@@ -161,9 +176,14 @@ impl Child {
         let result = if let Select::Keys(keys) = select {
             draft.take_named(keys, page, held)
         } else if let Some(held) = held.filter(|held| held.unread.last().is_some_and(is_selected)) {
-            held.names.extend(page.entries.iter().map(|row| request_name(u128::from_be_bytes(ending(&row.key)))));
+            held.names.extend(
+                page.entries
+                    .iter()
+                    .map(|row| request_name(u128::from_be_bytes(ending(&row.key)))),
+            );
             let rest = held.unread.pop().zip(page.last);
-            held.unread.extend(rest.map(|((_, to), last)| ([&last[PREFIX..], b"\0"].concat().into(), to)));
+            held.unread
+                .extend(rest.map(|((_, to), last)| ([&last[PREFIX..], b"\0"].concat().into(), to)));
             Ok(())
         } else {
             draft.take_range(select, page)
@@ -213,9 +233,15 @@ impl Draft {
             Op::Unpark { number, .. } => {
                 let outbox = &self.record.outbox;
                 let in_row = || decode_value(&self.layers.get(&self.parked_row(*number)?)??.value).ok();
-                let sent = outbox.messages.get(number).or(outbox.parked.get(number)).cloned().or_else(in_row);
-                let of_sent =
-                    sent.into_iter().flat_map(|it| it.ask.map(request_name).into_iter().chain([lane_name(&it.to)]));
+                let sent = outbox
+                    .messages
+                    .get(number)
+                    .or(outbox.parked.get(number))
+                    .cloned()
+                    .or_else(in_row);
+                let of_sent = sent
+                    .into_iter()
+                    .flat_map(|it| it.ask.map(request_name).into_iter().chain([lane_name(&it.to)]));
                 of_sent.chain([message_name(*number), report_name(*number)]).collect()
             }
         }
@@ -223,7 +249,10 @@ impl Draft {
 
     /// The name of the request that a message belongs to, unless memory knows that request.
     pub(super) fn unknown_ask(&self, sent: &Sent) -> Option<Bytes> {
-        sent.ask.filter(|id| !self.record.pending.contains_key(id)).map(request_name).filter(|name| !self.knows(name))
+        sent.ask
+            .filter(|id| !self.record.pending.contains_key(id))
+            .map(request_name)
+            .filter(|name| !self.knows(name))
     }
 
     /// How many messages at the start of a queue may be delivered. Rule 33: none passes a message that only a row has.
@@ -233,7 +262,9 @@ impl Draft {
         }
         let numbers = self.window.lanes.get(&queue[0].1.to).into_iter().flat_map(|lane| &lane.numbers);
         let listed = numbers.filter(|number| !self.is_gone(**number)).zip(queue);
-        listed.take_while(|(listed, (number, sent))| *listed == number && self.unknown_ask(sent).is_none()).count()
+        listed
+            .take_while(|(listed, (number, sent))| *listed == number && self.unknown_ask(sent).is_none())
+            .count()
     }
 
     /// The agendas whose due work the child cannot see, because it has not read their first items. Lanes do not count,
@@ -254,24 +285,32 @@ impl Draft {
 
     /// Whether the child has yet to read its running attempts, which count towards its share of the permits.
     pub(super) fn lacks_attempts(&self) -> bool {
-        self.record.spilled.as_ref().is_some_and(|spilled| spilled.agendas.contains_key(&Agenda::Running))
+        self.record
+            .spilled
+            .as_ref()
+            .is_some_and(|spilled| spilled.agendas.contains_key(&Agenda::Running))
     }
 
     /// Whether the child has yet to read activities that could use a permit.
     pub(super) fn lacks_activities(&self, wall_ms: u64) -> bool {
-        self.lacking(wall_ms).any(|agenda| matches!(agenda, Agenda::Running | Agenda::Ready(_)))
+        self.lacking(wall_ms)
+            .any(|agenda| matches!(agenda, Agenda::Running | Agenda::Ready(_)))
     }
 
     /// The read of an agenda from the first item that memory may lack.
     fn rest_of(&self, agenda: &Agenda) -> Option<Select> {
-        self.record.select(&agenda.names(self.record.spilled.as_ref()?.agendas.get(agenda)?))
+        self.record
+            .select(&agenda.names(self.record.spilled.as_ref()?.agendas.get(agenda)?))
     }
 
     /// The read of those names that memory does not know, if there are any.
     fn unknown(&self, names: impl Iterator<Item = Bytes>, step: &Step<'_>) -> Option<Wanted> {
         let mut seen = BTreeSet::new();
         let names = names.filter(|name| !self.knows(name) && seen.insert(name.clone()));
-        let keys: Vec<_> = names.filter_map(|name| self.record.rows.key(&name)).take(step.sizes().page).collect();
+        let keys: Vec<_> = names
+            .filter_map(|name| self.record.rows.key(&name))
+            .take(step.sizes().page)
+            .collect();
         let limit = keys.len();
         (limit > 0).then_some((Select::Keys(keys), limit))
     }
@@ -298,7 +337,11 @@ impl Draft {
             if !is_due {
                 return None;
             }
-            let items = in_memory.get_or_insert_with(|| self.window.agendas()).get(agenda).into_iter().flatten();
+            let items = in_memory
+                .get_or_insert_with(|| self.window.agendas())
+                .get(agenda)
+                .into_iter()
+                .flatten();
             let ahead = items.filter(|(place, item)| place < unread && waits(item));
             let (count, bytes) = ahead.fold((0, 0), |(count, bytes), (_, item)| (count + 1, bytes + item.size()));
             let has_room = count == 0 || !step.is_over_budget && count <= sizes.window / 2 && bytes <= sizes.rows / 2;
@@ -322,8 +365,12 @@ impl Draft {
         let messages = &self.record.outbox.messages;
         let sizes = step.sizes();
         let is_due = |lane: &Lane| lane.is_failing == is_failing && lane.retry().wait_ms(step.now.wall_ms) == 0;
-        let mut lanes: Vec<_> =
-            self.window.lanes.iter().filter(|(to, it)| is_due(it) && !deliveries.goes_to(to)).collect();
+        let mut lanes: Vec<_> = self
+            .window
+            .lanes
+            .iter()
+            .filter(|(to, it)| is_due(it) && !deliveries.goes_to(to))
+            .collect();
         lanes.sort_by_key(|(_, lane)| lane.at_ms);
         let mut asks = Vec::new();
         let mut empty = Vec::new();
@@ -347,7 +394,13 @@ impl Draft {
         if let &(to, _, Some(from)) = empty.first()? {
             return Some((self.record.select(&more_names(to, from))?, sizes.batch));
         }
-        self.unknown(empty.iter().flat_map(|(_, lane, _)| &lane.numbers).map(|number| message_name(*number)), step)
+        self.unknown(
+            empty
+                .iter()
+                .flat_map(|(_, lane, _)| &lane.numbers)
+                .map(|number| message_name(*number)),
+            step,
+        )
     }
 
     /// Takes in the items with these keys, as far as the page covers them.
@@ -357,7 +410,13 @@ impl Draft {
             let stored = rows.next_if(|row| row.key == *key);
             let name = key.slice(PREFIX..);
             // Rule 24: a write may have changed the row since the read left.
-            let row = self.layers.changes().rev().find_map(|layer| layer.get(key)).cloned().unwrap_or(stored);
+            let row = self
+                .layers
+                .changes()
+                .rev()
+                .find_map(|layer| layer.get(key))
+                .cloned()
+                .unwrap_or(stored);
             if !self.knows(&name) && self.record.rows.key(&name).as_ref() == Some(key) {
                 let item = row.map(|Entry { value, .. }| decode_value::<Item>(&value)).transpose()?;
                 if let (Some(held), Some(item @ (Item::Alarm(..) | Item::Request(..)))) = (&mut held, &item)

@@ -27,7 +27,11 @@ impl Child {
         let Some(key) = call.key().filter(|_| call.post.is_none()) else {
             return self.decline(call, Refusal::new(Why::BadMessage, error), step);
         };
-        let outcome = if call.batch.as_ref().is_some_and(|batch| batch.may_park && batch.knows_rejections) {
+        let outcome = if call
+            .batch
+            .as_ref()
+            .is_some_and(|batch| batch.may_park && batch.knows_rejections)
+        {
             Outcome::Failed(error)
         } else {
             // An older sender would run `undelivered` without the kind's consent, or would retry for ever.
@@ -46,7 +50,11 @@ impl Draft {
             return self.drop_failed(number, step);
         }
         let is_handled = step.kind().handles_rejections && self.record.state.is_some();
-        let error = if self.has_room_for(&error, step) { error } else { rejection::labelled("") };
+        let error = if self.has_room_for(&error, step) {
+            error
+        } else {
+            rejection::labelled("")
+        };
         self.record.change().outbox.park(number, error, true);
         self.hold_deliveries();
         if !is_handled {

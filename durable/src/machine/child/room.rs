@@ -64,7 +64,11 @@ impl Draft {
         if matches!(claimant, Claimant::Outside) {
             self.check_length(turn, step).map_err(TooLarge::Record)?;
         }
-        let (pending, outbox) = if self.may_spill(step) { (0, 0) } else { self.work_after(turn, call, step) };
+        let (pending, outbox) = if self.may_spill(step) {
+            (0, 0)
+        } else {
+            self.work_after(turn, call, step)
+        };
         let excess = self.shed_keys(own + pending + outbox, limit, step);
         if excess == 0 {
             return Ok(());
@@ -101,15 +105,24 @@ impl Draft {
         self.move_keys_out(0, step);
         let excess = (others + self.record.keys.size()).saturating_sub(limit);
         // Keys from a release with a longer `KEEP_KEYS` would keep the record full for that long.
-        self.record.change_if(|record| excess > 0 && record.keys.shorten(step.key_expiry_ms()));
+        self.record
+            .change_if(|record| excess > 0 && record.keys.shorten(step.key_expiry_ms()));
         excess
     }
 
     /// The record is only overloaded if the work under way will free the excess, and otherwise full.
     fn explain_excess(&self, excess: usize, (pending, outbox): (usize, usize), step: &Step<'_>) -> Refusal {
         let is_flowing = outbox > 0 && self.record.backlog().unsent_since_ms.is_none();
-        let unsent = if is_flowing { self.record.outbox.messages.values().map(Sent::size).sum() } else { 0 };
-        let pending = if self.record.pending.values().all(|it| it.retry.attempts <= 1) { pending } else { 0 };
+        let unsent = if is_flowing {
+            self.record.outbox.messages.values().map(Sent::size).sum()
+        } else {
+            0
+        };
+        let pending = if self.record.pending.values().all(|it| it.retry.attempts <= 1) {
+            pending
+        } else {
+            0
+        };
         if excess <= self.record.keys.awaited_size() + unsent + pending {
             Refusal::new(
                 Why::Overloaded,
@@ -122,12 +135,21 @@ impl Draft {
 
     /// The sizes of the earlier requests and messages that remain after a turn.
     fn work_after(&self, turn: &Turn, call: Option<(&CallKey, &Outcome)>, step: &Step<'_>) -> (usize, usize) {
-        let pending = if turn.orders.contains(&Order::Delete) { 0 } else { self.record.pending_size() };
+        let pending = if turn.orders.contains(&Order::Delete) {
+            0
+        } else {
+            self.record.pending_size()
+        };
         let applied = call.and_then(|(key, outcome)| self.own_message(key, outcome));
-        let dropped =
-            turn.orders.iter().filter_map(|it| if let Order::DropMessage(it) = it { Some(*it) } else { None });
+        let dropped = turn
+            .orders
+            .iter()
+            .filter_map(|it| if let Order::DropMessage(it) = it { Some(*it) } else { None });
         let Outbox { messages, parked, .. } = &self.record.outbox;
-        let freed = applied.into_iter().chain(dropped).filter_map(|it| messages.get(&it).or(parked.get(&it)));
+        let freed = applied
+            .into_iter()
+            .chain(dropped)
+            .filter_map(|it| messages.get(&it).or(parked.get(&it)));
         let (rejected, freed) = freed.fold((self.record.outbox.rejected_size(), 0), |(rejected, freed), sent| {
             (rejected.saturating_sub(sent.rejected_size()), freed + sent.size())
         });
@@ -147,7 +169,10 @@ impl Draft {
         }
         reached!(FullQueues);
         let (text, is_flowing) = self.longest_queue(step);
-        Err(Refusal::new(if is_flowing { Why::Overloaded } else { Why::Full }, format!("its queues are full: {text}")))
+        Err(Refusal::new(
+            if is_flowing { Why::Overloaded } else { Why::Full },
+            format!("its queues are full: {text}"),
+        ))
     }
 
     /// Names the longest queue, and how to shorten it. Also returns whether the queue shortens by itself.
@@ -160,7 +185,12 @@ impl Draft {
         let parts = [
             (alarms.saturating_add(record.alarms.len() as u64), "alarms", "set fewer alarms", false),
             (requests.saturating_add(record.pending.len() as u64), "activities and asks", FEWER_REQUESTS, true),
-            (messages.saturating_add(record.outbox.messages.len() as u64), "unsent messages", &see_why, is_flowing),
+            (
+                messages.saturating_add(record.outbox.messages.len() as u64),
+                "unsent messages",
+                &see_why,
+                is_flowing,
+            ),
         ];
         let (count, part, remedy, is_flowing) = parts.into_iter().max().unwrap_or_default();
         (format!("{count} of at most {} queued items are {part}: {remedy}", step.sizes().queued), is_flowing)
@@ -175,7 +205,11 @@ impl Draft {
             let sizes = step.sizes();
             return growth == 0 || size < sizes.unwritten || size + growth <= sizes.unwritten + sizes.record;
         }
-        let limit = if self.has_large_result() { Claimant::Explanation.limit(step) } else { 2 * step.sizes().record };
+        let limit = if self.has_large_result() {
+            Claimant::Explanation.limit(step)
+        } else {
+            2 * step.sizes().record
+        };
         growth == 0 || self.record.size() + growth <= limit
     }
 
@@ -183,7 +217,11 @@ impl Draft {
     /// for outputs, but their running activities all stay in memory.
     pub(super) fn is_behind_with_results(&self, step: &Step<'_>) -> bool {
         if self.may_spill(step) {
-            let running = self.record.pending.values().filter(|pending| matches!(pending.stage, Stage::Running(_)));
+            let running = self
+                .record
+                .pending
+                .values()
+                .filter(|pending| matches!(pending.stage, Stage::Running(_)));
             return running.map(Pending::size).sum::<usize>() >= step.sizes().record;
         }
         self.has_large_result() && self.record.size() > Claimant::Outside.limit(step)
@@ -197,7 +235,11 @@ impl Draft {
     fn check_turn(&self, turn: &Turn, call: Option<(&CallKey, &Outcome)>, step: &Step<'_>) -> Result<usize, TooLarge> {
         let state = turn.state.as_ref().map_or(self.record.state_size(), |state| state.bytes.len());
         let names = self.record.names_size() + if self.may_spill(step) { 0 } else { self.record.alarms_size() };
-        let (state, names) = if turn.orders.contains(&Order::Delete) { (0, 0) } else { (state, names) };
+        let (state, names) = if turn.orders.contains(&Order::Delete) {
+            (0, 0)
+        } else {
+            (state, names)
+        };
         let orders = turn.orders.iter().map(Order::size).sum::<usize>();
         let reply = call
             .map_or(0, |(key, outcome)| outcome.size() + if let CallKey::Named(name) = key { name.len() } else { 0 });

@@ -65,13 +65,21 @@ impl Child {
 
     pub(super) fn delivered(&mut self, delivery: &Delivery, mut receipt: Receipt, step: &mut Step<'_>) {
         self.deliveries.end(&delivery.to, step);
-        let Some(draft) = self.draft.as_mut().filter(|draft| draft.record.outbox.sender == delivery.sender) else {
+        let Some(draft) = self
+            .draft
+            .as_mut()
+            .filter(|draft| draft.record.outbox.sender == delivery.sender)
+        else {
             return;
         };
-        let mut numbers = std::iter::once(&delivery.first).chain(&delivery.batch.more).map(|(number, _)| *number);
+        let mut numbers = std::iter::once(&delivery.first)
+            .chain(&delivery.batch.more)
+            .map(|(number, _)| *number);
         // A draft that is younger than the delivery may lack the request that awaits the reply.
         let outbox = &draft.record.outbox;
-        if numbers.clone().any(|number| outbox.messages.get(&number).is_some_and(|it| draft.unknown_ask(it).is_some()))
+        if numbers
+            .clone()
+            .any(|number| outbox.messages.get(&number).is_some_and(|it| draft.unknown_ask(it).is_some()))
         {
             return;
         }
@@ -83,12 +91,18 @@ impl Child {
             receipt.stop = Some((Stop::Unanswered, "the asker's record has no room for the reply".to_owned()));
         }
         draft.record.change_if(|Record { outbox, spilled, .. }| {
-            let removed = numbers.by_ref().take(receipt.applied).filter_map(|it| outbox.messages.remove(&it)).count();
+            let removed = numbers
+                .by_ref()
+                .take(receipt.applied)
+                .filter_map(|it| outbox.messages.remove(&it))
+                .count();
             // While further deliveries follow, an acknowledgement rides on the next write. Losing it costs a repeat.
             draft.has_acknowledged |= removed > 0;
             removed > 0 && (outbox.messages.is_empty() || spilled.is_some())
         });
-        let next = numbers.next().filter(|number| draft.record.outbox.messages.contains_key(number));
+        let next = numbers
+            .next()
+            .filter(|number| draft.record.outbox.messages.contains_key(number));
         if let (Some(number), Some((stop, error))) = (next, receipt.stop) {
             draft.delivery_stopped(number, stop, brief(&error), step);
         }
@@ -112,8 +126,12 @@ impl Draft {
 
     /// The delivery of the first messages in a queue. It ends with the first of these `asks`.
     fn delivery(&self, queue: &Queue<'_>, asks: &BTreeSet<u64>, step: &Step<'_>) -> Delivery {
-        let keep_ms =
-            |sent: &Sent| sent.until_ms.saturating_sub(step.expiry_ms()).saturating_mul(2).max(millis(SENDER_KEPT));
+        let keep_ms = |sent: &Sent| {
+            sent.until_ms
+                .saturating_sub(step.expiry_ms())
+                .saturating_mul(2)
+                .max(millis(SENDER_KEPT))
+        };
         let (number, first) = queue[0];
         let from = Receiver { kind: step.kind().name.into(), id: step.address.id.clone() };
         let may_park = self.may_extend(step);
@@ -149,7 +167,14 @@ impl Draft {
     /// Gives the messages from this number on their times, unless they have them.
     pub(super) fn stamp_messages(&mut self, from: u64, step: &Step<'_>) {
         let has_rows = self.may_use_rows(step);
-        for (_, sent) in self.record.upkeep().outbox.messages.range_mut(from..).filter(|(_, sent)| sent.until_ms == 0) {
+        for (_, sent) in self
+            .record
+            .upkeep()
+            .outbox
+            .messages
+            .range_mut(from..)
+            .filter(|(_, sent)| sent.until_ms == 0)
+        {
             let keep_keys = kind_of(&sent.to, step).map_or(Duration::ZERO, |kind| kind.keep_keys);
             let kept = if has_rows { SENDER_KEPT_IN_ROWS } else { SENDER_KEPT.max(keep_keys) };
             sent.since_ms = step.now.wall_ms;
@@ -215,7 +240,13 @@ impl Draft {
 
     /// Moves the parked messages that their sender's code has seen to rows.
     pub(super) fn move_parked_out(&mut self, step: &mut Step<'_>) {
-        let reported: Vec<_> = self.record.upkeep().outbox.parked.extract_if(.., |_, sent| sent.is_reported).collect();
+        let reported: Vec<_> = self
+            .record
+            .upkeep()
+            .outbox
+            .parked
+            .extract_if(.., |_, sent| sent.is_reported)
+            .collect();
         for (number, sent) in reported {
             self.put(Entry::new(rows::parked_key(number), encode_value(&sent), None), step);
             self.record.upkeep().outbox.parked_rows += 1;
@@ -226,7 +257,10 @@ impl Draft {
     pub(super) fn parked_row(&self, number: u64) -> Option<bytes::Bytes> {
         let outbox = &self.record.outbox;
         let is_in_head = outbox.messages.contains_key(&number) || outbox.parked.contains_key(&number);
-        self.record.rows.key(&rows::parked_key(number)).filter(|_| !is_in_head && outbox.parked_rows > 0)
+        self.record
+            .rows
+            .key(&rows::parked_key(number))
+            .filter(|_| !is_in_head && outbox.parked_rows > 0)
     }
 
     /// The orders that drop a message or redeliver a parked one; none if there is no such message. A parked message

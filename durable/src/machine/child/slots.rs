@@ -135,7 +135,11 @@ impl Deliveries {
     }
 
     pub(super) fn begin(&mut self, delivery: &Delivery, queue: &Queue<'_>, step: &Step<'_>) {
-        let bytes = queue.iter().take(delivery.batch.more.len() + 1).map(|(_, sent)| sent.size()).sum();
+        let bytes = queue
+            .iter()
+            .take(delivery.batch.more.len() + 1)
+            .map(|(_, sent)| sent.size())
+            .sum();
         let last = delivery.batch.more.last().unwrap_or(&delivery.first).0;
         let flight = Flight { silent_at: step.now.time + SILENCE, last, bytes, is_retry: is_retry(queue) };
         for load in std::iter::once(&mut self.all).chain(flight.is_retry.then_some(&mut self.retries)) {

@@ -148,7 +148,9 @@ impl Draft {
         let is_new = |number: u64| !matches!(self.window.rows.get(&message_name(number)), Some(Some(_)));
         let mut further = Vec::new();
         for (&number, sent) in self.record.outbox.messages.iter().filter(|(number, _)| is_new(**number)) {
-            let lane = lanes.entry(sent.to.clone()).or_insert_with(|| Lane { at_ms: wall_ms, ..Lane::default() });
+            let lane = lanes
+                .entry(sent.to.clone())
+                .or_insert_with(|| Lane { at_ms: wall_ms, ..Lane::default() });
             if lane.more.is_none() && lane.numbers.len() < step.sizes().batch {
                 lane.numbers.push(number);
             } else {
@@ -255,7 +257,12 @@ impl Draft {
                 }
             }
         }
-        for item in self.window.rows.extract_if(.., |name, _| !kept.contains(name)).filter_map(|(_, item)| item) {
+        for item in self
+            .window
+            .rows
+            .extract_if(.., |name, _| !kept.contains(name))
+            .filter_map(|(_, item)| item)
+        {
             reached!(Window);
             self.record.upkeep().move_out(&item);
             if let Item::Lane(to, _) = &item {
@@ -291,7 +298,10 @@ impl Draft {
             Agenda::Ready(_) | Agenda::Reports => Some(at_ms.max(wall_ms)),
             _ => Some(at_ms),
         });
-        let times = alarms.values().map(|alarm| alarm.at_ms).chain(pending.values().map(Pending::due_ms));
+        let times = alarms
+            .values()
+            .map(|alarm| alarm.at_ms)
+            .chain(pending.values().map(Pending::due_ms));
         let lanes = self.lane_retries().map(|retry| wall_ms.saturating_add(wait_ms(retry, wall_ms)));
         let report = outbox.next_report(wall_ms).map(|(at_ms, _)| at_ms.max(wall_ms));
         times.chain(lanes).chain(report).chain(unread).min().unwrap_or(u64::MAX)

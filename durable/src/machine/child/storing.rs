@@ -52,7 +52,9 @@ impl Retry {
 
     /// Whether to repeat the request or to give up. `None` if it is not the time for either.
     pub(super) fn repeats(&self, is_awaited: bool, step: &Step<'_>) -> Option<bool> {
-        self.repeats_at.filter(|at| *at <= step.now.time).map(|_| is_awaited || self.failures < ATTEMPTS)
+        self.repeats_at
+            .filter(|at| *at <= step.now.time)
+            .map(|_| is_awaited || self.failures < ATTEMPTS)
     }
 }
 
@@ -168,7 +170,10 @@ impl Child {
         if self.draft.as_ref().is_none_or(|draft| draft.stored.version != version) {
             self.discard_draft();
             let Some(record) = self.read_record(body, step) else { return };
-            self.draft.insert(Draft::new(record, version, step)).stored.publish(Vec::new(), step);
+            self.draft
+                .insert(Draft::new(record, version, step))
+                .stored
+                .publish(Vec::new(), step);
             self.deliveries.look_again();
         }
         self.verified = self.trips;

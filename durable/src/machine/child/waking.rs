@@ -120,11 +120,19 @@ impl Draft {
     fn first_due(&self, step: &Step<'_>) -> Option<Option<Task>> {
         let record = &self.record;
         let wall_ms = step.now.wall_ms;
-        let alarms = record.alarms.iter().map(|(name, alarm)| (alarm.at_ms, Some(Task::Alarm(name.clone()))));
-        let report = record.outbox.next_report(wall_ms).map(|(at_ms, number)| (at_ms, Some(Task::Report(number))));
+        let alarms = record
+            .alarms
+            .iter()
+            .map(|(name, alarm)| (alarm.at_ms, Some(Task::Alarm(name.clone()))));
+        let report = record
+            .outbox
+            .next_report(wall_ms)
+            .map(|(at_ms, number)| (at_ms, Some(Task::Report(number))));
         let clean = record.rows.clean_at_ms.map(|at_ms| (at_ms.saturating_add(step.lag_ms()), None));
-        let results =
-            record.pending.iter().filter_map(|(id, it)| Some((it.handling()?.at_ms, Some(Task::Result(*id)))));
+        let results = record
+            .pending
+            .iter()
+            .filter_map(|(id, it)| Some((it.handling()?.at_ms, Some(Task::Result(*id)))));
         alarms
             .chain(results)
             .chain(report)
@@ -154,7 +162,11 @@ impl Child {
 
     pub(super) fn advance_wake(&mut self, step: &mut Step<'_>) {
         let Some(wake) = self.wake.take() else { return };
-        let stored = self.draft.as_ref().filter(|draft| !draft.is_stale).map(|draft| draft.stored.changes);
+        let stored = self
+            .draft
+            .as_ref()
+            .filter(|draft| !draft.is_stale)
+            .map(|draft| draft.stored.changes);
         self.wake = match wake {
             Wake::Asked(_) if !step.is_hosted => None,
             Wake::Asked(_) if self.draft.as_ref().is_some_and(|draft| draft.delays_wake(step)) => Some(wake),
@@ -172,15 +184,25 @@ impl Child {
     /// Rule 50: a stand-in may be cut off from a live host. It gives that host a head start, and then lets its callback
     /// finish. The two would otherwise keep discarding each other's results.
     fn defers(&mut self, step: &Step<'_>) -> bool {
-        let Some(draft) = self.draft.as_mut().filter(|draft| step.stands_in && draft.record.changes() == 0) else {
+        let Some(draft) = self
+            .draft
+            .as_mut()
+            .filter(|draft| step.stands_in && draft.record.changes() == 0)
+        else {
             return false;
         };
         let is_past = |at_ms: &u64| *at_ms <= step.now.wall_ms;
         let first = draft.first_due(step).flatten().and_then(|task| draft.schedule(&task));
         let tried = draft.record.alarms.values().chain(&first).filter_map(|it| it.tried_at_ms());
-        let tried = tried.chain(draft.record.spilled.as_ref().and_then(|spilled| spilled.tried_ms)).filter(is_past);
+        let tried = tried
+            .chain(draft.record.spilled.as_ref().and_then(|spilled| spilled.tried_ms))
+            .filter(is_past);
         let ends = tried.map(|at_ms| at_ms.saturating_add(millis(step.kind().turn_timeout)));
-        let head_start = draft.stored.due_ms.filter(is_past).map(|at_ms| at_ms.saturating_add(millis(HEAD_START)));
+        let head_start = draft
+            .stored
+            .due_ms
+            .filter(is_past)
+            .map(|at_ms| at_ms.saturating_add(millis(HEAD_START)));
         self.deferred_ms = ends.chain(head_start).max().filter(|at_ms| !is_past(at_ms)).unwrap_or(0);
         self.deferred_ms > 0
     }
@@ -191,7 +213,12 @@ impl Child {
     fn claim(&mut self, step: &mut Step<'_>) -> Option<Wake> {
         let draft = self.draft.as_mut()?;
         let wall_ms = step.now.wall_ms;
-        draft.record.due_ms(0).into_iter().chain(draft.stored.due_ms).find(|due_ms| *due_ms <= wall_ms)?;
+        draft
+            .record
+            .due_ms(0)
+            .into_iter()
+            .chain(draft.stored.due_ms)
+            .find(|due_ms| *due_ms <= wall_ms)?;
         draft.skip_reports();
         draft.time_asks_out(step);
         self.deliveries.look_again();
@@ -236,11 +263,17 @@ impl Child {
             Task::Alarm(name) => Work::Alarm(name.clone()),
             Task::Result(id) => Work::Result(Box::new(draft.record.pending.get(id)?.clone())),
             Task::Report(number) => {
-                let sent = draft.record.outbox.parked.get(number).filter(|_| draft.record.state.is_some())?;
+                let sent = draft
+                    .record
+                    .outbox
+                    .parked
+                    .get(number)
+                    .filter(|_| draft.record.state.is_some())?;
                 Work::Report(Box::new(SentMessage::new(*number, sent, true)))
             }
         };
-        step.effects.push(Effect::Run(step.address.clone(), Job::new(&draft.record, work)));
+        step.effects
+            .push(Effect::Run(step.address.clone(), Job::new(&draft.record, work)));
         self.running = Some(Running::new(None, step));
         Some(Wake::Firing(task))
     }
@@ -255,7 +288,11 @@ impl Child {
             Ran::Refused(refusal) => Err(refusal.text),
             Ran::Dropped => Err("its rows could not be read".to_owned()),
         };
-        let claimant = if matches!(task, Task::Alarm(_)) { Claimant::Inside } else { Claimant::Relief };
+        let claimant = if matches!(task, Task::Alarm(_)) {
+            Claimant::Inside
+        } else {
+            Claimant::Relief
+        };
         // Rule 56: a result leaves the record in the write that has its handler's effects.
         let handled = if let Task::Result(id) = &task { draft.take_result(*id) } else { None };
         let turn = turn.and_then(|turn| match draft.make_room(&turn, None, claimant, step) {
@@ -283,7 +320,10 @@ impl Child {
         self.slice_used += took.max(SLICE / 100);
         let goes_on =
             self.slice_used < SLICE && step.is_hosted && draft.may_run(step) && !draft.record.pending.is_empty();
-        let next = goes_on.then(|| draft.first_due(step)?).flatten().filter(|task| draft.is_new_result(task));
+        let next = goes_on
+            .then(|| draft.first_due(step)?)
+            .flatten()
+            .filter(|task| draft.is_new_result(task));
         self.wake = Some(match next {
             Some(task) => Wake::Claimed(task.clone(), draft.schedule(&task), 0),
             None => Wake::Ending(draft.record.changes()),

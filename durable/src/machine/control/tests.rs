@@ -13,7 +13,9 @@ fn only_the_maintenance_of_a_backup_ends_by_itself() {
         node.written(at(20), Version([2; 16]), control.clone());
         node.written(at(40), Version([3; 16]), control);
         assert_eq!((node.maintenance(at(49)), node.maintenance(at(50))), (Some(reason), later));
-        let (_, renewed) = node.write(at(50), Version([4; 16]), |it| it.hold_maintenance(1, reason)).unwrap();
+        let (_, renewed) = node
+            .write(at(50), Version([4; 16]), |it| it.hold_maintenance(1, reason))
+            .unwrap();
         assert_eq!((renewed.reason(), node.is_due(at(50))), (later, later.is_none()));
     }
 }
@@ -53,7 +55,10 @@ fn started() -> Controller {
 fn lags(hour: u64, hours: u64) -> Vec<u64> {
     let mut node = started();
     let mut beat = |minute: u64| {
-        let now = Now { time: Time::from_millis(minute * 60_000), wall_ms: hour * HOUR_MS + minute * 60_000 };
+        let now = Now {
+            time: Time::from_millis(minute * 60_000),
+            wall_ms: hour * HOUR_MS + minute * 60_000,
+        };
         let (write, control) = node.write(now, Version([1; 16]), |_| {}).filter(|_| node.is_due(now)).unwrap();
         node.written(now, write.version, control.clone());
         (now.wall_ms - control.clock_ms) / HOUR_MS
@@ -78,8 +83,14 @@ fn a_clock_that_differs_is_reported() {
 #[test]
 fn a_control_record_keeps_its_bytes() {
     let keep_keys = BTreeMap::from([("cart".to_owned(), 60_000)]);
-    let control =
-        Control { format: 3, clock_ms: 7, doubted_ms: 5, writer: "n1#9".to_owned(), keep_keys, ..Control::default() };
+    let control = Control {
+        format: 3,
+        clock_ms: 7,
+        doubted_ms: 5,
+        writer: "n1#9".to_owned(),
+        keep_keys,
+        ..Control::default()
+    };
     let control = control.for_move(11);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {

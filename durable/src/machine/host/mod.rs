@@ -113,7 +113,9 @@ impl Host {
         invariant!((1..=64).contains(&config.sizes.stripes) && config.kinds.len() <= 64, "a set has only 64 bits");
         Self {
             scheduler: Mutex::new(Scheduler::new(&config)),
-            stripes: (0..config.sizes.stripes).map(|index| Mutex::new(Stripe::new(index, &config, seed))).collect(),
+            stripes: (0..config.sizes.stripes)
+                .map(|index| Mutex::new(Stripe::new(index, &config, seed)))
+                .collect(),
             permits: Mutex::new(Permits::new(&config)),
             signals: Signals::new(),
             config,
@@ -227,7 +229,11 @@ impl Host {
     }
 
     fn follow_up(&self, urgency: Urgency, cx: &mut Context<'_>) -> Option<Time> {
-        if urgency == Urgency::Later { None } else { self.coordinate(cx, |_, _| {}) }
+        if urgency == Urgency::Later {
+            None
+        } else {
+            self.coordinate(cx, |_, _| {})
+        }
     }
 
     /// The caller must end the batch with [`Host::coordinate`].
@@ -322,6 +328,13 @@ fn each<T>(
 ) -> impl Iterator<Item = (&Address, Result<T, StoreError>)> {
     let mut results = results.map(Vec::into_iter);
     addresses.iter().filter_map(move |address| {
-        Some((address, results.as_mut().map(Iterator::next).map_err(|error| error.clone()).transpose()?))
+        Some((
+            address,
+            results
+                .as_mut()
+                .map(Iterator::next)
+                .map_err(|error| error.clone())
+                .transpose()?,
+        ))
     })
 }

@@ -61,7 +61,11 @@ struct Kind {
 
 /// The earliest of the stripes' times, with its stripe.
 fn earliest(times: &[Option<Time>]) -> Option<(Time, usize)> {
-    times.iter().enumerate().filter_map(|(stripe, time)| Some(((*time)?, stripe))).min()
+    times
+        .iter()
+        .enumerate()
+        .filter_map(|(stripe, time)| Some(((*time)?, stripe)))
+        .min()
 }
 
 impl Scheduler {
@@ -162,17 +166,27 @@ impl Scheduler {
                 break;
             }
         }
-        self.deadline(host, cx.now).filter(|at| *at < signals.tick_at()).inspect(|at| signals.plan_tick(Some(*at)))
+        self.deadline(host, cx.now)
+            .filter(|at| *at < signals.tick_at())
+            .inspect(|at| signals.plan_tick(Some(*at)))
     }
 
     pub(super) fn deadline(&self, host: &Host, now: Now) -> Option<Time> {
         let timer = self.next_timer(&host.config).map(|(at_ms, _)| now.reaches(at_ms));
         let scan = |kind: &Kind| {
-            kind.scanner.deadline(now).filter(|at| *at > now.time || Self::may_scan(now, kind, &host.config))
+            kind.scanner
+                .deadline(now)
+                .filter(|at| *at > now.time || Self::may_scan(now, kind, &host.config))
         };
         let scan = self.kinds.iter().filter_map(scan).min();
         let permit = lock(&host.permits).deadline();
-        self.ticks.iter().chain(&self.idle).copied().chain([timer, scan, permit]).flatten().min()
+        self.ticks
+            .iter()
+            .chain(&self.idle)
+            .copied()
+            .chain([timer, scan, permit])
+            .flatten()
+            .min()
     }
 
     pub(super) fn is_hosted(&self, kind: usize, shard: u8) -> bool {
@@ -304,7 +318,12 @@ impl Scheduler {
     /// `children` and `bytes` more. Returns whether there is room.
     fn let_sleep(&mut self, children: usize, bytes: usize, cx: &Context<'_>) -> bool {
         // These displace idle children only. Busy ones need their room to work them off.
-        let notes = NOTE_BYTES * self.kinds.iter().map(|kind| kind.timers.len() + kind.backlogs.len()).sum::<usize>();
+        let notes = NOTE_BYTES
+            * self
+                .kinds
+                .iter()
+                .map(|kind| kind.timers.len() + kind.backlogs.len())
+                .sum::<usize>();
         loop {
             let budget = cx.host.config.budget;
             let usage = self.usage;
@@ -323,7 +342,11 @@ impl Scheduler {
         let Config { budget, sizes, .. } = &host.config;
         self.lacks_room = false;
         while let Some(address) = self.loading.pop_front() {
-            if !host.stripe(address.shard).child(&address).is_some_and(|child| child.wants_room()) {
+            if !host
+                .stripe(address.shard)
+                .child(&address)
+                .is_some_and(|child| child.wants_room())
+            {
                 continue;
             }
             let guess = self.kinds[address.kind].record_guess;
@@ -356,7 +379,11 @@ impl Scheduler {
 
     /// The earliest timer among the kinds that may wake a child, with its kind.
     fn next_timer(&self, config: &Config) -> Option<(u64, usize)> {
-        let kinds = self.kinds.iter().zip(0..).filter(|(kind, _)| self.usage.may_wake(&kind.usage, config));
+        let kinds = self
+            .kinds
+            .iter()
+            .zip(0..)
+            .filter(|(kind, _)| self.usage.may_wake(&kind.usage, config));
         kinds.filter_map(|(kind, index)| Some((kind.timers.first()?, index))).min()
     }
 
@@ -381,7 +408,9 @@ impl Scheduler {
             !self.is_hosted(child.kind, child.shard)
                 && cx.host.stripe(child.shard).child(child).is_none_or(|child| child.is_settled())
         };
-        let offers = offers.iter().filter(|(_, child, _, stops)| may_wake(child.kind) && (!stops || has_moved(child)));
+        let offers = offers
+            .iter()
+            .filter(|(_, child, _, stops)| may_wake(child.kind) && (!stops || has_moved(child)));
         let offers = offers.map(|(since_ms, child, name, _)| (*since_ms, child.kind, Some(*name)));
         let first = offers.chain(timer.map(|(at_ms, kind)| (at_ms, kind, None))).min()?;
         match first {
@@ -408,7 +437,10 @@ impl Scheduler {
     fn may_scan(now: Now, kind: &Kind, config: &Config) -> bool {
         let has_backlog = |kind: &Kind| kind.timers.nth(config.sizes.page).is_some_and(|at_ms| at_ms <= now.wall_ms);
         reached!(DueTimers, if has_backlog(kind));
-        kind.timers.first().is_none_or(|first_ms| kind.scanner.may_find_before(first_ms)) || !has_backlog(kind)
+        kind.timers
+            .first()
+            .is_none_or(|first_ms| kind.scanner.may_find_before(first_ms))
+            || !has_backlog(kind)
     }
 
     fn scan(&mut self, cx: &mut Context<'_>) {
@@ -423,7 +455,8 @@ impl Scheduler {
             let Some((until_ms, after)) = self.kinds[index].scanner.ask(now, config) else { continue };
             let shards = (0..=u8::MAX).filter(|shard| self.is_hosted(index, *shard)).collect();
             let space = config.kinds[index].space.clone();
-            cx.effects.push(Effect::Scan(index, Scan { space, shards, until_ms, after, limit: config.sizes.page }));
+            cx.effects
+                .push(Effect::Scan(index, Scan { space, shards, until_ms, after, limit: config.sizes.page }));
         }
     }
 }

@@ -112,11 +112,18 @@ impl Stripe {
     }
 
     pub(super) fn child(&mut self, address: &Address) -> Option<&mut Child> {
-        self.shard(address.kind, address.shard).children.get_mut(&address.id).map(|child| &mut **child)
+        self.shard(address.kind, address.shard)
+            .children
+            .get_mut(&address.id)
+            .map(|child| &mut **child)
     }
 
     pub(super) fn awake(&mut self, kind: usize, shard: u8) -> Vec<Address> {
-        self.shard(kind, shard).children.keys().map(|id| Address { kind, shard, id: id.clone() }).collect()
+        self.shard(kind, shard)
+            .children
+            .keys()
+            .map(|id| Address { kind, shard, id: id.clone() })
+            .collect()
     }
 
     /// Whether the shard runs here, or its children have finished their calls and writes.
@@ -141,7 +148,9 @@ impl Stripe {
         let mut child = Box::new(Child::new(&self.shared.config));
         child.is_brief = is_brief.unwrap_or(false);
         self.account(address.kind, Usage::default(), Usage::of(&child));
-        self.shard(address.kind, address.shard).children.insert(address.id.clone(), child);
+        self.shard(address.kind, address.shard)
+            .children
+            .insert(address.id.clone(), child);
         effects.push(Effect::Note(address.clone(), Note::Woke));
     }
 
@@ -179,7 +188,8 @@ impl Stripe {
         }
         if let Some((due_ms, backlog)) = child.take_due() {
             let due_ms = due_ms.filter(|at_ms| is_hosted && *at_ms <= horizon_ms(config, now));
-            self.schedules.push(Schedule { address: address.clone(), due_ms, backlog, is_hosted });
+            self.schedules
+                .push(Schedule { address: address.clone(), due_ms, backlog, is_hosted });
         }
         let deadline = child.deadline();
         self.ticks.set(address, &mut child.ticks_at, deadline);
@@ -229,9 +239,15 @@ impl Stripe {
             return Urgency::Now;
         }
         let requests = [reads.len(), fetches.len(), writes.len()];
-        let may_send = requests.into_iter().zip(&signals.may_send).any(|(len, may_send)| len > 0 && may_send.get());
+        let may_send = requests
+            .into_iter()
+            .zip(&signals.may_send)
+            .any(|(len, may_send)| len > 0 && may_send.get());
         let tick_at = signals.tick_at();
-        let is_unplanned = [self.ticks.first(), self.idle.first()].into_iter().flatten().any(|at| at < tick_at);
+        let is_unplanned = [self.ticks.first(), self.idle.first()]
+            .into_iter()
+            .flatten()
+            .any(|at| at < tick_at);
         let has_work = !self.loading.is_empty() || !self.schedules.is_empty() || tick_at <= self.now.time;
         if may_send || is_unplanned || has_work || *needs_scheduler || total.current.has_other_slots(&total.reported) {
             return Urgency::AfterStep;

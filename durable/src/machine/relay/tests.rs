@@ -40,7 +40,11 @@ fn rejected() -> Fate {
 }
 
 fn begun(relay: &mut Relay, firsts: &[First]) -> Vec<String> {
-    relay.polled(NOW, firsts, |_, id| id != "elsewhere").into_iter().map(|(_, id)| id).collect()
+    relay
+        .polled(NOW, firsts, |_, id| id != "elsewhere")
+        .into_iter()
+        .map(|(_, id)| id)
+        .collect()
 }
 
 #[test]

@@ -54,7 +54,10 @@ impl World {
         let running = self.nodes.get_mut(&boot).unwrap().running.entry(name).or_default();
         *running += 1;
         check!("permits", *running <= at_once, "node {boot} runs {running} attempts of {name}");
-        let others = self.running.values().filter(|(node, _, it)| *node == boot && it.launch.permit.name() == name);
+        let others = self
+            .running
+            .values()
+            .filter(|(node, _, it)| *node == boot && it.launch.permit.name() == name);
         let others = others.count() as u64;
         self.check_pace(boot, name, others + 1);
         self.ledger.attempt_began(&launch, self.clock(boot).wall_ms + millis(timeout));
@@ -76,11 +79,16 @@ impl World {
             self.ledger.took_effect(launch.request, result.as_ref().ok());
         }
         // A node that stalls reports after the attempt's deadline.
-        let stall = if self.chance(self.weather.network_faults * 2) { self.draw(0..=40 * SECOND) } else { 0 };
+        let stall = if self.chance(self.weather.network_faults * 2) {
+            self.draw(0..=40 * SECOND)
+        } else {
+            0
+        };
         let takes = self.pick(&[1, 300, millis(timeout)]) + stall;
         let Launch { request, attempt, .. } = launch;
         let attempted = Attempted { request, attempt, result, skips_pause: false, is_interrupted: false };
-        self.running.insert(attempt, (boot, address, Offer { attempted, launch, until: self.now + HOUR }));
+        self.running
+            .insert(attempt, (boot, address, Offer { attempted, launch, until: self.now + HOUR }));
         self.after(takes, move |world| world.end_attempt(attempt));
     }
 
@@ -101,7 +109,9 @@ impl World {
             return self.after(pause, move |world| world.offer(boot, address, offer));
         }
         let Launch { attempt, permit, .. } = offer.launch;
-        self.nodes.entry(boot).and_modify(|node| *node.running.get_mut(permit.name()).unwrap() -= 1);
+        self.nodes
+            .entry(boot)
+            .and_modify(|node| *node.running.get_mut(permit.name()).unwrap() -= 1);
         self.input(boot, Input::Attempted(attempt, permit));
     }
 }

@@ -96,10 +96,15 @@ impl World {
         let boot = self.any_node().unwrap();
         let terms = self.terms(boot);
         let key = self.setting.config.key(address);
-        let present = self.store.record(&key).map_or(Present::Absent, |record| Present::Found(record.into()));
+        let present = self
+            .store
+            .record(&key)
+            .map_or(Present::Absent, |record| Present::Found(record.into()));
         let random = &mut || self.random.random::<u128>();
         let steps = match part {
-            Some(part) => terms.import(terms.fit(Part::decode(part).unwrap()).unwrap(), present, random).unwrap(),
+            Some(part) => terms
+                .import(terms.fit(Part::decode(part).unwrap()).unwrap(), present, random)
+                .unwrap(),
             None => vec![terms.erase(present, random)],
         };
         for (row, puts, index) in steps {
@@ -151,7 +156,10 @@ impl World {
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let read = |select| RowRead { key: key.clone(), select, limit: usize::MAX, value_bytes: Some(usize::MAX) };
-            let entries = head.rows_from(&from).into_iter().flat_map(|it| self.store.rows[&key].read(&read(it)));
+            let entries = head
+                .rows_from(&from)
+                .into_iter()
+                .flat_map(|it| self.store.rows[&key].read(&read(it)));
             rows.extend(entries.filter_map(|entry| head.exported(entry)));
             next = after(&from, None);
         }

@@ -23,12 +23,22 @@ use crate::wire::{Batch, CallKey, Op, Receipt, Stop};
 type Breach = fn(&mut Forger);
 
 const BREACHES: &[(&str, Breach)] = &[
-    ("linear", |it| _ = it.edit(|head| head.state = Some(State { version: 0, bytes: stamped(1, 0) })).store()),
+    ("linear", |it| {
+        _ = it
+            .edit(|head| head.state = Some(State { version: 0, bytes: stamped(1, 0) }))
+            .store()
+    }),
     ("once", |it| _ = it.call(vec![]).store().call(vec![]).store()),
     ("early", |it| _ = it.call(vec![alarm(0)]).store().turn(Cause::Alarm("0".into()), vec![]).store()),
     ("order", |it| _ = it.call(vec![send("a", 0), send("a", 0)]).store().receive(1).store()),
     ("rejected", |it| _ = it.call(vec![send("a", 0)]).store().receive(0).store()),
-    ("loss", |it| _ = it.call(vec![send("b", 0)]).store().edit(|head| head.outbox.messages.clear()).store()),
+    ("loss", |it| {
+        _ = it
+            .call(vec![send("b", 0)])
+            .store()
+            .edit(|head| head.outbox.messages.clear())
+            .store()
+    }),
     ("keys", |it| {
         let row = it.put_key();
         it.store_with(|write| write.removals.push(row));
@@ -57,7 +67,11 @@ const BREACHES: &[(&str, Breach)] = &[
         it.call(vec![alarm(0)]).store().world.pass(MINUTE);
     }),
     ("growth", |it| _ = it.call((0..100).map(alarm).collect()).store()),
-    ("spill", |it| _ = it.edit(|head| head.move_out(&Item::Alarm("0".into(), Schedule::default()))).store()),
+    ("spill", |it| {
+        _ = it
+            .edit(|head| head.move_out(&Item::Alarm("0".into(), Schedule::default())))
+            .store()
+    }),
     ("leak", |it| {
         it.put_key();
         it.world.ledger.check_rows(&address("a"), &it.world.store.rows[&key()]);
@@ -77,7 +91,8 @@ const BREACHES: &[(&str, Breach)] = &[
     }),
     ("rows", |it| {
         it.call(vec![Order::Log { name: "log".into(), first: 1, next: 2 }]);
-        it.world.begin_callback(0, address("a"), Job::new(&it.head, Work::Handle(Bytes::new())));
+        it.world
+            .begin_callback(0, address("a"), Job::new(&it.head, Work::Handle(Bytes::new())));
     }),
     ("memory", |it| {
         let boot = it.node();
@@ -104,28 +119,46 @@ const BREACHES: &[(&str, Breach)] = &[
     }),
     ("permits", |it| {
         let boot = it.node();
-        it.world.nodes.get_mut(&boot).unwrap().running.insert("pay", POLICIES[0].at_once);
+        it.world
+            .nodes
+            .get_mut(&boot)
+            .unwrap()
+            .running
+            .insert("pay", POLICIES[0].at_once);
         it.world.run_attempt(boot, address("a"), launch());
     }),
     ("rate", |it| {
         let boot = it.node();
-        it.world.change_control(|control| control.change_limits("pay", |limits| limits.is_paused = true));
+        it.world
+            .change_control(|control| control.change_limits("pay", |limits| limits.is_paused = true));
         it.world.pass(1);
         it.world.run_attempt(boot, address("a"), launch());
     }),
     ("cancel", |it| _ = it.call(vec![pay(), Order::Cancel("key".into())]).store().store_attempt()),
     ("notice", |it| {
-        _ = it.call(vec![pay()]).turn(Cause::Notice(1, 1), vec![]).turn(Cause::Notice(1, 1), vec![]).store()
+        _ = it
+            .call(vec![pay()])
+            .turn(Cause::Notice(1, 1), vec![])
+            .turn(Cause::Notice(1, 1), vec![])
+            .store()
     }),
     ("result", |it| _ = it.call(vec![pay()]).store().edit(|head| head.pending.clear()).store()),
     ("truth", |it| it.call(vec![pay()]).store().handle(Ok("invented".into()))),
-    ("abandon", |it| it.call(vec![pay()]).store_attempt().begin_attempt().handle(Err(FailureKind::TimedOut))),
+    ("abandon", |it| {
+        it.call(vec![pay()])
+            .store_attempt()
+            .begin_attempt()
+            .handle(Err(FailureKind::TimedOut))
+    }),
 ];
 
 #[test]
 fn each_breach_fails_its_oracle() {
-    let mut missed =
-        Vec::from_iter(BREACHES.iter().map(|(name, breach)| (name, complaint(|| breach(&mut Forger::new())))));
+    let mut missed = Vec::from_iter(
+        BREACHES
+            .iter()
+            .map(|(name, breach)| (name, complaint(|| breach(&mut Forger::new())))),
+    );
     missed.retain(|(name, text)| text.as_ref().is_none_or(|text| !text.starts_with(&format!("{name}:"))));
     assert!(missed.is_empty(), "{missed:#?}");
 }
@@ -140,7 +173,12 @@ fn each_oracle_has_a_breach() {
 #[test]
 fn the_same_steps_pass_without_a_breach() {
     let mut forger = Forger::new();
-    forger.call(vec![alarm(0), send("b", 0), pay()]).store().store_attempt().begin_attempt().put_key();
+    forger
+        .call(vec![alarm(0), send("b", 0), pay()])
+        .store()
+        .store_attempt()
+        .begin_attempt()
+        .put_key();
     forger.world.ledger.took_effect(1, Some(&"output".into()));
     forger.handle(Ok("output".into()));
     assert!(forger.world.export(&address("a")).is_some());
@@ -209,7 +247,9 @@ impl Forger {
     /// All calls have one key.
     fn call(&mut self, orders: Vec<Order>) -> &mut Self {
         let key = CallKey::Named("call".into());
-        self.world.ledger.asked(0, &address("a"), &Op::Call { key: key.clone(), message: Bytes::new() });
+        self.world
+            .ledger
+            .asked(0, &address("a"), &Op::Call { key: key.clone(), message: Bytes::new() });
         self.turn(Cause::Call(CallName::of(&key), Bytes::new()), orders)
     }
 
@@ -254,7 +294,9 @@ impl Forger {
         let version = Version(self.world.random.random());
         let mut write = Write { key: key(), expected, version, row: self.head.row(true, 0) }.into();
         edit(&mut write);
-        self.world.ledger.writing(version, std::mem::take(&mut self.turns), true, EPOCH_MS);
+        self.world
+            .ledger
+            .writing(version, std::mem::take(&mut self.turns), true, EPOCH_MS);
         assert!(self.world.land(&address("a"), &write));
     }
 }

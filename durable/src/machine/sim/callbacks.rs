@@ -30,7 +30,10 @@ pub(super) fn stamped(stamp: Stamp, padding: usize) -> Bytes {
 }
 
 pub(super) fn stamp(bytes: &[u8]) -> Stamp {
-    bytes.iter().take(6).fold(0, |stamp, digit| stamp * 10 + Stamp::from(digit - b'0'))
+    bytes
+        .iter()
+        .take(6)
+        .fold(0, |stamp, digit| stamp * 10 + Stamp::from(digit - b'0'))
 }
 
 /// The behaviour of the callback for one message or alarm.
@@ -131,9 +134,10 @@ impl World {
         let known = &mut self.scripts[stamp(named) as usize];
         let script = match job.work {
             _ if self.setting.is_mended => Script::default(),
-            Work::Report(_) => {
-                Script { panics: known.panics % 2 + u32::from(known.panics > HOPELESS), ..Script::default() }
-            }
+            Work::Report(_) => Script {
+                panics: known.panics % 2 + u32::from(known.panics > HOPELESS),
+                ..Script::default()
+            },
             _ => known.clone(),
         };
         known.tried_at = self.now;
@@ -143,7 +147,11 @@ impl World {
         let log = self.ledger.data[state as usize].log.clone();
         let bounds = job.logs.get("log").copied().unwrap_or_default();
         check!("rows", log == (bounds.first..bounds.next), "{address:?} has the log {bounds:?}, not {log:?}");
-        let count = if self.setting.config.kinds[address.kind].uses_rows { self.draw(0..=2) } else { 0 };
+        let count = if self.setting.config.kinds[address.kind].uses_rows {
+            self.draw(0..=2)
+        } else {
+            0
+        };
         let reads = (0..count).map(|_| self.draw_select(&log)).collect();
         self.proceed(Callback { boot, address, work: job.work, state, script, reads });
     }
@@ -163,7 +171,11 @@ impl World {
                 return Select::Keys(keys);
             }
         };
-        if self.chance(50) { Select::Ascending(from, to) } else { Select::Descending(from, to) }
+        if self.chance(50) {
+            Select::Ascending(from, to)
+        } else {
+            Select::Descending(from, to)
+        }
     }
 
     fn proceed(&mut self, callback: Callback) {
@@ -186,7 +198,11 @@ impl World {
         let (Some(page), Some(select)) = (page, callback.reads.pop()) else {
             return self.after(0, move |world| world.input(callback.boot, Input::Ran(callback.address, Ran::Dropped)));
         };
-        let read: Vec<_> = page.entries.iter().map(|entry| (entry.key.clone(), stamp(&entry.value))).collect();
+        let read: Vec<_> = page
+            .entries
+            .iter()
+            .map(|entry| (entry.key.clone(), stamp(&entry.value)))
+            .collect();
         let expected = self.ledger.data[callback.state as usize].page(&select, page.last.as_ref());
         check!("rows", read == expected, "{:?} reads {read:?} for {select:?}, not {expected:?}", callback.address);
         callback.reads.extend(page.rest(select));
@@ -267,7 +283,11 @@ impl World {
         orders.push(Order::Row { key, value });
         if appends {
             let next = data.log.end + 1;
-            let first = if self.chance(15) { self.draw(data.log.start..=next) } else { data.log.start };
+            let first = if self.chance(15) {
+                self.draw(data.log.start..=next)
+            } else {
+                data.log.start
+            };
             for number in data.log.start..first {
                 data.rows.remove(&log_key("log", number));
             }

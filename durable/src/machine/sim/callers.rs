@@ -82,7 +82,11 @@ impl World {
     }
 
     fn begin(&mut self, from: Boot, to: Address, request: Request, purpose: Purpose) {
-        let timeout = if matches!(purpose, Purpose::Referral(_)) { Duration::from_secs(2) } else { TIMEOUT };
+        let timeout = if matches!(purpose, Purpose::Referral(_)) {
+            Duration::from_secs(2)
+        } else {
+            TIMEOUT
+        };
         let repeat = Repeat::new(&OnNode(self, from), to.kind, &request, timeout);
         self.attempt(Errand { from, to, request, repeat, purpose });
     }
@@ -139,11 +143,15 @@ impl World {
         match errand.purpose {
             Purpose::Call(number, asked) => {
                 self.ledger.answered(&errand.to, &asked, &outcome);
-                self.nodes.entry(errand.from).and_modify(|node| node.numbers.end(&errand.to, number));
+                self.nodes
+                    .entry(errand.from)
+                    .and_modify(|node| node.numbers.end(&errand.to, number));
             }
             Purpose::Offer(offer) => self.offer_answered(errand.from, errand.to, offer, outcome.err()),
             Purpose::Referral(permit) => {
-                self.nodes.entry(errand.from).and_modify(|node| *node.running.get_mut(permit.name()).unwrap() -= 1);
+                self.nodes
+                    .entry(errand.from)
+                    .and_modify(|node| *node.running.get_mut(permit.name()).unwrap() -= 1);
                 self.input(errand.from, Input::Referred(permit));
             }
             Purpose::Delivery(sender, delivery) => {

@@ -31,14 +31,20 @@ impl<'a> Operator<'a> {
     }
 
     pub(super) fn restore(&self, backup: &Backup) -> Answer {
-        Restore::new(None, false, false).run(self, &Restoring(self, backup)).now_or_never().unwrap().map(drop)
+        Restore::new(None, false, false)
+            .run(self, &Restoring(self, backup))
+            .now_or_never()
+            .unwrap()
+            .map(drop)
     }
 }
 
 impl World {
     /// `None` for a child without a record.
     pub(super) fn digest(&self, address: &Address) -> Option<u64> {
-        self.store.version(&self.setting.config.key(address)).map(|version| stable_hash(&version.0))
+        self.store
+            .version(&self.setting.config.key(address))
+            .map(|version| stable_hash(&version.0))
     }
 
     fn kind_names(&self) -> Vec<String> {
@@ -46,7 +52,12 @@ impl World {
     }
 
     fn children_of(&self, kind: &str) -> Vec<Address> {
-        self.setting.children.iter().filter(|it| self.setting.config.kinds[it.kind].name == kind).cloned().collect()
+        self.setting
+            .children
+            .iter()
+            .filter(|it| self.setting.config.kinds[it.kind].name == kind)
+            .cloned()
+            .collect()
     }
 
     /// Begins a maintenance, and waits until the nodes have ended their work.

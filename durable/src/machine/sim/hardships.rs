@@ -34,7 +34,9 @@ impl World {
             let handler = Script { panics: world.pick(&[0, 1, 2]), reply_bytes, ..Script::default() };
             let script = Script {
                 state_bytes: world.pick(&[0, 0, 0, record / 2, record / 4 * 3]),
-                sends: (0..world.pick(&[0, 1, 2, 3, 8])).map(|_| (world.any_child(), handler.clone())).collect(),
+                sends: (0..world.pick(&[0, 1, 2, 3, 8]))
+                    .map(|_| (world.any_child(), handler.clone()))
+                    .collect(),
                 asks: has_requests,
                 runs: vec![
                     Script { panics: 2, reply_bytes: record / 3 * 2, ..Script::default() };
@@ -52,7 +54,14 @@ impl World {
         self.weather.store_latency = self.pick(&[2, 20]);
         let asker = self.any_child();
         let reply_bytes = self.setting.config.sizes.record / 5 * 4;
-        let others: Vec<_> = self.setting.children.iter().filter(|it| **it != asker).take(7).cloned().collect();
+        let others: Vec<_> = self
+            .setting
+            .children
+            .iter()
+            .filter(|it| **it != asker)
+            .take(7)
+            .cloned()
+            .collect();
         for to in others {
             let sends = vec![(to, Script { takes: 3 * SECOND, reply_bytes, ..Script::default() })];
             self.run_script(&asker, None, Script { sends, awaits_all: true, ..Script::default() });
@@ -106,7 +115,10 @@ impl World {
             }
             self.pass(20 * SECOND);
         }
-        let silent = spared.iter().zip(before).find(|(child, before)| self.ledger.answered_queries(child) == *before);
+        let silent = spared
+            .iter()
+            .zip(before)
+            .find(|(child, before)| self.ledger.answered_queries(child) == *before);
         check!("progress", silent.is_none(), "{silent:?} answers no query while {victim:?} has a fault");
         self.weather.unwritable = None;
         self.move_group(group.into(), 1);

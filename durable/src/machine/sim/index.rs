@@ -43,7 +43,12 @@ impl World {
             let Some(head) = self.store.record(&key).filter(|head| is_enabled && is_outdated(head)) else { continue };
             let Some(index) = head.state.as_ref().map(|state| index(LATEST, stamp(&state.bytes))) else { continue };
             let row = Record { index: Some(index.clone()), ..head }.row(true, 0);
-            let head = Write { expected: self.store.version(&key), key, version: Version(self.random.random()), row };
+            let head = Write {
+                expected: self.store.version(&key),
+                key,
+                version: Version(self.random.random()),
+                row,
+            };
             let delay = self.draw(0..=SECOND);
             self.after(delay, move |world| _ = world.store.write(&RowWrite { index: Some(index), ..head.into() }));
         }

@@ -10,7 +10,11 @@ impl World {
     /// Shows a node the members, as `tasks::leaving` does.
     pub(super) fn show_runners(&mut self, boot: Boot) {
         let Some(node) = self.nodes.get(&boot).filter(|_| self.setting.has_requests) else { return };
-        let cut_off = self.weather.cut_off.filter(|(_, until)| self.now < *until).map(|(node, _)| node);
+        let cut_off = self
+            .weather
+            .cut_off
+            .filter(|(_, until)| self.now < *until)
+            .map(|(node, _)| node);
         let is_seen = |other: &Boot| *other == boot || cut_off.is_none_or(|node| node != boot && node != *other);
         let stopping = (0..self.setting.config.kinds.len()).filter(|_| node.is_stopping).collect();
         let alive = self.nodes.keys().copied().filter(is_seen).collect();

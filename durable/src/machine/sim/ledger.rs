@@ -153,7 +153,12 @@ impl Ledger {
         let child = |address: &Address| (address.clone(), Child { states: vec![0], ..Child::default() });
         Self {
             config: setting.config.clone(),
-            keys_last: setting.config.kinds.iter().map(|kind| setting.keys_last(millis(kind.keep_keys))).collect(),
+            keys_last: setting
+                .config
+                .kinds
+                .iter()
+                .map(|kind| setting.keys_last(millis(kind.keep_keys)))
+                .collect(),
             data: vec![Data::default()],
             writes: BTreeMap::new(),
             children: setting.children.iter().map(child).collect(),
@@ -213,7 +218,9 @@ impl Ledger {
         let child = self.child(to);
         let Some(key) = op.key() else { return Asked::Query(child.states.len() - 1) };
         let script = if let Op::Call { message, .. } = op { stamp(message) } else { 0 };
-        child.calls.insert((CallName::of(key), script), Call { began: now, ..Call::default() });
+        child
+            .calls
+            .insert((CallName::of(key), script), Call { began: now, ..Call::default() });
         if let CallKey::Numbered { caller, .. } = key {
             child.callers.insert(*caller);
         }
@@ -245,7 +252,9 @@ impl Ledger {
     }
 
     pub(super) fn receipt(&mut self, delivery: &Delivery, receipt: &Receipt) {
-        let next = std::iter::once(&delivery.first).chain(&delivery.batch.more).nth(receipt.applied);
+        let next = std::iter::once(&delivery.first)
+            .chain(&delivery.batch.more)
+            .nth(receipt.applied);
         if let (Some((number, _)), Some((Stop::Refused, text))) = (next, &receipt.stop)
             && let Some(letter) = self.letters.get_mut(&(delivery.sender, *number))
         {
@@ -272,7 +281,10 @@ impl Ledger {
     }
 
     fn deletes(&self, write: &RowWrite) -> bool {
-        self.writes[&write.head.version].0.iter().any(|turn| turn.orders.contains(&Order::Delete))
+        self.writes[&write.head.version]
+            .0
+            .iter()
+            .any(|turn| turn.orders.contains(&Order::Delete))
     }
 
     fn erases(&self, write: &RowWrite) -> bool {
@@ -285,7 +297,11 @@ impl Ledger {
         // The writer's clock may have gone back since the write left.
         let latest_ms = latest_ms.max(self.writes[&write.head.version].2);
         let is_kept = |key: &Bytes| row(table, write, key.clone()).is_some_and(|row| row.expires_ms > Some(latest_ms));
-        for key in write.removals.iter().filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key)) {
+        for key in write
+            .removals
+            .iter()
+            .filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key))
+        {
             let name = match Name::of(&key[PREFIX..]) {
                 Some(Name::Caller(caller)) => CallName::Numbered(caller, 0),
                 Some(Name::Named(_)) if self.erases(write) => continue,
@@ -304,7 +320,10 @@ impl Ledger {
             let (Cause::Call(name, _) | Cause::Send(name, _)) = &turn.cause else { continue };
             let key = rows::call_key(&call_key(name));
             let in_head = record.keys.find(&call_key(name));
-            let in_row = record.rows.key(&key).filter(|key| is_kept(key) && !write.removals.contains(key));
+            let in_row = record
+                .rows
+                .key(&key)
+                .filter(|key| is_kept(key) && !write.removals.contains(key));
             check!("keys", in_head.is_none() || in_row.is_none(), "{at:?} has {name:?} in its head and in a row");
         }
     }
@@ -312,7 +331,10 @@ impl Ledger {
     pub(super) fn landed(&mut self, now: u64, address: &Address, write: &RowWrite, head: &Record, table: &RowTable) {
         let (turns, has_rows, _) = self.writes[&write.head.version].clone();
         let record = &head.clone().with_rows(table.entries()).unwrap();
-        let sends = turns.iter().flat_map(|turn| &turn.orders).filter(|order| matches!(order, Order::Send { .. }));
+        let sends = turns
+            .iter()
+            .flat_map(|turn| &turn.orders)
+            .filter(|order| matches!(order, Order::Send { .. }));
         let mut next = (record.outbox.sender, record.outbox.next - sends.count() as u64);
         for turn in &turns {
             self.take_effect(now, address, turn);
@@ -329,20 +351,34 @@ impl Ledger {
         let child = self.child(address);
         let state = record.state.as_ref().map_or(0, |state| stamp(&state.bytes));
         check!("linear", child.states.last() == Some(&state), "{address:?} stores the state {state} out of turn");
-        check!("loss", child.alarms.len() == record.alarms.len(), "{address:?} stores the alarms {:?}", record.alarms);
+        check!(
+            "loss",
+            child.alarms.len() == record.alarms.len(),
+            "{address:?} stores the alarms {:?}",
+            record.alarms
+        );
 
         // A head with rows keeps a few keys, the entries of the nodes, and that of the running call.
         let keys = record.keys.len();
         let most_keys = sizes.keys / ENTRY + child.callers.len().min(sizes.callers) + 1;
         check!("growth", !has_rows || keys <= most_keys, "{address:?} writes {keys} keys with each call");
         check!("growth", head.size() <= 2 * sizes.record, "{address:?} has a head of {} bytes", head.size());
-        check!("growth", !has_rows || head.queues_size() <= sizes.queues, "{address:?} writes long queues each time");
+        check!(
+            "growth",
+            !has_rows || head.queues_size() <= sizes.queues,
+            "{address:?} writes long queues each time"
+        );
         // The last turn may cancel activities of twice a record's size, and each of those has two rows.
-        let cancels = turns.iter().flat_map(|turn| &turn.orders).any(|order| matches!(order, Order::Cancel(_)));
+        let cancels = turns
+            .iter()
+            .flat_map(|turn| &turn.orders)
+            .any(|order| matches!(order, Order::Cancel(_)));
         let most = if cancels { 10 } else { 6 } * sizes.record + 2 * sizes.unwritten;
         check!("growth", write.size() <= most, "{address:?} writes {} bytes at once", write.size());
         let trimmed = write.removals.iter().filter(|key| key[PREFIX] == b'l');
-        let trimmed = trimmed.filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key)).count();
+        let trimmed = trimmed
+            .filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key))
+            .count();
         let orders = turns.iter().flat_map(|turn| &turn.orders);
         let appended = orders.filter(|order| matches!(order, Order::Log { .. })).count();
         check!("growth", trimmed <= sizes.page + appended, "{address:?} removes {trimmed} trimmed entries at once");
@@ -399,7 +435,9 @@ impl Ledger {
     fn obey(&mut self, now: u64, address: &Address, order: &Order, next: &mut (u128, u64)) {
         match order {
             Order::SetAlarm { name, at_ms } => {
-                self.child(address).alarms.insert(stamp(name.as_bytes()), now.max(at_ms.saturating_sub(EPOCH_MS)));
+                self.child(address)
+                    .alarms
+                    .insert(stamp(name.as_bytes()), now.max(at_ms.saturating_sub(EPOCH_MS)));
             }
             Order::CancelAlarm(name) => _ = self.child(address).alarms.remove(&stamp(name.as_bytes())),
             Order::Delete => {
@@ -449,13 +487,18 @@ impl Ledger {
         let is_shown = shown.is_some() == oldest.is_some() && shown <= oldest;
         check!("loss", is_shown, "{address:?} shows parked messages since {shown:?}, not {oldest:?}");
         let firsts = record.outbox.firsts().map(|(_, sent)| (sent, false, self.address_of(&sent.to)));
-        let unreported = parked.values().filter(|sent| !sent.is_reported).map(|sent| (sent, true, address.clone()));
+        let unreported = parked
+            .values()
+            .filter(|sent| !sent.is_reported)
+            .map(|sent| (sent, true, address.clone()));
         let waiting: Vec<_> = firsts.chain(unreported).collect();
         let child = self.children.get_mut(address).unwrap();
         let before = std::mem::take(&mut child.waiting);
         for (sent, is_report, runs_on) in waiting {
             let key = (stamp(&sent.message), is_report);
-            child.waiting.insert(key, (before.get(&key).map_or(now, |(since, _)| *since), runs_on));
+            child
+                .waiting
+                .insert(key, (before.get(&key).map_or(now, |(since, _)| *since), runs_on));
         }
         child.outbox.retain(|key| {
             let letter = self.letters.get_mut(key).unwrap();
@@ -482,7 +525,10 @@ impl Ledger {
             let messages = child.waiting.iter().map(|(&(script, is_report), (since, runs_on))| {
                 (if is_report { "report" } else { "message" }, script, *since, runs_on)
             });
-            let requests = child.pending.values().map(|it| ("request", stamp(&it.request), child.due(it), address));
+            let requests = child
+                .pending
+                .values()
+                .map(|it| ("request", stamp(&it.request), child.due(it), address));
             for (work, script, since, runs_on) in alarms.chain(messages).chain(requests) {
                 let excused = self.calm_at.max(self.skewed_until).max(self.children[runs_on].calm_at);
                 let excused = excused.max(child.stricken_until).max(self.stricken_until(runs_on));

@@ -31,7 +31,11 @@ impl World {
         // A pass over the due records may last two intervals. Work that has found no room among the timers, or that was
         // stored during a fault, waits for the next pass.
         let pass = 2 * millis(config.profile.scan_every);
-        let without_timer = if config.sizes.timer_pages * config.sizes.page <= children.len() { pass } else { 0 };
+        let without_timer = if config.sizes.timer_pages * config.sizes.page <= children.len() {
+            pass
+        } else {
+            0
+        };
         for address in children {
             let due_ms = self.store.heads.get(&config.key(address)).and_then(|(_, row)| row.due_ms);
             let (Some(due_ms), [holder]) = (due_ms, &self.holders[usize::from(address.shard / 64)][..]) else {

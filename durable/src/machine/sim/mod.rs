@@ -71,8 +71,14 @@ fn run(seed: u64, has_requests: bool) -> Result<(), String> {
 
 fn seeds() -> Option<Range<u64>> {
     let text = std::env::var("SIM_SEEDS").ok()?;
-    let seeds = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    Some(seeds.filter(|seeds| !seeds.is_empty()).expect("SIM_SEEDS must be a range, such as 0..100"))
+    let seeds = text
+        .split_once("..")
+        .and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    Some(
+        seeds
+            .filter(|seeds| !seeds.is_empty())
+            .expect("SIM_SEEDS must be a range, such as 0..100"),
+    )
 }
 
 #[test]

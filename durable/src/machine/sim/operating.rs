@@ -25,7 +25,9 @@ pub(super) struct Pace {
 
 impl Pace {
     fn concurrency(&self) -> u64 {
-        self.limits.concurrency.map_or(u64::MAX, |all| (u64::from(all) * self.groups).div_ceil(GROUPS.len() as u64))
+        self.limits
+            .concurrency
+            .map_or(u64::MAX, |all| (u64::from(all) * self.groups).div_ceil(GROUPS.len() as u64))
     }
 
     /// Whether children may wait for a permit after the nodes have had nothing to do for this long.
@@ -52,7 +54,11 @@ impl World {
         }
         let name = self.pick(&POLICIES).name;
         let rate = self.pick(&[None, Some(Rate::per_second(1)), Some(Rate::per_second(7))]);
-        let limits = Limits { rate, concurrency: self.pick(&[None, Some(1), Some(3)]), is_paused: self.chance(25) };
+        let limits = Limits {
+            rate,
+            concurrency: self.pick(&[None, Some(1), Some(3)]),
+            is_paused: self.chance(25),
+        };
         self.change_control(|control| control.change_limits(name, |it| *it = limits));
     }
 
@@ -85,7 +91,11 @@ impl World {
         self.review_paces(boot);
         let pace = self.nodes.get_mut(&boot).unwrap().paces.get_mut(name).unwrap();
         check!("rate", !pace.limits.is_paused, "node {boot} begins the paused {name}");
-        check!("rate", running <= pace.concurrency().max(pace.earlier), "node {boot} runs {running} {name}: {pace:?}");
+        check!(
+            "rate",
+            running <= pace.concurrency().max(pace.earlier),
+            "node {boot} runs {running} {name}: {pace:?}"
+        );
         let Some(rate) = pace.limits.rate else { return };
         pace.began.push(self.now);
         for (count, first) in (1..=32_u64).zip(pace.began.iter().rev()) {
@@ -98,7 +108,10 @@ impl World {
     pub(super) fn erase(&mut self) {
         let child = self.any_child();
         let table = self.store.rows.get(&self.setting.config.key(&child));
-        let names = table.into_iter().flat_map(|table| table.entries()).map(|row| row.key.slice(PREFIX..));
+        let names = table
+            .into_iter()
+            .flat_map(|table| table.entries())
+            .map(|row| row.key.slice(PREFIX..));
         let (callers, mut rows): (Vec<_>, Vec<_>) =
             names.partition(|name| matches!(Name::of(name), Some(Name::Caller(_))));
         rows.retain(|name| matches!(Name::of(name), Some(Name::Named(_))));

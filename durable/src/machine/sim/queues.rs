@@ -60,25 +60,39 @@ impl World {
 /// Checks a write that is about to land on these rows.
 pub(super) fn check_changes(address: &Address, write: &RowWrite, table: &RowTable) {
     let puts: BTreeMap<_, _> = write.puts.iter().map(|put| (&put.key, put)).collect();
-    let same = table.entries().find(|row| is_queued(&row.key[PREFIX..]) && puts.get(&row.key) == Some(row));
+    let same = table
+        .entries()
+        .find(|row| is_queued(&row.key[PREFIX..]) && puts.get(&row.key) == Some(row));
     check!("growth", same.is_none(), "{address:?} writes {same:?} again");
 }
 
 /// Checks a head that has just been stored against its rows.
 pub(super) fn check_items(address: &Address, head: &Record, table: &RowTable) {
-    let items: Vec<_> = table.entries().filter_map(|row| head.item_in(row)).map(Result::unwrap).collect();
+    let items: Vec<_> = table
+        .entries()
+        .filter_map(|row| head.item_in(row))
+        .map(Result::unwrap)
+        .collect();
     let mut counted = Record::default();
     for item in items.iter() {
         counted.move_out(item);
     }
     let real = counted.spilled.unwrap_or_default();
     let stored = head.spilled.clone().unwrap_or_default();
-    let is_bounded =
-        real.agendas.iter().all(|(agenda, first)| stored.agendas.get(agenda).is_some_and(|it| it <= first));
-    check!("spill", real.counts() == stored.counts() && is_bounded, "{address:?} stores {stored:?} for {real:?}");
+    let is_bounded = real
+        .agendas
+        .iter()
+        .all(|(agenda, first)| stored.agendas.get(agenda).is_some_and(|it| it <= first));
+    check!(
+        "spill",
+        real.counts() == stored.counts() && is_bounded,
+        "{address:?} stores {stored:?} for {real:?}"
+    );
 
     let mut expected: BTreeSet<_> = items.iter().flat_map(|item| item.names().chain(item.key_name())).collect();
-    let lanes = items.iter().filter_map(|item| if let Item::Lane(to, lane) = item { Some((to, lane)) } else { None });
+    let lanes = items
+        .iter()
+        .filter_map(|item| if let Item::Lane(to, lane) = item { Some((to, lane)) } else { None });
     let lanes: BTreeMap<_, _> = lanes.collect();
     for item in &items {
         let Item::Message(number, sent) = item else { continue };

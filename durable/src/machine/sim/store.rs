@@ -23,7 +23,11 @@ fn down() -> StoreError {
 
 impl World {
     fn store_latency(&mut self) -> u64 {
-        let longest = if self.chance(self.weather.store_faults) { 4 * SECOND } else { self.weather.store_latency };
+        let longest = if self.chance(self.weather.store_faults) {
+            4 * SECOND
+        } else {
+            self.weather.store_latency
+        };
         self.draw(1..=longest.max(1))
     }
 
@@ -103,7 +107,11 @@ impl World {
             return Written::Unknown(down());
         }
         if !self.chance(self.weather.store_faults) {
-            return if self.land(&address, &write) { Written::Done } else { Written::Conflict };
+            return if self.land(&address, &write) {
+                Written::Done
+            } else {
+                Written::Conflict
+            };
         }
         if self.chance(40) {
             self.land(&address, &write);
@@ -137,11 +145,22 @@ impl World {
         if self.store.version(key) != write.head.expected {
             return false;
         }
-        let record = write.head.row.as_ref().map(|row| Record::decode(&row.body).unwrap()).unwrap_or_default();
+        let record = write
+            .head
+            .row
+            .as_ref()
+            .map(|row| Record::decode(&row.body).unwrap())
+            .unwrap_or_default();
         self.trace(|| format!("the store has {address:?}: {record:?}"));
-        let latest_ms = self.nodes.keys().map(|boot| self.clock(*boot).wall_ms).max().unwrap_or(u64::MAX);
+        let latest_ms = self
+            .nodes
+            .keys()
+            .map(|boot| self.clock(*boot).wall_ms)
+            .max()
+            .unwrap_or(u64::MAX);
         let rows = self.store.rows.entry(key.clone()).or_default();
-        self.ledger.check_keys(address, write, &record, rows, latest_ms.max(EPOCH_MS + self.now));
+        self.ledger
+            .check_keys(address, write, &record, rows, latest_ms.max(EPOCH_MS + self.now));
         check_changes(address, write, rows);
         self.store.write(write);
         check_items(address, &record, &self.store.rows[key]);

@@ -67,7 +67,11 @@ impl Setting {
             keep_keys: Duration::from_secs(pick(&[60, 60, 900, 86_400]) as u64),
             keep_events: Duration::from_secs(if has_rows { pick(&[0, 0, 600]) as u64 } else { 0 }),
             uses_rows: has_rows && pick(&[0, 1]) == 1,
-            index_version: if has_rows && has_indexes && name != "c" { super::index::LATEST } else { 0 },
+            index_version: if has_rows && has_indexes && name != "c" {
+                super::index::LATEST
+            } else {
+                0
+            },
             attempts: Some(pick(&[0, 1, 2, 3]) as u32).filter(|attempts| *attempts > 0),
             handles_rejections: name == "b",
             activities: POLICIES.map(|policy| Policy { has_notices: name != "a", ..policy }).into(),
@@ -123,7 +127,11 @@ impl Setting {
     /// For how long a key with this retention must be known. Under a wrong clock, expiry may run at twice the speed,
     /// from the last time that the store's clock was written.
     pub(super) fn keys_last(&self, keep: u64) -> u64 {
-        if self.has_wrong_clocks { (keep.saturating_sub(3 * MINUTE) / 2).saturating_sub(BEHIND) } else { keep }
+        if self.has_wrong_clocks {
+            (keep.saturating_sub(3 * MINUTE) / 2).saturating_sub(BEHIND)
+        } else {
+            keep
+        }
     }
 }
 
@@ -211,8 +219,11 @@ impl World {
         }
         self.setting.config.profile.scan_every = Duration::from_millis(scan_every);
         // A child without a timer does one piece of work for each scan. Rare scans only serve to save events.
-        self.setting.config.sizes.timer_pages =
-            if scan_every > 10 * SECOND { Sizes::REAL.timer_pages } else { self.setting.timer_pages };
+        self.setting.config.sizes.timer_pages = if scan_every > 10 * SECOND {
+            Sizes::REAL.timer_pages
+        } else {
+            self.setting.timer_pages
+        };
         for _ in 0..self.setting.nodes {
             _ = self.start_node(0);
         }
@@ -311,7 +322,11 @@ impl World {
     /// Publishes large events while the store only reads.
     fn publish_without_writes(&mut self, hot: Address) -> u64 {
         self.weather.no_writes_until = self.now + 12 * SECOND;
-        let script = Script { bytes: self.setting.config.sizes.record / 8, publishes: true, ..Script::default() };
+        let script = Script {
+            bytes: self.setting.config.sizes.record / 8,
+            publishes: true,
+            ..Script::default()
+        };
         self.scatter(20, 10 * SECOND, move |world| world.run_script(&hot, None, script.clone()));
         10 * SECOND
     }
@@ -376,7 +391,11 @@ impl World {
     /// A script for this child, whose messages and alarms lead to at most `depth` further ones in a row.
     pub(super) fn draw_script(&mut self, child: &Address, depth: u32) -> Script {
         let mut script = Script {
-            takes: if self.chance(4) { self.pick(&[6 * SECOND, TURN_TIMEOUT]) } else { self.pick(&[0, 0, 5, 150]) },
+            takes: if self.chance(4) {
+                self.pick(&[6 * SECOND, TURN_TIMEOUT])
+            } else {
+                self.pick(&[0, 0, 5, 150])
+            },
             panics: if self.chance(8) { self.pick(&[1, 2, 1_000, 1_001]) } else { 0 },
             bytes: self.pick(&[0, 0, 40, self.setting.config.sizes.record / 16]),
             state_bytes: if self.chance(1) { self.setting.config.sizes.record } else { 0 },
@@ -386,7 +405,9 @@ impl World {
         };
         if depth > 0 && self.chance(35) {
             let to = if self.chance(20) { child.clone() } else { self.any_child() };
-            script.sends = (0..self.draw(1..=3)).map(|_| (to.clone(), self.draw_script(&to, depth - 1))).collect();
+            script.sends = (0..self.draw(1..=3))
+                .map(|_| (to.clone(), self.draw_script(&to, depth - 1)))
+                .collect();
         }
         if depth > 0 && self.chance(10) {
             let span = self.pick(&[0, 3 * SECOND, MINUTE, 5 * HOUR]);
@@ -477,7 +498,9 @@ impl World {
             let key = self.setting.config.key(&address);
             let Some(head) = self.store.record(&key) else { continue };
             let record = head.with_rows(self.store.rows[&key].entries()).unwrap();
-            let parked = parked(&record, &self.store.rows[&key]).into_keys().map(|number| (number, of_parked));
+            let parked = parked(&record, &self.store.rows[&key])
+                .into_keys()
+                .map(|number| (number, of_parked));
             let unsent = record.outbox.messages.into_keys().map(|number| (number, of_unsent));
             for (number, chance) in parked.chain(unsent) {
                 if self.chance(chance) {

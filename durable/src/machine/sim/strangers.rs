@@ -19,7 +19,9 @@ impl World {
         let is_calm = self.ledger.is_drained() && from != quick;
 
         let others = self.setting.children.iter().filter(|child| *child != from && *child != quick);
-        let sends = others.map(|to| (to.clone(), Script { takes: 16 * SECOND, ..Script::default() })).collect();
+        let sends = others
+            .map(|to| (to.clone(), Script { takes: 16 * SECOND, ..Script::default() }))
+            .collect();
         self.run_script(from, None, Script { sends, ..Script::default() });
         self.pass(SECOND);
         let before = [from, quick].map(|child| self.ledger.turns(child));

@@ -155,7 +155,8 @@ impl World {
             }
             self.now = until;
             self.check_lull();
-            self.ledger.check_progress(self.now, &self.scripts, self.setting.config.profile.scan_every);
+            self.ledger
+                .check_progress(self.now, &self.scripts, self.setting.config.profile.scan_every);
         }
         self.probe_all();
     }
@@ -168,7 +169,10 @@ impl World {
 
     pub(super) fn clock(&self, boot: Boot) -> Now {
         let skew_ms = self.nodes.get(&boot).map_or(0, |node| node.skew_ms);
-        Now { time: Time::from_millis(self.now), wall_ms: (EPOCH_MS + self.now).saturating_add_signed(skew_ms) }
+        Now {
+            time: Time::from_millis(self.now),
+            wall_ms: (EPOCH_MS + self.now).saturating_add_signed(skew_ms),
+        }
     }
 
     /// Starts a node, which reads its settings before it gets shards.
@@ -234,14 +238,22 @@ impl World {
                 let shards = GROUPS[group].clone();
                 self.input(
                     *boot,
-                    if stands_in(*boot) { Input::StandIn(kind, shards, true) } else { Input::Started(kind, shards) },
+                    if stands_in(*boot) {
+                        Input::StandIn(kind, shards, true)
+                    } else {
+                        Input::Started(kind, shards)
+                    },
                 );
             }
             for boot in before.iter().filter(|boot| !holders.contains(boot)) {
                 let shards = GROUPS[group].clone();
                 self.input(
                     *boot,
-                    if stands_in(*boot) { Input::StandIn(kind, shards, false) } else { Input::Ended(kind, shards) },
+                    if stands_in(*boot) {
+                        Input::StandIn(kind, shards, false)
+                    } else {
+                        Input::Ended(kind, shards)
+                    },
                 );
             }
         }
@@ -320,7 +332,11 @@ impl World {
         if let Some(at) = deadline.filter(|at| node.tick_at.is_none_or(|planned| *at < planned)) {
             node.tick_at = Some(at);
             self.after(at - self.now, move |world| {
-                if world.nodes.get_mut(&boot).is_some_and(|node| node.tick_at.take_if(|it| *it == at).is_some()) {
+                if world
+                    .nodes
+                    .get_mut(&boot)
+                    .is_some_and(|node| node.tick_at.take_if(|it| *it == at).is_some())
+                {
                     world.input(boot, Input::Tick);
                 }
             });

@@ -13,17 +13,29 @@ use crate::record::{Order, Pending, Target};
 /// The text with which `run` panics.
 pub(in crate::machine) fn complaint(run: impl FnOnce()) -> Option<String> {
     let panic = catch_unwind(AssertUnwindSafe(run)).err()?;
-    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    let text = panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or(panic.downcast_ref::<&str>().copied());
     Some(text.unwrap_or_default().to_owned())
 }
 
 /// The first argument of each use of a macro, in all files under a folder.
 pub(in crate::machine) fn names_in(path: &Path, check: &str) -> Vec<String> {
     if path.is_dir() {
-        return path.read_dir().unwrap().flat_map(|entry| names_in(&entry.unwrap().path(), check)).collect();
+        return path
+            .read_dir()
+            .unwrap()
+            .flat_map(|entry| names_in(&entry.unwrap().path(), check))
+            .collect();
     }
     let name = |rest: &str| rest.split(',').next().unwrap().trim().trim_matches('"').to_owned();
-    std::fs::read_to_string(path).unwrap().split(&format!("{check}!(")).skip(1).map(name).collect()
+    std::fs::read_to_string(path)
+        .unwrap()
+        .split(&format!("{check}!("))
+        .skip(1)
+        .map(name)
+        .collect()
 }
 
 /// Starts the activity `pay` as request 1.
@@ -36,5 +48,13 @@ pub(in crate::machine) fn launch() -> Launch {
     let mut config = config();
     config.kinds[0].activities.push(Policy::for_test("pay", 1, 1, 1));
     let permit = Permits::new(&config).take("pay").unwrap();
-    Launch { request: 1, attempt: 7, permit, activity: Bytes::new(), key: "key".into(), number: 1, deadline_ms: 0 }
+    Launch {
+        request: 1,
+        attempt: 7,
+        permit,
+        activity: Bytes::new(),
+        key: "key".into(),
+        number: 1,
+        deadline_ms: 0,
+    }
 }

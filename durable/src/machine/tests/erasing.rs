@@ -3,7 +3,10 @@
 use super::*;
 
 fn erase(number: u64) -> Op {
-    Op::Erase { key: CallKey::Numbered { caller: 1, number, floor: number, is_send: false }, rows: Vec::new() }
+    Op::Erase {
+        key: CallKey::Numbered { caller: 1, number, floor: number, is_send: false },
+        rows: Vec::new(),
+    }
 }
 
 #[test]

@@ -14,7 +14,9 @@ fn the_next_host_replaces_an_attempt_that_never_began() {
         let mut bench = Bench::new(|config| config.kinds[0].activities.push(policy));
         bench.enable_rows();
         let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
-        record.pending.insert(1, Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000));
+        record
+            .pending
+            .insert(1, Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000));
         bench.ask(1, "a", Op::Settle(Box::new(Attempted::referral())));
         bench.found("a", &record);
         let running = written_record(&bench);
@@ -22,7 +24,13 @@ fn the_next_host_replaces_an_attempt_that_never_began() {
         for result in results.iter() {
             bench.written(&["a"], result);
         }
-        let referral = |effect| if let Effect::Refer(_, permit, it) = effect { Some((permit, it)) } else { None };
+        let referral = |effect| {
+            if let Effect::Refer(_, permit, it) = effect {
+                Some((permit, it))
+            } else {
+                None
+            }
+        };
         let (permit, attempted) = bench.effects.drain(..).find_map(referral).unwrap();
         assert_eq!(running.pending[&1].stage, Stage::Running(attempted.attempt));
 

@@ -6,7 +6,10 @@ use crate::wire::Post;
 
 impl Bench {
     fn dropped(&self) -> usize {
-        self.effects.iter().filter(|effect| matches!(effect, Effect::Note(_, Note::Dropped(_)))).count()
+        self.effects
+            .iter()
+            .filter(|effect| matches!(effect, Effect::Note(_, Note::Dropped(_))))
+            .count()
     }
 
     /// A store without rows has room for one of the two messages that `a` has sent. Both are rejected.
@@ -36,7 +39,10 @@ impl Bench {
     }
 
     fn parked(&self) -> u64 {
-        Record::decode(&self.last_write().row.unwrap().body).unwrap().outbox.parked_len()
+        Record::decode(&self.last_write().row.unwrap().body)
+            .unwrap()
+            .outbox
+            .parked_len()
     }
 }
 
@@ -102,7 +108,11 @@ fn a_stale_state_rejects_no_message_of_the_inbox() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");
     let request = Request::new(address("a").id, Op::Call { key: CallKey::Named("x".into()), message: Bytes::new() });
-    bench.input(Input::Call(0, 1, Request { wait_ms: 1_000, post: Some(Post { number: 1, after: None }), ..request }));
+    bench.input(Input::Call(
+        0,
+        1,
+        Request { wait_ms: 1_000, post: Some(Post { number: 1, after: None }), ..request },
+    ));
     bench.input(Input::Ran(address("a"), Ran::Rejected("no".into())));
     bench.found("a", &Record::default());
     assert_eq!(bench.take(), ["run a", "load a", "run a"]);

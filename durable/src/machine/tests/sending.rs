@@ -86,7 +86,9 @@ fn first_attempts_come_before_all_retries_but_one() {
 #[test]
 fn waiting_senders_of_one_kind_leave_wake_ups_to_another() {
     let mut bench = Bench::new(|config| {
-        config.kinds.push(KindConfig { name: "other", space: "h/other".into(), ..config.kinds[0].clone() });
+        config
+            .kinds
+            .push(KindConfig { name: "other", space: "h/other".into(), ..config.kinds[0].clone() });
         config.budget.children = 4;
         config.sizes.alarms = 1;
     });

@@ -39,7 +39,13 @@ impl Desk {
             change(config);
         });
         bench.enable_rows();
-        Self { bench, store: Tables::default(), orders: Vec::new(), works: Vec::new(), is_stuck: false }
+        Self {
+            bench,
+            store: Tables::default(),
+            orders: Vec::new(),
+            works: Vec::new(),
+            is_stuck: false,
+        }
     }
 
     /// Runs callbacks and answers requests to the store, until only other effects remain.
@@ -98,8 +104,10 @@ fn alarms_in_rows_are_replaced_and_cancelled_by_name_and_fire_once_in_order() {
     desk.call(2, vec![Order::CancelAlarm("5".into()), alarm("7", 90_000)]);
     assert_eq!((desk.head().alarms.len(), desk.head().queued()), (0, 9));
     desk.wait(200_000);
-    let fired =
-        desk.works.iter().filter_map(|work| if let Work::Alarm(name) = work { Some(name.as_str()) } else { None });
+    let fired = desk
+        .works
+        .iter()
+        .filter_map(|work| if let Work::Alarm(name) = work { Some(name.as_str()) } else { None });
     assert_eq!(fired.collect::<String>(), "701234689");
     assert_eq!((desk.head().spilled, desk.rows()), (None, 0));
 }
@@ -109,10 +117,15 @@ fn messages_in_rows_keep_their_order_around_a_dropped_one() {
     let mut desk = Desk::new(|_| {});
     let mut numbers = Vec::new();
     desk.call(1, vec![send("b", 1); 6]);
-    desk.bench.ask(2, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
+    desk.bench
+        .ask(2, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
     desk.settle();
     while let Some(delivery) = desk.bench.deliveries().pop() {
-        numbers.extend(std::iter::once(&delivery.first).chain(&delivery.batch.more).map(|(number, _)| *number));
+        numbers.extend(
+            std::iter::once(&delivery.first)
+                .chain(&delivery.batch.more)
+                .map(|(number, _)| *number),
+        );
         let receipt = Receipt { applied: delivery.batch.more.len() + 1, stop: None, reply: None };
         desk.bench.input(Input::Delivered(address("a"), delivery, receipt));
         desk.settle();
@@ -185,7 +198,8 @@ fn an_attempt_in_a_row_begins_or_is_referred_if_its_write_lands_despite_a_confli
         desk.bench.call(2, "a", "2");
         desk.bench.take();
         let pay = |id: u128| Pending::new("pay", Bytes::new(), Target::Outside(id.to_string().into()), 0, 900_000);
-        desk.bench.ran("a", 0, (1..=5).map(|id| Order::Request(id, pay(id).into())).collect());
+        desk.bench
+            .ran("a", 0, (1..=5).map(|id| Order::Request(id, pay(id).into())).collect());
         let writes = |effect| if let Effect::Write(_, writes) = effect { Some(writes) } else { None };
         let writes = desk.bench.effects.drain(..).find_map(writes).unwrap();
         assert!(matches!(desk.store.write(&writes[0]), Written::Done) && desk.head().pending.is_empty());
@@ -196,7 +210,9 @@ fn an_attempt_in_a_row_begins_or_is_referred_if_its_write_lands_despite_a_confli
         desk.settle();
         let effects = &desk.bench.effects;
         let has_begun = effects.iter().any(|effect| matches!(effect, Effect::Attempt(..)));
-        let is_referred = effects.iter().any(|effect| matches!(effect, Effect::Refer(.., it) if it.is_unstarted()));
+        let is_referred = effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Refer(.., it) if it.is_unstarted()));
         assert_eq!((has_begun, is_referred), (!has_moved, has_moved));
     }
 }
@@ -222,6 +238,8 @@ fn a_simulation_finds_a_child_with_spilled_queues_equal_to_its_export() {
     let rows: Vec<_> = table.entries().filter_map(|entry| head.exported(entry.clone())).collect();
     let end = End::Head(head.into(), rows.len() as u64);
     let mut exported = Content::default();
-    exported.add("k", "a", &Part { start: Mark::default(), rows, end }.encode()).unwrap();
+    exported
+        .add("k", "a", &Part { start: Mark::default(), rows, end }.encode())
+        .unwrap();
     assert_eq!(exported, Content::stored(&desk.store, key));
 }

@@ -7,7 +7,11 @@ use super::*;
 fn striped(change: impl FnOnce(&mut Config)) -> Bench {
     Bench::new(|config| {
         config.sizes.stripes = Sizes::REAL.stripes;
-        assert!(ids().iter().any(|id| config.stripe(address(id).shard) != config.stripe(address("c0").shard)));
+        assert!(
+            ids()
+                .iter()
+                .any(|id| config.stripe(address(id).shard) != config.stripe(address("c0").shard))
+        );
         change(config);
     })
 }
@@ -55,7 +59,13 @@ fn the_writes_of_all_stripes_leave_in_one_batch() {
         bench.ran(id, 1, Vec::new());
     }
     bench.written(&["c0"], &Written::Done);
-    let length = |effect: &Effect| if let Effect::Write(_, writes) = effect { Some(writes.len()) } else { None };
+    let length = |effect: &Effect| {
+        if let Effect::Write(_, writes) = effect {
+            Some(writes.len())
+        } else {
+            None
+        }
+    };
     assert_eq!(bench.effects.iter().filter_map(length).collect::<Vec<_>>(), [1, 39]);
 }
 
@@ -81,7 +91,14 @@ fn a_budget_may_have_fewer_children_than_the_node_has_stripes() {
     for (id, call) in ids().iter().zip(1..) {
         bench.query(call, id);
     }
-    assert_eq!(bench.take().iter().filter(|effect| effect.ends_with("Overloaded false")).count(), 37);
+    assert_eq!(
+        bench
+            .take()
+            .iter()
+            .filter(|effect| effect.ends_with("Overloaded false"))
+            .count(),
+        37
+    );
     assert_eq!(bench.host.gauges(bench.now, 0).awake, 3);
 }
 
@@ -90,11 +107,15 @@ fn all_stripes_share_the_permits_of_an_activity() {
     let mut bench = striped(|config| config.kinds[0].activities.push(Policy::for_test("pay", 30, 1, 2)));
     bench.enable_rows();
     let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
-    record.pending.insert(1, Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000));
+    record
+        .pending
+        .insert(1, Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000));
     for (id, call) in ids().iter().zip(1..) {
         let request = Request::new(address(id).id, Op::Settle(Box::new(Attempted::referral())));
         let input = Input::Call(0, call, Request { wait_ms: 1_000, ..request });
-        bench.effects.extend(run_to_end(&bench.host, bench.now, input, &Loaded::Found(STORED, record.encode(true))));
+        bench
+            .effects
+            .extend(run_to_end(&bench.host, bench.now, input, &Loaded::Found(STORED, record.encode(true))));
     }
     assert_eq!(bench.take().iter().filter(|effect| effect.starts_with("attempt")).count(), 2);
     assert_eq!(bench.host.permits().collect::<Vec<_>>(), [("pay", 2, 38)]);
@@ -141,7 +162,10 @@ fn threads_leave_no_call_unanswered() {
             let op = Op::Call { key: CallKey::Named(call.to_string().into()), message: Bytes::new() };
             let request = Request { wait_ms: 1_000, ..Request::new(address(&format!("c{}", call % 12)).id, op) };
             let effects = run_to_end(host, now, Input::Call(0, call, request), &Loaded::Absent);
-            effects.iter().filter(|effect| matches!(effect, Effect::Answer(_, Answer::Done(_)))).count() as u64
+            effects
+                .iter()
+                .filter(|effect| matches!(effect, Effect::Answer(_, Answer::Done(_))))
+                .count() as u64
         };
         let caller = move |number: u64| {
             start.wait();
@@ -149,8 +173,9 @@ fn threads_leave_no_call_unanswered() {
         };
         for round in 0..25 {
             let answered = std::thread::scope(|scope| {
-                let threads: Vec<_> =
-                    (0..THREADS).map(|at| scope.spawn(move || caller(round * THREADS + at))).collect();
+                let threads: Vec<_> = (0..THREADS)
+                    .map(|at| scope.spawn(move || caller(round * THREADS + at)))
+                    .collect();
                 threads.into_iter().map(|thread| thread.join().unwrap()).sum::<u64>()
             });
             assert_eq!(answered, THREADS * CALLS, "round {round} with room for {children} children");

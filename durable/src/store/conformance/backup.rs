@@ -44,9 +44,18 @@ async fn holds(rule: &str, store: &impl StateStore, head: &Write, value: &'stati
     let stored = store.load(&[Read { key: head.key.clone(), known: Some(head.version) }]).await?;
     equal(rule, stored, vec![Loaded::Unchanged])?;
     let Some(rows) = store.rows() else { return Ok(()) };
-    let read =
-        RowRead { key: head.key.clone(), select: Select::Keys(vec!["k".into()]), limit: 1, value_bytes: Some(9) };
-    let values = rows.read(&[read]).await?.into_iter().flat_map(|page| page.entries).map(|entry| entry.value);
+    let read = RowRead {
+        key: head.key.clone(),
+        select: Select::Keys(vec!["k".into()]),
+        limit: 1,
+        value_bytes: Some(9),
+    };
+    let values = rows
+        .read(&[read])
+        .await?
+        .into_iter()
+        .flat_map(|page| page.entries)
+        .map(|entry| entry.value);
     equal(rule, values.collect::<Vec<_>>(), vec![Bytes::from(value)])
 }
 
@@ -58,7 +67,11 @@ async fn spaces(store: &impl StateStore) -> Checked {
     }
     let Some(mut found) = store.spaces(&prefix).await? else { return Ok(()) };
     found.sort();
-    equal("the spaces with a prefix are listed once each", found, kinds.map(|kind| kind.0.to_string()).to_vec())
+    equal(
+        "the spaces with a prefix are listed once each",
+        found,
+        kinds.map(|kind| kind.0.to_string()).to_vec(),
+    )
 }
 
 async fn snapshot(one: &impl StateStore, other: &impl StateStore) -> Checked {
@@ -107,7 +120,9 @@ async fn fence(one: &impl StateStore, other: &impl StateStore) -> Checked {
 async fn fence_race([marker, writers @ ..]: &[impl StateStore; 3]) -> Checked {
     let (_, [control, kind]) = hub([CONTROL.0, "kind"]);
     let listing = Listing { space: kind.0.clone(), after: None, limit: 99, with_deleted: true };
-    let writes = writers.each_ref().map(|_| [(); 8].map(|()| kind.write(&random().to_string(), None, row("", None))));
+    let writes = writers
+        .each_ref()
+        .map(|_| [(); 8].map(|()| kind.write(&random().to_string(), None, row("", None))));
     let write = join_all(writers.iter().zip(&writes).map(|(store, writes)| async move {
         for write in writes {
             store.write(from_ref(write)).await;

@@ -36,8 +36,13 @@ fn draw_index(rng: &mut ChaCha8Rng) -> Index {
 fn draw_search(rng: &mut ChaCha8Rng) -> Search {
     let name = pick(rng, &NAMES);
     let is_text = rng.random();
-    let [low, high]: [IndexValue; 2] =
-        [(); 2].map(|()| if is_text { pick(rng, &TEXTS).into() } else { pick(rng, &INTEGERS).into() });
+    let [low, high]: [IndexValue; 2] = [(); 2].map(|()| {
+        if is_text {
+            pick(rng, &TEXTS).into()
+        } else {
+            pick(rng, &INTEGERS).into()
+        }
+    });
     let search = match rng.random_range(0..6) {
         0 => Search::equal(name, low),
         1 => Search::prefix(name, pick(rng, &["", "a", "a%", "_"])),
@@ -89,7 +94,11 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
                 writes.push(write);
             }
             let written = match writes.iter().all(RowWrite::is_plain) {
-                true => stores[2].write(&Vec::from_iter(writes.into_iter().map(|write| write.head))).await,
+                true => {
+                    stores[2]
+                        .write(&Vec::from_iter(writes.into_iter().map(|write| write.head)))
+                        .await
+                }
                 false => rows[0].write(&writes).await,
             };
             equal("writes with an index are conditional", written, expected)?;

@@ -54,7 +54,10 @@ pub async fn run<S: StateStore>(connect: impl Fn() -> S) -> Result<(), Violation
     let opened = join_all(stores.iter().map(|store| store.open(CLUSTER, StoreId(random())))).await;
     let first = stores[0].open(CLUSTER, StoreId(random())).await?;
     equal("clients that open the store together get one identity", opened, vec![Ok(first); stores.len()])?;
-    let foreign = connect().open("another", StoreId(random())).await.map_err(|error| error.trouble());
+    let foreign = connect()
+        .open("another", StoreId(random()))
+        .await
+        .map_err(|error| error.trouble());
     equal("another cluster is refused", foreign, Err(StoreTrouble::OtherCluster))?;
     records::run(&stores).await?;
     rows::run(&stores).await?;

@@ -17,7 +17,10 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
 }
 
 fn found(write: &Write) -> Loaded {
-    write.row.as_ref().map_or(Loaded::Absent, |row| Loaded::Found(write.version, row.body.clone()))
+    write
+        .row
+        .as_ref()
+        .map_or(Loaded::Absent, |row| Loaded::Found(write.version, row.body.clone()))
 }
 
 /// Ids that a store might wrongly escape, normalize, truncate or sort. They are returned sorted by their bytes.
@@ -32,7 +35,9 @@ fn awkward_ids() -> Vec<String> {
 
 impl Space {
     async fn load(&self, store: &impl StateStore, id: &str, known: Option<&Write>) -> Result<Vec<Loaded>, StoreError> {
-        store.load(&[Read { key: self.key(id), known: known.map(|write| write.version) }]).await
+        store
+            .load(&[Read { key: self.key(id), known: known.map(|write| write.version) }])
+            .await
     }
 
     async fn fill(store: &impl StateStore, writes: &[Write]) -> Checked {
@@ -101,7 +106,9 @@ impl Space {
         ];
         let results = [Written::Done, Written::Conflict, Written::Done, Written::Conflict, Written::Done];
         equal("the writes of a batch are independent", store.write(&batch).await, results.to_vec())?;
-        let reads = batch.each_ref().map(|write| Read { key: write.key.clone(), known: Some(w.version) });
+        let reads = batch
+            .each_ref()
+            .map(|write| Read { key: write.key.clone(), known: Some(w.version) });
         let expected = vec![found(&batch[0]), found(&y), Loaded::Absent, Loaded::Unchanged, found(&batch[4])];
         equal("the results of a batch are in its order", store.load(&reads).await?, expected)
     }
@@ -109,13 +116,22 @@ impl Space {
     async fn races(&self, stores: &[impl StateStore]) -> Checked {
         let mut last = None;
         for round in 0..20 {
-            let writes: Vec<_> =
-                stores.iter().map(|_| self.write("r", last.as_ref(), row(random().to_string(), Some(round)))).collect();
-            let results =
-                join_all(stores.iter().zip(&writes).map(|(store, write)| store.write(std::slice::from_ref(write))))
-                    .await;
-            let mut winners: Vec<_> =
-                writes.into_iter().zip(results).filter(|(_, result)| *result == [Written::Done]).collect();
+            let writes: Vec<_> = stores
+                .iter()
+                .map(|_| self.write("r", last.as_ref(), row(random().to_string(), Some(round))))
+                .collect();
+            let results = join_all(
+                stores
+                    .iter()
+                    .zip(&writes)
+                    .map(|(store, write)| store.write(std::slice::from_ref(write))),
+            )
+            .await;
+            let mut winners: Vec<_> = writes
+                .into_iter()
+                .zip(results)
+                .filter(|(_, result)| *result == [Written::Done])
+                .collect();
             equal("racing writes have one winner", winners.len(), 1)?;
             last = winners.pop().map(|(write, _)| write);
             equal(
@@ -123,8 +139,13 @@ impl Space {
                 self.load(&stores[0], "r", None).await?,
                 last.iter().map(found).collect(),
             )?;
-            let scan =
-                Scan { space: self.0.clone(), shards: (0..=u8::MAX).collect(), until_ms: 99, after: None, limit: 9 };
+            let scan = Scan {
+                space: self.0.clone(),
+                shards: (0..=u8::MAX).collect(),
+                until_ms: 99,
+                after: None,
+                limit: 9,
+            };
             equal("only the winner of a race is due", stores[1].due(&scan).await?, vec![Due(round, self.key("r").id)])?;
         }
         Ok(())
@@ -140,7 +161,10 @@ impl Space {
         let gone = self.write("gone", None, row("", None));
         Self::fill(store, &[&writes[..], std::slice::from_ref(&gone)].concat()).await?;
         Self::fill(store, &[self.write("gone", Some(&gone), None)]).await?;
-        let reads: Vec<_> = writes.iter().map(|write| Read { key: write.key.clone(), known: None }).collect();
+        let reads: Vec<_> = writes
+            .iter()
+            .map(|write| Read { key: write.key.clone(), known: None })
+            .collect();
         equal("similar ids are kept apart", store.load(&reads).await?, writes.iter().map(found).collect())?;
         for with_deleted in [false, true] {
             let mut listed: Vec<ChildId> = Vec::new();
@@ -166,14 +190,19 @@ impl Space {
             }
             equal("pages with a cursor list each id once, and end", (listed, listing.after), (wanted, None))?;
         }
-        let page = store.list(&Listing { space: self.0.clone(), after: None, limit: 3, with_deleted: false }).await?;
+        let page = store
+            .list(&Listing { space: self.0.clone(), after: None, limit: 3, with_deleted: false })
+            .await?;
         equal("a page has the size of its limit", page.len(), 3)
     }
 
     async fn scans(&self, one: &impl StateStore, other: &impl StateStore) -> Checked {
         let times = [10, 0, 1 << 41, 9, 1 << 41].into_iter().cycle();
-        let mut writes: Vec<_> =
-            awkward_ids().iter().zip(times).map(|(id, at_ms)| self.write(id, None, row("", Some(at_ms)))).collect();
+        let mut writes: Vec<_> = awkward_ids()
+            .iter()
+            .zip(times)
+            .map(|(id, at_ms)| self.write(id, None, row("", Some(at_ms))))
+            .collect();
         Self::fill(one, &writes).await?;
         // Change six of the records, in this order: due earlier, due later, never due, due time unchanged, due at the
         // largest possible time, and removed.

@@ -48,7 +48,11 @@ fn awkward_keys(rng: &mut ChaCha8Rng) -> Vec<Bytes> {
     let short: [&[u8]; 12] =
         [b"", b"\0", b"\0\0", b"\x01", b"A", b"a", b"a\0", b"a\0b", b"\\x00", b"\x7f", b"\x80", b"\xff\xff"];
     let long: Bytes = (0..2_048).map(|at| if at == 0 { b'k' } else { rng.random() }).collect();
-    short.map(Bytes::from_static).into_iter().chain([long.slice(..2_047), long]).collect()
+    short
+        .map(Bytes::from_static)
+        .into_iter()
+        .chain([long.slice(..2_047), long])
+        .collect()
 }
 
 /// The expected content of the store for one child.
@@ -116,8 +120,18 @@ impl Model {
             return equal(&rule, page.entries, self.rows.read(read));
         }
         // Rows with the same time may come in any order, so give the model the store's order.
-        let place = |entry: &Entry| page.entries.iter().position(|found| found.key == entry.key).unwrap_or(usize::MAX);
-        let mut expiring: Vec<_> = self.rows.entries().filter(|entry| entry.expires_ms.is_some()).cloned().collect();
+        let place = |entry: &Entry| {
+            page.entries
+                .iter()
+                .position(|found| found.key == entry.key)
+                .unwrap_or(usize::MAX)
+        };
+        let mut expiring: Vec<_> = self
+            .rows
+            .entries()
+            .filter(|entry| entry.expires_ms.is_some())
+            .cloned()
+            .collect();
         expiring.sort_by_key(|entry| (entry.expires_ms, place(entry)));
         equal(&rule, page.entries, read.fill(expiring))
     }
@@ -140,7 +154,11 @@ async fn compare(seed: u64, writer: &dyn RowStore, reader: &dyn RowStore) -> Che
         children.shuffle(rng);
         let writing = &mut children[..rng.random_range(1..=4)];
         let writes: Vec<_> = writing.iter().map(|child| child.draw_write(rng, &keys)).collect();
-        let expected = writing.iter_mut().zip(&writes).map(|(child, write)| child.apply(write)).collect();
+        let expected = writing
+            .iter_mut()
+            .zip(&writes)
+            .map(|(child, write)| child.apply(write))
+            .collect();
         equal("the results of writes with rows", writer.write(&writes).await, expected)?;
         let asked: Vec<_> = children.iter().cycle().take(rng.random_range(1..=12)).collect();
         let reads: Vec<_> = asked.iter().map(|child| child.draw_read(rng, &keys)).collect();
@@ -185,7 +203,9 @@ impl Space {
             let entries = names.bytes().map(|name| entry(vec![name], vec![name])).collect();
             let page = RowPage::new(head.and_then(version_after), entries);
             equal(&format!("the rows after {step}"), rows.read(&[everything(self.key("c"))]).await?, vec![page])?;
-            let loaded = store.load(&[Read { key: self.key("c"), known: head.map(|head| head.version) }]).await?;
+            let loaded = store
+                .load(&[Read { key: self.key("c"), known: head.map(|head| head.version) }])
+                .await?;
             let expected = if head.is_some() { Loaded::Unchanged } else { Loaded::Absent };
             equal(&format!("the head after {step}"), loaded, vec![expected])?;
         }

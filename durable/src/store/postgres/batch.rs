@@ -155,7 +155,8 @@ fn head_columns<'a>(writes: &[Change<'a>], fences: &[&'a str]) -> [Column<'a>; 9
 fn row_columns<'a>(writes: &[&'a RowWrite]) -> [Column<'a>; 6] {
     let changes = column(writes.iter().flat_map(|&write| {
         let puts = write.puts.iter().map(|put| (&put.key, Some(put)));
-        puts.chain(write.removals.iter().map(|key| (key, None))).map(move |(key, put)| (&write.head, key, put))
+        puts.chain(write.removals.iter().map(|key| (key, None)))
+            .map(move |(key, put)| (&write.head, key, put))
     }));
     [
         Box::new(column(changes.iter().map(|(head, ..)| bytes(&head.version)))),
@@ -184,7 +185,11 @@ fn index_columns<'a>(writes: &[Change<'a>]) -> [Column<'a>; 7] {
 
 /// `$23` to `$25`.
 fn taken_columns<'a>(writes: &[&'a RowWrite]) -> [Column<'a>; 3] {
-    let taken = column(writes.iter().flat_map(|&write| write.taken.iter().map(move |it| (&write.head, *it))));
+    let taken = column(
+        writes
+            .iter()
+            .flat_map(|&write| write.taken.iter().map(move |it| (&write.head, *it))),
+    );
     [
         Box::new(column(taken.iter().map(|(head, _)| bytes(&head.version)))),
         Box::new(column(taken.iter().map(|(head, _)| head.key.names().0))),

@@ -31,7 +31,11 @@ pub(super) struct Cancellation {
 impl Cancellation {
     pub(super) async fn of(client: &Client, endpoint: Endpoint) -> Option<Self> {
         let mut sent = Vec::new();
-        client.cancel_token().cancel_query_raw(Recorder(&mut sent), Unencrypted).await.ok()?;
+        client
+            .cancel_token()
+            .cancel_query_raw(Recorder(&mut sent), Unencrypted)
+            .await
+            .ok()?;
         Some(Self { endpoint, request: *sent.last_chunk()? })
     }
 

@@ -73,7 +73,11 @@ impl Connector {
         for at in (first..).take(settings.hosts.len()).map(|at| at % settings.hosts.len()) {
             let host = &settings.hosts[at];
             let mut attempt = Attempt { first: &self.first, next: at + 1 };
-            for address in addresses(&settings, host).await.map_err(|error| errors.push(error)).unwrap_or_default() {
+            for address in addresses(&settings, host)
+                .await
+                .map_err(|error| errors.push(error))
+                .unwrap_or_default()
+            {
                 match timeout(settings.timeout, connect_to(&settings, host, address, self.hints.clone())).await {
                     Ok(Ok(connection)) => {
                         attempt.next = at;
@@ -90,7 +94,9 @@ impl Connector {
             StoreTrouble::ReadOnly => 2,
             _ => 0,
         });
-        let gravest = gravest.cloned().unwrap_or_else(|| StoreError::new(StoreTrouble::Unreachable, ""));
+        let gravest = gravest
+            .cloned()
+            .unwrap_or_else(|| StoreError::new(StoreTrouble::Unreachable, ""));
         errors.dedup();
         let details: Vec<_> = errors.into_iter().map(|error| error.detail).collect();
         Err(StoreError { detail: details.join("; "), ..gravest })
@@ -107,7 +113,10 @@ async fn addresses(settings: &Settings, host: &Host) -> Result<Vec<Option<IpAddr
         return Ok(vec![host.address]);
     }
     match timeout(settings.timeout, lookup_host((host.name.as_str(), host.port))).await {
-        Ok(found) => Ok(found.map_err(|error| unreachable(host, error))?.map(|found| Some(found.ip())).collect()),
+        Ok(found) => Ok(found
+            .map_err(|error| unreachable(host, error))?
+            .map(|found| Some(found.ip()))
+            .collect()),
         Err(_) => Err(unreachable(host, "looking up its name timed out")),
     }
 }

@@ -167,7 +167,11 @@ impl Connection {
     pub(super) async fn into_snapshot(self, known: &Known) -> Result<Self, Failure> {
         let begin =
             format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {} {SNAPSHOT_IDLE} {SERVER}", *LOCAL_SETTINGS);
-        let begun = self.client.simple_query(&begin).await.map_err(|error| Failure::of(&self.name, &error))?;
+        let begun = self
+            .client
+            .simple_query(&begin)
+            .await
+            .map_err(|error| Failure::of(&self.name, &error))?;
         self.check_server(known, &begun)?;
         Ok(Self { is_snapshot: true, ..self })
     }
@@ -208,7 +212,9 @@ impl Connection {
     async fn prepared(&self, queries: &[Query<'_>]) -> Result<Vec<Vec<Row>>, Failure> {
         let answers = try_join_all(queries.iter().map(|(sql, parameters)| async move {
             let (values, types): (Vec<_>, Vec<_>) = parameters.iter().map(|parameter| parameter.typed()).unzip();
-            self.client.query(&self.client.prepare_typed_cached(sql, &types).await?, &values).await
+            self.client
+                .query(&self.client.prepare_typed_cached(sql, &types).await?, &values)
+                .await
         }));
         answers.await.map_err(|error| Failure::of(&self.name, &error))
     }

@@ -10,14 +10,20 @@ pub(super) type Options = BTreeMap<String, String>;
 
 /// Parses a URL, or a list of `key=value` pairs.
 pub(super) fn parse(text: &str) -> Result<Options, StoreError> {
-    match ["postgres://", "postgresql://"].iter().find_map(|scheme| text.strip_prefix(scheme)) {
+    match ["postgres://", "postgresql://"]
+        .iter()
+        .find_map(|scheme| text.strip_prefix(scheme))
+    {
         Some(rest) => url(rest),
         None => pairs(text),
     }
 }
 
 fn url(text: &str) -> Result<Options, StoreError> {
-    let (login, rest) = text.split_once('@').filter(|(login, _)| !login.contains('/')).unwrap_or(("", text));
+    let (login, rest) = text
+        .split_once('@')
+        .filter(|(login, _)| !login.contains('/'))
+        .unwrap_or(("", text));
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     // The rest of such a password would become a part of the host or the database, and be logged.
     if place.contains('@') {

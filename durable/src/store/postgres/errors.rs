@@ -92,7 +92,9 @@ fn of_server(error: &DbError) -> (StoreTrouble, String) {
 
 /// Matches on the text, because the driver does not expose the kind of an error that did not come from the server.
 fn of_driver(error: &tokio_postgres::Error) -> (StoreTrouble, String) {
-    let text = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+    let text = error
+        .source()
+        .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
     let has = |words: &[&str]| words.iter().any(|words| text.contains(words));
     let hint = if has(&["does not support TLS"]) {
         "; turn on the server's `ssl`, or add `sslmode=disable` on a network that you trust"

@@ -37,11 +37,19 @@ fn slot(Version([low, high, ..]): Version) -> usize {
 
 impl History {
     pub(super) fn new() -> Self {
-        Self { slots: vec![None; SLOTS], writes: 0, counter: Counter::default(), counted: None, loss: None }
+        Self {
+            slots: vec![None; SLOTS],
+            writes: 0,
+            counter: Counter::default(),
+            counted: None,
+            loss: None,
+        }
     }
 
     fn replaced_at(&self, version: Version) -> Option<u64> {
-        self.slots[slot(version)].filter(|(found, _)| *found == version).map(|(_, at)| at)
+        self.slots[slot(version)]
+            .filter(|(found, _)| *found == version)
+            .map(|(_, at)| at)
     }
 
     pub(super) fn is_confirmed(&self, version: Version) -> bool {
@@ -78,6 +86,9 @@ impl History {
     }
 
     pub(super) fn loss(&self) -> Option<StoreError> {
-        self.loss.as_ref().filter(|(at, _)| at.elapsed() < REPORTED).map(|(_, error)| error.clone())
+        self.loss
+            .as_ref()
+            .filter(|(at, _)| at.elapsed() < REPORTED)
+            .map(|(_, error)| error.clone())
     }
 }

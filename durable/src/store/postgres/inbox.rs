@@ -178,14 +178,16 @@ impl InboxStore for Postgres {
             let rows = match read {
                 InboxRead::Next { children, limit, bytes } => {
                     let (kinds, ids) = columns(children);
-                    self.query("", (NEXT, &[&hub, &kinds, &ids, &signed(*limit), &signed(*bytes)])).await?
+                    self.query("", (NEXT, &[&hub, &kinds, &ids, &signed(*limit), &signed(*bytes)]))
+                        .await?
                 }
                 InboxRead::List { after, kind, prefix, only_parked, limit, bytes } => {
                     let after = signed(*after);
                     let kind = kind.as_deref().unwrap_or_default();
                     let limit = signed(*limit);
                     let bytes = signed(*bytes);
-                    self.query("", (LIST, &[&hub, &after, &kind, only_parked, &limit, &bytes, prefix])).await?
+                    self.query("", (LIST, &[&hub, &after, &kind, only_parked, &limit, &bytes, prefix]))
+                        .await?
                 }
             };
             let mut messages = rows.iter().map(|row| self.inbox_message(row)).collect::<Result<Vec<_>, _>>()?;
@@ -223,7 +225,8 @@ impl InboxStore for Postgres {
                     let number = signed(*number);
                     let attempts = signed(*attempts);
                     let retry_ms = signed(*retry_ms);
-                    self.query("", (FAIL, &[&hub, &number, &attempts, &retry_ms, parked, error])).await?
+                    self.query("", (FAIL, &[&hub, &number, &attempts, &retry_ms, parked, error]))
+                        .await?
                 }
                 InboxChange::Retry(numbers) => self.query("", (RETRY, &[&hub, &all_signed(numbers)])).await?,
                 InboxChange::Drop(numbers) => self.query("", (DROP, &[&hub, &all_signed(numbers)])).await?,

@@ -161,7 +161,8 @@ impl Postgres {
                 page.push(self.child_id(row, 3)?, self.get(row, 4)?, value);
             }
         }
-        page.hits.sort_by(|one, other| one.values.get(&read.name).cmp(&other.values.get(&read.name)));
+        page.hits
+            .sort_by(|one, other| one.values.get(&read.name).cmp(&other.values.get(&read.name)));
         if read.is_descending {
             page.hits.reverse();
         }

@@ -110,7 +110,10 @@ impl Postgres {
     }
 
     async fn query_one(&self, sql: &'static str) -> Result<Row, StoreError> {
-        self.query("", (sql, &[])).await?.pop().ok_or_else(|| self.damaged("it has not answered a query"))
+        self.query("", (sql, &[]))
+            .await?
+            .pop()
+            .ok_or_else(|| self.damaged("it has not answered a query"))
     }
 
     fn get<'a, T: FromSql<'a>>(&self, row: &'a Row, column: usize) -> Result<T, StoreError> {
@@ -123,7 +126,9 @@ impl Postgres {
 
     /// The request that `row` answers. The row's first column counts the requests from 1.
     fn asked<'a, T>(&self, row: &Row, requests: &'a [T]) -> Result<&'a T, StoreError> {
-        let request = usize::try_from(self.get::<i64>(row, 0)? - 1).ok().and_then(|at| requests.get(at));
+        let request = usize::try_from(self.get::<i64>(row, 0)? - 1)
+            .ok()
+            .and_then(|at| requests.get(at));
         request.ok_or_else(|| self.damaged("it has answered a read that was not asked"))
     }
 
@@ -162,20 +167,31 @@ impl StateStore for Postgres {
     }
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
-        let (at_ms, id) = scan.after.as_ref().map_or((-1, ""), |Due(at_ms, id)| (signed(*at_ms), id.as_str()));
+        let (at_ms, id) = scan
+            .after
+            .as_ref()
+            .map_or((-1, ""), |Due(at_ms, id)| (signed(*at_ms), id.as_str()));
         let space = scan.space.as_str();
         let shards = column(scan.shards.iter().copied().map(i16::from));
-        let rows =
-            self.query("", (DUE, &[&space, &at_ms, &id, &signed(scan.until_ms), &shards, &signed(scan.limit)])).await?;
-        rows.iter().map(|row| Ok(Due(self.get::<i64>(row, 0)?.unsigned_abs(), self.child_id(row, 1)?))).collect()
+        let rows = self
+            .query("", (DUE, &[&space, &at_ms, &id, &signed(scan.until_ms), &shards, &signed(scan.limit)]))
+            .await?;
+        rows.iter()
+            .map(|row| Ok(Due(self.get::<i64>(row, 0)?.unsigned_abs(), self.child_id(row, 1)?)))
+            .collect()
     }
 
     async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
         let space = listing.space.as_str();
         let after = listing.after.as_ref().map_or("", ChildId::as_str);
-        let prelude = if self.0.has_standbys.load(Ordering::Relaxed) { reads::CONFIRM } else { "" };
-        let rows =
-            self.query(prelude, (LIST, &[&space, &after, &listing.with_deleted, &signed(listing.limit)])).await?;
+        let prelude = if self.0.has_standbys.load(Ordering::Relaxed) {
+            reads::CONFIRM
+        } else {
+            ""
+        };
+        let rows = self
+            .query(prelude, (LIST, &[&space, &after, &listing.with_deleted, &signed(listing.limit)]))
+            .await?;
         rows.iter().map(|row| self.child_id(row, 0)).collect()
     }
 

@@ -70,10 +70,15 @@ impl Pool {
 
     /// A pool whose requests all run in one read transaction, on one of this pool's connections.
     pub(super) async fn snapshot(&self) -> Result<Self, Failure> {
-        let turn = timeout(SNAPSHOT_WAIT, self.snapshots.clone().acquire_owned()).await.map_err(|_| {
-            Failure::new(StoreTrouble::Unreachable, &self.name(), "backups use half of this node's connections")
-                .worded("has no connection for another backup", "wait for a backup to end, or raise `pool_max_conns`")
-        })?;
+        let turn = timeout(SNAPSHOT_WAIT, self.snapshots.clone().acquire_owned())
+            .await
+            .map_err(|_| {
+                Failure::new(StoreTrouble::Unreachable, &self.name(), "backups use half of this node's connections")
+                    .worded(
+                        "has no connection for another backup",
+                        "wait for a backup to end, or raise `pool_max_conns`",
+                    )
+            })?;
         let permit = self.permits.clone().acquire_owned().await;
         let mut reused = None;
         if let Some(connection) = self.take_idle() {
@@ -158,6 +163,8 @@ impl Pool {
         };
         let describe =
             |row: Row| Ok(Description { format: row.try_get(0)?, identity: row.try_get(1)?, cluster: row.try_get(2)? });
-        rows.map(describe).transpose().map_err(|error| Failure::of(&self.name(), &error).error)
+        rows.map(describe)
+            .transpose()
+            .map_err(|error| Failure::of(&self.name(), &error).error)
     }
 }

@@ -43,12 +43,16 @@ impl Postgres {
             if found.is_none() {
                 let prelude = format!("{ONE_AT_A_TIME} {TABLES}");
                 let identity = fresh.to_string();
-                pool.run(&prelude, &[(IDENTIFY, &[&FORMAT, &identity.as_str(), &cluster])]).await?;
+                pool.run(&prelude, &[(IDENTIFY, &[&FORMAT, &identity.as_str(), &cluster])])
+                    .await?;
                 found = pool.description(pool.run("", &[DESCRIBE]).await)?;
             }
         }
         // New connections repeat this check, so after a failure no request reads from a different store.
-        let identity = pool.known.open(&pool.name(), cluster, found).inspect_err(|_| pool.idle().clear())?;
+        let identity = pool
+            .known
+            .open(&pool.name(), cluster, found)
+            .inspect_err(|_| pool.idle().clear())?;
         if let Some(grant) = self.get::<Option<&str>>(&self.query_one(MISSING).await?, 0)? {
             return Err(self.unfit(format!("this user lacks privileges; an administrator must run: {grant}")));
         }
@@ -73,7 +77,10 @@ impl Postgres {
     /// Reads the store's counter, which is lower than before if a backup was restored. Raises it at the start, which
     /// tests a write, and if this process has written since.
     async fn count(&self) -> Result<(), StoreError> {
-        let key = Key { space: "$store".into(), id: ChildId::new("counter").map_err(|error| self.damaged(error))? };
+        let key = Key {
+            space: "$store".into(),
+            id: ChildId::new("counter").map_err(|error| self.damaged(error))?,
+        };
         let (before, writes, counted) = {
             let history = self.history();
             (history.counter, history.writes, history.counted)
@@ -89,7 +96,8 @@ impl Postgres {
         };
         if found.value < before.value || found.value == before.value && found.version != before.version {
             let name = self.0.pool.name();
-            self.history().report_loss(format!("{name}: it lacks writes that it had at an earlier check"));
+            self.history()
+                .report_loss(format!("{name}: it lacks writes that it had at an earlier check"));
         }
         self.history().counter = found;
         if counted == Some(writes) {
@@ -98,7 +106,10 @@ impl Postgres {
         let value = found.value.saturating_add(1);
         let version = random_version();
         let row = Some(Row { body: value.to_be_bytes().to_vec().into(), due_ms: None, is_deleted: false });
-        match self.send("", &[(&Write { key, expected: found.version, version, row }, None)]).await {
+        match self
+            .send("", &[(&Write { key, expected: found.version, version, row }, None)])
+            .await
+        {
             Ok(won) => {
                 // After a conflict, another node has raised the counter in this one's place.
                 let mut history = self.history();

@@ -47,7 +47,11 @@ impl Postgres {
     ) -> Result<Vec<Vec<Row>>, StoreError> {
         let mut confirms = expects_news && self.0.has_standbys.load(Ordering::Relaxed);
         loop {
-            let answers = self.0.pool.run(&[prelude, if confirms { CONFIRM } else { "" }].concat(), queries).await?;
+            let answers = self
+                .0
+                .pool
+                .run(&[prelude, if confirms { CONFIRM } else { "" }].concat(), queries)
+                .await?;
             let Some(first) = answers.iter().flatten().next() else { return Ok(answers) };
             // A snapshot was confirmed as a whole.
             let has_standbys = self.get::<bool>(first, 2)? && !self.0.pool.is_snapshot();
@@ -55,7 +59,11 @@ impl Postgres {
             if !has_standbys {
                 return Ok(answers);
             }
-            let mut versions = answers.iter().flatten().map(|row| self.version(row)).collect::<Result<Vec<_>, _>>()?;
+            let mut versions = answers
+                .iter()
+                .flatten()
+                .map(|row| self.version(row))
+                .collect::<Result<Vec<_>, _>>()?;
             versions.dedup();
             let mut history = self.history();
             if confirms {
@@ -78,7 +86,8 @@ impl Postgres {
         let expects_news = known.contains(&None);
         let answers = if let [Read { key, known: version }] = reads {
             let parameters: [&dyn Parameter; 3] = [&key.space.as_str(), &key.id.as_str(), &version.as_ref().map(bytes)];
-            self.read_confirmed("", &[(LOAD_ONE, &parameters)], &known, expects_news).await?
+            self.read_confirmed("", &[(LOAD_ONE, &parameters)], &known, expects_news)
+                .await?
         } else {
             let parameters: [&dyn Parameter; 3] = [
                 &column(reads.iter().map(|read| read.key.space.as_str())),

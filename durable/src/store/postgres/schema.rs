@@ -61,7 +61,10 @@ impl Postgres {
         let schema: &str = self.get(first, 0)?;
         let user: &str = self.get(first, 1)?;
         let owner: &str = self.get(first, 2)?;
-        let mut names = rows.iter().map(|row| self.get(row, 3)).collect::<Result<Vec<Option<&str>>, _>>()?;
+        let mut names = rows
+            .iter()
+            .map(|row| self.get(row, 3))
+            .collect::<Result<Vec<Option<&str>>, _>>()?;
         let is_hidden = names.contains(&Some("user")) || names.contains(&Some("counter"));
         if is_hidden || !self.query("", (IS_BEHIND, &[])).await?.is_empty() {
             names.push(Some("numbers"));
@@ -69,14 +72,22 @@ impl Postgres {
         let repairs = PARTS.split("\n-- ").filter_map(|part| {
             let mut lines = part.lines().map(str::trim);
             let (name, flaw) = lines.next()?.split_once(": ").filter(|(name, _)| names.contains(&Some(name)))?;
-            let sql = column(lines).join(" ").replace('@', schema).replace("{user}", user).replace("{owner}", owner);
+            let sql = column(lines)
+                .join(" ")
+                .replace('@', schema)
+                .replace("{user}", user)
+                .replace("{owner}", owner);
             Some(Repair { name, flaw, sql })
         });
         Ok((repairs.collect(), schema.to_owned()))
     }
 
     async fn apply(&self, sql: &str) -> Result<(), Failure> {
-        self.0.pool.run(&format!("{ONE_AT_A_TIME} {BRIEFLY} {sql}"), &[]).await.map(drop)
+        self.0
+            .pool
+            .run(&format!("{ONE_AT_A_TIME} {BRIEFLY} {sql}"), &[])
+            .await
+            .map(drop)
     }
 
     /// Fails only if this node cannot take messages afterwards. [`Postgres::inspection`] reports the other flaws.

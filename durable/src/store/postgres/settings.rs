@@ -109,7 +109,11 @@ impl Unused {
     }
 
     fn list(&mut self, name: &str) -> Vec<String> {
-        self.text(name).iter().flat_map(|list| list.split(',')).map(str::to_owned).collect()
+        self.text(name)
+            .iter()
+            .flat_map(|list| list.split(','))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// A number that is not positive stands for the system's default.
@@ -121,7 +125,9 @@ impl Unused {
     fn choice(&mut self, name: &str, allowed: &[&'static str]) -> Result<Option<&'static str>, StoreError> {
         let Some(value) = self.text(name) else { return Ok(None) };
         let found = allowed.iter().copied().find(|allowed| allowed.eq_ignore_ascii_case(&value));
-        found.map(Some).ok_or_else(|| bad_url(format!("`{name}` must be one of: {}", allowed.join(", "))))
+        found
+            .map(Some)
+            .ok_or_else(|| bad_url(format!("`{name}` must be one of: {}", allowed.join(", "))))
     }
 }
 
@@ -171,11 +177,18 @@ impl Settings {
     fn from_options(mut options: Unused) -> Result<Self, StoreError> {
         let config = driver_config(&mut options)?;
         let mut hosts = hosts(&mut options)?;
-        let user = config.get_user().map(str::to_owned).or_else(|| env::var("USER").ok()).unwrap_or_default();
+        let user = config
+            .get_user()
+            .map(str::to_owned)
+            .or_else(|| env::var("USER").ok())
+            .unwrap_or_default();
         let database = config.get_dbname().unwrap_or(&user);
         let password = options.text("password");
         let file = options.text("passfile");
-        let file = file.map(PathBuf::from).or_else(|| at_home(".pgpass")).filter(|_| password.is_none());
+        let file = file
+            .map(PathBuf::from)
+            .or_else(|| at_home(".pgpass"))
+            .filter(|_| password.is_none());
         let passwords = file.as_deref().map(passwords).unwrap_or_default();
         for host in &mut hosts {
             let name = if host.is_socket() { "localhost" } else { &host.name };
@@ -194,7 +207,9 @@ impl Settings {
         };
         let target = options.choice("target_session_attrs", &["any", "primary", "read-write"])?;
         let needs_writes = target.map_or(hosts.len() > 1, |target| target == "read-write");
-        let connections = options.text("pool_max_conns").map_or(Ok(CONNECTIONS), |it| parsed("pool_max_conns", &it))?;
+        let connections = options
+            .text("pool_max_conns")
+            .map_or(Ok(CONNECTIONS), |it| parsed("pool_max_conns", &it))?;
         if !(2..=1_000).contains(&connections) {
             return Err(bad_url("`pool_max_conns` must be 2 to 1000: a backup takes one, and calls need another"));
         }
@@ -207,7 +222,16 @@ impl Settings {
         if let Some((name, _)) = options.0.iter().find(|(_, value)| !value.is_empty()) {
             return Err(unsupported(name));
         }
-        Ok(Self { name, hosts, config, tls: tls.connector()?, modes, timeout, needs_writes, connections })
+        Ok(Self {
+            name,
+            hosts,
+            config,
+            tls: tls.connector()?,
+            modes,
+            timeout,
+            needs_writes,
+            connections,
+        })
     }
 }
 
@@ -221,12 +245,18 @@ fn hosts(options: &mut Unused) -> Result<Vec<Host>, StoreError> {
     {
         return Err(bad_url("`host`, `hostaddr` and `port` must list equally many values"));
     }
-    let sockets = if Path::new("/var/run/postgresql").is_dir() { "/var/run/postgresql" } else { "/tmp" };
+    let sockets = if Path::new("/var/run/postgresql").is_dir() {
+        "/var/run/postgresql"
+    } else {
+        "/tmp"
+    };
     let host = |at: usize| {
         let given = |list: &[String], at: usize| list.get(at).filter(|value| !value.is_empty()).cloned();
         let port = given(&ports, if ports.len() == 1 { 0 } else { at });
         Ok(Host {
-            name: given(&names, at).or_else(|| given(&addresses, at)).unwrap_or_else(|| sockets.to_owned()),
+            name: given(&names, at)
+                .or_else(|| given(&addresses, at))
+                .unwrap_or_else(|| sockets.to_owned()),
             address: given(&addresses, at).map(|text| parsed("hostaddr", &text)).transpose()?,
             port: port.map_or(Ok(5_432), |text| parsed("port", &text))?,
             password: None,
@@ -242,7 +272,12 @@ fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
     options.text("dbname").map(|database| config.dbname(database));
     options.text("options").map(|options| config.options(options));
     let fallback = options.text("fallback_application_name");
-    config.application_name(options.text("application_name").or(fallback).unwrap_or_else(|| "process-hub".to_owned()));
+    config.application_name(
+        options
+            .text("application_name")
+            .or(fallback)
+            .unwrap_or_else(|| "process-hub".to_owned()),
+    );
     config.channel_binding(match options.choice("channel_binding", &["disable", "prefer", "require"])? {
         Some("disable") => ChannelBinding::Disable,
         Some("require") => ChannelBinding::Require,
@@ -257,9 +292,14 @@ fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
     config.keepalives_idle(positive("keepalives_idle")?.map_or(SILENCE, seconds));
     positive("keepalives_interval")?.map(|interval| config.keepalives_interval(seconds(interval)));
     // `keepalives_retries` is the driver's name for it.
-    positive("keepalives_count")?.or(positive("keepalives_retries")?).map(|count| config.keepalives_retries(count));
-    config
-        .tcp_user_timeout(options.positive("tcp_user_timeout")?.map_or(SILENCE, |ms| Duration::from_millis(ms.into())));
+    positive("keepalives_count")?
+        .or(positive("keepalives_retries")?)
+        .map(|count| config.keepalives_retries(count));
+    config.tcp_user_timeout(
+        options
+            .positive("tcp_user_timeout")?
+            .map_or(SILENCE, |ms| Duration::from_millis(ms.into())),
+    );
     Ok(config)
 }
 
@@ -299,7 +339,10 @@ fn encryption(
     };
     let is_anonymous = options.choice("sslcertmode", &["disable", "allow"])? == Some("disable") || mode == "disable";
     let certificate = certificate.map(PathBuf::from).or_else(|| at_home(".postgresql/postgresql.crt"));
-    let key = options.text("sslkey").map(PathBuf::from).or_else(|| at_home(".postgresql/postgresql.key"));
+    let key = options
+        .text("sslkey")
+        .map(PathBuf::from)
+        .or_else(|| at_home(".postgresql/postgresql.key"));
     let identity = match (certificate.filter(|_| !is_anonymous), key) {
         (Some(_), None) => return Err(bad_url("`sslcert` needs `sslkey`")),
         (certificate, key) => certificate.zip(key),

@@ -63,20 +63,31 @@ impl Tls {
                 (Arc::new(roots), listed)
             }
         };
-        let verifier =
-            Verifier { check: self.check, roots, listed, algorithms: provider.signature_verification_algorithms };
+        let verifier = Verifier {
+            check: self.check,
+            roots,
+            listed,
+            algorithms: provider.signature_verification_algorithms,
+        };
         let versions = ALL_VERSIONS.iter().copied();
-        let versions: Vec<_> =
-            versions.filter(|it| self.allows_tls12 || it.version != ProtocolVersion::TLSv1_2).collect();
+        let versions: Vec<_> = versions
+            .filter(|it| self.allows_tls12 || it.version != ProtocolVersion::TLSv1_2)
+            .collect();
         let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions);
-        let builder = builder.map_err(bad_url)?.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let builder = builder
+            .map_err(bad_url)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
             Some((certificate, path)) => {
                 let unfit = |problem: &str| bad_url(format!("`sslkey` {path:?} {problem}"));
                 let bytes = std::fs::read(path).map_err(|error| unfit(&format!("cannot be read: {error}")))?;
                 let text = pem_key(&bytes);
-                let key = text.as_ref().ok().and_then(|text| PrivateKeyDer::from_pem_slice(text.as_bytes()).ok());
+                let key = text
+                    .as_ref()
+                    .ok()
+                    .and_then(|text| PrivateKeyDer::from_pem_slice(text.as_bytes()).ok());
                 let key = key.or_else(|| PrivateKeyDer::try_from(bytes).ok());
                 let key = key.and_then(|key| provider.key_provider.load_private_key(key).ok());
                 let cause = text.err().unwrap_or("it is damaged, or of another algorithm");
@@ -96,7 +107,9 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
     let bytes = std::fs::read(path).map_err(|error| bad_url(format!("`{option}` {path:?} cannot be read: {error}")))?;
     let none = |cause: &str| bad_url(format!("`{option}` {path:?} has no certificate in PEM, because {cause}"));
     let text = pem_certificates(&bytes).map_err(none)?;
-    CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(|_| none(DAMAGED_PEM))
+    CertificateDer::pem_slice_iter(text.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|_| none(DAMAGED_PEM))
 }
 
 #[derive(Debug)]
@@ -109,7 +122,9 @@ struct Verifier {
 }
 
 fn decode(certificate: &CertificateDer<'_>) -> Result<x509_cert::TbsCertificate, Error> {
-    Ok(Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?.tbs_certificate)
+    Ok(Certificate::from_der(certificate)
+        .map_err(|_| CertificateError::BadEncoding)?
+        .tbs_certificate)
 }
 
 fn check_dates(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
@@ -125,14 +140,27 @@ fn check_dates(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Er
 /// Like libpq, falls back to the common name if the certificate has no alternative names.
 fn check_name(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
     let decoded = decode(certificate)?;
-    if decoded.extensions.iter().flatten().any(|extension| extension.extn_id == ID_CE_SUBJECT_ALT_NAME) {
+    if decoded
+        .extensions
+        .iter()
+        .flatten()
+        .any(|extension| extension.extn_id == ID_CE_SUBJECT_ALT_NAME)
+    {
         return verify_server_name(&ParsedCertificate::try_from(certificate)?, host);
     }
-    let common = decoded.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == COMMON_NAME);
+    let common = decoded
+        .subject
+        .0
+        .iter()
+        .flat_map(|part| part.0.iter())
+        .find(|part| part.oid == COMMON_NAME);
     let common = common.map_or(&[][..], |part| part.value.value());
     let text = host.to_str();
     let wildcard = text.split_once('.').filter(|_| matches!(host, ServerName::DnsName(_)));
-    let mut names = wildcard.map(|(_, domain)| format!("*.{domain}")).into_iter().chain([text.to_string()]);
+    let mut names = wildcard
+        .map(|(_, domain)| format!("*.{domain}"))
+        .into_iter()
+        .chain([text.to_string()]);
     match names.any(|name| name.as_bytes().eq_ignore_ascii_case(common)) {
         true => Ok(()),
         false => Err(CertificateError::NotValidForName.into()),
@@ -176,7 +204,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let key = decode(certificate)?.subject_public_key_info.to_der().map_err(|_| CertificateError::BadEncoding)?;
+        let key = decode(certificate)?
+            .subject_public_key_info
+            .to_der()
+            .map_err(|_| CertificateError::BadEncoding)?;
         crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signature, &self.algorithms)
     }
 

@@ -41,11 +41,15 @@ fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Sympto
     // Every second piece is a quoted name.
     let pieces = setting.split('"').enumerate();
     let names = column(pieces.flat_map(|(at, piece)| piece.split(move |c| at % 2 == 0 && " ,()".contains(c))));
-    let is_named =
-        |it: &&str| names.iter().any(|name| *name == "*" || !name.is_empty() && name.eq_ignore_ascii_case(it));
+    let is_named = |it: &&str| {
+        names
+            .iter()
+            .any(|name| *name == "*" || !name.is_empty() && name.eq_ignore_ascii_case(it))
+    };
     // A commit waits only for this many of the named standbys.
-    let number =
-        setting.split_once('(').and_then(|(head, _)| head.split_whitespace().next_back()?.parse::<usize>().ok());
+    let number = setting
+        .split_once('(')
+        .and_then(|(head, _)| head.split_whitespace().next_back()?.parse::<usize>().ok());
     let safe = standbys.iter().copied().filter(is_named).count().min(number.unwrap_or(1));
     let check = match () {
         () if safe == standbys.len() => return None,
@@ -83,10 +87,17 @@ impl Postgres {
         let bloat = timeout(LONGEST, self.measure()).await.map_err(late).flatten();
         let mut watch = lock(&self.0.watch);
         let known = watch.risks();
-        let failure = settings.map(|found| watch.settings = found).and(bloat.map(|found| watch.bloat = found)).err();
+        let failure = settings
+            .map(|found| watch.settings = found)
+            .and(bloat.map(|found| watch.bloat = found))
+            .err();
         watch.unchecked =
             StoreError::lasting(failure, &mut watch.has_failed).map(|it| it.unchecked("settings and bloat"));
-        for risk in watch.risks().iter().filter(|risk| !known.iter().any(|it| it.message == risk.message)) {
+        for risk in watch
+            .risks()
+            .iter()
+            .filter(|risk| !known.iter().any(|it| it.message == risk.message))
+        {
             tracing::warn!(store, problem = risk.message, remedy = risk.remedy, "the store may be unsafe");
         }
     }
@@ -94,8 +105,9 @@ impl Postgres {
     async fn unsafe_settings(&self) -> Result<Vec<Symptom>, StoreError> {
         let row = self.query_one(SETTINGS).await?;
         let problem = "the server runs with `fsync = off`, so a power loss can undo acknowledged calls";
-        let fsync =
-            self.get::<bool>(&row, 0)?.then(|| Symptom::new("store_unsafe", "fsync", problem, "turn `fsync` on"));
+        let fsync = self
+            .get::<bool>(&row, 0)?
+            .then(|| Symptom::new("store_unsafe", "fsync", problem, "turn `fsync` on"));
         let standby = standby_risk(self.get(&row, 1)?, &self.get::<Vec<&str>>(&row, 2)?, self.0.pool.hosts());
         Ok(fsync.into_iter().chain(standby).collect())
     }

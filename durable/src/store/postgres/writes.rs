@@ -113,7 +113,10 @@ impl Postgres {
                 won => won?,
             };
         }
-        let versions = won.iter().map(|row| self.get::<Option<Vec<u8>>>(row, 0)).collect::<Result<Option<_>, _>>()?;
+        let versions = won
+            .iter()
+            .map(|row| self.get::<Option<Vec<u8>>>(row, 0))
+            .collect::<Result<Option<_>, _>>()?;
         let versions: BTreeSet<_> = versions.ok_or_else(|| fence::moved(self.0.pool.name()))?;
         if !versions.is_empty() {
             self.await_fences(writes).await?;
@@ -155,7 +158,12 @@ impl Postgres {
     async fn await_fences(&self, writes: &[Change<'_>]) -> Result<(), Failure> {
         let sets_fence =
             |head: &Write| head.row.as_ref().is_some_and(|row| row.due_ms.is_some()) && head.key.is_control();
-        let hubs = column(writes.iter().filter(|(head, _)| sets_fence(head)).map(|(head, _)| head.key.names().0));
+        let hubs = column(
+            writes
+                .iter()
+                .filter(|(head, _)| sets_fence(head))
+                .map(|(head, _)| head.key.names().0),
+        );
         if !hubs.is_empty() {
             self.await_writers().await?;
         }
@@ -172,7 +180,10 @@ impl Postgres {
         let mut earlier = None::<BTreeSet<String>>;
         while began.elapsed() < DRAIN {
             let rows = self.query("", (WRITERS, &[])).await?;
-            let writers = rows.iter().map(|row| self.get(row, 0)).collect::<Result<BTreeSet<String>, _>>()?;
+            let writers = rows
+                .iter()
+                .map(|row| self.get(row, 0))
+                .collect::<Result<BTreeSet<String>, _>>()?;
             let left = earlier.get_or_insert_with(|| writers.clone());
             left.retain(|writer| writers.contains(writer));
             if left.is_empty() {

@@ -45,7 +45,13 @@ pub(super) struct Bucket {
 impl Bucket {
     pub(super) fn new(url: &str) -> Result<Self, StoreError> {
         let (client, name, prefix) = settings::parse(url)?;
-        Ok(Self { name, client, prefix, is_untested: AtomicBool::new(true), is_versioned: AtomicBool::new(false) })
+        Ok(Self {
+            name,
+            client,
+            prefix,
+            is_untested: AtomicBool::new(true),
+            is_versioned: AtomicBool::new(false),
+        })
     }
 
     fn path(&self, name: &str) -> Result<Path, StoreError> {
@@ -105,7 +111,11 @@ impl Bucket {
     }
 
     pub(super) async fn put_empty(&self, name: &str) -> Result<(), StoreError> {
-        self.client.put(&self.path(name)?, Bytes::new().into()).await.map(drop).map_err(|error| self.error(&error))
+        self.client
+            .put(&self.path(name)?, Bytes::new().into())
+            .await
+            .map(drop)
+            .map_err(|error| self.error(&error))
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<(), StoreError> {
@@ -119,7 +129,11 @@ impl Bucket {
     /// Deletes a marker that is no longer needed. If that fails, a later scan tries again. Markers that can never be
     /// deleted would slow every scan, so a refusal makes the next probe test the permissions.
     pub(super) async fn discard(&self, name: &str) {
-        if self.delete(name).await.is_err_and(|error| error.trouble() != StoreTrouble::Unreachable) {
+        if self
+            .delete(name)
+            .await
+            .is_err_and(|error| error.trouble() != StoreTrouble::Unreachable)
+        {
             self.is_untested.store(true, Ordering::Relaxed);
         }
     }
@@ -149,9 +163,17 @@ impl Bucket {
 
     /// The names of the folders directly in `folder`.
     pub(super) async fn folders(&self, folder: &str) -> Result<Vec<String>, StoreError> {
-        let found =
-            self.client.list_with_delimiter(Some(&self.path(folder)?)).await.map_err(|error| self.error(&error))?;
-        Ok(found.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        let found = self
+            .client
+            .list_with_delimiter(Some(&self.path(folder)?))
+            .await
+            .map_err(|error| self.error(&error))?;
+        Ok(found
+            .common_prefixes
+            .iter()
+            .filter_map(Path::filename)
+            .map(str::to_owned)
+            .collect())
     }
 
     /// The error for a server that lacks a required feature.
@@ -163,7 +185,10 @@ impl Bucket {
         // The error text quotes the server's response, which may contain the access key. Keep only the response's error
         // code.
         let text = error.to_string();
-        let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map(|(code, _)| code);
+        let code = text
+            .split_once("<Code>")
+            .and_then(|(_, rest)| rest.split_once('<'))
+            .map(|(code, _)| code);
         let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
         let cause = causes.last().map(ToString::to_string).unwrap_or_default();
         // The client exposes neither the status nor the kind of these errors, so match on their text.

@@ -53,7 +53,9 @@ pub(super) struct Marker {
 
 impl Header {
     pub(super) fn encode(&self, body: &[u8]) -> Bytes {
-        let marker = self.marker.unwrap_or(Marker { due_ms: u64::MAX, expected: None, version: NONE });
+        let marker = self
+            .marker
+            .unwrap_or(Marker { due_ms: u64::MAX, expected: None, version: NONE });
         let mut bytes = Vec::with_capacity(HEADER + body.len());
         bytes.put_u8(self.standing as u8);
         bytes.put_u64(marker.due_ms);
@@ -85,8 +87,11 @@ impl Header {
 /// The folder under `top` for a space (a hub and a kind). Its name is a sanitized form of `space` plus a hash, which
 /// separates spaces whose sanitized forms are equal.
 fn folder(top: &str, space: &str) -> String {
-    let readable: String =
-        space.chars().take(48).map(|char| if char.is_ascii_alphanumeric() { char } else { '-' }).collect();
+    let readable: String = space
+        .chars()
+        .take(48)
+        .map(|char| if char.is_ascii_alphanumeric() { char } else { '-' })
+        .collect();
     format!("{top}/{readable}-{:016x}", stable_hash(space.as_bytes()))
 }
 
@@ -102,7 +107,10 @@ pub(super) fn space_of(name: &str, prefix: &str) -> Option<String> {
     let wanted = format!("{RECORDS}/{name}");
     let mut spaces = vec![format!("{prefix}{}", words.next()?)];
     for word in words.take(8) {
-        spaces = spaces.iter().flat_map(|begun| ['-', '_', '.'].map(|sign| format!("{begun}{sign}{word}"))).collect();
+        spaces = spaces
+            .iter()
+            .flat_map(|begun| ['-', '_', '.'].map(|sign| format!("{begun}{sign}{word}")))
+            .collect();
     }
     spaces.into_iter().find(|space| records(space) == wanted)
 }
@@ -114,7 +122,12 @@ pub(super) fn markers(space: &str) -> String {
 /// An id in hexadecimal, split into parts by `/`. `.` sorts before `/`, and both sort before the digits, so a name that
 /// is followed by `.` sorts as its id does.
 fn hex(id: &ChildId) -> String {
-    id.as_str().as_bytes().chunks(PART / 2).map(|part| HEXLOWER.encode(part)).collect::<Vec<_>>().join("/")
+    id.as_str()
+        .as_bytes()
+        .chunks(PART / 2)
+        .map(|part| HEXLOWER.encode(part))
+        .collect::<Vec<_>>()
+        .join("/")
 }
 
 fn child_id(hex: &str) -> Option<ChildId> {

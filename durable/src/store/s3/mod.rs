@@ -69,7 +69,9 @@ impl S3 {
 
     async fn describe(&self) -> Result<Option<Description>, StoreError> {
         let found = self.bucket.get(DESCRIPTION, 4 << 10).await?;
-        found.map(|(_, bytes)| layout::parse_description(&bytes).ok_or_else(|| self.damaged(DESCRIPTION))).transpose()
+        found
+            .map(|(_, bytes)| layout::parse_description(&bytes).ok_or_else(|| self.damaged(DESCRIPTION)))
+            .transpose()
     }
 
     /// Checks that the server allows each kind of request, and enforces conditional writes. Some servers accept the
@@ -105,7 +107,10 @@ impl S3 {
     }
 
     async fn is_live(&self, key: &Key) -> Result<bool, StoreError> {
-        Ok(self.get(key, HEADER).await?.is_some_and(|(_, header, _)| header.standing == Standing::Live))
+        Ok(self
+            .get(key, HEADER)
+            .await?
+            .is_some_and(|(_, header, _)| header.standing == Standing::Live))
     }
 
     fn damaged(&self, name: &str) -> StoreError {
@@ -125,7 +130,10 @@ impl S3 {
         let known = read.known.and_then(|known| Some(lock(&self.seen).get(&known)?.0.clone()));
         let Some((tag, bytes)) = self.bucket.get_unless(&name, WHOLE, known.clone()).await? else {
             // Check the store's identity first: in a bucket that was emptied, every record would seem absent.
-            return self.known.check(&self.bucket.name, self.describe().await?).map(|()| Loaded::Absent);
+            return self
+                .known
+                .check(&self.bucket.name, self.describe().await?)
+                .map(|()| Loaded::Absent);
         };
         if known.as_ref() == Some(&tag) {
             return Ok(Loaded::Unchanged);
@@ -147,14 +155,21 @@ impl S3 {
             None => self.get(key, HEADER).await?.map(|(tag, header, _)| (tag, header)),
         }
         .unzip();
-        if before.as_ref().filter(|header| header.standing != Standing::Removed).map(|header| header.version)
+        if before
+            .as_ref()
+            .filter(|header| header.standing != Standing::Removed)
+            .map(|header| header.version)
             != *expected
         {
             return Ok(Written::Conflict);
         }
         let old_marker = before.as_ref().and_then(|header| header.marker);
         let marker = row.as_ref().and_then(|row| row.due_ms).map(|due_ms| {
-            let new = Marker { due_ms, expected: before.as_ref().map(|header| header.version), version: *version };
+            let new = Marker {
+                due_ms,
+                expected: before.as_ref().map(|header| header.version),
+                version: *version,
+            };
             old_marker.filter(|old| old.due_ms == due_ms).unwrap_or(new)
         });
         if let Some(marker) = marker.filter(|_| marker != old_marker) {
@@ -222,7 +237,9 @@ impl StateStore for S3 {
             self.bucket.is_untested.store(false, Ordering::Relaxed);
         }
         if is_new {
-            self.bucket.put_if(DESCRIPTION, None, format!("{FORMAT}\n{fresh}\n{cluster}").into()).await?;
+            self.bucket
+                .put_if(DESCRIPTION, None, format!("{FORMAT}\n{fresh}\n{cluster}").into())
+                .await?;
             found = self.describe().await?;
         }
         self.known.open(&self.bucket.name, cluster, found)
@@ -233,8 +250,12 @@ impl StateStore for S3 {
     }
 
     async fn write(&self, writes: &[Write]) -> Vec<Written> {
-        join_all(writes.iter().map(|write| async { self.write_one(write).await.unwrap_or_else(Written::Unknown) }))
-            .await
+        join_all(
+            writes
+                .iter()
+                .map(|write| async { self.write_one(write).await.unwrap_or_else(Written::Unknown) }),
+        )
+        .await
     }
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
@@ -311,7 +332,12 @@ impl StateStore for S3 {
     }
 
     fn profile(&self) -> Profile {
-        Profile { batches: 64, batch_len: 1, scan_every: Duration::from_secs(60), ..Profile::default() }
+        Profile {
+            batches: 64,
+            batch_len: 1,
+            scan_every: Duration::from_secs(60),
+            ..Profile::default()
+        }
     }
 }
 

@@ -24,7 +24,9 @@ pub(super) fn parse(url: &str) -> Result<(AmazonS3, String, String), StoreError>
     if !is_label(bucket) {
         return Err(bad_url("it names no valid bucket; write `s3://BUCKET/PREFIX`"));
     }
-    let prefix = Path::from_url_path(prefix).map_err(|_| bad_url("its prefix is no valid path"))?.to_string();
+    let prefix = Path::from_url_path(prefix)
+        .map_err(|_| bad_url("its prefix is no valid path"))?
+        .to_string();
     // Keep the client's retries short, because the hub retries requests itself and knows their deadlines.
     let retry = RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() };
     let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
@@ -80,8 +82,13 @@ fn checked(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> {
         );
     }
     let Some(endpoint) = get(Setting::S3Endpoint).or_else(|| get(Setting::Endpoint)) else { return Ok(builder) };
-    let is_plain = endpoint.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>`?#@".contains(&byte));
-    match endpoint.split_once("://").filter(|_| is_plain && reqwest::Url::parse(&endpoint).is_ok()) {
+    let is_plain = endpoint
+        .bytes()
+        .all(|byte| byte.is_ascii_graphic() && !b"\"<>`?#@".contains(&byte));
+    match endpoint
+        .split_once("://")
+        .filter(|_| is_plain && reqwest::Url::parse(&endpoint).is_ok())
+    {
         Some(("http", _)) => Ok(builder.with_allow_http(true)),
         Some(("https", _)) => Ok(builder),
         _ => Err("write its endpoint as `https://HOST:PORT` or `http://HOST:PORT`"),

@@ -61,7 +61,11 @@ fn serve(queue: &mpsc::Receiver<Job>, checkpoints: bool) {
     let mut connection = None;
     let mut has_log = false;
     loop {
-        match if has_log { queue.recv_timeout(IDLE) } else { queue.recv().map_err(Into::into) } {
+        match if has_log {
+            queue.recv_timeout(IDLE)
+        } else {
+            queue.recv().map_err(Into::into)
+        } {
             Ok(job) => {
                 job(&mut connection);
                 has_log = checkpoints;
@@ -100,7 +104,10 @@ fn keeps_waiting(attempts: i32) -> bool {
 
 /// Makes the following reads see one state of the file. The connection of a snapshot is in a transaction already.
 pub(super) fn begin_reads(connection: &Connection) -> rusqlite::Result<Option<Transaction<'_>>> {
-    connection.is_autocommit().then(|| connection.unchecked_transaction()).transpose()
+    connection
+        .is_autocommit()
+        .then(|| connection.unchecked_transaction())
+        .transpose()
 }
 
 /// Creates the file, if it is missing, for its owner alone. SQLite gives the log the same mode.
@@ -140,7 +147,13 @@ impl Database {
 
     fn of(file: Arc<File>, is_snapshot: bool) -> Self {
         let writer = Worker { thread: OnceLock::new(), checkpoints: true };
-        Self { file, reader: Worker::default(), searcher: Worker::default(), writer, is_snapshot }
+        Self {
+            file,
+            reader: Worker::default(),
+            searcher: Worker::default(),
+            writer,
+            is_snapshot,
+        }
     }
 
     /// A database whose reads all see the file as it is now. The log keeps later writes until the snapshot is dropped.
@@ -182,7 +195,10 @@ impl Database {
 
     /// Checks that the file can be written. The writer then also checkpoints a log that a crash has left.
     pub(super) async fn check_writable(&self) -> Result<(), StoreError> {
-        match self.run(&self.writer, |connection| connection.is_readonly(rusqlite::MAIN_DB)).await? {
+        match self
+            .run(&self.writer, |connection| connection.is_readonly(rusqlite::MAIN_DB))
+            .await?
+        {
             true => Err(StoreError::new(StoreTrouble::ReadOnly, format!("{}: this user may not write it", self.file))),
             false => Ok(()),
         }
@@ -220,7 +236,9 @@ impl Database {
             }
             batch.iter().map(|write| write_one(connection, write)).collect()
         });
-        written.await.unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
+        written
+            .await
+            .unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
     }
 
     async fn run<T: Send + 'static>(
@@ -246,7 +264,13 @@ impl Database {
         let (jobs, _) = worker.thread.get_or_init(|| {
             let (jobs, queue) = mpsc::channel::<Job>();
             // If the thread cannot be spawned, the channel closes and each request fails.
-            (jobs, thread::Builder::new().name("sqlite".to_owned()).spawn(move || serve(&queue, is_writer)).ok())
+            (
+                jobs,
+                thread::Builder::new()
+                    .name("sqlite".to_owned())
+                    .spawn(move || serve(&queue, is_writer))
+                    .ok(),
+            )
         });
         let _ = jobs.send(job);
         result.await.unwrap_or_else(|_| {
@@ -262,7 +286,11 @@ impl File {
             create_private(&self.path);
         }
         super::header::check(&self.path)?;
-        let create = if self.known.is_opened() { OpenFlags::empty() } else { OpenFlags::SQLITE_OPEN_CREATE };
+        let create = if self.known.is_opened() {
+            OpenFlags::empty()
+        } else {
+            OpenFlags::SQLITE_OPEN_CREATE
+        };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | create;
         #[allow(unused_mut, reason = "only the later versions of rusqlite need it")]
         let mut connection = Connection::open_with_flags(&self.path, flags)?;

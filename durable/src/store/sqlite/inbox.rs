@@ -46,8 +46,12 @@ const RETRY: &str = "
 const DROP: &str = "DELETE FROM process_hub_inbox WHERE hub = ? AND number = ?";
 
 fn has_inbox(connection: &Connection, hub: &str) -> rusqlite::Result<bool> {
-    Ok(connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_inboxes'")?.exists([])?
-        && connection.prepare_cached("SELECT 1 FROM process_hub_inboxes WHERE hub = ?")?.exists([hub])?)
+    Ok(connection
+        .prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_inboxes'")?
+        .exists([])?
+        && connection
+            .prepare_cached("SELECT 1 FROM process_hub_inboxes WHERE hub = ?")?
+            .exists([hub])?)
 }
 
 fn is_sound(connection: &Connection, hub: &str) -> rusqlite::Result<bool> {
@@ -56,7 +60,10 @@ fn is_sound(connection: &Connection, hub: &str) -> rusqlite::Result<bool> {
 
 /// SQLite stores any bytes as text, and one such text must not fail the read of all messages.
 fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<String>> {
-    Ok(row.get_ref(column)?.as_bytes_or_null()?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+    Ok(row
+        .get_ref(column)?
+        .as_bytes_or_null()?
+        .map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 
 fn unsigned(row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
@@ -92,14 +99,20 @@ fn page(
 }
 
 fn for_each(connection: &Connection, sql: &str, hub: &str, numbers: &[u64]) -> rusqlite::Result<usize> {
-    numbers.iter().map(|number| connection.prepare_cached(sql)?.execute(params![hub, signed(*number)])).sum()
+    numbers
+        .iter()
+        .map(|number| connection.prepare_cached(sql)?.execute(params![hub, signed(*number)]))
+        .sum()
 }
 
 /// Rule 102: whether all messages that a write takes are still waiting.
 pub(super) fn may_take(connection: &Connection, write: &RowWrite) -> rusqlite::Result<bool> {
     let waiting = "SELECT 1 FROM process_hub_inbox WHERE hub = ? AND number = ? AND NOT parked";
     for number in &write.taken {
-        if !connection.prepare_cached(waiting)?.exists(params![write.head.key.names().0, signed(*number)])? {
+        if !connection
+            .prepare_cached(waiting)?
+            .exists(params![write.head.key.names().0, signed(*number)])?
+        {
             return Ok(false);
         }
     }

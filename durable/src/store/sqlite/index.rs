@@ -32,7 +32,9 @@ const PUT: &str = "
     ON CONFLICT DO UPDATE SET text_value = excluded.text_value, integer_value = excluded.integer_value";
 
 fn exists(connection: &Connection, name: &str) -> rusqlite::Result<bool> {
-    connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = ?")?.exists([name])
+    connection
+        .prepare_cached("SELECT 1 FROM sqlite_master WHERE name = ?")?
+        .exists([name])
 }
 
 /// Begins to track the heads of a space.
@@ -97,7 +99,9 @@ fn search(snapshot: &Connection, read: &IndexRead) -> rusqlite::Result<IndexPage
     let (first, end) = ids.as_ref().map(|ids| (&ids.start, &ids.end)).unzip();
     let limit = signed(read.limit);
     let is_partial =
-        snapshot.prepare_cached(IS_PARTIAL)?.exists(params![space, read.versions.start(), read.versions.end()])?;
+        snapshot
+            .prepare_cached(IS_PARTIAL)?
+            .exists(params![space, read.versions.start(), read.versions.end()])?;
     let mut page = IndexPage { hits: Vec::new(), is_partial };
     let parameters = params![space, name, sql(&from.0), from.1, sql(&below.0), below.1, first, end, limit];
     for id in select.query_map(parameters, |row| child_id(row, 0))? {
@@ -130,9 +134,18 @@ pub(super) fn write(connection: &Connection, key: &Key, index: &Index) -> rusqli
         let remove = "DELETE FROM process_hub_index WHERE space = ? AND id = ? AND name = ?";
         connection.prepare_cached(remove)?.execute([space, id, name])?;
     }
-    for (name, value) in index.values().iter().filter(|new| !stored.iter().any(|old| (&old.0, &old.1) == *new)) {
-        connection.prepare_cached(PUT)?.execute(params![space, id, name, value.as_text(), value.as_integer()])?;
+    for (name, value) in index
+        .values()
+        .iter()
+        .filter(|new| !stored.iter().any(|old| (&old.0, &old.1) == *new))
+    {
+        connection
+            .prepare_cached(PUT)?
+            .execute(params![space, id, name, value.as_text(), value.as_integer()])?;
     }
     let mark = "UPDATE process_hub_indexed SET version = ?3 WHERE space = ?1 AND id = ?2 AND version <> ?3";
-    connection.prepare_cached(mark)?.execute(params![space, id, index.version()]).map(drop)
+    connection
+        .prepare_cached(mark)?
+        .execute(params![space, id, index.version()])
+        .map(drop)
 }

@@ -61,14 +61,18 @@ impl Sqlite {
 
 impl fmt::Debug for Sqlite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sqlite").field("path", &self.database.file.path).finish_non_exhaustive()
+        f.debug_struct("Sqlite")
+            .field("path", &self.database.file.path)
+            .finish_non_exhaustive()
     }
 }
 
 fn has_tables(connection: &Connection) -> rusqlite::Result<bool> {
     // Avoid `table_exists`: it consults this connection's cached schema, which may lack tables that other connections
     // have created.
-    connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_store'")?.exists([])
+    connection
+        .prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_store'")?
+        .exists([])
 }
 
 fn child_id(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<ChildId> {
@@ -102,7 +106,9 @@ impl StateStore for Sqlite {
             let describe = |row: &rusqlite::Row<'_>| {
                 Ok(Description { format: row.get(0)?, identity: row.get(1)?, cluster: row.get(2)? })
             };
-            connection.query_row("SELECT format, identity, cluster FROM process_hub_store", [], describe).optional()
+            connection
+                .query_row("SELECT format, identity, cluster FROM process_hub_store", [], describe)
+                .optional()
         });
         let found = found.await?;
         if may_create {
@@ -146,8 +152,9 @@ impl StateStore for Sqlite {
                     "SELECT due, id FROM process_hub_children WHERE space = ?1 AND (due, id) > (?2, ?3) AND due <= ?4
                  AND substr(?5, shard + 1, 1) = 'y' ORDER BY due, id LIMIT ?6",
                 )?;
-                let wanted: String =
-                    (0..=u8::MAX).map(|shard| if shards.binary_search(&shard).is_ok() { 'y' } else { 'n' }).collect();
+                let wanted: String = (0..=u8::MAX)
+                    .map(|shard| if shards.binary_search(&shard).is_ok() { 'y' } else { 'n' })
+                    .collect();
                 let (at_ms, id) = after.as_ref().map_or((-1, ""), |Due(at_ms, id)| (signed(*at_ms), id.as_str()));
                 let due = |row: &rusqlite::Row<'_>| Ok(Due(row.get::<_, i64>(0)?.unsigned_abs(), child_id(row, 1)?));
                 select
@@ -170,8 +177,9 @@ impl StateStore for Sqlite {
     }
 
     async fn spaces(&self, prefix: &str) -> Result<Option<Vec<String>>, StoreError> {
-        let all =
-            self.database.read(|connection| connection.prepare(SPACES)?.query_map([], |row| row.get(0))?.collect());
+        let all = self
+            .database
+            .read(|connection| connection.prepare(SPACES)?.query_map([], |row| row.get(0))?.collect());
         let all: Vec<String> = all.await?;
         Ok(Some(all.into_iter().filter(|space| space.starts_with(prefix)).collect()))
     }
@@ -182,7 +190,13 @@ impl StateStore for Sqlite {
     }
 
     fn profile(&self) -> Profile {
-        Profile { batches: 1, batch_len: 1_024, is_local: !self.is_confirmed, has_fence: true, ..Profile::default() }
+        Profile {
+            batches: 1,
+            batch_len: 1_024,
+            is_local: !self.is_confirmed,
+            has_fence: true,
+            ..Profile::default()
+        }
     }
 
     fn rows(&self) -> Option<Arc<dyn RowStore>> {

@@ -49,12 +49,14 @@ impl RowStore for Database {
             if self.read(|connection| connection.prepare(exists)?.exists([])).await? {
                 return Ok(());
             }
-            self.change(|connection| connection.execute_batch(TABLE)).await.map_err(|error| match error.trouble {
-                StoreTrouble::ReadOnly => {
-                    StoreError::new(error.trouble, format!("{}; its owner must run: {TABLE}", error.detail))
-                }
-                _ => error,
-            })
+            self.change(|connection| connection.execute_batch(TABLE))
+                .await
+                .map_err(|error| match error.trouble {
+                    StoreTrouble::ReadOnly => {
+                        StoreError::new(error.trouble, format!("{}; its owner must run: {TABLE}", error.detail))
+                    }
+                    _ => error,
+                })
         })
     }
 
@@ -99,9 +101,12 @@ fn page(connection: &Connection, read: &RowRead) -> rusqlite::Result<RowPage> {
         }
         Select::Ascending(from, to) => range(ASCENDING, from, to),
         Select::Descending(from, to) => range(DESCENDING, from, to),
-        Select::Expiring => {
-            fill(read, connection.prepare_cached(EXPIRING)?.query_map(params![space, id, with_values], entry)?)
-        }
+        Select::Expiring => fill(
+            read,
+            connection
+                .prepare_cached(EXPIRING)?
+                .query_map(params![space, id, with_values], entry)?,
+        ),
     };
     Ok(RowPage::new(version, entries?))
 }

@@ -46,7 +46,9 @@ impl Condition {
 
     /// How long the children of a kind remember a named key.
     pub(crate) fn keep_keys(&self, config: &Config, kind: usize) -> Duration {
-        self.key_settings.map(|settings| settings.keep_keys(config, kind)).unwrap_or(config.kinds[kind].keep_keys)
+        self.key_settings
+            .map(|settings| settings.keep_keys(config, kind))
+            .unwrap_or(config.kinds[kind].keep_keys)
     }
 
     pub(in crate::tasks) fn set_maintenance(&self, maintenance: Option<Maintenance>) {
@@ -59,7 +61,8 @@ impl Condition {
     }
 
     pub(in crate::tasks) fn set_keep_keys(&self, settings: &Settings) {
-        self.key_settings.replace(settings.keep_keys.iter().any(Option::is_some).then(|| settings.clone()));
+        self.key_settings
+            .replace(settings.keep_keys.iter().any(Option::is_some).then(|| settings.clone()));
     }
 
     pub(in crate::tasks) fn probed(&self, now: Time, result: Result<StoreId, StoreError>) {

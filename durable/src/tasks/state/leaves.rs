@@ -120,15 +120,27 @@ impl Leaves {
         let mut state = lock(&self.state);
         let members = layer.node().members();
         let is_leaving = state.leaves > 0;
-        let is_draining = hub.operator().steering().nodes.get(&hub.member().node).is_some_and(|it| it.draining);
+        let is_draining = hub
+            .operator()
+            .steering()
+            .nodes
+            .get(&hub.member().node)
+            .is_some_and(|it| it.draining);
         let now = layer.now();
         let before = std::mem::take(&mut state.movable);
-        for kind in config.kinds_with_activities().filter(|kind| (is_leaving || is_draining) && has_taker(*kind)) {
+        for kind in config
+            .kinds_with_activities()
+            .filter(|kind| (is_leaving || is_draining) && has_taker(*kind))
+        {
             let shards = host.hosted_shards(kind);
-            state.movable.insert(kind, Vacating::after(before.get(&kind).copied(), now, shards));
+            state
+                .movable
+                .insert(kind, Vacating::after(before.get(&kind).copied(), now, shards));
         }
         let me = members.iter().find(|it| it.member.node == hub.member().node).map(runner);
-        let alive = members.iter().filter(|it| matches!(it.state, MemberState::Up | MemberState::Suspect));
+        let alive = members
+            .iter()
+            .filter(|it| matches!(it.state, MemberState::Up | MemberState::Suspect));
         let (stopping, ceded) = if is_leaving {
             (config.kinds_with_activities().collect(), state.movable.keys().copied().collect())
         } else {
@@ -136,8 +148,12 @@ impl Leaves {
             let moving = state.movable.iter().filter(|(_, it)| !it.has_stalled(now));
             (moving.map(|(kind, _)| *kind).collect(), BTreeSet::new())
         };
-        let runners =
-            Runners { me, alive: alive.map(runner).chain(me).collect(), stopping, is_ending: state.is_ending };
+        let runners = Runners {
+            me,
+            alive: alive.map(runner).chain(me).collect(),
+            stopping,
+            is_ending: state.is_ending,
+        };
         state.ceded = ceded;
         if !host.has_runners(&runners) {
             input(Input::Runners(runners));

@@ -117,7 +117,8 @@ impl Reporter {
         let id = address.id.as_str();
         let meters = &self.meters[address.kind];
         let report = |check, lasts, problem: &str, remedy| {
-            self.vitals.report(now, lasts, Symptom::new(check, kind, &format!("{kind} `{id}` {problem}"), remedy));
+            self.vitals
+                .report(now, lasts, Symptom::new(check, kind, &format!("{kind} `{id}` {problem}"), remedy));
         };
         match note {
             Note::Woke => meters.count(Count::Wakes),
@@ -300,9 +301,12 @@ fn unreadable_remedy(why: Why) -> Option<&'static str> {
 /// The part of a decoder's error that names a method or a field. The rest may quote a user's data.
 fn misfit_cause(error: &str) -> &str {
     let unquoted = error.split('"').next().unwrap_or_default();
-    let start =
-        ["unknown variant `", "unknown field `", "missing field `"].into_iter().find_map(|it| unquoted.find(it));
-    start.and_then(|start| unquoted[start..].split(',').next()).unwrap_or("a value has another type")
+    let start = ["unknown variant `", "unknown field `", "missing field `"]
+        .into_iter()
+        .find_map(|it| unquoted.find(it));
+    start
+        .and_then(|start| unquoted[start..].split(',').next())
+        .unwrap_or("a value has another type")
 }
 
 impl Reporter {
@@ -495,7 +499,10 @@ mod tests {
             ("not such a value: unknown variant `renew`, expected `lend` or `return`", "unknown variant `renew`"),
             ("not such a value: missing field `due`", "missing field `due`"),
             ("not such a value: invalid type: integer `4711`, expected a string", "a value has another type"),
-            ("not such a value: invalid type: string \"missing field `ann`\", expected u8", "a value has another type"),
+            (
+                "not such a value: invalid type: string \"missing field `ann`\", expected u8",
+                "a value has another type",
+            ),
         ] {
             assert_eq!(misfit_cause(error), cause);
         }

@@ -38,7 +38,9 @@ struct Changes(Notify);
 impl Routes {
     pub(crate) fn new(kinds: &[Arc<dyn AnyKind>], Config { sizes, .. }: &Config) -> Result<Self, IdError> {
         let ids = |kind: &str| -> Result<Vec<ChildId>, IdError> {
-            (0..=u8::MAX).map(|shard| Range::around(shard, sizes.shards_together).id(kind)).collect()
+            (0..=u8::MAX)
+                .map(|shard| Range::around(shard, sizes.shards_together).id(kind))
+                .collect()
         };
         Ok(Self {
             kinds: kinds.to_vec(),

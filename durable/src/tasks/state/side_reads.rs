@@ -27,7 +27,12 @@ pub(crate) struct SideReads {
 
 impl SideReads {
     pub(crate) fn new(storage: Storage) -> Arc<Self> {
-        Arc::new(Self { storage, queue: Mutex::default(), rows: Semaphore::new(2), searches: Semaphore::new(2) })
+        Arc::new(Self {
+            storage,
+            queue: Mutex::default(),
+            rows: Semaphore::new(2),
+            searches: Semaphore::new(2),
+        })
     }
 
     pub(crate) async fn permit_search(&self) -> Option<SemaphorePermit<'_>> {
@@ -51,7 +56,9 @@ impl SideReads {
         if is_first {
             layer.spawn(self.clone().send_queue(layer.clone()));
         }
-        loaded.await.unwrap_or_else(|_| Err(StoreError::new(StoreTrouble::Unreachable, "this node has stopped")))
+        loaded
+            .await
+            .unwrap_or_else(|_| Err(StoreError::new(StoreTrouble::Unreachable, "this node has stopped")))
     }
 
     async fn send_queue(self: Arc<Self>, layer: Layer) {

@@ -96,7 +96,12 @@ impl StandIns {
                 post.is_mine = is_mine;
             }
         }
-        routes.set(posts.iter().filter_map(|(at, post)| Some((*at, post.server.node()?.clone()))).collect());
+        routes.set(
+            posts
+                .iter()
+                .filter_map(|(at, post)| Some((*at, post.server.node()?.clone())))
+                .collect(),
+        );
         rosters.values().filter_map(|roster| roster.deadline(now)).min()
     }
 
@@ -108,10 +113,13 @@ impl StandIns {
                 || DurableError::new(ErrorKind::Store, "the serving nodes cannot use the store: see their logs");
             return Err(condition.health().failure().cloned().map_or_else(elsewhere, DurableError::from));
         }
-        posts.values().find(|post| post.server == Server::Missing).map_or(Ok(()), |Post { shard, .. }| {
-            let text = format!("no node serves shard `{shard}`: `process-hub explain {shard}` shows why");
-            Err(DurableError::new(ErrorKind::Timeout, text))
-        })
+        posts
+            .values()
+            .find(|post| post.server == Server::Missing)
+            .map_or(Ok(()), |Post { shard, .. }| {
+                let text = format!("no node serves shard `{shard}`: `process-hub explain {shard}` shows why");
+                Err(DurableError::new(ErrorKind::Timeout, text))
+            })
     }
 }
 
@@ -140,9 +148,11 @@ pub(crate) fn view(layer: &Layer, mark: Mark, label: &str) -> View {
 
 fn placed(layer: &Layer, shard: &ChildId, label: &str) -> Placed {
     match layer.hub().child(shard).lookup() {
-        Some(found) if found.spec.as_ref().is_some_and(|spec| has(&spec.requires, label)) => {
-            found.placements.into_iter().next().map_or(Placed::Nowhere, |copy| Placed::On(copy.pid.node))
-        }
+        Some(found) if found.spec.as_ref().is_some_and(|spec| has(&spec.requires, label)) => found
+            .placements
+            .into_iter()
+            .next()
+            .map_or(Placed::Nowhere, |copy| Placed::On(copy.pid.node)),
         _ => Placed::Undeclared,
     }
 }

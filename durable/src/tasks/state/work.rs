@@ -65,7 +65,11 @@ impl WorkMeters {
                 meters.insert((index, sort), (name, meter));
             }
         }
-        Self { vitals, meters, counters: config.kinds.iter().map(|kind| Counters::new(layer, kind.name)).collect() }
+        Self {
+            vitals,
+            meters,
+            counters: config.kinds.iter().map(|kind| Counters::new(layer, kind.name)).collect(),
+        }
     }
 
     /// Counts a callback that has ended. One that was dropped at a read runs again, and counts then. Without
@@ -139,7 +143,12 @@ impl WorkMeters {
             // Manual: By `activity`: children that wait for `AT_ONCE`, or for a
             //   [limit of the cluster](../durable/retries.md#rate-and-concurrency)
             gauge!("process_hub_durable_activity_queue", labels.iter()).set(queued as f64);
-            let oldest = age(now, (0..self.counters.len()).filter_map(|kind| host.queued_since_ms(kind, name)).min());
+            let oldest = age(
+                now,
+                (0..self.counters.len())
+                    .filter_map(|kind| host.queued_since_ms(kind, name))
+                    .min(),
+            );
             // Manual: By `activity`: for how long the oldest queued activity has waited
             gauge!("process_hub_durable_oldest_queued_seconds", labels.iter()).set(oldest.as_secs_f64());
         }

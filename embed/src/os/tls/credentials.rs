@@ -49,7 +49,13 @@ struct Loaded {
 
 impl Loaded {
     fn new(configs: Configs, stamp: Stamp) -> Self {
-        Self { validity: configs.validity(), configs, stamp, logged_error: String::new(), warned_at: None }
+        Self {
+            validity: configs.validity(),
+            configs,
+            stamp,
+            logged_error: String::new(),
+            warned_at: None,
+        }
     }
 }
 
@@ -64,14 +70,22 @@ impl Credentials {
     /// Reads the files, and checks that other nodes would accept them for `identity`.
     pub fn new(files: TlsFiles, identity: Identity) -> Result<Self, TlsError> {
         let stamp = stamp(&files);
-        let this = Self { loaded: Mutex::new(Loaded::new(load(&files, &identity)?, stamp)), files, identity };
+        let this = Self {
+            loaded: Mutex::new(Loaded::new(load(&files, &identity)?, stamp)),
+            files,
+            identity,
+        };
         this.warn_of_expiry();
         Ok(this)
     }
 
     /// For tests: reads files that other nodes should reject.
     pub fn unchecked(files: TlsFiles, identity: Identity) -> Result<Self, TlsError> {
-        Ok(Self { loaded: Mutex::new(Loaded::new(Configs::load(&files)?, stamp(&files))), files, identity })
+        Ok(Self {
+            loaded: Mutex::new(Loaded::new(Configs::load(&files)?, stamp(&files))),
+            files,
+            identity,
+        })
     }
 
     /// For tests: returns and forgets the time of the last warning about expiry.
@@ -97,10 +111,14 @@ impl Credentials {
         // Keep the TLS buffer small, so that unsent data waits in the link's own queue, where the link can see whether
         // a slow peer is still reading.
         stream.set_buffer_limit(Some(MAX_BUFFER_BYTES));
-        let exporter = stream.export_keying_material([0; 32], EXPORTER_LABEL, Some(&[])).map_err(io::Error::other)?;
+        let exporter = stream
+            .export_keying_material([0; 32], EXPORTER_LABEL, Some(&[]))
+            .map_err(io::Error::other)?;
         let shown = stream.peer_certificates().and_then(<[_]>::first);
         let identities = Identity::of_certificate(shown.map_or(&[], |shown| shown)).map_err(io::Error::other)?;
-        let here = identities.into_iter().filter(|identity| identity.cluster == self.identity.cluster);
+        let here = identities
+            .into_iter()
+            .filter(|identity| identity.cluster == self.identity.cluster);
         Ok((exporter, here.map(|identity| identity.node).collect()))
     }
 

@@ -66,7 +66,11 @@ impl TlsFiles {
         };
         let usual = named(["node.pem", "node.key", "authority.pem"]);
         let kubernetes = named(["tls.crt", "tls.key", "ca.crt"]);
-        if kubernetes.certificate.exists() && !usual.certificate.exists() { kubernetes } else { usual }
+        if kubernetes.certificate.exists() && !usual.certificate.exists() {
+            kubernetes
+        } else {
+            usual
+        }
     }
 }
 
@@ -130,7 +134,9 @@ impl Configs {
         };
         let mut roots = RootCertStore::empty();
         for root in certificates(&files.authority)? {
-            roots.add(root).map_err(|error| file_error(&files.authority, error.to_string()))?;
+            roots
+                .add(root)
+                .map_err(|error| file_error(&files.authority, error.to_string()))?;
         }
         let roots = Arc::new(roots);
         #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
@@ -150,7 +156,10 @@ impl Configs {
         let dialling = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build();
         let dialling = dialling.map_err(|error| file_error(&files.authority, error.to_string()))?;
         let server = ServerConfig::builder_with_provider(provider);
-        let server = server.with_protocol_versions(&[&TLS13]).map_err(bad)?.with_client_cert_verifier(dialling.clone());
+        let server = server
+            .with_protocol_versions(&[&TLS13])
+            .map_err(bad)?
+            .with_client_cert_verifier(dialling.clone());
         let mut server = server.with_single_cert(chain.clone(), key()?).map_err(bad)?;
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -181,13 +190,15 @@ impl Configs {
         // `not_after` limit that this time violates, so verify again at that limit. Each certificate of the chain needs
         // at most one such retry.
         let bound = |from: Duration| {
-            self.own_chain.iter().fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.verify_own_chain(at) {
-                Err(Error::InvalidCertificate(
-                    CertificateError::ExpiredContext { not_after: bound, .. }
-                    | CertificateError::NotValidYetContext { not_before: bound, .. },
-                )) => SystemTime::UNIX_EPOCH + Duration::from_secs(bound.as_secs()),
-                _ => at,
-            })
+            self.own_chain
+                .iter()
+                .fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.verify_own_chain(at) {
+                    Err(Error::InvalidCertificate(
+                        CertificateError::ExpiredContext { not_after: bound, .. }
+                        | CertificateError::NotValidYetContext { not_before: bound, .. },
+                    )) => SystemTime::UNIX_EPOCH + Duration::from_secs(bound.as_secs()),
+                    _ => at,
+                })
         };
         bound(Duration::ZERO)..bound(MAX_X509_TIME)
     }
@@ -197,7 +208,10 @@ impl Configs {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = pem_certificates(&read(path)?).map_err(|cause| pem_error(path, "certificate", cause))?;
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| pem_error(path, "certificate", DAMAGED_PEM))
+    found
+        .ok()
+        .filter(|found| !found.is_empty())
+        .ok_or_else(|| pem_error(path, "certificate", DAMAGED_PEM))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

@@ -118,7 +118,9 @@ impl<S: Sockets> Sockets for Tls<S> {
     }
 
     fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize {
-        self.sessions.get_mut(&link).map_or(0, |session| session.write(bytes, &mut self.sockets))
+        self.sessions
+            .get_mut(&link)
+            .map_or(0, |session| session.write(bytes, &mut self.sockets))
     }
 
     fn close(&mut self, link: LinkId) {

@@ -35,12 +35,20 @@ impl Session {
             Some(_) => ClientConnection::new(configs.client, PLACEHOLDER_NAME.try_into()?)?.into(),
             None => ServerConnection::new(configs.server)?.into(),
         };
-        Ok(Self { link, dialled: dialled.map(Addr::new), tls, stage: Stage::Handshake, unreported: 0 })
+        Ok(Self {
+            link,
+            dialled: dialled.map(Addr::new),
+            tls,
+            stage: Stage::Handshake,
+            unreported: 0,
+        })
     }
 
     /// The dialled address, while the handshake waits for the other side.
     pub(super) fn unanswered_dial(&self) -> Option<&str> {
-        self.dialled.as_deref().filter(|_| self.stage == Stage::Handshake && !self.tls.wants_write())
+        self.dialled
+            .as_deref()
+            .filter(|_| self.stage == Stage::Handshake && !self.tls.wants_write())
     }
 
     pub(super) fn receive(&mut self, mut bytes: &[u8], credentials: &Credentials, report: Report<'_>) {
@@ -92,7 +100,11 @@ impl Session {
     /// during the handshake: taking the hello shows the node that the host has accepted the connection.
     pub(super) fn write(&mut self, bytes: &[u8], sockets: &mut dyn Sockets) -> usize {
         if self.unreported == 0 && self.stage != Stage::Ended && self.flush(sockets) {
-            self.unreported = self.tls.writer().write(&bytes[..bytes.len().min(MAX_BUFFER_BYTES)]).unwrap_or(0);
+            self.unreported = self
+                .tls
+                .writer()
+                .write(&bytes[..bytes.len().min(MAX_BUFFER_BYTES)])
+                .unwrap_or(0);
         }
         let written = if self.flush(sockets) { self.unreported.min(bytes.len()) } else { 0 };
         self.unreported -= written;

@@ -27,7 +27,12 @@ pub fn check(agent: &str, diary: &Diary) -> Duration {
         "{agent} has bid up to {}, and the lot took {own:?}",
         diary.offered
     );
-    assert!(diary.offered > 0 && winner.as_ref().is_some_and(|bid| bid.amount >= diary.offered), "{winner:?} has won");
+    assert!(
+        diary.offered > 0 && winner.as_ref().is_some_and(|bid| bid.amount >= diary.offered),
+        "{winner:?} has won"
+    );
     // The wall clock counts whole milliseconds.
-    (*at + Duration::from_millis(2)).duration_since(*due).expect("the lot has closed early")
+    (*at + Duration::from_millis(2))
+        .duration_since(*due)
+        .expect("the lot has closed early")
 }

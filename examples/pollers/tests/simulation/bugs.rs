@@ -91,7 +91,9 @@ fn careless_feed(timeout: Duration) -> Feed {
                 clock.timeout(timeout, socket.read_buf(&mut line)).await??;
                 let line = String::from_utf8_lossy(&line);
                 let mut numbers = line.split_whitespace().flat_map(str::parse);
-                Ok(numbers.next().map(|number| (Reading { number, value: numbers.next().unwrap_or(0) }, Some(socket))))
+                Ok(numbers
+                    .next()
+                    .map(|number| (Reading { number, value: numbers.next().unwrap_or(0) }, Some(socket))))
             }
         })
     })
@@ -147,7 +149,11 @@ impl Reporter {
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() % 1_000_000;
         process_hub::mark("counted, not yet reported");
         let Ok(mut site) = Connection::to(SITE.to_owned()).await else { return };
-        let token = if self.is_fenced { ctx.token().to_sortable_text() } else { "-".to_owned() };
+        let token = if self.is_fenced {
+            ctx.token().to_sortable_text()
+        } else {
+            "-".to_owned()
+        };
         note(format_args!("reports its count of {millis} ms"));
         let _ = site.send(&format!("report {token} {millis}")).await;
     }
@@ -158,10 +164,17 @@ fn with<C: Child<Args: Copy + Sync>>(ids: &'static [&str], args: C::Args, faults
         let mut config = HubConfig::new("pollers".parse()?);
         config.set("partition", "majority:3")?;
         config.set("migration", "hot:handover")?;
-        let specs = ids.iter().map(|id| ChildSpec::of::<C>(*id, args)).collect::<Result<Vec<_>, _>>()?;
+        let specs = ids
+            .iter()
+            .map(|id| ChildSpec::of::<C>(*id, args))
+            .collect::<Result<Vec<_>, _>>()?;
         Ok::<_, BoxError>(node.hub(config).child::<C>().static_children(specs).start().await?)
     });
-    simulation.host(SITE, site).faults(faults).seeds(0..100).shrink_time(Duration::MAX)
+    simulation
+        .host(SITE, site)
+        .faults(faults)
+        .seeds(0..100)
+        .shrink_time(Duration::MAX)
 }
 
 /// Asserts that the failure is small, and that its report has these texts.
@@ -172,7 +185,9 @@ fn assert_mentions(failure: &Failure, texts: &[&str]) {
 
 #[test]
 fn a_reading_that_is_lost_in_a_handover_is_found() {
-    let failure = with::<Leaky>(&DEVICES, (), Faults::planned()).try_run(no_reading_is_lost).unwrap_err();
+    let failure = with::<Leaky>(&DEVICES, (), Faults::planned())
+        .try_run(no_reading_is_lost)
+        .unwrap_err();
     assert_mentions(&failure, &["has counted", "hands its state over", "dropped unhandled"]);
 }
 
@@ -194,7 +209,9 @@ fn a_reader_without_a_timeout_is_found() {
         let read = || cluster.shared::<Site>().stats().acknowledged.get("dev0").copied();
         let before = read();
         let deadline = cluster.wall_clock() + 3 * TIMEOUT;
-        cluster.until("dev0 is read or overdue", || read() > before || cluster.wall_clock() > deadline).await;
+        cluster
+            .until("dev0 is read or overdue", || read() > before || cluster.wall_clock() > deadline)
+            .await;
         assert!(read() > before, "dev0 is no longer read");
     };
     let failure = careless(Duration::from_secs(3_600)).try_run(reads_again).unwrap_err();
@@ -207,15 +224,19 @@ fn a_read_that_is_taken_for_a_line_is_found() {
     let sums_are_right = async |cluster: Arc<Cluster>| {
         cluster.quiet().await;
         for device in DEVICES {
-            let Totals { last, count, sum } =
-                cluster.ask(device, async |it: ChildRef<Poller>| pollers::poller::PollerCalls::totals(&it).await).await;
+            let Totals { last, count, sum } = cluster
+                .ask(device, async |it: ChildRef<Poller>| pollers::poller::PollerCalls::totals(&it).await)
+                .await;
             let expected: u64 = (1..=last).map(|number| number % 10).sum();
             assert!(count < last || sum == expected, "{device} has the sum {sum} instead of {expected}");
         }
     };
     let failure = careless(TIMEOUT).try_run(sums_are_right).unwrap_err();
     assert_mentions(&failure, &["has the sum", "A read from site gets only"]);
-    careless(TIMEOUT).resources(|hub, _| hub.resource(Feed::at(SITE))).case(&failure.case).run(sums_are_right);
+    careless(TIMEOUT)
+        .resources(|hub, _| hub.resource(Feed::at(SITE)))
+        .case(&failure.case)
+        .run(sums_are_right);
 }
 
 #[test]
@@ -259,7 +280,9 @@ fn an_unfenced_write_is_found_at_a_mark() {
         &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused", "takes over from"],
     );
     reporter(true, Faults::any()).case(&failure.case).run(no_report_is_stale);
-    reporter(false, Faults::any().ignore_marks()).case(&failure.seed.to_string()).run(no_report_is_stale);
+    reporter(false, Faults::any().ignore_marks())
+        .case(&failure.seed.to_string())
+        .run(no_report_is_stale);
 }
 
 #[test]

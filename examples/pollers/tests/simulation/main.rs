@@ -16,7 +16,9 @@ const SITE: &str = "site:4000";
 const DEVICES: [&str; 3] = ["dev0", "dev1", "dev2"];
 
 async fn site(host: Host) -> std::io::Result<()> {
-    Site::clone(&host.shared::<Site>()).serve(TcpListener::bind("0.0.0.0:4000").await?).await
+    Site::clone(&host.shared::<Site>())
+        .serve(TcpListener::bind("0.0.0.0:4000").await?)
+        .await
 }
 
 fn service() -> Simulation {
@@ -51,18 +53,22 @@ fn planned_acts_lose_no_reading() {
 
 #[test]
 fn the_service_recovers_from_any_fault() {
-    service().faults(Faults::any()).require([Reached::Takeover, Reached::Lock]).run(async |cluster| {
-        reading_goes_on(cluster.clone()).await;
-        let report = || cluster.shared::<Site>().stats().report;
-        let before = report();
-        cluster.sleep(Duration::from_secs(3)).await;
-        assert_ne!(report(), before, "the watchdog has not reported");
-        // A crash loses totals, but no fault may add to them.
-        for device in DEVICES {
-            let Totals { last, count, .. } = cluster.ask(device, async |it: ChildRef<Poller>| it.totals().await).await;
-            assert!(count <= last, "{device} has counted {count} of {last} readings");
-        }
-    });
+    service()
+        .faults(Faults::any())
+        .require([Reached::Takeover, Reached::Lock])
+        .run(async |cluster| {
+            reading_goes_on(cluster.clone()).await;
+            let report = || cluster.shared::<Site>().stats().report;
+            let before = report();
+            cluster.sleep(Duration::from_secs(3)).await;
+            assert_ne!(report(), before, "the watchdog has not reported");
+            // A crash loses totals, but no fault may add to them.
+            for device in DEVICES {
+                let Totals { last, count, .. } =
+                    cluster.ask(device, async |it: ChildRef<Poller>| it.totals().await).await;
+                assert!(count <= last, "{device} has counted {count} of {last} readings");
+            }
+        });
 }
 
 /// Checks after the faults cannot see a poller that keeps its device for as long as a partition lasts.

@@ -17,7 +17,10 @@ fn variable(name: &str) -> Result<String> {
 }
 
 fn file(path: &str) -> Result<String> {
-    Ok(std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?.trim().to_owned())
+    Ok(std::fs::read_to_string(path)
+        .with_context(|| format!("cannot read {path}"))?
+        .trim()
+        .to_owned())
 }
 
 #[tokio::main]
@@ -25,7 +28,9 @@ async fn main() -> Result<()> {
     // Install all three before the node starts. The dashboard needs the buckets.
     let signals = Signals::new();
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let recorder = PrometheusBuilder::new().set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?.install_recorder()?;
+    let recorder = PrometheusBuilder::new()
+        .set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?
+        .install_recorder()?;
     let upkeep = recorder.clone();
     tokio::spawn(async move {
         loop {
@@ -47,14 +52,20 @@ async fn main() -> Result<()> {
         node = node.cookie(cookie.trim());
     }
     let node = node.tls(TlsFiles::in_dir(&name)).data_dir("data").start().await?;
-    let hub = node.hub(HubConfig::new("shop".parse()?)).state_store(AnyStore::from_url(&file("store")?)?);
+    let hub = node
+        .hub(HubConfig::new("shop".parse()?))
+        .state_store(AnyStore::from_url(&file("store")?)?);
     let hub = hub.durable::<Item>().start().await?;
 
     // Listen only now: a node without hubs counts as ready.
     let operators = TcpListener::bind(variable("ADMIN")?).await.context("cannot listen at ADMIN")?;
-    let clients = TcpListener::bind(variable("GATEWAY")?).await.context("cannot listen at GATEWAY")?;
+    let clients = TcpListener::bind(variable("GATEWAY")?)
+        .await
+        .context("cannot listen at GATEWAY")?;
     println!("admin={} gateway={}", operators.local_addr()?, clients.local_addr()?);
-    let admin = Admin::new(node.clone()).token(file("token")?).metrics(move || recorder.render());
+    let admin = Admin::new(node.clone())
+        .token(file("token")?)
+        .metrics(move || recorder.render());
     let probes = admin.probes();
     admin.serve(operators)?;
 
@@ -62,7 +73,12 @@ async fn main() -> Result<()> {
     tokens.insert(file("gateway-token")?, Grant::new("web").allow(Item::KIND, "", Verb::ALL))?;
     let items = Exposed::<Item>::public();
     let tls = Tls::new(file("gateway.pem")?.as_bytes(), file("gateway.key")?.as_bytes())?;
-    let gateway = Gateway::new(hub).expose(items).tokens(tokens).tls(tls).probes(probes.clone()).serve(clients)?;
+    let gateway = Gateway::new(hub)
+        .expose(items)
+        .tokens(tokens)
+        .tls(tls)
+        .probes(probes.clone())
+        .serve(clients)?;
 
     // At a signal, the probes fail, the activities finish, and the children move to other nodes.
     let left = signals.leave(&node).probes(probes).timeout(Duration::from_secs(60)).await;

@@ -35,7 +35,11 @@ fn the_manual_shows_this_program() {
 
 #[test]
 fn the_service_leaves_and_returns_with_its_state() {
-    if std::env::var_os(IS_SERVICE).is_some() { super::main().unwrap() } else { serve_twice() }
+    if std::env::var_os(IS_SERVICE).is_some() {
+        super::main().unwrap()
+    } else {
+        serve_twice()
+    }
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -59,7 +63,10 @@ async fn a_service_with_two_cookies_joins_a_node_that_has_only_the_old_one() {
     let dir = tempfile::tempdir().unwrap();
     write_files(dir.path());
     fs::write(dir.path().join("cookie"), format!("fedcba9876543210fedcba9876543210\r\n{OLD_COOKIE}\r\n")).unwrap();
-    let peer = Node::builder("n2").cluster(CLUSTER).cookie(OLD_COOKIE).tls(TlsFiles::in_dir(dir.path().join("n2")));
+    let peer = Node::builder("n2")
+        .cluster(CLUSTER)
+        .cookie(OLD_COOKIE)
+        .tls(TlsFiles::in_dir(dir.path().join("n2")));
     let peer = peer.start().await.unwrap();
 
     let _service = Service::start(dir.path(), Some(peer.listens_at().as_str()));
@@ -111,14 +118,26 @@ struct Service<'a> {
 impl<'a> Service<'a> {
     fn start(dir: &'a Path, peer: Option<&str>) -> Self {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--nocapture", "the_service_leaves"]).current_dir(dir).env(IS_SERVICE, "1");
-        command.env("NAME", "n1").env("CLUSTER", CLUSTER).env_remove("JOIN").envs(peer.map(|peer| ("JOIN", peer)));
+        command
+            .args(["--nocapture", "the_service_leaves"])
+            .current_dir(dir)
+            .env(IS_SERVICE, "1");
+        command
+            .env("NAME", "n1")
+            .env("CLUSTER", CLUSTER)
+            .env_remove("JOIN")
+            .envs(peer.map(|peer| ("JOIN", peer)));
         command.envs(["LISTEN", "ADMIN", "GATEWAY"].map(|name| (name, "127.0.0.1:0")));
         command.stdout(Stdio::piped()).stderr(File::create(dir.join("log")).unwrap());
         let mut process = command.spawn().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut service = Self { dir, process, output, admin: String::new(), gateway: String::new() };
-        let line = service.output.by_ref().map(Result::unwrap).find(|line| line.contains("admin=")).unwrap();
+        let line = service
+            .output
+            .by_ref()
+            .map(Result::unwrap)
+            .find(|line| line.contains("admin="))
+            .unwrap();
         let (admin, gateway) = line.split_once("admin=").unwrap().1.split_once(" gateway=").unwrap();
         service.admin = admin.to_owned();
         service.gateway = gateway.to_owned();
@@ -128,7 +147,9 @@ impl<'a> Service<'a> {
     /// Adds three units under `key`, and returns the stock.
     async fn add(&self, key: &str) -> u64 {
         let client = Client::new([format!("https://{}", self.gateway)], GATEWAY_TOKEN).unwrap();
-        let client = client.with_authorities(&fs::read(self.dir.join("gateway.pem")).unwrap()).unwrap();
+        let client = client
+            .with_authorities(&fs::read(self.dir.join("gateway.pem")).unwrap())
+            .unwrap();
         let tea = client.child("item", "tea");
         let more = Item { stock: 3, cents: 250 };
         // On a starved machine, the service may need longer than the client's timeout.
@@ -145,13 +166,21 @@ impl<'a> Service<'a> {
         let mut stream = TcpStream::connect(&self.admin).unwrap();
         let mut answer = String::new();
         let head = format!("host: localhost\r\nauthorization: Bearer {token}\r\nconnection: close\r\n");
-        stream.write_all(format!("GET /metrics HTTP/1.1\r\n{head}\r\n").as_bytes()).unwrap();
+        stream
+            .write_all(format!("GET /metrics HTTP/1.1\r\n{head}\r\n").as_bytes())
+            .unwrap();
         stream.read_to_string(&mut answer).unwrap();
         answer
     }
 
     fn terminate(mut self) {
-        assert!(Command::new("sh").args(["-c", &format!("kill {}", self.process.id())]).status().unwrap().success());
+        assert!(
+            Command::new("sh")
+                .args(["-c", &format!("kill {}", self.process.id())])
+                .status()
+                .unwrap()
+                .success()
+        );
         assert!(self.process.wait().unwrap().success());
     }
 }

@@ -109,7 +109,8 @@ impl Order {
             self.status = Status::Paid;
         } else {
             // The charge has failed, or comes too late.
-            self.payment.take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
+            self.payment
+                .take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
             self.release(Reason::Declined, ctx)?;
             self.refund(ctx)?;
         }
@@ -164,6 +165,8 @@ impl Order {
     }
 
     fn refund(&self, ctx: &mut Turn<Self>) -> Result<(), DurableError> {
-        self.payment.clone().map_or(Ok(()), |charge| ctx.run(Refund { charge }).map(drop))
+        self.payment
+            .clone()
+            .map_or(Ok(()), |charge| ctx.run(Refund { charge }).map(drop))
     }
 }

@@ -25,18 +25,33 @@ pub(super) fn log(text: impl Display) {
 
 impl Journal {
     pub(super) fn note(&self, order: &str, text: impl Into<String>) {
-        self.histories.lock().unwrap().entry(order.to_owned()).or_default().push((SystemTime::now(), text.into()));
+        self.histories
+            .lock()
+            .unwrap()
+            .entry(order.to_owned())
+            .or_default()
+            .push((SystemTime::now(), text.into()));
     }
 
     /// When an order has got this note.
     pub(super) fn times(&self, order: &str, text: &str) -> Vec<SystemTime> {
         let histories = self.histories.lock().unwrap();
-        histories.get(order).into_iter().flatten().filter(|(_, noted)| noted == text).map(|(at, _)| *at).collect()
+        histories
+            .get(order)
+            .into_iter()
+            .flatten()
+            .filter(|(_, noted)| noted == text)
+            .map(|(at, _)| *at)
+            .collect()
     }
 
     pub(super) fn history(&self, order: &str) -> String {
         let histories = self.histories.lock().unwrap();
-        let lines = histories.get(order).into_iter().flatten().map(|(at, text)| format!("  {} {text}", clock(*at)));
+        let lines = histories
+            .get(order)
+            .into_iter()
+            .flatten()
+            .map(|(at, text)| format!("  {} {text}", clock(*at)));
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -50,7 +65,9 @@ impl Journal {
         let began = SystemTime::now();
         let result = request.await;
         self.waited(sort, began, SystemTime::now());
-        result.map_err(|error| self.fail(format_args!("{sort} from {}: {error}", clock(began)))).is_ok()
+        result
+            .map_err(|error| self.fail(format_args!("{sort} from {}: {error}", clock(began))))
+            .is_ok()
     }
 
     /// Awaits an operator's act, and logs its beginning and its end.

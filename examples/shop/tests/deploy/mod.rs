@@ -40,7 +40,11 @@ fn provider(bank: Arc<Bank>, journal: Arc<Journal>) -> Router {
     let charge = move |key: Path<String>, charge: Json<Charge>| async move {
         journal.note(&charge.card, CHARGED);
         bank.take(&key, &charge.card, charge.cents);
-        let millis = if charge.card == "stuck" { u32::MAX } else { 2_000 + getrandom::u32().unwrap() % 6_000 };
+        let millis = if charge.card == "stuck" {
+            u32::MAX
+        } else {
+            2_000 + getrandom::u32().unwrap() % 6_000
+        };
         sleep(Duration::from_millis(millis.into())).await;
         journal.note(&charge.card, "the provider answers");
     };
@@ -50,7 +54,11 @@ fn provider(bank: Arc<Bank>, journal: Arc<Journal>) -> Router {
 /// The client turns to another gateway by itself. The test repeats no failed call.
 async fn call(client: &Client, id: &str) -> Result<(), String> {
     let basket = Basket { item: "tea".into(), count: 1, card: id.to_owned() };
-    match client.child("order", id).call_once::<Result<Order, String>>("place", "place", &basket).await {
+    match client
+        .child("order", id)
+        .call_once::<Result<Order, String>>("place", "place", &basket)
+        .await
+    {
         Ok(Ok(_)) => Ok(()),
         failure => Err(format!("{id}: {failure:?}")),
     }
@@ -74,8 +82,11 @@ impl Deploy {
         let slot = Duration::from_secs(seconds.into()) / (3 * rounds + 2);
         let mut slots = interval_at(Instant::now() + slot, slot);
         for round in 0..rounds {
-            let (program, release) =
-                if upgraded.contains(&round) { (NEXT_RELEASE, "the next") } else { (SHOP, "today's") };
+            let (program, release) = if upgraded.contains(&round) {
+                (NEXT_RELEASE, "the next")
+            } else {
+                (SHOP, "today's")
+            };
             for (at, node) in nodes[..3].iter_mut().enumerate() {
                 slots.tick().await;
                 if (round, at) == (upgraded.start, 0) {
@@ -86,10 +97,14 @@ impl Deploy {
                 // Both releases run at this point.
                 if (round, at) == (upgraded.end, 1) {
                     backup_began = Some(SystemTime::now());
-                    journal.act("the backup", node.operate(&["durable", "backup", &self.backup])).await;
+                    journal
+                        .act("the backup", node.operate(&["durable", "backup", &self.backup]))
+                        .await;
                 }
                 journal.act(&format!("leave {} of n{at}", round + 1), node.leave()).await;
-                journal.act(&format!("the start of n{at} with {release} release"), node.join(program)).await;
+                journal
+                    .act(&format!("the start of n{at} with {release} release"), node.join(program))
+                    .await;
             }
             if round == upgraded.start {
                 journal.act("the search by the new name", self.search_by_new_name()).await;
@@ -124,7 +139,8 @@ impl Deploy {
             let offset = Duration::from_secs(number.into()) / ORDERS_PER_SECOND;
             sleep_until(began + offset).await;
             // A long wait here shows that the machine was starved.
-            self.journal.waited("the test's own timer", wall_clock + offset, SystemTime::now());
+            self.journal
+                .waited("the test's own timer", wall_clock + offset, SystemTime::now());
             number
         };
         let numbers = stream::iter(0_u32..).then(pace).take_while(|_| ready(!is_over.get()));
@@ -157,11 +173,17 @@ impl Deploy {
         let client = Client::new(&self.shop.gateways, TOKEN).unwrap();
         for search in [Search::equal("status", "open").limit(10), Search::equal("cents", 250).limit(10)] {
             let found = async {
-                client.search("order", &search).await.map(drop).map_err(|error| format!("{search:?}: {error}"))
+                client
+                    .search("order", &search)
+                    .await
+                    .map(drop)
+                    .map_err(|error| format!("{search:?}: {error}"))
             };
             self.journal.request("a search", found).await;
         }
-        self.journal.request("a repeated call", call(&client, &format!("o{}", number / 2))).await;
+        self.journal
+            .request("a repeated call", call(&client, &format!("o{}", number / 2)))
+            .await;
     }
 
     /// Reads an order's record from the store, which does not wake the order.
@@ -215,7 +237,11 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
     until("the restored orders end", async || shop.search("open").await.is_empty()).await;
     let paid = shop.search("paid").await;
     let released = shop.search("released").await;
-    let lost: Vec<_> = earlier.iter().copied().filter(|id| !paid.contains(*id) && !released.contains(*id)).collect();
+    let lost: Vec<_> = earlier
+        .iter()
+        .copied()
+        .filter(|id| !paid.contains(*id) && !released.contains(*id))
+        .collect();
     assert!(!earlier.is_empty() && lost.is_empty(), "the backup lacks {lost:?} of {} orders", earlier.len());
     for id in released.iter() {
         assert_eq!(shop.bank.taken(id), 0, "{id} is released, and not refunded");
@@ -237,7 +263,11 @@ async fn every_order_is_paid_by_one_attempt_during_a_deploy() {
     let store_name = if store.is_some() { "PostgreSQL behind PgBouncer" } else { "SQLite" };
     let (mut shop, mut nodes) = Shop::prepare(4, store, |bank| provider(bank, journal.clone())).await;
     shop.dir.disable_cleanup(true);
-    log(format!("{store_name}, and {}; the logs stay in {}", process_hub().display(), shop.dir.path().display()));
+    log(format!(
+        "{store_name}, and {}; the logs stay in {}",
+        process_hub().display(),
+        shop.dir.path().display()
+    ));
 
     let peers: Vec<_> = nodes[..3].iter().map(|node| format!("--join={}", node.listen)).collect();
     for node in nodes.iter_mut() {
@@ -256,7 +286,12 @@ async fn every_order_is_paid_by_one_attempt_during_a_deploy() {
     sleep(Duration::from_secs(3)).await;
 
     let backup = shop.dir.path().join("backup.jsonl").display().to_string();
-    let deploy = Deploy { shop, journal, admins: nodes.iter().map(|node| node.admin.clone()).collect(), backup };
+    let deploy = Deploy {
+        shop,
+        journal,
+        admins: nodes.iter().map(|node| node.admin.clone()).collect(),
+        backup,
+    };
     let is_over = Cell::new(false);
     let operator = async {
         let backup_began = deploy.operate(&mut nodes, seconds).await;
@@ -285,7 +320,8 @@ async fn a_killed_nodes_charge_is_retried_before_its_order_expires() {
     let charges = || journal.times("stuck", CHARGED).len();
     nodes[0].start(SHOP);
     shop.add_stock(1).await;
-    shop.call("order", "o0", "place", &Basket { item: "tea".into(), count: 1, card: "stuck".into() }).await;
+    shop.call("order", "o0", "place", &Basket { item: "tea".into(), count: 1, card: "stuck".into() })
+        .await;
     until("the charge begins", async || charges() == 1).await;
     let peer = format!("--join={}", nodes[0].listen);
     nodes[1].flags.push(peer);

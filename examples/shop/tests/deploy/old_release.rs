@@ -70,7 +70,11 @@ async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
         node.flags.retain(|flag| !flag.starts_with("--admin-port"));
     }
     start(&shop, &mut nodes, 0, &old_shop()).await;
-    let peers: Vec<_> = nodes.iter().filter(|_| count > 1).map(|node| format!("--join={}", node.listen)).collect();
+    let peers: Vec<_> = nodes
+        .iter()
+        .filter(|_| count > 1)
+        .map(|node| format!("--join={}", node.listen))
+        .collect();
     for node in nodes.iter_mut() {
         node.flags.extend_from_slice(&peers);
     }
@@ -84,7 +88,8 @@ async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
 /// A repeat must get the first reply: an order that is placed twice replies with an error, which fails the test.
 async fn place(shop: &Shop, number: u64) {
     let id = format!("o{number}");
-    shop.call("order", &id, "place", &json!({"item": "tea", "count": 1, "card": id})).await;
+    shop.call("order", &id, "place", &json!({"item": "tea", "count": 1, "card": id}))
+        .await;
 }
 
 async fn cancel(shop: &Shop, number: u64) {
@@ -96,14 +101,18 @@ async fn cancel(shop: &Shop, number: u64) {
 async fn todays_shop_finishes_the_orders_in_an_old_store() {
     let provider = Arc::<Provider>::default();
     let (shop, mut nodes) = open(1, &provider).await;
-    stream::iter(0..ORDERS).for_each_concurrent(None, |number| place(&shop, number)).await;
+    stream::iter(0..ORDERS)
+        .for_each_concurrent(None, |number| place(&shop, number))
+        .await;
     shop.check_books(ORDERS, STOCK).await;
     cancel(&shop, 0).await;
     shop.audit(ORDERS, STOCK).await;
 
     // These orders stay in the store with their charges and deadlines.
     provider.is_failing.store(true, Ordering::Relaxed);
-    stream::iter(ORDERS..2 * ORDERS).for_each_concurrent(None, |number| place(&shop, number)).await;
+    stream::iter(ORDERS..2 * ORDERS)
+        .for_each_concurrent(None, |number| place(&shop, number))
+        .await;
     let is_charged = |number: u64| shop.bank.taken(&format!("o{number}")) > 0;
     until("the charges begin", async || (ORDERS..2 * ORDERS).all(is_charged)).await;
     nodes[0].leave().await.unwrap();
@@ -111,7 +120,9 @@ async fn todays_shop_finishes_the_orders_in_an_old_store() {
 
     start(&shop, &mut nodes, 0, SHOP).await;
     // The first two stages are repeats. The cancellation needs the stock's rows, and refunds the old charge.
-    stream::iter(0..3 * ORDERS).for_each_concurrent(None, |number| place(&shop, number)).await;
+    stream::iter(0..3 * ORDERS)
+        .for_each_concurrent(None, |number| place(&shop, number))
+        .await;
     shop.add_stock(STOCK).await;
     cancel(&shop, 1).await;
     shop.audit(3 * ORDERS, STOCK).await;
@@ -154,7 +165,11 @@ async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
             cancel(&shop, number).await;
         }
     };
-    let load = stream::iter(0_u64..).take_while(|_| ready(!is_over.get())).map(order).buffer_unordered(4).count();
+    let load = stream::iter(0_u64..)
+        .take_while(|_| ready(!is_over.get()))
+        .map(order)
+        .buffer_unordered(4)
+        .count();
     let ((), orders) = tokio::join!(roll, load);
     shop.audit(orders as u64, STOCK).await;
     let paid = shop.search("paid").await.len();

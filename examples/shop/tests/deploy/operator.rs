@@ -14,7 +14,10 @@ pub(super) type Outcome = Result<String, String>;
 
 /// It keeps no connections, which would belong to one test's runtime and to one incarnation of a node.
 static HTTP: LazyLock<reqwest::Client> = LazyLock::new(|| {
-    let builder = reqwest::Client::builder().no_proxy().tls_certs_only(Vec::new()).pool_max_idle_per_host(0);
+    let builder = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only(Vec::new())
+        .pool_max_idle_per_host(0);
     builder.timeout(Duration::from_secs(20)).build().unwrap()
 });
 
@@ -29,14 +32,24 @@ pub(super) async fn get(admin: &str, path: &str) -> Outcome {
 /// Runs a command to its end, while the orders go on.
 pub(super) async fn run(mut command: Command) -> Outcome {
     let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
-    if output.status.success() { Ok(text) } else { Err(format!("{}: {text}", output.status)) }
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        .trim()
+        .to_owned();
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(format!("{}: {text}", output.status))
+    }
 }
 
 /// The program of another package, which cargo does not build for this test.
 pub(super) fn process_hub() -> PathBuf {
     let program = Path::new(SHOP).with_file_name("process-hub");
-    assert!(program.exists(), "{} is missing: run `cargo build --profile test --bin process-hub`", program.display());
+    assert!(
+        program.exists(),
+        "{} is missing: run `cargo build --profile test --bin process-hub`",
+        program.display()
+    );
     program
 }
 
@@ -45,7 +58,9 @@ pub(super) async fn new_database(name: &str) -> Option<String> {
     let server = std::env::var("TEST_POSTGRES").ok()?;
     let pooler = std::env::var("TEST_POSTGRES_POOLER").ok()?;
     let mut psql = Command::new("psql");
-    psql.arg(format!("{server}/postgres")).arg("-qXc").arg(format!("CREATE DATABASE {name}"));
+    psql.arg(format!("{server}/postgres"))
+        .arg("-qXc")
+        .arg(format!("CREATE DATABASE {name}"));
     run(psql).await.unwrap();
     Some(format!("{pooler}/{name}"))
 }
@@ -56,7 +71,11 @@ impl Process {
         let token = NamedTempFile::new().unwrap();
         let mut command = Command::new(process_hub());
         std::fs::write(token.path(), TOKEN).unwrap();
-        command.args(args).arg("--admin").arg(&self.admin).env("PROCESS_HUB_TOKEN_FILE", token.path());
+        command
+            .args(args)
+            .arg("--admin")
+            .arg(&self.admin)
+            .env("PROCESS_HUB_TOKEN_FILE", token.path());
         run(command).await
     }
 
@@ -86,6 +105,10 @@ impl Process {
         let child = self.child.as_mut().unwrap();
         until("a node leaves", async || child.try_wait().unwrap().is_some()).await;
         let status = child.wait().unwrap();
-        if status.success() { Ok(status.to_string()) } else { Err(status.to_string()) }
+        if status.success() {
+            Ok(status.to_string())
+        } else {
+            Err(status.to_string())
+        }
     }
 }

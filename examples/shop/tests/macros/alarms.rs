@@ -44,7 +44,12 @@ async fn a_renamed_alarm_fails_both_checks_unless_it_keeps_its_name() {
     let store = Memory::default();
     let last = release::<Deployed>().describe().unwrap();
     let (_node, hub) = start_on(store.clone(), |hub| hub.durable::<Deployed>()).await;
-    hub.durable_ref::<Deployed>("a").unwrap().with_timeout(TIMEOUT).lend().await.unwrap();
+    hub.durable_ref::<Deployed>("a")
+        .unwrap()
+        .with_timeout(TIMEOUT)
+        .lend()
+        .await
+        .unwrap();
     for (this, place) in [(release::<Renamed>(), Some("loan/alarm/remind")), (release::<Aliased>(), None)] {
         for result in [this.check(&last), this.check_store(&store, "test").await.unwrap().result] {
             assert_eq!(result.as_ref().err().map(|problems| problems.list()[0].place.as_str()), place);

@@ -94,7 +94,11 @@ async fn a_route_runs_its_own_method_on_the_body_that_the_document_describes() {
     tokens.insert(TOKEN, Grant::new("ann").allow("till", "", Verb::ALL)).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let _server = Gateway::new(hub.clone()).expose(Exposed::<Till>::public()).tokens(tokens).serve(listener).unwrap();
+    let _server = Gateway::new(hub.clone())
+        .expose(Exposed::<Till>::public())
+        .tokens(tokens)
+        .serve(listener)
+        .unwrap();
     let till = Client::new([&url], TOKEN).unwrap().child("till", "t");
 
     for (route, body, answer) in [
@@ -109,7 +113,14 @@ async fn a_route_runs_its_own_method_on_the_body_that_the_document_describes() {
         assert_eq!(reply.as_ref().cloned().map_err(|error| error.code()), answer, "{body}");
     }
     let direct = hub.durable_ref::<Till>("t").unwrap().with_timeout(TIMEOUT);
-    assert!(direct.post(json!({"refund": 500})).await.unwrap_err().to_string().contains("another method"));
+    assert!(
+        direct
+            .post(json!({"refund": 500}))
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("another method")
+    );
     assert_eq!(direct.pay(250).await.unwrap(), 250);
     assert_eq!((till.query("total", &json!({})).await, till.query("ping", &()).await), (Ok(0), Ok(())));
     assert_eq!(till.query::<u64>("total", &json!({"of": 1})).await.unwrap_err().code(), "malformed_request");

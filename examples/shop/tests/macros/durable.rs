@@ -64,7 +64,9 @@ impl Account {
     /// A message can contain its own enum.
     #[call]
     fn forward(&mut self, messages: Vec<AccountMessage>, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
-        Ok(messages.into_iter().try_for_each(|message| ctx.send::<Self>("other", message))?)
+        Ok(messages
+            .into_iter()
+            .try_for_each(|message| ctx.send::<Self>("other", message))?)
     }
 
     #[cfg(any())]

@@ -23,7 +23,8 @@ impl Room {
     /// Adds a line.
     #[call(public, route = "post")]
     fn say(&mut self, text: String, times: Option<usize>, ctx: &mut Turn<Self>) -> Result<usize, Full> {
-        self.0.push((ctx.principal().unwrap_or_default().to_owned(), text.repeat(times.unwrap_or(1))));
+        self.0
+            .push((ctx.principal().unwrap_or_default().to_owned(), text.repeat(times.unwrap_or(1))));
         if self.0.len() > 2 { Err(Full) } else { Ok(self.0.len()) }
     }
 
@@ -34,7 +35,11 @@ impl Room {
 
     #[query(public, existing, principal)]
     fn mine(&self, principal: String) -> Vec<String> {
-        self.0.iter().filter(|(author, _)| *author == principal).map(|(_, text)| text.clone()).collect()
+        self.0
+            .iter()
+            .filter(|(author, _)| *author == principal)
+            .map(|(_, text)| text.clone())
+            .collect()
     }
 }
 
@@ -51,7 +56,11 @@ async fn the_gateway_and_its_client_have_the_public_methods_and_no_others() {
     tokens.insert(TOKEN, Grant::new("ann").allow("room", "", Verb::ALL)).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let _server = Gateway::new(hub).expose(Exposed::<Room>::public()).tokens(tokens).serve(listener).unwrap();
+    let _server = Gateway::new(hub)
+        .expose(Exposed::<Room>::public())
+        .tokens(tokens)
+        .serve(listener)
+        .unwrap();
     let room = Client::new([&url], TOKEN).unwrap().remote::<Room>("r");
 
     assert_eq!(room.mine().await.unwrap_err().code(), "unknown_child");
@@ -64,7 +73,11 @@ async fn the_gateway_and_its_client_have_the_public_methods_and_no_others() {
     assert_eq!(room.mine().await.unwrap(), ["haha", "ho"]);
 
     let document = document(&url).await;
-    let paths = document["paths"].as_object().unwrap().keys().filter(|path| path.starts_with("/v1/"));
+    let paths = document["paths"]
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|path| path.starts_with("/v1/"));
     assert_eq!(Vec::from_iter(paths), ["/v1/room/{id}/call/post", "/v1/room/{id}/query/mine"]);
     let post = &document["paths"]["/v1/room/{id}/call/post"]["post"];
     assert_eq!(post["description"], "Adds a line.");

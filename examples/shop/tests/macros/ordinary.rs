@@ -17,7 +17,10 @@ impl Game {
     type Event = u32;
 
     async fn start(score: u32, bonus: u32) -> Result<Self, &'static str> {
-        Ok(Self { score: score.checked_add(bonus).ok_or("too many points")?, spectators: Vec::new() })
+        Ok(Self {
+            score: score.checked_add(bonus).ok_or("too many points")?,
+            spectators: Vec::new(),
+        })
     }
 
     #[call]
@@ -82,7 +85,9 @@ impl Sign {
 async fn a_spawned_task_joins_calls_whose_replies_have_a_lifetime() {
     let (_node, hub) = start(|hub| hub.child::<Sign>().durable::<shop::kinds::Item>()).await;
     let sign = hub.get_or_start::<Sign>("s", ()).await.unwrap().with_timeout(TIMEOUT);
-    let (first, second) = tokio::spawn(async move { tokio::join!(sign.text(), sign.text()) }).await.unwrap();
+    let (first, second) = tokio::spawn(async move { tokio::join!(sign.text(), sign.text()) })
+        .await
+        .unwrap();
     assert_eq!([first.unwrap(), second.unwrap()], ["open"; 2]);
 }
 

@@ -44,7 +44,9 @@ async fn a_final_error_is_rolled_back_and_not_parked() {
     let (_node, hub) = start(|hub| hub.durable::<Door>()).await;
     let door = hub.durable_ref::<Door>("d").unwrap().with_timeout(TIMEOUT);
     door.visit().await.unwrap().unwrap();
-    door.wait_for(DoorQuery::Count, |reply| matches!(reply, DoorReply::Count(1..))).await.unwrap();
+    door.wait_for(DoorQuery::Count, |reply| matches!(reply, DoorReply::Count(1..)))
+        .await
+        .unwrap();
     assert_eq!((door.knock().await.unwrap(), door.count().await.unwrap()), (Err(404), 1));
     let messages = hub.durables().messages("door", "d", None).await.unwrap();
     assert_eq!(

@@ -70,8 +70,17 @@ impl Process {
     }
 
     pub(crate) fn start(&mut self, program: &str) {
-        let log = File::options().create(true).append(true).open(self.dir.join(format!("{}.log", self.name)));
-        self.child = Some(self.command(program).stdout(Stdio::null()).stderr(log.unwrap()).spawn().unwrap());
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.dir.join(format!("{}.log", self.name)));
+        self.child = Some(
+            self.command(program)
+                .stdout(Stdio::null())
+                .stderr(log.unwrap())
+                .spawn()
+                .unwrap(),
+        );
     }
 
     pub(crate) fn pid(&self) -> String {
@@ -190,11 +199,23 @@ impl Shop {
     pub(crate) async fn call(&self, kind: &str, id: &str, name: &str, body: &impl Serialize) {
         let child = self.client.child(kind, id);
         let call = || child.call_once::<Result<serde_json::Value, String>>(name, name, body);
-        until(name, async || call().await.map(Result::unwrap).inspect_err(|error| eprintln!("{error}")).is_ok()).await;
+        until(name, async || {
+            call()
+                .await
+                .map(Result::unwrap)
+                .inspect_err(|error| eprintln!("{error}"))
+                .is_ok()
+        })
+        .await;
     }
 
     pub(crate) async fn show<T: DeserializeOwned>(&self, kind: &str, id: &str) -> T {
-        self.client.child(kind, id).query::<Result<T, String>>("show", &()).await.unwrap().unwrap()
+        self.client
+            .child(kind, id)
+            .query::<Result<T, String>>("show", &())
+            .await
+            .unwrap()
+            .unwrap()
     }
 
     pub(crate) async fn search(&self, status: &str) -> BTreeSet<String> {

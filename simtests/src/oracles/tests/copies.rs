@@ -166,8 +166,13 @@ fn robust_a_node_that_spins() {
 fn robust_step_visits_too_many_children() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 2;
-    let size =
-        StepSize { input_children: 10, effects: 5, output_children: 5, visited: 16 * 22 + 300, ..StepSize::default() };
+    let size = StepSize {
+        input_children: 10,
+        effects: 5,
+        output_children: 5,
+        visited: 16 * 22 + 300,
+        ..StepSize::default()
+    };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
     bench.see(&Seen::Step { host: 0, size: StepSize { visited: size.visited + 1, ..size } });

@@ -43,8 +43,12 @@ fn guided_a_copy_is_missing_at_rest() {
         let mut held = census(&[(10, pid(0, 1))], 0, &[1]);
         held.wanted_copies = 2;
         for host in (0..2).filter(|host| *host == 0 || !away) {
-            let node_steering =
-                NodeSteering { weight: 1, labels: Labels::default(), cordoned: spared && host == 1, draining: false };
+            let node_steering = NodeSteering {
+                weight: 1,
+                labels: Labels::default(),
+                cordoned: spared && host == 1,
+                draining: false,
+            };
             held.steering.nodes.insert(name(host), node_steering);
         }
         bench.converged(&[held.clone(), Census { local_instances: Vec::new(), ..held }]);

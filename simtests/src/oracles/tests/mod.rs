@@ -107,7 +107,10 @@ fn spec(version: u64) -> ChildSpec {
 
 fn row(version: u64, pids: &[Pid]) -> Lookup {
     let place = |pid: &Pid| Placement { pid: pid.clone(), role: Role::Active, token: token(pid) };
-    Lookup { spec: Some(Arc::new(spec(version))), placements: pids.iter().map(place).collect() }
+    Lookup {
+        spec: Some(Arc::new(spec(version))),
+        placements: pids.iter().map(place).collect(),
+    }
 }
 
 fn token(pid: &Pid) -> Token {
@@ -115,7 +118,12 @@ fn token(pid: &Pid) -> Token {
 }
 
 fn result(pids: &[Pid]) -> StartResult {
-    StartResult { status: Status::Ok, started: vec![(child(), pids.to_vec())], errors: Vec::new(), rollback: false }
+    StartResult {
+        status: Status::Ok,
+        started: vec![(child(), pids.to_vec())],
+        errors: Vec::new(),
+        rollback: false,
+    }
 }
 
 impl Bench {

@@ -105,7 +105,11 @@ fn twice_batch_resent_without_faults() {
         let body = HubMessage::Batch { epoch: 3, number, batch: Arc::default() };
         bench.effect(
             0,
-            &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(Message::Hub { hub: hub_id(), body }) },
+            &Effect::Send {
+                to: member(1),
+                lane: Lane::Bulk,
+                message: Packet(Message::Hub { hub: hub_id(), body }),
+            },
         );
     };
     for calm in [false, true] {

@@ -35,8 +35,15 @@ fn ownrows_node_reports_nonexistent_instance() {
     bench.run(0, 1, 10);
     let report = |sequence| {
         let dot = WireDot { origin: 0, counter: 1 };
-        let row =
-            WireRow { id: child(), dot, sequence, lineage: 0, token: 1, role: Role::Active, state: RowState::Running };
+        let row = WireRow {
+            id: child(),
+            dot,
+            sequence,
+            lineage: 0,
+            token: 1,
+            role: Role::Active,
+            state: RowState::Running,
+        };
         let batch = Arc::new(Batch { rows: vec![row], snapshot: Snapshot::Part, ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: 0, batch };
         let message = Message::Hub { hub: hub_id(), body };

@@ -68,7 +68,11 @@ fn placed_pause_allows_any_node() {
         let census = |at: HostId| {
             let steering = Steering { paused: true, ..steering_from(&["", ""]) };
             let local: &[u64] = if runs == Some(at) { &[1] } else { &[] };
-            Census { steering, rows: vec![(child(), placed.clone(), vec![name(0)])], ..census(&[], 0, local) }
+            Census {
+                steering,
+                rows: vec![(child(), placed.clone(), vec![name(0)])],
+                ..census(&[], 0, local)
+            }
         };
         bench.converged(&[census(0), census(1)]);
         assert_eq!(!bench.fired().contains(&"PLACED"), content);

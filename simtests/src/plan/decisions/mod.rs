@@ -92,7 +92,11 @@ impl Decisions {
             }
         }
         let sorted = self.decisions.is_sorted_by_key(|decision| decision.at);
-        if sorted { Ok(()) } else { Err("the decisions are not in the order of their times".to_owned()) }
+        if sorted {
+            Ok(())
+        } else {
+            Err("the decisions are not in the order of their times".to_owned())
+        }
     }
 }
 

@@ -148,7 +148,11 @@ impl Decisions {
     /// Describes the whole run in one line.
     #[must_use]
     pub fn prose(&self) -> String {
-        let boots = self.decisions.iter().filter(|decision| matches!(decision.act, Act::Boot { .. })).count();
+        let boots = self
+            .decisions
+            .iter()
+            .filter(|decision| matches!(decision.act, Act::Boot { .. }))
+            .count();
         let first = |at: usize| matches!(self.decisions[at].act, Act::Boot { .. });
         // Omit the initial boots, which every run has.
         let skipped = (0..boots).take_while(|at| first(*at)).count();

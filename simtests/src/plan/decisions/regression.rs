@@ -13,7 +13,11 @@ fn json_line(value: &impl Serialize) -> String {
 /// A JSON array with one item per line.
 fn json_array(items: &[impl Serialize]) -> String {
     let items: Vec<_> = items.iter().map(|item| format!("\n    {}", json_line(item))).collect();
-    if items.is_empty() { "[]".to_owned() } else { format!("[{}\n  ]", items.join(",")) }
+    if items.is_empty() {
+        "[]".to_owned()
+    } else {
+        format!("[{}\n  ]", items.join(","))
+    }
 }
 
 /// The setup without the fields that have their default value, with one field per line.

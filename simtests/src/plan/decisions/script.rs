@@ -52,7 +52,11 @@ impl Script {
     /// All methods panic on invalid names. Invalid settings cause a panic when the script runs.
     #[must_use]
     pub fn new(seed: u64, nodes: usize) -> Self {
-        Self { decisions: Decisions::new(Setup::plain(seed, nodes), Vec::new(), Vec::new()), now: 0, last_number: 0 }
+        Self {
+            decisions: Decisions::new(Setup::plain(seed, nodes), Vec::new(), Vec::new()),
+            now: 0,
+            last_number: 0,
+        }
     }
 
     /// Changes the setup, for options other than the hub's settings.
@@ -69,7 +73,11 @@ impl Script {
 
     /// Sets one of the settings that the hub has until it is [reconfigured](Script::reconfigure).
     pub fn set_before(&mut self, field: &str, value: &str) -> &mut Self {
-        self.decisions.setup.hub_before.get_or_insert_default().insert(field.to_owned(), value.to_owned());
+        self.decisions
+            .setup
+            .hub_before
+            .get_or_insert_default()
+            .insert(field.to_owned(), value.to_owned());
         self
     }
 
@@ -257,7 +265,9 @@ impl Script {
     pub fn quirk(&mut self, kind: &str, node: &str, of: &str, nth: u32) -> &mut Self {
         let kind = serde_json::from_value(serde_json::Value::from(kind));
         let kind = kind.unwrap_or_else(|error| panic!("nothing goes out of the ordinary like that: {error}"));
-        self.decisions.quirks.push(Quirk { what: kind, host: host(node), of: of.into(), nth });
+        self.decisions
+            .quirks
+            .push(Quirk { what: kind, host: host(node), of: of.into(), nth });
         self
     }
 

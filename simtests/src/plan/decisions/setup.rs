@@ -239,7 +239,11 @@ impl Setup {
                 *place = alias(&plain).into();
             }
         }
-        let clocks = self.clocks.iter().map(|clock| Clock { offset: clock.offset, ppm: clock.ppm }).collect();
+        let clocks = self
+            .clocks
+            .iter()
+            .map(|clock| Clock { offset: clock.offset, ppm: clock.ppm })
+            .collect();
         Ok(WorldConfig {
             seed: self.seed,
             nodes,
@@ -257,7 +261,9 @@ impl Setup {
         for from in 0..self.nodes {
             for to in 0..self.nodes {
                 let mut random = Random::keyed(self.seed, Purpose::Delays, [from as u64, to as u64]);
-                world.net.set_delay(from, to, random.log_between((self.delay / 10).max(20), self.delay));
+                world
+                    .net
+                    .set_delay(from, to, random.log_between((self.delay / 10).max(20), self.delay));
             }
         }
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
@@ -287,8 +293,11 @@ impl Setup {
 
 /// The settings of a hub as text that [`HubConfig::set`] reads.
 pub(crate) fn hub_settings(hub: &HubConfig) -> BTreeMap<String, String> {
-    let mut settings: BTreeMap<String, String> =
-        hub.fields().iter().map(|(field, value)| (field.to_string(), value.to_string())).collect();
+    let mut settings: BTreeMap<String, String> = hub
+        .fields()
+        .iter()
+        .map(|(field, value)| (field.to_string(), value.to_string()))
+        .collect();
     let spans = [
         ("restart_window", hub.restart_window),
         ("restart_backoff", hub.restart_backoff),

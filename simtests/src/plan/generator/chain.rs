@@ -42,8 +42,10 @@ impl Generator {
             .has(Feature::Shrinks)
             .then(|| Phase { sides: vec![0; self.plan.setup.nodes], act: Some((Forget, self.any_host())) });
         let phases = (0..self.plan.point.get(Feature::Chain)).map(|_| {
-            let act =
-                self.random.pick(&ACTS).filter(|act| (may_forget || *act != Forget) && self.random.chance(800_000));
+            let act = self
+                .random
+                .pick(&ACTS)
+                .filter(|act| (may_forget || *act != Forget) && self.random.chance(800_000));
             Phase { sides: self.draw_sides(), act: act.map(|act| (act, self.any_host())) }
         });
         first.into_iter().chain(phases).collect()

@@ -82,7 +82,14 @@ impl Generator {
             Feature::Encoding => self.upgrade(now, host, until),
             Feature::LookUps => self.restart_without_dns(now, host, until),
             Feature::Skew | Feature::Types => {
-                self.at(now, if family == Feature::Skew { Act::Skew { host } } else { Act::Retype { host } });
+                self.at(
+                    now,
+                    if family == Feature::Skew {
+                        Act::Skew { host }
+                    } else {
+                        Act::Retype { host }
+                    },
+                );
                 self.crash(until, host, false, until + 1);
             }
             Feature::Settings => self.change_settings(world, now, host, until),
@@ -146,7 +153,14 @@ impl Generator {
         // A process that leaves only the hub then exits without notifying its peers.
         let hub_only = self.random.chance(300_000);
         let waits = !hub_only && self.random.chance(400_000);
-        self.at(now, if waits { Act::TryLeave { host, deadline } } else { Act::Leave { host, deadline, hub_only } });
+        self.at(
+            now,
+            if waits {
+                Act::TryLeave { host, deadline }
+            } else {
+                Act::Leave { host, deadline, hub_only }
+            },
+        );
         let midway = now + self.random.log_between(16, 2 * SECOND);
         match self.random.below(4) {
             0 => self.at(midway, Act::KillLeaver { host }),
@@ -165,7 +179,10 @@ impl Generator {
         let until = now + world.config.bounds.fence + self.random.between(SECOND, 4 * SECOND);
         self.isolate(now, host, until);
         if let Some(span) = self.plan.pause_bound {
-            let at = world.hosts[host].clock.true_time_of(expires).saturating_sub(self.random.log_between(1, 20_000));
+            let at = world.hosts[host]
+                .clock
+                .true_time_of(expires)
+                .saturating_sub(self.random.log_between(1, 20_000));
             self.at(at.max(now), Act::Pause { host, span });
         }
         if self.has(Feature::Settings) && self.random.coin() {

@@ -56,7 +56,11 @@ impl Generator {
         if self.plan.setup.seeds == 0 {
             return;
         }
-        let others: Vec<_> = survivors.iter().copied().filter(|host| *host >= self.plan.setup.seeds).collect();
+        let others: Vec<_> = survivors
+            .iter()
+            .copied()
+            .filter(|host| *host >= self.plan.setup.seeds)
+            .collect();
         if others.len() > 1 && !needs_all && random.coin() && world.can_meet(&others) {
             *survivors = others;
         } else if !world.can_meet(survivors) {
@@ -70,7 +74,10 @@ impl Generator {
 /// remaining hosts may be lost for good.
 pub(crate) fn serving_part(world: &World) -> Option<(Vec<HostId>, usize)> {
     let serves = |host: &HostId| {
-        let goes_on = world.hosts[*host].process.as_ref().is_some_and(|process| process.leaving.is_none());
+        let goes_on = world.hosts[*host]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.leaving.is_none());
         // Exclude a stalled host: it may have unread messages which show that the cluster has grown.
         let reads = !world.observer.truth.hosts[*host].stalled;
         let hub = world.hub(*host).filter(|_| goes_on && reads && !world.needs_restart(*host))?;

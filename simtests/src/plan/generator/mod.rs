@@ -90,7 +90,11 @@ impl Generator {
         for host in 0..nodes {
             this.begin_fault(Feature::Nodes);
             let is_late = host + point.get(Feature::LateNodes) as usize >= nodes;
-            let at = if is_late { this.random.between(1, until) } else { this.random.log_between(1, 2 * SECOND) };
+            let at = if is_late {
+                this.random.between(1, until)
+            } else {
+                this.random.log_between(1, 2 * SECOND)
+            };
             this.at(at, Act::Boot { host, lower: false });
         }
         // Planned acts need a cluster that has formed.
@@ -103,7 +107,10 @@ impl Generator {
             let at = from + this.gap(group);
             this.schedule(at, Task::Pick(group));
         }
-        for at in [until, this.random.between(0, until)].into_iter().take(point.get(Feature::QuietPhases) as usize) {
+        for at in [until, this.random.between(0, until)]
+            .into_iter()
+            .take(point.get(Feature::QuietPhases) as usize)
+        {
             this.begin_fault(Feature::QuietPhases);
             this.at(at, Act::Quiet);
         }
@@ -113,7 +120,8 @@ impl Generator {
         }
         if let Some(branch) = this.plan.branch.filter(|branch| branch.host < nodes) {
             // The branch takes no sequence number, so the run is the same until then.
-            this.queue.insert((branch.at, 0), (this.origin, Task::Fire(branch.feature(), branch.host)));
+            this.queue
+                .insert((branch.at, 0), (this.origin, Task::Fire(branch.feature(), branch.host)));
         }
         this
     }

@@ -11,7 +11,9 @@ const MAX_DELAY: u64 = 2 * SECOND / 5;
 
 /// All ordered pairs of different hosts.
 pub(super) fn links(hosts: usize) -> impl Iterator<Item = (HostId, HostId)> {
-    (0..hosts).flat_map(move |from| (0..hosts).map(move |to| (from, to))).filter(|(from, to)| from != to)
+    (0..hosts)
+        .flat_map(move |from| (0..hosts).map(move |to| (from, to)))
+        .filter(|(from, to)| from != to)
 }
 
 impl Generator {
@@ -67,7 +69,10 @@ impl Generator {
     /// Slows half of all directions down, so that news from a third node overtakes a change.
     pub(super) fn slow_links_unevenly(&mut self, now: u64, until: u64) {
         for (from, to) in links(self.plan.setup.nodes) {
-            let factor = self.random.log_between(MAX_DELAY / 40, MAX_DELAY).div_ceil(self.plan.setup.delay);
+            let factor = self
+                .random
+                .log_between(MAX_DELAY / 40, MAX_DELAY)
+                .div_ceil(self.plan.setup.delay);
             if self.random.coin() {
                 self.at(now, Act::SlowLink { from, to, factor });
                 self.at(until, Act::SlowLink { from, to, factor: 1 });

@@ -19,7 +19,10 @@ static PHASES: LazyLock<Vec<Phase>> = LazyLock::new(|| {
     let acts = ACTS.into_iter().flat_map(|deed| (0..3).map(move |host| Some((deed, host))));
     let acts: Vec<_> = acts.chain([None]).collect();
     let partitions = [[0, 0, 0], [0, 1, 1], [0, 1, 0], [0, 0, 2], [0, 1, 2]];
-    partitions.iter().flat_map(|sides| acts.iter().map(|act| Phase { sides: sides.to_vec(), act: *act })).collect()
+    partitions
+        .iter()
+        .flat_map(|sides| acts.iter().map(|act| Phase { sides: sides.to_vec(), act: *act }))
+        .collect()
 });
 
 /// For each renaming and phase, the index of the renamed phase.
@@ -36,8 +39,15 @@ const ALL: [usize; 6] = [0, 1, 2, 3, 4, 5];
 impl Phase {
     pub(super) fn renamed(&self, names: Renaming) -> Self {
         let old = |new| names.iter().position(|name| *name == new).unwrap_or(0);
-        let side = |host| (0..3).find(|first| self.sides[old(*first)] == self.sides[old(host)]).unwrap_or(0);
-        Self { sides: (0..3).map(side).collect(), act: self.act.map(|(deed, host)| (deed, names[host])) }
+        let side = |host| {
+            (0..3)
+                .find(|first| self.sides[old(*first)] == self.sides[old(host)])
+                .unwrap_or(0)
+        };
+        Self {
+            sides: (0..3).map(side).collect(),
+            act: self.act.map(|(deed, host)| (deed, names[host])),
+        }
     }
 }
 
@@ -47,7 +57,14 @@ fn next(renamings: &[usize]) -> impl Iterator<Item = (usize, Vec<usize>)> {
     let first =
         (0..PHASES.len()).filter(|phase| renamings.iter().all(|names| RENAMED_PHASES[*names][*phase] >= *phase));
     first.map(|phase| {
-        (phase, renamings.iter().copied().filter(|names| RENAMED_PHASES[*names][phase] == phase).collect())
+        (
+            phase,
+            renamings
+                .iter()
+                .copied()
+                .filter(|names| RENAMED_PHASES[*names][phase] == phase)
+                .collect(),
+        )
     })
 }
 
@@ -71,7 +88,10 @@ pub(super) fn sample(number: u64) -> Vec<Phase> {
 /// The chain with this number, which is below [`chain_count`].
 fn chain(mut number: u64) -> Vec<Phase> {
     let mut falls_in = |count: u64| number.checked_sub(count).map(|rest| number = rest).is_none();
-    let len = (1..).zip(CHAINS_BY_LENGTH.iter()).find(|(_, count)| falls_in(**count)).map_or(0, |(len, _)| len);
+    let len = (1..)
+        .zip(CHAINS_BY_LENGTH.iter())
+        .find(|(_, count)| falls_in(**count))
+        .map_or(0, |(len, _)| len);
     let mut renamings = ALL.to_vec();
     let mut chain = Vec::new();
     for rest in (0..len).rev() {
@@ -100,8 +120,10 @@ mod tests {
     #[test]
     fn renaming_the_numbered_chains_gives_every_chain() {
         let renamed = |chain: Vec<Phase>| RENAMINGS.map(|names| chain.iter().map(|it| it.renamed(names)).collect());
-        let all: BTreeSet<Vec<Phase>> =
-            (0..CHAINS_BY_LENGTH[0] + CHAINS_BY_LENGTH[1]).map(chain).flat_map(renamed).collect();
+        let all: BTreeSet<Vec<Phase>> = (0..CHAINS_BY_LENGTH[0] + CHAINS_BY_LENGTH[1])
+            .map(chain)
+            .flat_map(renamed)
+            .collect();
         assert_eq!(all.len(), 95 + 95 * 95);
     }
 }

@@ -55,7 +55,11 @@ impl Outage {
 
     /// Cuts all links. In half of the cases they return one by one.
     pub(crate) fn cut_all_links(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
-        let spread = if random.coin() { random.log_between(1_000, (self.until - self.from) / 2) } else { 0 };
+        let spread = if random.coin() {
+            random.log_between(1_000, (self.until - self.from) / 2)
+        } else {
+            0
+        };
         world.count(if spread > 0 { "outage_ends_link_by_link" } else { "outage" });
         let mut acts = Vec::new();
         for (one, other) in links(world.hosts.len()).filter(|(one, other)| one < other) {
@@ -69,7 +73,8 @@ impl Outage {
 
     fn cut(self, world: &World, is_cut: impl Fn(HostId, HostId) -> bool) -> Vec<(u64, Act)> {
         let cut = links(world.hosts.len()).filter(|(from, to)| is_cut(*from, *to));
-        cut.flat_map(|(from, to)| [(self.from, Act::Cut { from, to }), (self.until, Act::Uncut { from, to })]).collect()
+        cut.flat_map(|(from, to)| [(self.from, Act::Cut { from, to }), (self.until, Act::Uncut { from, to })])
+            .collect()
     }
 }
 

@@ -27,7 +27,11 @@ impl Generator {
         if self.occurs(Feature::Flurry) {
             self.flurry(now, host, target.1);
         }
-        for _ in 0..if self.occurs(Feature::Storm) { self.random.log_between(10, 200) } else { 0 } {
+        for _ in 0..if self.occurs(Feature::Storm) {
+            self.random.log_between(10, 200)
+        } else {
+            0
+        } {
             let child = self.random.below(self.plan.children);
             self.any_request(now, host, child);
         }
@@ -53,7 +57,10 @@ impl Generator {
         let child = self.plan.first_child + nth;
         let timeout = self.timeout();
         let other = self.any_host();
-        let batch = nth..self.plan.children.min(nth + self.random.log_between(1, self.plan.children as u64) as usize);
+        let batch = nth..self
+            .plan
+            .children
+            .min(nth + self.random.log_between(1, self.plan.children as u64) as usize);
         let mut operate = |what, undo| Act::Operate { host, what: if self.random.coin() { what } else { undo } };
         let act = match kind {
             Feature::Cordon => operate(Operation::Cordon, Operation::Uncordon),
@@ -65,7 +72,11 @@ impl Generator {
             Feature::Cast => Act::Cast { host, child, operation: self.next_number() },
             Feature::LargeCall => {
                 let bytes = self.random.log_between(32 << 10, limits::PAYLOAD as u64) as usize;
-                Act::Burst { host, child, burst: Burst { first: self.next_number(), count: 1, bytes, waits: true } }
+                Act::Burst {
+                    host,
+                    child,
+                    burst: Burst { first: self.next_number(), count: 1, bytes, waits: true },
+                }
             }
             Feature::Metadata => {
                 if self.random.coin() {
@@ -138,7 +149,11 @@ impl Generator {
 
     /// Several callers get or start one child, mostly just after its stop.
     fn race(&mut self, mut at: u64, mut host: HostId, nth: usize) {
-        let nth = if self.random.chance(300_000) { nth } else { self.plan.children + nth % ON_DEMAND };
+        let nth = if self.random.chance(300_000) {
+            nth
+        } else {
+            self.plan.children + nth % ON_DEMAND
+        };
         if self.random.chance(600_000) {
             self.stop(at, host, nth..nth + 1);
             at += self.random.log_between(1, 300_000);

@@ -58,7 +58,9 @@ impl Generator {
         let from = now + self.random.between(0, 2 * self.plan.setup.delay);
         let until = from + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);
         let share = if self.random.coin() { 0 } else { 500_000 };
-        let with: Vec<_> = (0..world.hosts.len()).map(|other| other == host || self.random.chance(share)).collect();
+        let with: Vec<_> = (0..world.hosts.len())
+            .map(|other| other == host || self.random.chance(share))
+            .collect();
         self.cut(from, until, |one, other| with[one] != with[other]);
     }
 }
@@ -80,14 +82,19 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
     let is_guided = |hub: &HubConfig| hub.distribution == Distribution::Guided;
     let is_custom = |name: &str| {
         let fields = [base.shared_fields(), other.shared_fields()].concat();
-        fields.iter().any(|(field, value)| field == name && value.starts_with("custom "))
+        fields
+            .iter()
+            .any(|(field, value)| field == name && value.starts_with("custom "))
     };
     let may = |name: &str| match name {
         "distribution" => !is_guided(base) && !is_guided(&other),
         "redundancy" => !is_guided(base),
         name => ["migration", "synchronization", "partition", "lease"].contains(&name),
     };
-    let fields = other.shared_fields().into_iter().filter(|(name, _)| may(name) && !is_custom(name));
+    let fields = other
+        .shared_fields()
+        .into_iter()
+        .filter(|(name, _)| may(name) && !is_custom(name));
     let fields: Vec<_> = fields.map(|(name, value)| (name.to_string(), value.to_string())).collect();
     fields.into_iter().filter(|_| random.coin()).collect()
 }

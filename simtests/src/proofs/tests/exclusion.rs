@@ -93,7 +93,11 @@ fn order_outlasts_a_restart() {
         let mut trace = Trace::new();
         let shared = ordered.shared_fields();
         trace.request(0, open());
-        let overridden = configured.shared_fields().into_iter().filter(|it| it.0 == "partition").collect();
+        let overridden = configured
+            .shared_fields()
+            .into_iter()
+            .filter(|it| it.0 == "partition")
+            .collect();
         trace.send(0, 1, hello(WireTerms { generation: Some(1), shared, overridden, ..WireTerms::default() }));
         if withdraws {
             trace.request(0, steer(Steer::Unset { name: "partition".into() }));

@@ -102,8 +102,14 @@ impl Trace {
     /// Lets a host begin an instance of child 1.
     fn start(&mut self, host: HostId) {
         let pid = Pid { node: node_name(host), boot: Boot(1), sequence: 1 };
-        let effect =
-            &Effect::Start { hub: hub_id(), spec: spec(1), pid, token: token(1), role: Role::Active, standby: false };
+        let effect = &Effect::Start {
+            hub: hub_id(),
+            spec: spec(1),
+            pid,
+            token: token(1),
+            role: Role::Active,
+            standby: false,
+        };
         self.see(&Seen::Effect { host, effect });
     }
 
@@ -277,8 +283,14 @@ fn state_is_given_once() {
         let mut trace = Trace::new();
         trace.see(&Seen::Configured { host: 0, config: &HubConfig::new(hub_id()), protocol: 5, ppm: 0 });
         let id = child_id(1);
-        let effect =
-            &Effect::GiveState { hub: hub_id(), id, sequence: 1, state: Bytes::new(), why, deadline: Duration::ZERO };
+        let effect = &Effect::GiveState {
+            hub: hub_id(),
+            id,
+            sequence: 1,
+            state: Bytes::new(),
+            why,
+            deadline: Duration::ZERO,
+        };
         let input = &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::StateTaken { result: Ok(()) } };
         for fires in [false, true] {
             trace.see(&Seen::Effect { host: 0, effect });

@@ -126,7 +126,10 @@ fn leave_abandons_an_instance_only_at_its_deadline_and_reports_that() {
         trace.start(0);
         trace.request(0, Request::Leave { deadline: Duration::from_secs(1) });
         trace.truth.now = now;
-        trace.see(&Seen::Effect { host: 0, effect: &Effect::Reply { id: RequestId(1), reply: Reply::Left(reported) } });
+        trace.see(&Seen::Effect {
+            host: 0,
+            effect: &Effect::Reply { id: RequestId(1), reply: Reply::Left(reported) },
+        });
         assert_eq!(trace.has_fired("LEAVE"), fires);
     }
 }
@@ -135,8 +138,10 @@ fn leave_abandons_an_instance_only_at_its_deadline_and_reports_that() {
 fn new_stream_repeats_a_report() {
     let mut trace = Trace::new();
     trace.list(0, Some(spec(1)));
-    trace
-        .see(&Seen::Input { host: 0, input: &Input::Unreadable { hub: hub_id(), id: child_id(1), reason: "".into() } });
+    trace.see(&Seen::Input {
+        host: 0,
+        input: &Input::Unreadable { hub: hub_id(), id: child_id(1), reason: "".into() },
+    });
     for (epoch, child, fires) in [(1, 1, false), (2, 1, false), (3, 2, true)] {
         let report = WireFailure { id: child_id(child), dot: WireDot { origin: 0, counter: 1 }, reason: "".into() };
         let batch = Arc::new(Batch { unreadable: vec![report], snapshot: Snapshot::Last, ..Batch::default() });
@@ -146,7 +151,11 @@ fn new_stream_repeats_a_report() {
 }
 
 fn listing(epoch: u32) -> HubMessage {
-    HubMessage::Batch { epoch, number: 0, batch: Arc::new(Batch { snapshot: Snapshot::Last, ..Batch::default() }) }
+    HubMessage::Batch {
+        epoch,
+        number: 0,
+        batch: Arc::new(Batch { snapshot: Snapshot::Last, ..Batch::default() }),
+    }
 }
 
 #[test]

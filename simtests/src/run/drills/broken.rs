@@ -22,7 +22,10 @@ impl Run {
         let is_free = |spec: &ChildSpec| {
             spec.kind == counter_kind() && spec.restart == Restart::Permanent && spec.requires.is_empty()
         };
-        let free = hub.registry().iter().filter(|(_, row)| row.spec.as_deref().is_some_and(is_free));
+        let free = hub
+            .registry()
+            .iter()
+            .filter(|(_, row)| row.spec.as_deref().is_some_and(is_free));
         let free: Vec<ChildId> = free.map(|(id, _)| id.clone()).collect();
         if free.is_empty() || hub.copies() >= hosts.len() || hub.steering().paused {
             return self.ok_so_far();
@@ -44,7 +47,8 @@ impl Run {
     fn break_in_place(&mut self, id: &ChildId, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let host = hosts[0];
         let copies = self.serving(id).len();
-        self.world.break_child(host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
+        self.world
+            .break_child(host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
         self.await_serving(id, hosts, "a child that fails on one host", |on| {
             on.len() == copies && !on.contains(&host)
         })?;
@@ -53,8 +57,10 @@ impl Run {
             let rule = self.world.hub(*at).and_then(|hub| hub.explain(id).ok()).map(|why| why.rule);
             matches!(rule, Some(Rule::Avoiding { avoided, .. }) if avoided.iter().any(|(node, _)| *node == node_name(host)))
         };
-        let problem =
-            hosts.iter().find(|at| !explains(at)).map(|at| format!("n{} does not say why {id} moved", at + 1));
+        let problem = hosts
+            .iter()
+            .find(|at| !explains(at))
+            .map(|at| format!("n{} does not say why {id} moved", at + 1));
         self.report_check(host, "a child that fails on one host", problem)?;
         let since = self.world.now;
         self.restart_one(hosts, random)?;
@@ -66,7 +72,10 @@ impl Run {
         self.leave_or_crash(hosts[0], random)?;
         self.advance(random.log_between(1_000, 20 * SECOND))?;
         let since = self.world.now;
-        self.world.breakages.broken.insert((hosts[0], id.clone()), Breakage::Precondition);
+        self.world
+            .breakages
+            .broken
+            .insert((hosts[0], id.clone()), Breakage::Precondition);
         self.world.boot(hosts[0], false);
         self.await_ready(hosts, "the return of a broken host")?;
         self.check_not_restarted(id, hosts, since)
@@ -75,7 +84,8 @@ impl Run {
     /// The child must keep trying, and find the one host that is repaired.
     fn break_everywhere(&mut self, id: &ChildId, hosts: &[HostId], random: &mut Random) -> Option<()> {
         for host in hosts {
-            self.world.break_child(*host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
+            self.world
+                .break_child(*host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
         }
         self.advance(random.log_between(SECOND / 10, 10 * SECOND))?;
         let repaired = random.pick(hosts)?;
@@ -85,7 +95,12 @@ impl Run {
 
     fn serving(&self, id: &ChildId) -> Vec<HostId> {
         let truth = &self.world.observer.truth;
-        truth.live(id).iter().filter(|key| truth.instances[*key].serves()).map(|key| key.0).collect()
+        truth
+            .live(id)
+            .iter()
+            .filter(|key| truth.instances[*key].serves())
+            .map(|key| key.0)
+            .collect()
     }
 
     fn await_serving(

@@ -27,9 +27,13 @@ impl Run {
     pub(super) fn fitting_drill(&self, survivors: &[HostId]) -> Option<Drill> {
         let is_whole =
             survivors.len() == self.world.hosts.len() && survivors.len() > 2 && self.world.can_rejoin(survivors);
-        let serves = survivors.iter().all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
+        let serves = survivors
+            .iter()
+            .all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
         let fits = |drill: &Drill| drill.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks);
-        self.setup.drill.filter(|drill| is_whole && serves && fits(drill) && !self.is_over())
+        self.setup
+            .drill
+            .filter(|drill| is_whole && serves && fits(drill) && !self.is_over())
     }
 
     pub(super) fn drill(&mut self, drill: Drill, survivors: &[HostId]) {
@@ -102,7 +106,8 @@ impl Run {
         problem: Option<String>,
     ) -> Option<()> {
         self.ok_so_far()?;
-        self.world.notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
+        self.world
+            .notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
         self.ok_so_far()
     }
 

@@ -75,7 +75,11 @@ impl Run {
             self.world.boot(lost[0], false);
             self.await_ready(hosts, "the return of a lost node")?;
         }
-        if hosts.len() > 2 { self.restart_one(hosts, random) } else { self.ok_so_far() }
+        if hosts.len() > 2 {
+            self.restart_one(hosts, random)
+        } else {
+            self.ok_so_far()
+        }
     }
 
     fn add_node(&mut self, hosts: &mut Vec<HostId>) -> Option<()> {
@@ -89,7 +93,10 @@ impl Run {
     /// shows to an operator.
     fn await_size(&mut self, hosts: &[HostId]) -> Option<()> {
         let other_size = |run: &Run| {
-            let mut sizes = hosts.iter().filter_map(|host| run.world.hub(*host)).map(|hub| hub.cluster_size() as usize);
+            let mut sizes = hosts
+                .iter()
+                .filter_map(|host| run.world.hub(*host))
+                .map(|hub| hub.cluster_size() as usize);
             sizes.find(|size| run.tracks_size() && *size != hosts.len())
         };
         self.advance_until(self.bounds().unlocks, |run| other_size(run).is_none())?;

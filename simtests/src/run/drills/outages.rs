@@ -24,7 +24,11 @@ impl Run {
         for _ in 0..random.between(1, 2) {
             self.await_healthy(hosts, random)?;
             let long = random.between(5 * SECOND, 40 * SECOND);
-            let span = if random.chance(300_000) { long } else { around_a_timeout(&self.world, random) };
+            let span = if random.chance(300_000) {
+                long
+            } else {
+                around_a_timeout(&self.world, random)
+            };
             let acts = self.outage(hosts[0], span).cut_all_links(&mut self.world, random);
             self.play_acts(acts)?;
             self.advance(self.bounds().slack)?;
@@ -48,7 +52,11 @@ impl Run {
 
     fn outage(&self, host: HostId, span: u64) -> Outage {
         let hub = self.world.hub_in_effect();
-        let longest_stall = if hub.partition.is_leased() { micros(hub.pause_bound) } else { u64::MAX };
+        let longest_stall = if hub.partition.is_leased() {
+            micros(hub.pause_bound)
+        } else {
+            u64::MAX
+        };
         Outage { host, from: self.world.now, until: self.world.now + span, longest_stall }
     }
 

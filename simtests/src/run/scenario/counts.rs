@@ -18,7 +18,11 @@ impl Cluster {
     /// How many declared children have no running copy, according to `node`.
     #[must_use]
     pub fn unplaced(&self, node: &str) -> usize {
-        let rows = self.world.hub(self.host(node)).into_iter().flat_map(|hub| hub.registry().iter());
+        let rows = self
+            .world
+            .hub(self.host(node))
+            .into_iter()
+            .flat_map(|hub| hub.registry().iter());
         rows.filter(|(_, row)| row.placements.is_empty()).count()
     }
 

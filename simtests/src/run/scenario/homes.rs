@@ -31,9 +31,14 @@ impl Cluster {
         }
         let hubs = self.world.running_hosts().into_iter().filter_map(|host| self.world.hub(host));
         let of = |hub: &Hub| {
-            let children = hub.registry().iter().map(|(id, _)| (id.clone(), hub.decides(id).unwrap_or_default()));
+            let children = hub
+                .registry()
+                .iter()
+                .map(|(id, _)| (id.clone(), hub.decides(id).unwrap_or_default()));
             let wants = children.filter(|(_, grants)| !grants.is_empty());
-            wants.map(|(id, grants)| format!("{:?} for {:?}", grants, hub.explain(&id))).collect::<Vec<_>>()
+            wants
+                .map(|(id, grants)| format!("{:?} for {:?}", grants, hub.explain(&id)))
+                .collect::<Vec<_>>()
         };
         hubs.flat_map(of).collect()
     }

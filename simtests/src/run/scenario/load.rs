@@ -49,7 +49,9 @@ impl Load {
             });
             // Probes and leases also flow at rest, so both runs count their frames for the same time.
             let span = runs[0].0.took().max(runs[1].0.took());
-            let frames = runs.each_mut().map(|(cost, c)| cost.frames() + c.frames_during(span - cost.took()));
+            let frames = runs
+                .each_mut()
+                .map(|(cost, c)| cost.frames() + c.frames_during(span - cost.took()));
             counts.extend([
                 (event, "dials", runs.each_ref().map(|(cost, _)| cost.dials())),
                 (event, "messages", runs.each_ref().map(|(cost, _)| cost.non_lease_messages())),
@@ -65,7 +67,10 @@ impl Load {
     /// Describes each count that has more than doubled on the slow hosts, and each event that has not ended.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
-        let endless = self.costs.iter().filter(|(_, fast, slow)| fast.took().max(slow.took()) >= TIMEOUT);
+        let endless = self
+            .costs
+            .iter()
+            .filter(|(_, fast, slow)| fast.took().max(slow.took()) >= TIMEOUT);
         self.counts
             .iter()
             .filter(|(_, _, [fast, slow])| *slow > 2 * fast)

@@ -124,7 +124,11 @@ impl Cluster {
     /// The names of the nodes that are up.
     #[must_use]
     pub fn up(&self) -> Vec<String> {
-        self.world.running_hosts().into_iter().map(|host| format!("n{}", host + 1)).collect()
+        self.world
+            .running_hosts()
+            .into_iter()
+            .map(|host| format!("n{}", host + 1))
+            .collect()
     }
 
     /// The simulated time since the beginning.
@@ -336,7 +340,11 @@ impl Cluster {
 
     /// Describes each hub's state, to explain why the cluster has not settled.
     fn describe_unsettled(&self) -> String {
-        let hubs = self.world.running_hosts().into_iter().filter_map(|host| Some((host, self.world.hub(host)?)));
+        let hubs = self
+            .world
+            .running_hosts()
+            .into_iter()
+            .filter_map(|host| Some((host, self.world.hub(host)?)));
         let lines = hubs.map(|(host, hub)| {
             let view = hub.view();
             let digest = hub.registry().declared_digest();
@@ -354,7 +362,9 @@ impl Cluster {
         let shown = |id: &ChildId, row: &Lookup, owners: usize| {
             let live: Vec<_> = truth.live(id).iter().map(|key| &truth.instances[key]).collect();
             let placed = |instance: &&Instance| {
-                row.placements.iter().any(|place| place.pid == instance.pid && place.role == instance.role)
+                row.placements
+                    .iter()
+                    .any(|place| place.pid == instance.pid && place.role == instance.role)
             };
             let active = live.iter().filter(|instance| instance.role == Role::Active).count();
             live.len() == owners
@@ -430,7 +440,10 @@ impl Cluster {
     pub fn answer(&mut self, node: &str, request: RequestId) -> Reply {
         let key = (self.host(node), request);
         self.run_until(Duration::from_secs(120), |cluster| cluster.world.replies.contains_key(&key));
-        self.world.replies.remove(&key).unwrap_or_else(|| panic!("{node} does not answer"))
+        self.world
+            .replies
+            .remove(&key)
+            .unwrap_or_else(|| panic!("{node} does not answer"))
     }
 
     /// Starts counter children that are always restarted, waits for them, and returns the result.
@@ -539,15 +552,26 @@ impl Cluster {
         let truth = &self.world.observer.truth;
         let serving = |keys: &Vec<_>| {
             let instances = keys.iter().map(|key| &truth.instances[key]);
-            instances.filter(|instance| instance.serves()).map(|instance| instance.pid.clone()).collect()
+            instances
+                .filter(|instance| instance.serves())
+                .map(|instance| instance.pid.clone())
+                .collect()
         };
-        truth.live.iter().map(|(id, keys)| (id.as_str().to_owned(), serving(keys))).collect()
+        truth
+            .live
+            .iter()
+            .map(|(id, keys)| (id.as_str().to_owned(), serving(keys)))
+            .collect()
     }
 
     /// The nodes on which `child` should run, according to `node`.
     #[must_use]
     pub fn owners(&self, node: &str, child: &str) -> Vec<String> {
-        let owners = self.world.hub(self.host(node)).map(|hub| hub.owners(&id(child))).unwrap_or_default();
+        let owners = self
+            .world
+            .hub(self.host(node))
+            .map(|hub| hub.owners(&id(child)))
+            .unwrap_or_default();
         owners.into_iter().map(|owner| owner.as_str().to_owned()).collect()
     }
 
@@ -556,7 +580,8 @@ impl Cluster {
     pub fn roles(&self, child: &str) -> BTreeMap<String, Role> {
         let truth = &self.world.observer.truth;
         let live = truth.live(&id(child)).iter().map(|key| &truth.instances[key]);
-        live.map(|instance| (instance.pid.node.as_str().to_owned(), instance.role)).collect()
+        live.map(|instance| (instance.pid.node.as_str().to_owned(), instance.role))
+            .collect()
     }
 
     /// Sets whether every child start on a node fails.
@@ -575,13 +600,21 @@ impl Cluster {
     /// The hook events that a node's hub has emitted so far.
     pub fn hooks(&self, node: &str) -> impl Iterator<Item = &HookEvent> {
         let host = self.host(node);
-        self.world.hooks.iter().filter(move |(_, other, _)| *other == host).map(|(_, _, event)| event)
+        self.world
+            .hooks
+            .iter()
+            .filter(move |(_, other, _)| *other == host)
+            .map(|(_, _, event)| event)
     }
 
     /// The members in the view of a node.
     #[must_use]
     pub fn view(&self, node: &str) -> Vec<String> {
-        let view = self.world.hub(self.host(node)).map(process_hub_core::Hub::view).unwrap_or_default();
+        let view = self
+            .world
+            .hub(self.host(node))
+            .map(process_hub_core::Hub::view)
+            .unwrap_or_default();
         view.iter().map(|member| member.node.as_str().to_owned()).collect()
     }
 }

@@ -79,7 +79,9 @@ impl Cluster {
     pub fn run_until_on(&mut self, child: &str, node: &str, span: Duration) {
         let on = |cluster: &Self| {
             let placed = cluster.placed();
-            placed.get(child).is_some_and(|pids| pids.iter().any(|pid| pid.node.as_str() == node))
+            placed
+                .get(child)
+                .is_some_and(|pids| pids.iter().any(|pid| pid.node.as_str() == node))
         };
         self.run_until(span, on);
         assert!(on(self), "{child} does not come to {node} within {span:?}: {:?}", self.placed().get(child));

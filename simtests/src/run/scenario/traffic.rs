@@ -30,7 +30,11 @@ impl Cost {
     /// The number of messages between hubs. Membership has traffic of its own, which also flows at rest.
     #[must_use]
     pub fn messages(&self) -> u64 {
-        self.traffic.iter().filter(|(sort, _)| **sort != MessageClass::Membership).map(|(_, count)| count).sum()
+        self.traffic
+            .iter()
+            .filter(|(sort, _)| **sort != MessageClass::Membership)
+            .map(|(_, count)| count)
+            .sum()
     }
 
     /// The number of all frames, with those of membership and leases.
@@ -150,8 +154,10 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
 pub(super) fn table(nodes: usize, costs: &[(impl AsRef<str>, Cost)]) -> String {
     let mut table = String::new();
     let mut row = |name: &str, cell: &dyn Fn(&str, &Cost) -> String| {
-        let cells: Vec<String> =
-            costs.iter().map(|(event, cost)| format!("{:>14}", cell(event.as_ref(), cost))).collect();
+        let cells: Vec<String> = costs
+            .iter()
+            .map(|(event, cost)| format!("{:>14}", cell(event.as_ref(), cost)))
+            .collect();
         // Writing to a String cannot fail.
         let _ = writeln!(table, "| {name:<14} | {} |", cells.join(" | "));
     };

@@ -12,7 +12,9 @@ impl Children {
         let mut roll = it.roll(cx, Occasion::Freeze);
         let faults = cx.child_faults;
         let hangs = cx.dice.occurs(&roll, QuirkKind::StateHangs, faults.state_hangs);
-        let slow = cx.dice.occurs(&roll, QuirkKind::StateSlow, it.rate(cx, faults.slow_states, faults.state_slow));
+        let slow = cx
+            .dice
+            .occurs(&roll, QuirkKind::StateSlow, it.rate(cx, faults.slow_states, faults.state_slow));
         let takes = if slow { roll.span(30_000, 3_000_000) } else { roll.span(20, 3_000) };
         if it.stage == Stage::Up {
             it.snapshot_attempt = Some(attempt);
@@ -39,7 +41,9 @@ impl Children {
         let mut roll = it.roll(cx, Occasion::Give);
         let faults = cx.child_faults;
         let hangs = cx.dice.occurs(&roll, QuirkKind::TakeHangs, faults.adopt_hangs);
-        let slow = cx.dice.occurs(&roll, QuirkKind::TakeSlow, it.rate(cx, faults.slow_states, faults.adopt_slow));
+        let slow = cx
+            .dice
+            .occurs(&roll, QuirkKind::TakeSlow, it.rate(cx, faults.slow_states, faults.adopt_slow));
         let takes = if slow { roll.span(30_000, 5_000_000) } else { roll.span(20, 5_000) };
         if it.stage == Stage::Up {
             it.incoming_state = Some((state, *why != StateUse::Handover));
@@ -81,7 +85,13 @@ impl Instance {
         cx.count_if(big, "state_big");
         let state = SimState { value: self.handled_count, source };
         let state = state.encode(&self.operations, usize::try_from(len).unwrap_or(0));
-        Some(Outcome::Frozen { id: self.id.clone(), attempt, state, refuses, queued: self.mailbox.drain(..).collect() })
+        Some(Outcome::Frozen {
+            id: self.id.clone(),
+            attempt,
+            state,
+            refuses,
+            queued: self.mailbox.drain(..).collect(),
+        })
     }
 
     /// Completes a handover: the instance adopts, merges or refuses the state.

@@ -10,17 +10,24 @@ use crate::oracles::payload::{operation_of, reply_to};
 impl Children {
     /// The children that serve and have no message.
     pub(crate) fn idle(&self) -> impl Iterator<Item = &ChildId> {
-        let serving = self.instances.values().filter(|it| it.stage == Stage::Up && !it.standby && !it.frozen);
+        let serving = self
+            .instances
+            .values()
+            .filter(|it| it.stage == Stage::Up && !it.standby && !it.frozen);
         serving.filter(|it| it.mailbox.is_empty()).map(|it| &it.id)
     }
 
     pub(crate) fn has_room(&self, sequence: u64, capacity: usize) -> bool {
-        self.instances.get(&sequence).is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < capacity)
+        self.instances
+            .get(&sequence)
+            .is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < capacity)
     }
 
     pub(crate) fn deliver(&mut self, sequence: u64, message: Queued, capacity: usize) -> Result<(), DropCause> {
         let mailbox = &mut self.up(sequence).ok_or(DropCause::Ended)?.mailbox;
-        (mailbox.len() < capacity).then(|| mailbox.push_back(message)).ok_or(DropCause::MailboxFull)
+        (mailbox.len() < capacity)
+            .then(|| mailbox.push_back(message))
+            .ok_or(DropCause::MailboxFull)
     }
 
     /// The node waits until the mailbox is not full, or less than half full.
@@ -62,7 +69,13 @@ impl Instance {
         self.handled_count += 1;
         self.operations.push(operation);
         cx.count_if(fails && call.is_some(), "call_fails");
-        let reply = || if fails { Err("told to fail".into()) } else { Ok(reply_to(operation, self.handled_count)) };
+        let reply = || {
+            if fails {
+                Err("told to fail".into())
+            } else {
+                Ok(reply_to(operation, self.handled_count))
+            }
+        };
         Some(Outcome::Handled { operation, reply: call.map(|call| ChildEvent::Replied { call, reply: reply() }) })
     }
 }

@@ -198,7 +198,10 @@ impl Children {
 
     /// Lets the instances that hang while starting come up, or `fail`.
     pub(super) fn end_hangs(&self, cx: &mut Context<'_>, fail: bool) {
-        let hanging = self.instances.values().filter(|it| it.hangs_on_start && it.stage == Stage::Starting);
+        let hanging = self
+            .instances
+            .values()
+            .filter(|it| it.hangs_on_start && it.stage == Stage::Starting);
         for it in hanging {
             it.schedule(cx, 1, if fail { ChildStep::Fail } else { ChildStep::Up });
         }
@@ -207,7 +210,11 @@ impl Children {
     /// Lets the instances that are up `defer` their moves, or ends the deferrals. Returns the instances that ask.
     pub(super) fn defer_moves(&mut self, defer: bool) -> Vec<u64> {
         let mut asking = Vec::new();
-        for it in self.instances.values_mut().filter(|it| it.defers_move || it.stage == Stage::Up && defer) {
+        for it in self
+            .instances
+            .values_mut()
+            .filter(|it| it.defers_move || it.stage == Stage::Up && defer)
+        {
             it.defers_move = defer;
             asking.push(it.sequence);
         }
@@ -316,7 +323,10 @@ impl Children {
     fn end(&mut self, sequence: u64, event: ChildEvent) -> Option<Outcome> {
         let it = self.instances.remove(&sequence)?;
         // A real instance may have begun to handle the message in progress.
-        Some(Outcome::Ended { event, unhandled: it.mailbox.into_iter().skip(usize::from(it.is_handling)).collect() })
+        Some(Outcome::Ended {
+            event,
+            unhandled: it.mailbox.into_iter().skip(usize::from(it.is_handling)).collect(),
+        })
     }
 
     /// Returns an event that reaches the node at once. An event is late if it has a `fault`, or follows a late one.
@@ -331,9 +341,12 @@ impl Children {
             return Some(event);
         }
         cx.count_if(fault.is_some(), "told_late");
-        self.delayed_until = self.delayed_until.max(cx.now + fault.map_or(0, |mut it| it.span(10, MAX_EVENT_DELAY)));
+        self.delayed_until = self
+            .delayed_until
+            .max(cx.now + fault.map_or(0, |mut it| it.span(10, MAX_EVENT_DELAY)));
         self.delayed_events.push_back((sequence, event));
-        cx.queue.push(self.delayed_until, Event::Task(self.process, Task::DelayedChildReport));
+        cx.queue
+            .push(self.delayed_until, Event::Task(self.process, Task::DelayedChildReport));
         None
     }
 
@@ -350,7 +363,11 @@ impl Instance {
 
     /// The rate of a fault that is `chronic` in that share of the children, and has the `usual` rate in the others.
     fn rate(&self, cx: &Context<'_>, chronic: u32, usual: u32) -> u32 {
-        if cx.dice.is_always_faulty(self.id.as_str(), chronic) { NEARLY_ALWAYS } else { usual }
+        if cx.dice.is_always_faulty(self.id.as_str(), chronic) {
+            NEARLY_ALWAYS
+        } else {
+            usual
+        }
     }
 
     fn schedule(&self, cx: &mut Context<'_>, after: u64, step: ChildStep) {

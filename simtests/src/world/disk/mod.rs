@@ -63,7 +63,9 @@ impl Disk {
         if cx.healed || self.files.parts.is_empty() {
             return Ok(());
         }
-        let roll = cx.dice.roll_for(QuirkKind::DiskFails, cx.disk_failure_rate, Occasion::Boot, self.host, "");
+        let roll = cx
+            .dice
+            .roll_for(QuirkKind::DiskFails, cx.disk_failure_rate, Occasion::Boot, self.host, "");
         let Some(mut roll) = roll else { return Ok(()) };
         cx.count("disk_failed");
         let mut file = files::begin_children("cluster").unwrap_or_default();
@@ -76,7 +78,11 @@ impl Disk {
         file[at] ^= 1 << roll.below(8);
         file.truncate(if roll.below(4) == 0 { at } else { file.len() });
         let is_noticed = was_intact && files::read_children(&file).is_err();
-        if is_noticed { Ok(()) } else { Err(format!("damage at byte {at} of a saved file goes unnoticed")) }
+        if is_noticed {
+            Ok(())
+        } else {
+            Err(format!("damage at byte {at} of a saved file goes unnoticed"))
+        }
     }
 
     pub(super) fn wipe(&mut self) {
@@ -96,7 +102,11 @@ impl Disk {
 
     /// Draws whether a write fails, as on a full disk. `key` names the file.
     fn fails_write(&self, cx: &mut Context<'_>, rate: u32, key: &str) -> bool {
-        !cx.healed && cx.dice.roll_for(QuirkKind::SaveFails, rate, Occasion::Save, self.host, key).is_some()
+        !cx.healed
+            && cx
+                .dice
+                .roll_for(QuirkKind::SaveFails, rate, Occasion::Save, self.host, key)
+                .is_some()
     }
 
     fn schedule(&self, cx: &mut Context<'_>, after: u64, task: Task) {
@@ -143,7 +153,8 @@ impl Disk {
         self.files.parts = vec![Vec::new(); save.parts.len()];
         self.last_save = Some(save.fingerprint);
         for (part, bytes) in save.parts.iter().zip(&mut self.files.parts) {
-            part.encode(bytes).unwrap_or_else(|error| unreachable!("a declared child has an encoding: {error}"));
+            part.encode(bytes)
+                .unwrap_or_else(|error| unreachable!("a declared child has an encoding: {error}"));
         }
         cx.count("saved");
         Ok(true)

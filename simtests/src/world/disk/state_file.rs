@@ -47,7 +47,9 @@ impl Disk {
 
     pub(crate) fn persist(&mut self, cx: &mut Context<'_>, number: u64, state: &SavedState) -> Result<(), String> {
         let mut bytes = Vec::new();
-        state.encode(&mut bytes).map_err(|error| format!("a durable state has no encoding: {error}"))?;
+        state
+            .encode(&mut bytes)
+            .map_err(|error| format!("a durable state has no encoding: {error}"))?;
         self.writes.queued = Some((number, bytes));
         if self.writes.current.is_none() {
             self.begin_write(cx, 0);

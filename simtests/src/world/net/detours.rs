@@ -49,7 +49,8 @@ impl Detours {
         let rate = cx.net_faults.acknowledged_late;
         let (from, (to, _)) = route;
         let roll =
-            cx.dice.roll_for(QuirkKind::AcknowledgedLate, rate, Occasion::Acknowledge, from, node_name(to).as_str());
+            cx.dice
+                .roll_for(QuirkKind::AcknowledgedLate, rate, Occasion::Acknowledge, from, node_name(to).as_str());
         let Some(mut roll) = roll else { return false };
         cx.count("acknowledged_late");
         let message = Message::Relayed { origin: origin.clone(), hub: hub.clone(), body: body.clone() };

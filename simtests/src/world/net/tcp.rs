@@ -102,7 +102,8 @@ impl Net {
     ) -> SocketId {
         let id = SocketId { dial: self.dials.len(), is_accepted: false };
         self.dials.push(to);
-        self.sockets.insert(id, Socket { host, peer: to.unwrap_or(host), dialect, ..Socket::default() });
+        self.sockets
+            .insert(id, Socket { host, peer: to.unwrap_or(host), dialect, ..Socket::default() });
         for to in to {
             cx.schedule(0, Event::Syn(id, to));
         }
@@ -118,7 +119,8 @@ impl Net {
         } else if let Some(dialect) = process {
             let state = SocketState::Open;
             self.sockets.entry(id).and_modify(|socket| socket.state = state);
-            self.sockets.insert(id.peer(), Socket { host: peer, peer: host, state, dialect, ..Socket::default() });
+            self.sockets
+                .insert(id.peer(), Socket { host: peer, peer: host, state, dialect, ..Socket::default() });
             return true;
         } else {
             cx.schedule(self.draw_latency(cx, host, peer) + self.draw_latency(cx, peer, host), Event::Refuse(id));
@@ -168,7 +170,9 @@ impl Net {
         let len = frame.as_ref().map_or(0, Vec::len) as u64;
         let last = socket.last_arrival;
         socket.last_departure = socket.last_departure.max(cx.now * 1_000) + len * NANOS_PER_BYTE;
-        let at = (socket.last_departure / 1_000 + latency).max(last).max((last + cx.frame_gap).min(latest));
+        let at = (socket.last_departure / 1_000 + latency)
+            .max(last)
+            .max((last + cx.frame_gap).min(latest));
         socket.last_arrival = at;
         socket.in_flight.push_back((at, frame));
         cx.queue.push(at, Event::Frame(id));
@@ -210,7 +214,11 @@ impl Net {
 
     /// Ends a socket in this `state`. If the close `is_abrupt`, the last frames of a link may be lost.
     pub(crate) fn close(&mut self, cx: &mut Context<'_>, id: SocketId, state: SocketState, is_abrupt: bool) -> Losses {
-        let unread = self.sockets.get_mut(&id.peer()).into_iter().flat_map(|peer| peer.recorded.drain(..));
+        let unread = self
+            .sockets
+            .get_mut(&id.peer())
+            .into_iter()
+            .flat_map(|peer| peer.recorded.drain(..));
         let mut lost: Losses = unread.map(|(number, _)| (number, "its link was closed")).collect();
         if self.live_host(id.peer()).is_none() {
             lost.extend(self.reset(id).1);
@@ -233,7 +241,10 @@ impl Net {
     /// Removes a connection with its unread frames. Returns the ends that it had.
     pub(crate) fn reset(&mut self, id: SocketId) -> (Vec<(HostId, SocketId)>, Losses) {
         let ends = Vec::from_iter([id, id.peer()].iter().filter_map(|id| self.sockets.remove_entry(id)));
-        let lost = ends.iter().flat_map(|(_, socket)| &socket.recorded).map(|(number, _)| (*number, "its link broke"));
+        let lost = ends
+            .iter()
+            .flat_map(|(_, socket)| &socket.recorded)
+            .map(|(number, _)| (*number, "its link broke"));
         (ends.iter().map(|(id, socket)| (socket.host, *id)).collect(), lost.collect())
     }
 
@@ -263,12 +274,21 @@ impl Net {
     /// The sender of a message that was read from a socket, and the message's number if it was recorded.
     pub(crate) fn recognise(&mut self, id: SocketId, bytes: &[u8]) -> Option<(HostId, u64)> {
         let Socket { host, recorded, .. } = self.sockets.get_mut(&id.peer())?;
-        Some((*host, recorded.iter().position(|(_, sent)| bytes == sent).map_or(0, |at| recorded.remove(at).0)))
+        Some((
+            *host,
+            recorded
+                .iter()
+                .position(|(_, sent)| bytes == sent)
+                .map_or(0, |at| recorded.remove(at).0),
+        ))
     }
 
     /// The host of a socket that has not ended.
     pub(crate) fn live_host(&self, id: SocketId) -> Option<HostId> {
-        self.sockets.get(&id).filter(|socket| socket.is_live()).map(|socket| socket.host)
+        self.sockets
+            .get(&id)
+            .filter(|socket| socket.is_live())
+            .map(|socket| socket.host)
     }
 
     pub(crate) fn link_of(&self, id: SocketId) -> Option<LinkId> {
@@ -276,7 +296,9 @@ impl Net {
     }
 
     pub(crate) fn is_connecting(&self, id: SocketId) -> bool {
-        self.sockets.get(&id).is_some_and(|socket| socket.state == SocketState::Connecting)
+        self.sockets
+            .get(&id)
+            .is_some_and(|socket| socket.state == SocketState::Connecting)
     }
 
     pub(crate) fn is_used(&self, id: SocketId) -> bool {
@@ -285,7 +307,13 @@ impl Net {
 
     /// The highest protocol version that both ends of a connection speak.
     pub(crate) fn version_of(&self, id: SocketId) -> Option<u16> {
-        Some(self.sockets.get(&id)?.dialect.protocol.min(self.sockets.get(&id.peer())?.dialect.protocol))
+        Some(
+            self.sockets
+                .get(&id)?
+                .dialect
+                .protocol
+                .min(self.sockets.get(&id.peer())?.dialect.protocol),
+        )
     }
 
     /// The hosts at this end and the other, if their encodings differ.
@@ -296,11 +324,19 @@ impl Net {
     }
 
     pub(crate) fn live_sockets(&self, host: HostId) -> Vec<SocketId> {
-        self.sockets.iter().filter(|(_, socket)| socket.host == host && socket.is_live()).map(|(id, _)| *id).collect()
+        self.sockets
+            .iter()
+            .filter(|(_, socket)| socket.host == host && socket.is_live())
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     pub(crate) fn flooded(&self) -> Vec<SocketId> {
-        self.sockets.iter().filter(|(_, socket)| socket.flood.is_some()).map(|(id, _)| *id).collect()
+        self.sockets
+            .iter()
+            .filter(|(_, socket)| socket.flood.is_some())
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// When the last of the frames that were sent so far arrives, unless a cut holds it back.
@@ -315,6 +351,9 @@ impl Net {
 
     /// The number of dials without an outcome.
     pub(crate) fn pending_dials(&self) -> usize {
-        self.sockets.iter().filter(|(id, socket)| !id.is_accepted && socket.is_live() && !socket.is_used).count()
+        self.sockets
+            .iter()
+            .filter(|(id, socket)| !id.is_accepted && socket.is_live() && !socket.is_used)
+            .count()
     }
 }

@@ -30,7 +30,13 @@ impl std::fmt::Debug for Trace {
 
 impl Trace {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { hash: RollingHash::new(seed), is_hashing: true, print: false, story: None, log: None }
+        Self {
+            hash: RollingHash::new(seed),
+            is_hashing: true,
+            print: false,
+            story: None,
+            log: None,
+        }
     }
 
     /// The hash so far.

@@ -41,7 +41,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tokens.insert(token, Grant::new("web").allow("cart", "", Verb::ALL))?;
     let listener = tokio::net::TcpListener::bind(address).await?;
     println!("http://{}", listener.local_addr()?);
-    Gateway::new(hub).expose(Exposed::<Cart>::public()).tokens(tokens).serve(listener)?;
+    Gateway::new(hub)
+        .expose(Exposed::<Cart>::public())
+        .tokens(tokens)
+        .serve(listener)?;
     node.closed().await;
     Ok(())
 }

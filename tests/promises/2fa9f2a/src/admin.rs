@@ -19,7 +19,9 @@ const TOKEN: &str = "a-token-that-is-longer-than-thirty-two-bytes";
 /// Sends a GET request, and checks the status and a part of the response.
 async fn expect(addr: SocketAddr, path: &str, headers: &str, status: u16, part: &str) -> Outcome {
     let (mut socket, mut response) = (TcpStream::connect(addr).await?, String::new());
-    socket.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\nconnection: close\r\n\r\n").as_bytes()).await?;
+    socket
+        .write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\nconnection: close\r\n\r\n").as_bytes())
+        .await?;
     socket.read_to_string(&mut response).await?;
     assert!(response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(part), "{path}: {response}");
     Ok(())
@@ -30,11 +32,21 @@ pub(crate) async fn run() -> Outcome {
     let node = builder("n1").start().await?;
     let hub = node.hub(hub_config()).child::<Counter>().child::<Echo>().start().await?;
     hub.ready().await?;
-    assert_eq!(hub.get_or_start::<Counter>("c", Some(1)).await?.call(CounterMessage::Add(2)).await?.value, 3);
+    assert_eq!(
+        hub.get_or_start::<Counter>("c", Some(1))
+            .await?
+            .call(CounterMessage::Add(2))
+            .await?
+            .value,
+        3
+    );
 
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let addr = listener.local_addr()?;
-    let admin = Admin::new(node.clone()).token(TOKEN).hosts(["admin.test"]).metrics(|| "promises 1\n".to_owned());
+    let admin = Admin::new(node.clone())
+        .token(TOKEN)
+        .hosts(["admin.test"])
+        .metrics(|| "promises 1\n".to_owned());
     let probes: Arc<Probes> = admin.probes();
     let server: AdminServer = admin.serve(listener)?;
     let trusted = format!("host: admin.test\r\nauthorization: Bearer {TOKEN}");

@@ -101,7 +101,9 @@ fn probes_overtake_bulk() {
 fn extension_survives_the_wire() -> Outcome {
     let (dot, mut extension) = (WireDot { origin: 0, counter: 1 }, Extension::default());
     let (to, act) = (name("n2"), Some(Act::Run));
-    extension.grants.push(WireGrant { id: id("c"), dot, to, view: (1, 2), number: 3, token: 4, claim: None, act });
+    extension
+        .grants
+        .push(WireGrant { id: id("c"), dot, to, view: (1, 2), number: 3, token: 4, claim: None, act });
     let failures = vec![WireFailure { id: id("d"), dot, reason: "failed".into() }];
     let batch = Batch { origins: vec![member("n1")], failures: failures.clone(), ..Batch::default() };
     let body = HubMessage::Batch { epoch: 1, number: 1, batch: batch.extended(&extension).into() };
@@ -158,7 +160,11 @@ fn deferred_move_waits() {
     };
     ask(&mut network, 0, start(vec![spec("c", 1, None)]));
     let (at, sequence) = (0..2).find_map(|at| Some((at, network.machines[at].0.sequence("c")?))).unwrap();
-    ask(&mut network, at, Request::Steer { hub: hub(), act: Steer::DeferMove { sequence, limit: 5 * SECOND } });
+    ask(
+        &mut network,
+        at,
+        Request::Steer { hub: hub(), act: Steer::DeferMove { sequence, limit: 5 * SECOND } },
+    );
     let to = network.machines[1 - at].member().node.clone();
     let moved = ask(&mut network, at, migrate("c", &to));
     assert_eq!(network.machines[at].0.sequence("c"), Some(sequence));

@@ -49,7 +49,12 @@ pub(crate) async fn run() -> Outcome {
         .busy_poll(Duration::from_micros(1))
         .start()
         .await?;
-    let n2 = builder("n2").cookie(COOKIE).cluster("promises").join([n1.listens_at().as_str()]).start().await?;
+    let n2 = builder("n2")
+        .cookie(COOKIE)
+        .cluster("promises")
+        .join([n1.listens_at().as_str()])
+        .start()
+        .await?;
 
     let here = n1
         .hub(hub_config())
@@ -153,7 +158,11 @@ async fn send(here: &Hub) -> Outcome {
     assert_eq!(here.call_pid::<Byte>(&a, &pid, 1).await?, 4);
     here.cast_raw(Target::Child(a.clone()), one.clone()).await?;
     assert_eq!(here.call_raw(Target::Child(a.clone()), one, TIMEOUT).await?, Bytes::from(vec![6]));
-    assert_eq!(here.call_within::<Byte>(Target::Pid(a.clone(), pid.clone()), 1, TIMEOUT).await?, 7);
+    assert_eq!(
+        here.call_within::<Byte>(Target::Pid(a.clone(), pid.clone()), 1, TIMEOUT)
+            .await?,
+        7
+    );
 
     let child: ChildRef<Byte> = here.child_ref::<Byte>("a")?.with_timeout(TIMEOUT);
     assert_eq!((child.id(), child.pid()), (&a, Some(pid)));
@@ -182,7 +191,8 @@ async fn look_up(here: &Hub) -> Outcome {
 async fn hooks(here: &Hub) -> Outcome {
     static CALLED: AtomicBool = AtomicBool::new(false);
     let handler = HookHandler::new("flag", |_: Hub, _: HookEvent| async { CALLED.store(true, Ordering::Relaxed) });
-    here.register_hook_handlers(HookKind::ChildRegistered, [handler.priority(1).timeout(TIMEOUT)]).await?;
+    here.register_hook_handlers(HookKind::ChildRegistered, [handler.priority(1).timeout(TIMEOUT)])
+        .await?;
     assert_eq!(here.hook_handlers().len(), 2);
     let mut events = here.events();
     here.start_child(ChildSpec::of::<Byte>("hooked", 0)?).await?.unwrap();
@@ -197,7 +207,13 @@ async fn steer(here: &Hub, there: &Hub) -> Outcome {
     let (b, n1) = (id("b"), name("n1"));
     let from = here.get_pid(&b).ok_or("b does not run")?.node;
     assert_eq!(here.explain(&b).await?.owners, std::slice::from_ref(&from));
-    assert!(here.plan(Change::Leave(from.clone())).await?.moves.iter().any(|planned| planned.id == b));
+    assert!(
+        here.plan(Change::Leave(from.clone()))
+            .await?
+            .moves
+            .iter()
+            .any(|planned| planned.id == b)
+    );
     let to = if from == n1 { name("n2") } else { name("n1") };
     assert_eq!(here.migrate(&b, &to, TIMEOUT).await?.node, to);
 
@@ -229,7 +245,10 @@ async fn guided(node: &NodeHandle) -> Outcome {
     let config = HubConfig { distribution: Distribution::Guided, ..HubConfig::new(HubId::new("guided")?) };
     let hub = node.hub(config).child::<Byte>().start().await?;
     hub.ready().await?;
-    let started = hub.start_children([ChildSpec::of::<Byte>("g", 0)?]).child_mapping([(id("g"), [name("n2")])]).await?;
+    let started = hub
+        .start_children([ChildSpec::of::<Byte>("g", 0)?])
+        .child_mapping([(id("g"), [name("n2")])])
+        .await?;
     assert_eq!(started.node(), Some(&name("n2")));
 
     // The other node is not in this hub, so it cannot take the child, and this node has no data directory.

@@ -33,10 +33,16 @@ pub(crate) async fn run() -> Outcome {
 
     // The driver of the name's starter serves a get-or-start, and the old driver cannot. So the starter is n2.
     let is_started_by_n2 = |driver: &Driver, child: &str| {
-        driver.node.hub(&hub()).and_then(|hub| hub.starter(&id(child))).is_some_and(|by| by.node == name("n2"))
+        driver
+            .node
+            .hub(&hub())
+            .and_then(|hub| hub.starter(&id(child)))
+            .is_some_and(|by| by.node == name("n2"))
     };
     let child = old.wait_for("n2 is the starter of a name", |driver| {
-        (0..100).map(|n| format!("lazy-{n}")).find(|child| is_started_by_n2(driver, child))
+        (0..100)
+            .map(|n| format!("lazy-{n}"))
+            .find(|child| is_started_by_n2(driver, child))
     });
     let (one, two) = tokio::join!(
         hub1.get_or_start_spec::<Byte>(spec(&child, 30, Some("old")), TIMEOUT),

@@ -116,9 +116,18 @@ fn draw(mut recorder: Recorder, t: u64) -> Outcome {
     let history: History = recorder.finish(t + 4);
     assert_eq!((history.lanes.len(), history.phases.len(), history.violations.len()), (2, 1, 1));
     assert_eq!(history.messages.iter().map(|sent| sent.fate).collect::<Vec<_>>(), [Fate::Arrived, Fate::Lost]);
-    assert!(history.steps.iter().flat_map(|step| &step.acts).any(|act| matches!(act, Act::Start { .. })));
+    assert!(
+        history
+            .steps
+            .iter()
+            .flat_map(|step| &step.acts)
+            .any(|act| matches!(act, Act::Start { .. }))
+    );
     let read = History::read(&history.json()?)?;
-    assert_eq!((read.format.as_str(), read.version, &read.steps), (History::FORMAT, History::VERSION, &history.steps));
+    assert_eq!(
+        (read.format.as_str(), read.version, &read.steps),
+        (History::FORMAT, History::VERSION, &history.steps)
+    );
     assert!(read.parts_from(&history) >= first);
     let mut story = Story::default();
     story.push(t, first, "a line of the story", true);

@@ -87,7 +87,12 @@ pub fn start(children: Vec<ChildSpec>) -> Request {
 
 /// A call that adds to a counter. The reply is the new value.
 pub fn add(child: &str, amount: u8) -> Request {
-    Request::Call { hub: hub(), to: Target::Child(id(child)), payload: vec![amount].into(), timeout: TIMEOUT }
+    Request::Call {
+        hub: hub(),
+        to: Target::Child(id(child)),
+        payload: vec![amount].into(),
+        timeout: TIMEOUT,
+    }
 }
 
 /// The reply of a counter that has this value.
@@ -97,7 +102,10 @@ pub fn value(value: u8) -> Reply {
 
 /// A request to move a child.
 pub fn migrate(child: &str, to: &NodeId) -> Request {
-    Request::Steer { hub: hub(), act: Steer::Migrate { id: id(child), to: to.clone(), timeout: TIMEOUT } }
+    Request::Steer {
+        hub: hub(),
+        act: Steer::Migrate { id: id(child), to: to.clone(), timeout: TIMEOUT },
+    }
 }
 
 /// One node and its children.
@@ -142,12 +150,17 @@ impl Driver {
 
     /// The sequence of a child's instance, if it runs here.
     pub fn sequence(&self, child: &str) -> Option<u64> {
-        self.counters.iter().find(|(_, (id, _))| id.as_str() == child).map(|(sequence, _)| *sequence)
+        self.counters
+            .iter()
+            .find(|(_, (id, _))| id.as_str() == child)
+            .map(|(sequence, _)| *sequence)
     }
 
     /// Whether the hub has settled with this many members.
     pub fn has_joined(&self, members: usize) -> bool {
-        self.node.hub(&hub()).is_some_and(|hub| hub.view().len() == members && hub.is_settled())
+        self.node
+            .hub(&hub())
+            .is_some_and(|hub| hub.view().len() == members && hub.is_settled())
     }
 
     /// Whether this node's registry has a placement of the child.

@@ -32,7 +32,10 @@ impl Cluster {
             self.inputs.extend(self.drivers.keys().map(|node| (node.clone(), Input::Tick)));
             while let Some((node, input)) = self.inputs.pop_front() {
                 let Some(driver) = self.drivers.get_mut(&node) else { continue };
-                driver.step(self.now, input).into_iter().for_each(|effect| self.carry_out(&node, effect));
+                driver
+                    .step(self.now, input)
+                    .into_iter()
+                    .for_each(|effect| self.carry_out(&node, effect));
             }
         }
     }
@@ -57,7 +60,8 @@ impl Cluster {
                 } else {
                     return self.connect(at, &other);
                 };
-                self.inputs.push_back((at.clone(), Input::Link(LinkEvent::Failed { addr, reason, node })));
+                self.inputs
+                    .push_back((at.clone(), Input::Link(LinkEvent::Failed { addr, reason, node })));
             }
             Effect::Hangup { member, reason: _ } => self.disconnect(at, &member.node),
             _ => {}
@@ -103,14 +107,24 @@ pub(crate) fn run() -> Outcome {
     let [n1, n2, n3] = ["n1", "n2", "n3"].map(name);
     let driver = |node, join: &[&str]| (name(node), Driver::new(node_config(node, node, join), None));
     let drivers = [driver("n1", &[]), driver("n2", &["n1"]), driver("n3", &["n1"])].into();
-    let mut cluster = Cluster { now: Time::ZERO, drivers, inputs: VecDeque::new(), links: BTreeSet::new(), calls: 0 };
+    let mut cluster = Cluster {
+        now: Time::ZERO,
+        drivers,
+        inputs: VecDeque::new(),
+        links: BTreeSet::new(),
+        calls: 0,
+    };
     cluster.run_until("all nodes join", |cluster| cluster.drivers.values().all(|driver| driver.has_joined(3)));
     assert_eq!(cluster.drivers[&n1].replies[&RequestId(1)], Reply::Opened(Ok(())));
 
     let reply = cluster.ask(&n1, start((1..=12).map(|n| spec(&format!("c{n}"), 10, None)).collect()));
     let Reply::Start(Ok(StartOutcome::Done(result))) = reply else { panic!("{reply:?}") };
     assert_eq!((result.status, result.started.len(), cluster.running()), (Status::Ok, 12, 12));
-    let (child, _) = result.started.iter().find(|(_, pids)| pids[0].node == n3).ok_or("n3 runs no child")?;
+    let (child, _) = result
+        .started
+        .iter()
+        .find(|(_, pids)| pids[0].node == n3)
+        .ok_or("n3 runs no child")?;
     assert_eq!(cluster.ask(&n1, add(child.as_str(), 5)), value(15));
     assert_eq!(cluster.calls, 1);
 
@@ -122,9 +136,16 @@ pub(crate) fn run() -> Outcome {
     cluster.drivers.remove(&n3);
     cluster.run_until("n1 and n2 take over", |cluster| cluster.running() == 12);
 
-    let stop = Request::Stop { hub: hub(), ids: vec![id("c1")], options: StopOptions { wait: true, timeout: TIMEOUT } };
+    let stop = Request::Stop {
+        hub: hub(),
+        ids: vec![id("c1")],
+        options: StopOptions { wait: true, timeout: TIMEOUT },
+    };
     let reply = cluster.ask(&n2, stop);
-    assert!(matches!(&reply, Reply::Stop(Ok(StopOutcome::Done(result))) if result.errors.is_empty()), "{reply:?}");
+    assert!(
+        matches!(&reply, Reply::Stop(Ok(StopOutcome::Done(result))) if result.errors.is_empty()),
+        "{reply:?}"
+    );
     assert_eq!(cluster.ask(&n2, Request::Leave { deadline: Duration::from_secs(10) }), Reply::Left(0));
     assert_eq!(cluster.drivers[&n1].counters.len(), 11);
     replay(&cluster.drivers[&n1].record)

@@ -158,7 +158,13 @@ impl TcpNode {
     fn open(&self, link: Link, Peer { member, addr, known, version: _ }: Peer, dialled: Option<Addr>) {
         let mut state = self.lock();
         let is_lower = state.driver.node.member().node < member.node;
-        let stays = |old: &Link| if old.dialled == link.dialled { old.dialled } else { old.dialled == is_lower };
+        let stays = |old: &Link| {
+            if old.dialled == link.dialled {
+                old.dialled
+            } else {
+                old.dialled == is_lower
+            }
+        };
         if state.links.get(&member).is_some_and(stays) {
             link.close();
             if let Some(addr) = dialled {

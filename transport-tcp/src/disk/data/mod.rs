@@ -164,9 +164,17 @@ impl DataDir {
             started_at: Instant::now(),
             _lock: lock,
         };
-        let writer =
-            thread::Builder::new().name("data".to_owned()).spawn(move || writer.run(parts)).map_err(at(&dir))?;
-        Ok(Self { saved: Mutex::new(saved), progress, to_writer: Some(to_writer), writer: Some(writer), states })
+        let writer = thread::Builder::new()
+            .name("data".to_owned())
+            .spawn(move || writer.run(parts))
+            .map_err(at(&dir))?;
+        Ok(Self {
+            saved: Mutex::new(saved),
+            progress,
+            to_writer: Some(to_writer),
+            writer: Some(writer),
+            states,
+        })
     }
 }
 
@@ -200,10 +208,12 @@ impl SavedStore for DataDir {
         let hub = part.hub().clone();
         // Count the part before sending it, because the writer may finish it and decrement the count at once.
         lock_mutex(&self.progress).entry(hub.clone()).or_default().queued_parts += 1;
-        to_writer.try_send(part).map_err(|(TrySendError::Full(part) | TrySendError::Disconnected(part))| {
-            lock_mutex(&self.progress).entry(hub).or_default().queued_parts -= 1;
-            part
-        })
+        to_writer
+            .try_send(part)
+            .map_err(|(TrySendError::Full(part) | TrySendError::Disconnected(part))| {
+                lock_mutex(&self.progress).entry(hub).or_default().queued_parts -= 1;
+                part
+            })
     }
 
     fn outcome(&self, hub: &HubId) -> Outcome {
@@ -236,7 +246,10 @@ fn read(dir: &Path, cluster: &str) -> Result<DirContents, DataDirError> {
         let path = entry.path();
         let file_name = entry.file_name();
         let Some(file_name) = file_name.to_str() else { continue };
-        if [EXTENSION, states::EXTENSION].iter().any(|it| file_name.ends_with(&format!(".{it}.{TEMP_SUFFIX}"))) {
+        if [EXTENSION, states::EXTENSION]
+            .iter()
+            .any(|it| file_name.ends_with(&format!(".{it}.{TEMP_SUFFIX}")))
+        {
             unfinished.push(path);
         } else if file_name.ends_with(&format!(".{}", states::EXTENSION)) {
             let state = states::read(&path, cluster)?;
@@ -369,7 +382,11 @@ fn dirs_to_sync(dir: &Path) -> Vec<PathBuf> {
     for dir in dir.ancestors() {
         let Some(holder) = dir.parent() else { break };
         // The outermost parent of a relative path is empty, and means the working directory.
-        holders.push(if holder.as_os_str().is_empty() { PathBuf::from(".") } else { holder.to_owned() });
+        holders.push(if holder.as_os_str().is_empty() {
+            PathBuf::from(".")
+        } else {
+            holder.to_owned()
+        });
         if holder.exists() {
             break;
         }
@@ -436,7 +453,10 @@ mod tests {
             assert_eq!(data.load(&HubId::new(hub).unwrap()), [*part(hub)]);
         }
         drop(data);
-        let mut names: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let mut names: Vec<_> = fs::read_dir(dir.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
         names.sort();
         assert_eq!(names.len(), hubs.len() + 1, "{names:?}");
     }
@@ -457,7 +477,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         save(&DataDir::open(dir.path(), "c").unwrap(), "h");
         let other = DataDir::open(dir.path(), "other").unwrap_err().to_string();
-        assert!(other.ends_with("belongs to cluster `c`, and the node to `other`: name another directory"), "{other}");
+        assert!(
+            other.ends_with("belongs to cluster `c`, and the node to `other`: name another directory"),
+            "{other}"
+        );
         let path = dir.path().join(name(&HubId::new("h").unwrap()));
         let bytes = fs::read(&path).unwrap();
         fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
@@ -488,7 +511,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let hub = HubId::new("h").unwrap();
         for cordoned in [false, true] {
-            let node = crate::Node::builder("n1").cluster("c").data_dir(dir.path()).start().await.unwrap();
+            let node = crate::Node::builder("n1")
+                .cluster("c")
+                .data_dir(dir.path())
+                .start()
+                .await
+                .unwrap();
             let opened = node.hub(HubConfig::new(hub.clone())).start().await.unwrap();
             assert_eq!(opened.operator().steering().nodes["n1"].cordoned, cordoned);
             opened.operator().cordon().await.unwrap();
@@ -513,7 +541,10 @@ mod tests {
     #[test]
     fn full_disk_leaves_no_partial_file() {
         let dir = tempfile::tempdir().unwrap();
-        let unfinished = dir.path().join(name(&HubId::new("h").unwrap())).with_added_extension(TEMP_SUFFIX);
+        let unfinished = dir
+            .path()
+            .join(name(&HubId::new("h").unwrap()))
+            .with_added_extension(TEMP_SUFFIX);
         let data = DataDir::open(dir.path(), "c").unwrap();
         std::os::unix::fs::symlink("/dev/full", &unfinished).unwrap();
         data.save(part("h")).unwrap();

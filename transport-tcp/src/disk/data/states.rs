@@ -97,7 +97,9 @@ impl SavedStateStore for States {
     }
 
     fn last_seeds(&self, hub: &HubId) -> Option<String> {
-        self.loaded_last_node.get(&OsString::from(file_name(hub, LAST_NODE_EXTENSION))).cloned()
+        self.loaded_last_node
+            .get(&OsString::from(file_name(hub, LAST_NODE_EXTENSION)))
+            .cloned()
     }
 
     fn set_last(&self, hub: &HubId, seeds: Option<String>) {

@@ -175,9 +175,16 @@ fn check(inputs: Vec<(u64, Input)>) -> TestCaseResult {
 #[test]
 fn no_program_outlives_its_lease_and_grace() {
     let seeds = std::env::var("SIM_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
-    let seeds = seeds.split_once("..").and_then(|(from, to)| Some(from.parse::<u64>().ok()?..to.parse().ok()?));
-    for seed in seeds.filter(|seeds| !seeds.is_empty()).expect("SIM_SEEDS must be a range, such as 0..100") {
+    let seeds = seeds
+        .split_once("..")
+        .and_then(|(from, to)| Some(from.parse::<u64>().ok()?..to.parse().ok()?));
+    for seed in seeds
+        .filter(|seeds| !seeds.is_empty())
+        .expect("SIM_SEEDS must be a range, such as 0..100")
+    {
         let config = ProptestConfig { rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Default::default() };
-        TestRunner::new(config).run(&inputs(), check).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        TestRunner::new(config)
+            .run(&inputs(), check)
+            .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }

@@ -93,7 +93,10 @@ impl Durable for Hoard {
         if is_held() {
             return Err(ChildError::new("held"));
         }
-        self.0.entry("alarm".to_owned()).or_default().push(name.parse().unwrap_or(u32::MAX));
+        self.0
+            .entry("alarm".to_owned())
+            .or_default()
+            .push(name.parse().unwrap_or(u32::MAX));
         Ok(())
     }
 }

@@ -56,13 +56,25 @@ pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
     let mut budget = Budget::default();
     budget.children = args.awake_children;
-    tracing_subscriber::fmt().with_env_filter(args.log).with_ansi(false).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_env_filter(args.log)
+        .with_ansi(false)
+        .with_writer(std::io::stderr)
+        .init();
     let node = process_hub_tcp::Node::builder(args.name).listen(args.listen);
     let node = args.advertise.into_iter().fold(node, |node, address| node.advertise(address));
-    let node = args.max_protocol.into_iter().fold(node, |node, version| node.max_protocol(version));
+    let node = args
+        .max_protocol
+        .into_iter()
+        .fold(node, |node, version| node.max_protocol(version));
     let node = node.join(args.join).start().await?;
     let store = AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?;
-    node.hub(HubConfig::new("demo".parse()?)).state_store(store).durable_budget(budget).durable::<D>().start().await?;
+    node.hub(HubConfig::new("demo".parse()?))
+        .state_store(store)
+        .durable_budget(budget)
+        .durable::<D>()
+        .start()
+        .await?;
     let listener = tokio::net::TcpListener::bind(args.admin).await?;
     tracing::info!(listen = %node.listens_at(), admin = %format_args!("http://{}", listener.local_addr()?), "the node runs");
     let _server = process_hub_admin::Admin::new(node.clone()).serve(listener)?;

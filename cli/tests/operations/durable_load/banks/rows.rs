@@ -59,7 +59,9 @@ impl Durable for Account {
     type Reply = Value;
 
     async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> Value {
-        self.change(change, ctx).await.map_or_else(|error| error.to_string().into(), |()| self.query(Question::Get))
+        self.change(change, ctx)
+            .await
+            .map_or_else(|error| error.to_string().into(), |()| self.query(Question::Get))
     }
 
     fn query(&self, _: Question) -> Value {

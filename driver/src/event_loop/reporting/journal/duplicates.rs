@@ -30,7 +30,10 @@ pub(super) fn other_host(hub: &Hub, child: &ChildId, why: StopReason, counter: u
         _ => return None,
     };
     let others = hub.registry().lookup(child)?.placements;
-    others.into_iter().find(|other| other.token.counter <= highest).map(|other| other.pid.node)
+    others
+        .into_iter()
+        .find(|other| other.token.counter <= highest)
+        .map(|other| other.pid.node)
 }
 
 impl Duplicates {

@@ -380,7 +380,10 @@ impl Journal {
 
     /// How many children of a hub have run nowhere for a while, and one of them.
     pub(crate) fn down_children(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
-        self.hubs.get(hub).map(|hub_log| hub_log.down_scan.summary()).unwrap_or_default()
+        self.hubs
+            .get(hub)
+            .map(|hub_log| hub_log.down_scan.summary())
+            .unwrap_or_default()
     }
 
     pub(crate) fn counts(&self, hub: &HubId) -> Counts {
@@ -392,7 +395,11 @@ impl HubLog {
     /// Logs an instance that has ended normally by itself, if its rule restarts it.
     fn log_self_stop(&mut self, now: Time, hub: &Hub, sequence: u64) {
         if let Some(id) = hub.child_of(sequence)
-            && hub.registry().declared(id).next().is_some_and(|spec| spec.restart == Restart::Permanent)
+            && hub
+                .registry()
+                .declared(id)
+                .next()
+                .is_some_and(|spec| spec.restart == Restart::Permanent)
             && let Some(times) = self.self_stops.happened(now)
         {
             tracing::warn!(target: LOG, hub = %hub.config().id, id = id.as_str(), times, "a permanent child has stopped itself, and restarts: to let it end, give it the restart rule `transient`");

@@ -54,7 +54,9 @@ impl Stalls {
 
     /// The length of a stall that has just ended.
     pub(super) fn recent(&self, now: Time) -> Option<Duration> {
-        self.last.filter(|(ended, _)| now.since(*ended) <= RECENT_WINDOW).map(|(_, lasted)| lasted)
+        self.last
+            .filter(|(ended, _)| now.since(*ended) <= RECENT_WINDOW)
+            .map(|(_, lasted)| lasted)
     }
 }
 

@@ -119,7 +119,10 @@ impl Audit {
             }
             Event::Fetched(Err(_)) => begun.has_failed_read = true,
             Event::Written(Written::Done) => {
-                self.stored = self.writing.take().map(|(head, record, _)| (head.row.map(|_| head.version), record));
+                self.stored = self
+                    .writing
+                    .take()
+                    .map(|(head, record, _)| (head.row.map(|_| head.version), record));
                 self.confirmed = self.sent;
             }
             Event::Written(Written::Conflict) => {
@@ -202,8 +205,11 @@ impl Audit {
             Some(name) if self.unconfirmed().any(|changes| changes.calls.contains(name)) => (self.sent, 4),
             Some(_) => (0, 0),
         };
-        let attempt =
-            if let Op::Settle(it) = &call.op { Some(((it.request, it.attempt), writes::Ending::of(it))) } else { None };
+        let attempt = if let Op::Settle(it) = &call.op {
+            Some(((it.request, it.attempt), writes::Ending::of(it)))
+        } else {
+            None
+        };
         let is_cached = matches!(call.op, Op::Query { is_cached: true, .. });
         let deadline = call.deadline;
         let keep_ms = call.batch.as_ref().map_or(0, |batch| batch.keep_ms);
@@ -225,7 +231,10 @@ impl Audit {
             return;
         }
         // A deletion replaces a damaged or half-imported record as if that were empty.
-        let record = Record::decode(body).ok().filter(|record| !record.is_importing).unwrap_or_default();
+        let record = Record::decode(body)
+            .ok()
+            .filter(|record| !record.is_importing)
+            .unwrap_or_default();
         self.next = Changes::after(&record);
         self.items = BTreeMap::new();
         self.stored = Some((version, record));
@@ -239,7 +248,11 @@ impl Audit {
 
     fn delivered(&mut self, delivery: &Delivery, receipt: &Receipt) {
         self.delivering.remove(&delivery.to);
-        if self.stored.as_ref().is_none_or(|(_, record)| record.outbox.sender != delivery.sender) {
+        if self
+            .stored
+            .as_ref()
+            .is_none_or(|(_, record)| record.outbox.sender != delivery.sender)
+        {
             return;
         }
         for (index, (number, _)) in std::iter::once(&delivery.first).chain(&delivery.batch.more).enumerate() {
@@ -248,7 +261,11 @@ impl Audit {
                 _ if index == delivery.batch.more.len() && receipt.reply.is_some() => Fate::Replied,
                 _ => Fate::Applied,
             };
-            self.next.receipts.entry(*number).and_modify(|known| *known = fate.max(*known)).or_insert(fate);
+            self.next
+                .receipts
+                .entry(*number)
+                .and_modify(|known| *known = fate.max(*known))
+                .or_insert(fate);
         }
     }
 
@@ -265,7 +282,12 @@ impl Audit {
         }
         let keep_ms = |sender| {
             let is_sender = |call: &&OpenCall| matches!(call.name, Some(CallName::Numbered(id, _)) if id == sender);
-            self.calls.values().filter(is_sender).map(|call| call.keep_ms).min().unwrap_or(0)
+            self.calls
+                .values()
+                .filter(is_sender)
+                .map(|call| call.keep_ms)
+                .min()
+                .unwrap_or(0)
         };
         let mut kept_until_ms = turn.kept_until_ms;
         if let Cause::Send(CallName::Numbered(sender, number), _) = turn.cause {
@@ -313,7 +335,10 @@ impl Audit {
             false => state == self.next.state.as_ref(),
         };
         rule!(5, is_current, "a callback gets another state than the last turn has left");
-        let must_exist = job.call.and_then(|id| self.calls.get(&id)).is_some_and(|call| call.absence.is_some());
+        let must_exist = job
+            .call
+            .and_then(|id| self.calls.get(&id))
+            .is_some_and(|call| call.absence.is_some());
         rule!(114, state.is_some() || !must_exist, "a call for an existing child runs on the default state");
         let bytes = self.unconfirmed().map(|changes| changes.bytes).sum::<usize>();
         rule!(
@@ -353,7 +378,11 @@ impl Audit {
         let last = batch.more.last().unwrap_or(first).0;
         let expiry_ms = writes::expiry_ms(step);
         let asks: BTreeSet<_> = head.pending.values().filter_map(Pending::awaited_message).collect();
-        let fate = |number| self.unconfirmed().filter_map(|changes| changes.receipts.get(&number).copied()).max();
+        let fate = |number| {
+            self.unconfirmed()
+                .filter_map(|changes| changes.receipts.get(&number).copied())
+                .max()
+        };
         let mut carried = std::iter::once(first).chain(&batch.more).peekable();
         for (&number, sent) in head.outbox.messages.range(..=last).filter(|(_, sent)| sent.to == *to) {
             if carried.next_if(|it| it.0 == number && it.1 == sent.message).is_none() {
@@ -373,7 +402,11 @@ impl Audit {
 
     fn attempts(&mut self, launch: &Launch, step: &Step<'_>) {
         let is_first_start = self.unstarted.remove(&launch.attempt);
-        let stored = self.head().pending.get(&launch.request).filter(|it| it.stage == Stage::Running(launch.attempt));
+        let stored = self
+            .head()
+            .pending
+            .get(&launch.request)
+            .filter(|it| it.stage == Stage::Running(launch.attempt));
         rule!(53, stored.is_some() && is_first_start, "{launch:?} is not stored, or has started before");
         let Some((pending, policy)) = stored.zip(step.policy(launch.permit.name())) else { return };
         rule!(54, pending.name == policy.name, "{launch:?} has the permit of another activity");
@@ -395,7 +428,11 @@ impl Audit {
         }
         let Write { expected, version, row, .. } = &write.head;
         let builds_on_stored = self.stored.as_ref().is_some_and(|(stored, _)| stored == expected);
-        rule!(2, builds_on_stored && *expected != Some(*version), "a write does not build on the confirmed version");
+        rule!(
+            2,
+            builds_on_stored && *expected != Some(*version),
+            "a write does not build on the confirmed version"
+        );
         self.is_over |= row.as_ref().is_some_and(|row| row.body.len() > LARGEST_HEAD);
         if self.is_over {
             return;
@@ -411,7 +448,11 @@ impl Audit {
         self.postponed.retain(|name| record.alarms.contains_key(name));
         // After a conflict, the request of such an attempt may be in a row that the child has yet to read.
         let is_seen = |attempt: AttemptId| self.head().pending.values().any(|it| it.stage == Stage::Running(attempt));
-        let unseen = self.unstarted.iter().copied().filter(|attempt| record.spilled.is_some() && !is_seen(*attempt));
+        let unseen = self
+            .unstarted
+            .iter()
+            .copied()
+            .filter(|attempt| record.spilled.is_some() && !is_seen(*attempt));
         self.unstarted = unseen.chain(begun.attempts).collect();
         for versions in self.versions.iter_mut() {
             versions.push(row.as_ref().map(|_| *version));

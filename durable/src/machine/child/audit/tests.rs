@@ -44,7 +44,9 @@ const BREACHES: &[(u8, Breach)] = &[
     (15, |it| it.end(Event::Wake(None), None)),
     (16, |it| it.work(Work::Alarm("alarm".into()))),
     (17, |it| it.edit(|head| head.alarms.clear()).write()),
-    (21, |it| it.end(Event::Tick, Some(Effect::Publish(address("a"), Position::default(), vec![Bytes::new()])))),
+    (21, |it| {
+        it.end(Event::Tick, Some(Effect::Publish(address("a"), Position::default(), vec![Bytes::new()])))
+    }),
     (25, |it| it.read(Ok(RowPage::new(None, Vec::new())))),
     (26, |it| it.read(Err(StoreError::new(StoreTrouble::Unreachable, "forged")))),
     (27, |it| {
@@ -56,10 +58,15 @@ const BREACHES: &[(u8, Breach)] = &[
     (30, |it| it.turn(Cause::Report(0), vec![Order::Delete]).write()),
     (32, |it| it.edit(|head| head.outbox.messages.clear()).write()),
     (33, |it| it.deliver(1, |_| {})),
-    (34, |it| it.edit(|head| head.outbox.messages.get_mut(&0).unwrap().retry.at_ms = LATER).write()),
+    (34, |it| {
+        it.edit(|head| head.outbox.messages.get_mut(&0).unwrap().retry.at_ms = LATER)
+            .write()
+    }),
     (35, |it| it.deliver(0, |batch| batch.keep_ms = 0)),
     (39, |it| {
-        _ = it.turn(called(), vec![Order::Row { key: "m".into(), value: Some(vec![0; 101].into()) }]).run(Some(1))
+        _ = it
+            .turn(called(), vec![Order::Row { key: "m".into(), value: Some(vec![0; 101].into()) }])
+            .run(Some(1))
     }),
     (41, |it| it.turn(Cause::Report(0), vec![send("b", 0)]).write()),
     (45, |it| it.at(LATER).deliver(0, |_| {})),
@@ -67,12 +74,25 @@ const BREACHES: &[(u8, Breach)] = &[
     (54, |it| it.activity(|it| it.name = "mail".into()).load().attempt(launch())),
     (55, |it| it.activity(|it| it.wait_until(NOW)).write()),
     (56, |it| it.edit(|head| head.pending.clear()).write()),
-    (58, |it| it.activity(|it| it.end(Ok(Bytes::new()), NOW)).load().activity(|it| it.wait_until(NOW)).write()),
-    (59, |it| it.activity(|it| it.perhaps = true).load().activity(|it| it.perhaps = false).write()),
+    (58, |it| {
+        it.activity(|it| it.end(Ok(Bytes::new()), NOW))
+            .load()
+            .activity(|it| it.wait_until(NOW))
+            .write()
+    }),
+    (59, |it| {
+        it.activity(|it| it.perhaps = true)
+            .load()
+            .activity(|it| it.perhaps = false)
+            .write()
+    }),
     (60, |it| it.activity(|it| it.is_cancelled = true).load().attempt(launch())),
     (62, |it| it.at(LATER - 1).attempt(launch())),
     (63, |it| {
-        it.activity(|it| it.name = "mail".into()).load().activity(|it| it.end(Err(FailureKind::Failed), NOW)).write()
+        it.activity(|it| it.name = "mail".into())
+            .load()
+            .activity(|it| it.end(Err(FailureKind::Failed), NOW))
+            .write()
     }),
     (64, |it| it.attempt(Launch { key: "other".into(), ..launch() })),
     (65, |it| it.deliver(0, |batch| batch.is_ask = true)),
@@ -84,10 +104,16 @@ const BREACHES: &[(u8, Breach)] = &[
     }),
     (76, |it| it.node(|node| node.runners.stopping = [0].into()).attempt(launch())),
     (76, |it| {
-        it.node(|node| node.runners.is_ending = true).activity(|it| it.stage = Stage::Queued).load();
+        it.node(|node| node.runners.is_ending = true)
+            .activity(|it| it.stage = Stage::Queued)
+            .load();
         it.activity(|it| it.retry.at_ms += 1).write();
     }),
-    (77, |it| it.fail(ActivityError::unavailable("")).activity(|it| it.wait_until(LATER)).write()),
+    (77, |it| {
+        it.fail(ActivityError::unavailable(""))
+            .activity(|it| it.wait_until(LATER))
+            .write()
+    }),
     (78, |it| {
         it.activity(|it| {
             it.stage = Stage::Waiting;
@@ -95,10 +121,22 @@ const BREACHES: &[(u8, Breach)] = &[
         })
         .write()
     }),
-    (79, |it| it.activity(|it| it.abandoned_ms = LATER).load().activity(|it| it.abandoned_ms = 0).write()),
+    (79, |it| {
+        it.activity(|it| it.abandoned_ms = LATER)
+            .load()
+            .activity(|it| it.abandoned_ms = 0)
+            .write()
+    }),
     (85, |it| it.call(1).refuse(Why::KeyReused)),
-    (89, |it| it.turn(Cause::Report(0), vec![Order::Dismiss { request: 1, fails: true }]).write()),
-    (92, |it| it.edit(|head| head.outbox.parked = head.outbox.messages.clone()).load().report_ask()),
+    (89, |it| {
+        it.turn(Cause::Report(0), vec![Order::Dismiss { request: 1, fails: true }])
+            .write()
+    }),
+    (92, |it| {
+        it.edit(|head| head.outbox.parked = head.outbox.messages.clone())
+            .load()
+            .report_ask()
+    }),
     (94, |it| it.node(|node| node.config.sizes.deliveries = 0).deliver(0, |_| {})),
     (96, |it| it.edit(|head| head.spilled = Some(Box::default())).write()),
     (97, |it| it.put_item(&Item::Alarm("other".into(), Schedule::default()))),
@@ -113,7 +151,11 @@ const BREACHES: &[(u8, Breach)] = &[
             .activity(|it| it.wait_until(NOW))
             .write()
     }),
-    (101, |it| it.turn(Cause::Report(0), vec![Order::Retry(1)]).activity(|it| it.retry.at_ms = NOW).write()),
+    (101, |it| {
+        it.turn(Cause::Report(0), vec![Order::Retry(1)])
+            .activity(|it| it.retry.at_ms = NOW)
+            .write()
+    }),
     (110, |it| it.turn(Cause::Report(0), vec![Order::EraseKeys(Vec::new())]).write()),
     (114, |it| it.call(1).refuse(Why::NotFound)),
 ];
@@ -249,13 +291,19 @@ impl Forger<'_> {
 
     /// The attempt fails on a node that stops.
     fn fail(&mut self, error: ActivityError) -> &mut Self {
-        let attempted =
-            Attempted { request: 1, attempt: 7, result: Err(error), skips_pause: true, is_interrupted: false };
+        let attempted = Attempted {
+            request: 1,
+            attempt: 7,
+            result: Err(error),
+            skips_pause: true,
+            is_interrupted: false,
+        };
         self.receive(1, Op::Settle(attempted.into()))
     }
 
     fn run(&mut self, call: Option<CallId>) -> &mut Self {
-        self.audit.runs(&Job { call, ..Job::new(&self.head, Work::Handle(Bytes::new())) }, &self.step);
+        self.audit
+            .runs(&Job { call, ..Job::new(&self.head, Work::Handle(Bytes::new())) }, &self.step);
         self
     }
 
@@ -304,7 +352,8 @@ impl Forger<'_> {
     }
 
     fn refuse(&mut self, why: Why) {
-        self.audit.answered(1, &Answer::Refused { refusal: Refusal::new(why, ""), perhaps: false }, &self.step);
+        self.audit
+            .answered(1, &Answer::Refused { refusal: Refusal::new(why, ""), perhaps: false }, &self.step);
     }
 
     fn attempt(&mut self, launch: Launch) {
@@ -317,7 +366,8 @@ impl Forger<'_> {
         edit(&mut batch);
         let to = self.head.outbox.messages[&number].to.clone();
         let sender = self.head.outbox.sender;
-        self.audit.delivers(&Delivery { to, sender, first: (number, Bytes::new()), batch }, &self.step);
+        self.audit
+            .delivers(&Delivery { to, sender, first: (number, Bytes::new()), batch }, &self.step);
     }
 
     fn put_key(&mut self) {

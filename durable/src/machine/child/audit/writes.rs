@@ -105,12 +105,19 @@ pub(super) struct Claimed {
 
 /// The time by which keys and rows may expire (rule 40).
 pub(super) fn expiry_ms(step: &Step<'_>) -> u64 {
-    let stored = step.shared.settings.clock.map(|(ms, at)| ms.saturating_add(millis(2 * step.now.time.since(at))));
+    let stored = step
+        .shared
+        .settings
+        .clock
+        .map(|(ms, at)| ms.saturating_add(millis(2 * step.now.time.since(at))));
     stored.unwrap_or(u64::MAX).min(step.now.wall_ms)
 }
 
 fn requests(head: &Record) -> BTreeMap<RequestId, (Option<SmolStr>, bool)> {
-    head.pending.iter().map(|(id, pending)| (*id, (pending.key().cloned(), pending.is_cancelled))).collect()
+    head.pending
+        .iter()
+        .map(|(id, pending)| (*id, (pending.key().cloned(), pending.is_cancelled)))
+        .collect()
 }
 
 impl Changes {
@@ -161,7 +168,10 @@ impl Changes {
                     CallName::Numbered(caller, _) => rows::caller_key(*caller),
                     CallName::Named(name) => rows::named_key(name),
                 };
-                self.keys.entry(row).and_modify(|it| *it = kept_until_ms.max(*it)).or_insert(kept_until_ms);
+                self.keys
+                    .entry(row)
+                    .and_modify(|it| *it = kept_until_ms.max(*it))
+                    .or_insert(kept_until_ms);
                 self.calls.insert(name.clone());
             }
             Cause::Alarm(name) => rule!(17, self.alarms.remove(name).is_some(), "the alarm {name} is not set"),
@@ -213,13 +223,22 @@ impl Changes {
         unstarted: &BTreeSet<AttemptId>,
         step: &Step<'_>,
     ) -> Claimed {
-        let comparison =
-            Comparison { changes: self, clocks: self.clocks.unwrap_or_default(), before, after, write, step };
+        let comparison = Comparison {
+            changes: self,
+            clocks: self.clocks.unwrap_or_default(),
+            before,
+            after,
+            write,
+            step,
+        };
         comparison.check_state();
         comparison.check_keys();
         comparison.check_messages();
         comparison.check_due_time();
-        Claimed { alarms: comparison.check_alarms(), attempts: comparison.check_requests(unstarted) }
+        Claimed {
+            alarms: comparison.check_alarms(),
+            attempts: comparison.check_requests(unstarted),
+        }
     }
 }
 
@@ -253,7 +272,10 @@ impl Comparison<'_> {
         let keeps_rows = generation(before).is_some() && generation(before) == generation(after);
         rule!(30, !(changes.deletes && keeps_rows), "a deleted child keeps its rows");
         if changes.erases {
-            let has_names = after.keys.expiries().any(|(name, _)| matches!(Name::of(&name), Some(Name::Named(_))));
+            let has_names = after
+                .keys
+                .expiries()
+                .any(|(name, _)| matches!(Name::of(&name), Some(Name::Named(_))));
             let has_messages = before.spilled.is_none() && !after.outbox.messages.is_empty();
             rule!(110, after.state.is_none() && !has_names && !has_messages, "an erasure leaves {after:?}");
         }
@@ -291,16 +313,19 @@ impl Comparison<'_> {
         let written = &self.after.alarms;
         rule!(17, set.keys().eq(written.keys()), "the turns have left the alarms {set:?}, not {written:?}");
         let postponed =
-            set.iter().zip(written.values()).filter(|((_, old), new)| old != new).map(|((name, old), new)| {
-                let tried_ms = new.at_ms.saturating_sub((FIRST_RETRY << old.attempts.min(16)).min(HOUR));
-                let was_due = (self.clocks.earliest_ms.max(old.at_ms)..=self.clocks.latest_ms).contains(&tried_ms);
-                rule!(
-                    16,
-                    was_due && new.attempts == old.attempts.saturating_add(1),
-                    "{name} moves from {old:?} to {new:?}"
-                );
-                name.clone()
-            });
+            set.iter()
+                .zip(written.values())
+                .filter(|((_, old), new)| old != new)
+                .map(|((name, old), new)| {
+                    let tried_ms = new.at_ms.saturating_sub((FIRST_RETRY << old.attempts.min(16)).min(HOUR));
+                    let was_due = (self.clocks.earliest_ms.max(old.at_ms)..=self.clocks.latest_ms).contains(&tried_ms);
+                    rule!(
+                        16,
+                        was_due && new.attempts == old.attempts.saturating_add(1),
+                        "{name} moves from {old:?} to {new:?}"
+                    );
+                    name.clone()
+                });
         postponed.collect()
     }
 
@@ -338,21 +363,37 @@ impl Comparison<'_> {
         let (Some(row), after, wall_ms) = (&self.write.head.row, self.after, self.step.now.wall_ms) else { return };
         // In rows, activities and messages may wait behind others that the audit has not seen.
         let is_spilled = after.spilled.is_some();
-        let timed = after.pending.values().filter(|it| !(is_spilled && matches!(it.agenda().0, Agenda::Ready(_))));
-        let schedules = after.alarms.values().copied().chain(timed.map(|it| it.handling().unwrap_or(it.retry)));
+        let timed = after
+            .pending
+            .values()
+            .filter(|it| !(is_spilled && matches!(it.agenda().0, Agenda::Ready(_))));
+        let schedules = after
+            .alarms
+            .values()
+            .copied()
+            .chain(timed.map(|it| it.handling().unwrap_or(it.retry)));
         let checks = after.pending.values().filter_map(|pending| Some(pending.runner?.check_ms));
         let resends = after.outbox.firsts().map(|(_, sent)| match sent.retry.wait_ms(wall_ms) {
             _ if sent.until_ms == 0 || is_spilled => HOUR,
             0 => FIRST_RETRY,
             wait_ms => wait_ms,
         });
-        let outbox = resends.chain((after.outbox.parked_len() > 0).then_some(HOUR)).map(|wait_ms| wall_ms + wait_ms);
-        let clean_up = after.rows.clean_at_ms.map(|at_ms| at_ms.saturating_add(wall_ms - expiry_ms(self.step)));
+        let outbox = resends
+            .chain((after.outbox.parked_len() > 0).then_some(HOUR))
+            .map(|wait_ms| wall_ms + wait_ms);
+        let clean_up = after
+            .rows
+            .clean_at_ms
+            .map(|at_ms| at_ms.saturating_add(wall_ms - expiry_ms(self.step)));
         if let Some(work_ms) = schedules.map(|it| it.at_ms).chain(checks).chain(outbox).chain(clean_up).min() {
             rule!(13, row.due_ms.is_some_and(|it| it <= work_ms), "work at {work_ms} is due at {:?}", row.due_ms);
         }
         let would_end = row.due_ms.is_some() || self.write.head.expected.is_none();
-        rule!(9, row.is_deleted == after.state.is_none() && (would_end || !row.is_deleted), "a tombstone would stay");
+        rule!(
+            9,
+            row.is_deleted == after.state.is_none() && (would_end || !row.is_deleted),
+            "a tombstone would stay"
+        );
     }
 
     /// Returns the running attempts that the child has yet to start.
@@ -401,7 +442,10 @@ impl Comparison<'_> {
             !unstarted.contains(&attempt) && changes.reported.get(&(id, attempt)).is_none_or(|it| !it.is_unstarted)
         };
         let has_failed = old.stage != new.stage && matches!(old.stage, Stage::Running(it) if has_begun(it));
-        let owed = old.notice.map(|it| it.number).or((is_wanted && has_failed).then_some(old.retry.attempts));
+        let owed = old
+            .notice
+            .map(|it| it.number)
+            .or((is_wanted && has_failed).then_some(old.retry.attempts));
         let is_superseded = matches!(new.stage, Stage::Ended(Ok(_))) || changes.failed.contains(&id);
         if let Some(number) = owed.filter(|_| !is_superseded) {
             let is_kept = new.notice.is_some_and(|notice| notice.number == number);
@@ -439,7 +483,13 @@ impl Comparison<'_> {
             let may_begin = !old.is_cancelled && new.retry.attempts <= policy.attempts && earliest_ms < new.until_ms;
             rule!(60, may_begin, "{old:?} gets another attempt");
             let is_rival = |it: &&Pending| it.name == new.name && matches!(it.stage, Stage::Running(_));
-            let running = self.after.pending.values().filter(is_rival).filter(|it| it.retry.at_ms > latest_ms).count();
+            let running = self
+                .after
+                .pending
+                .values()
+                .filter(is_rival)
+                .filter(|it| it.retry.at_ms > latest_ms)
+                .count();
             rule!(54, running <= policy.at_once.div_ceil(2), "one child runs {running} attempts of {}", new.name);
             invariant!(old.stage != Stage::Waiting || was_due || is_retried, "{old:?} is attempted early");
         }

@@ -41,7 +41,11 @@ impl Ledger {
             return;
         }
         let count = parked.values().filter(|sent| sent.is_rejected()).count() as u64;
-        let bytes = in_head.values().filter(|sent| sent.is_rejected()).map(Sent::size).sum::<usize>();
+        let bytes = in_head
+            .values()
+            .filter(|sent| sent.is_rejected())
+            .map(Sent::size)
+            .sum::<usize>();
         let is_within = count <= self.config.sizes.parked && bytes <= self.config.sizes.record / 8;
         check!("rejected", is_within, "{address:?} keeps {count} rejected messages, with {bytes} bytes in its head");
     }

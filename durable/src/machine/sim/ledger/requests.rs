@@ -50,8 +50,10 @@ impl Child {
         let Some(advanced_at) = self.advanced_at.filter(|_| matches!(request.agenda().0, Agenda::Ready(_))) else {
             return due(request);
         };
-        let ahead =
-            self.pending.values().filter(|it| it.agenda().0 == request.agenda().0 && it.agenda() <= request.agenda());
+        let ahead = self
+            .pending
+            .values()
+            .filter(|it| it.agenda().0 == request.agenda().0 && it.agenda() <= request.agenda());
         ahead.map(due).fold(due(request).max(advanced_at), u64::max)
     }
 }
@@ -59,12 +61,17 @@ impl Child {
 impl Ledger {
     pub(super) fn requested(&mut self, address: &Address, id: RequestId, pending: &Pending, next: (u128, u64)) {
         let letter = pending.asked().map(|_| (next.0, next.1 - 1));
-        self.requests.insert(id, Request { key: pending.key().cloned(), letter, ..Request::default() });
+        self.requests
+            .insert(id, Request { key: pending.key().cloned(), letter, ..Request::default() });
         self.child(address).pending.insert(id, pending.clone());
     }
 
     pub(in crate::machine::sim) fn activity_keys(&self, address: &Address) -> Vec<SmolStr> {
-        self.children[address].pending.values().filter_map(|pending| pending.key().cloned()).collect()
+        self.children[address]
+            .pending
+            .values()
+            .filter_map(|pending| pending.key().cloned())
+            .collect()
     }
 
     pub(in crate::machine::sim) fn attempt_began(&mut self, launch: &Launch, ends_ms: u64) {
@@ -87,7 +94,11 @@ impl Ledger {
     }
 
     pub(super) fn notice_handled(&mut self, address: &Address, id: RequestId, number: u32) {
-        check!("notice", self.child(address).pending.contains_key(&id), "{address:?} gets a notice after the result");
+        check!(
+            "notice",
+            self.child(address).pending.contains_key(&id),
+            "{address:?} gets a notice after the result"
+        );
         let request = self.requests.get_mut(&id).unwrap();
         check!("notice", request.noticed < number || request.is_restored, "{request:?} gets attempt {number} again");
         request.noticed = number;
@@ -121,9 +132,15 @@ impl Ledger {
     pub(super) fn check_requests(&mut self, now: u64, address: &Address, record: &Record) {
         let before = std::mem::replace(&mut self.child(address).pending, record.pending.clone());
         check!("result", before.keys().eq(record.pending.keys()), "{address:?} stores {:?}", record.pending);
-        let has_advanced = before.values().zip(record.pending.values()).any(|(old, new)| old.stage != new.stage);
+        let has_advanced = before
+            .values()
+            .zip(record.pending.values())
+            .any(|(old, new)| old.stage != new.stage);
         let child = self.child(address);
-        child.advanced_at = record.spilled.as_ref().map(|_| child.advanced_at.filter(|_| !has_advanced).unwrap_or(now));
+        child.advanced_at = record
+            .spilled
+            .as_ref()
+            .map(|_| child.advanced_at.filter(|_| !has_advanced).unwrap_or(now));
         for ((id, before), after) in before.iter().zip(record.pending.values()) {
             let request = self.requests.get_mut(id).unwrap();
             if let Stage::Running(attempt) = after.stage {

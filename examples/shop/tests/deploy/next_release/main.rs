@@ -52,7 +52,10 @@ fn release() -> Release {
 #[tokio::main]
 async fn main() -> Result<()> {
     let log = std::env::var("RUST_LOG").unwrap_or("warn".into());
-    tracing_subscriber::fmt().with_env_filter(log).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_env_filter(log)
+        .with_writer(std::io::stderr)
+        .init();
     let options = Options::parse();
     let token = std::env::var("SHOP_TOKEN")?;
     let store = AnyStore::from_url(&options.store)?;
@@ -62,9 +65,17 @@ async fn main() -> Result<()> {
         return Ok(checked.result?);
     }
     let listener = TcpListener::bind(("127.0.0.1", options.port)).await?;
-    let node = Node::builder(options.name).listen(options.listen).join(options.join).start().await?;
+    let node = Node::builder(options.name)
+        .listen(options.listen)
+        .join(options.join)
+        .start()
+        .await?;
     let payments: Payments = Arc::new(provider::Client::new(options.provider)?);
-    let hub = node.hub(HubConfig::new("shop".parse()?)).durable::<Order>().durable::<Item>().durable::<Ledger>();
+    let hub = node
+        .hub(HubConfig::new("shop".parse()?))
+        .durable::<Order>()
+        .durable::<Item>()
+        .durable::<Ledger>();
     let hub = hub.state_store(store).resource(payments).start().await?;
 
     let tokens = Tokens::default();

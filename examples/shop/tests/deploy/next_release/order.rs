@@ -88,7 +88,8 @@ impl Order {
             ctx.send::<Ledger>(Ledger::ID, self.cents)?;
             self.status = Status::Paid;
         } else {
-            self.payment.take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
+            self.payment
+                .take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
             self.release(Reason::Declined, ctx)?;
             self.refund(ctx)?;
         }
@@ -141,6 +142,8 @@ impl Order {
     }
 
     fn refund(&self, ctx: &mut Turn<Self>) -> Result<(), DurableError> {
-        self.payment.clone().map_or(Ok(()), |charge| ctx.run(Refund { charge }).map(drop))
+        self.payment
+            .clone()
+            .map_or(Ok(()), |charge| ctx.run(Refund { charge }).map(drop))
     }
 }
