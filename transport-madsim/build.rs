@@ -5,6 +5,7 @@ fn main() {
     println!("cargo::rustc-check-cfg=cfg(tokio_unstable)");
     println!("cargo::rerun-if-env-changed=PROCESS_HUB_SIM");
     println!("cargo::rerun-if-env-changed=CARGO_CFG_MADSIM");
+
     let wanted = std::env::var_os("PROCESS_HUB_SIM").is_some_and(|wanted| wanted != "0");
     if wanted && std::env::var_os("CARGO_CFG_MADSIM").is_none() {
         println!(

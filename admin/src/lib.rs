@@ -173,6 +173,7 @@ impl Admin {
             Protocol::default(),
             stopped(self.resources.stop.clone()),
         ));
+
         Ok(AdminServer { stop: self.resources.stop, task })
     }
 
@@ -184,6 +185,7 @@ impl Admin {
         if is_exposed && self.needs_token && token.is_none_or(|token| token.len() < MIN_SECRET_BYTES) {
             return Err(AdminError::TokenNeeded);
         }
+
         let shortest = if is_exposed { MIN_SECRET_BYTES } else { 1 };
         Ok(Guard::new(&self.hosts, self.token.clone())
             .with_token_source(self.token_source.clone(), shortest)

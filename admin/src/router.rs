@@ -65,6 +65,7 @@ fn routes(resources: &Resources) -> Router<NodeHandle> {
     if let Some(render) = &resources.metrics {
         router = router.route("/metrics", get(metrics).layer(Extension(render.clone())));
     }
+
     router
         .route("/v1/checkup", get(health::checkup))
         .route("/v1/checkup/all", get(health::reports))
@@ -126,6 +127,7 @@ async fn no_such_route(uri: Uri) -> ApiError {
                 /call-each/{kind}, /delete-each/{kind}, /erase/{kind}, /activities under \
                 /v1/hubs/{hub}; /call, /events, /explain, /migrate, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
+
     let hint = format!("{hint}; {SLASH_IN_ID_HINT}");
     // Error `unknown_route` (404): this node has no such route
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)

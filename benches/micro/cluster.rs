@@ -34,9 +34,11 @@ impl Cluster {
             cluster.hubs.push(node.hub(config).child::<Counter>().start().await.unwrap());
             cluster.nodes.push(node);
         }
+
         for hub in &cluster.hubs {
             until(|| hub.members().len() == size).await;
         }
+
         cluster
     }
 
@@ -86,6 +88,7 @@ fn lookup(c: &mut Criterion) {
         cluster.hubs[0].start_children(specs(0..count)).timeout(LIMIT).await.unwrap();
         cluster
     });
+
     let ids: Vec<ChildId> = (0..count).map(id).collect();
     let mut turn = 0;
     c.bench_function("get_pid of 100k", |b| {
@@ -114,10 +117,12 @@ async fn start_and_see(cluster: &Cluster, count: usize, batch: usize) -> Duratio
             tokio::spawn(async move { hub.start_children(batch).timeout(LIMIT).await.unwrap().errors.len() })
         })
         .collect();
+
     for call in calls {
         assert_eq!(call.await.unwrap(), 0);
     }
     cluster.all_see(count).await;
+
     let took = began.elapsed();
     cluster.stop(count).await;
     took
@@ -142,6 +147,7 @@ fn start(c: &mut Criterion) {
                 })
             });
         });
+
         group.finish();
         runtime.block_on(cluster.shutdown());
     }
@@ -163,9 +169,11 @@ fn visible(c: &mut Criterion) {
                     }
                     took += began.elapsed();
                     cluster.stop(1).await;
+
                     // Let the cluster become idle, because changes in quick succession are sent as one batch.
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
+
                 took
             })
         });

@@ -83,6 +83,7 @@ pub(crate) fn calls(c: &mut Criterion) {
         let node = process_hub_tcp::Node::builder("n1").start().await.unwrap();
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
         config.first_start = true;
+
         let hub = node
             .hub(config)
             .child::<ByHand>()
@@ -93,6 +94,7 @@ pub(crate) fn calls(c: &mut Criterion) {
         let ordinary = hub.get_or_start::<Ordinary>("b", ()).await.unwrap();
         (node, hub, by_hand, ordinary)
     });
+
     let stored_by_hand = hub.durable_ref::<ByHand>("a").unwrap();
     let stored = hub.durable_ref::<Stored>("b").unwrap();
     let mut group = c.benchmark_group("call");

@@ -23,6 +23,7 @@ fn ring(bench: &mut Criterion) {
         let before = Ring::new((0..size).map(|number| (node(number), 1)));
         let joiner = node(size);
         let after = before.with(&joiner, 1);
+
         let mut hash = 1_u64;
         group.bench_function("owner", |b| {
             b.iter(|| {
@@ -30,6 +31,7 @@ fn ring(bench: &mut Criterion) {
                 after.owner_index(black_box(hash))
             });
         });
+
         group.bench_function("join", |b| b.iter(|| before.with(&joiner, 1)));
         group.bench_function("leave", |b| b.iter(|| after.without(&joiner)));
         group.bench_function("moved", |b| b.iter(|| moved(&before, &after).len()));
@@ -64,6 +66,7 @@ fn codec(bench: &mut Criterion) {
         let mut bytes = Vec::new();
         encode(&message, &mut bytes).unwrap();
         group.throughput(Throughput::Bytes(bytes.len() as u64));
+
         let mut out = Vec::with_capacity(bytes.len());
         group.bench_function(BenchmarkId::new("encode", name), |b| {
             b.iter(|| {

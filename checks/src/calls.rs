@@ -44,6 +44,7 @@ impl Calls {
             Some(message) if message.is_refused => Some("after its call was refused"),
             Some(_) => None,
         };
+
         let text = || format!("{instance} handles operation {operation}, {}", wrong.unwrap_or_default());
         verdict.check(Check::Calls, wrong.is_none(), text);
         self.messages.entry(operation).or_default().is_handled = true;
@@ -58,6 +59,7 @@ impl Calls {
     pub(crate) fn failed(&mut self, operation: u64, may_be_handled: bool, starts: &Starts, verdict: &mut Verdict) {
         let message = self.messages.entry(operation).or_default();
         message.is_refused = !may_be_handled;
+
         let text = || format!("call {operation} is refused, and was handled");
         verdict.check(Check::Calls, may_be_handled || !message.is_handled, text);
         if message.target_start.is_some_and(|start| starts.is_certainly_declared(start)) {

@@ -144,11 +144,13 @@ impl Checker {
     pub fn record(&mut self, child: &ChildId, event: Event<'_>) -> Result<(), Violation> {
         let known = self.children.entry(child.clone()).or_default();
         known.record(event, &mut self.verdict);
+
         let has_taker = |operation| known.calls.has_taker(operation, &known.starts);
         known.mail.record(event, self.may_lose_frames, has_taker, &mut self.verdict);
         if let Event::Began { instance, .. } | Event::Ended { instance, .. } = event {
             self.changed(instance);
         }
+
         self.verdict.take_failure(child)
     }
 
@@ -167,6 +169,7 @@ impl Checker {
             child.instances.process_ended(node);
             child.monitors.process_ended(node);
             child.states.process_ended(node, has_crashed);
+
             if has_crashed {
                 child.mail.node_crashed();
             }
@@ -196,9 +199,11 @@ impl Checker {
             for node in &part.nodes {
                 child.starts.check_at_rest(node, listed, part.knows_all, &mut self.verdict);
             }
+
             if let Some((start, metadata)) = listed.zip(part.metadata(id)).filter(|_| part.knows_all) {
                 child.changes.check_at_rest(start, metadata, &mut self.verdict);
             }
+
             child.mail.check_at_rest(&child.calls, &child.starts, &mut self.verdict);
             child.calls.check_at_rest(&child.starts, &mut self.verdict);
             child
@@ -206,6 +211,7 @@ impl Checker {
                 .check_at_rest(&part.nodes, listed.is_some(), &child.instances, &mut self.verdict);
             self.verdict.take_failure(id)?;
         }
+
         Ok(())
     }
 

@@ -131,6 +131,7 @@ impl Premises {
             Check::Whole => self.moves_are_whole,
             other => Check::ALWAYS.contains(other),
         };
+
         Check::ALL.iter().copied().filter(applies).collect()
     }
 }

@@ -71,16 +71,19 @@ impl Instances {
     ) -> Option<u64> {
         let this = self.running.get_mut(instance)?;
         this.serving_as = Some((role, token.clone()));
+
         let start = this.start;
         if role != Role::Active {
             return Some(start);
         }
+
         let is_active = |other: &Instance| matches!(other.serving_as, Some((Role::Active, _)));
         let rival = self
             .conflicting_instances(instance, start, starts)
             .find(|(_, other)| is_active(other));
         let rival = rival.map(|(other, _)| format!("{instance} and {other} both serve"));
         verdict.check(Check::Single, rival.is_none(), || rival.unwrap_or_default());
+
         // Where instances take turns, they also serve in the order of their tokens.
         let shown = self
             .last_serving_token
@@ -90,6 +93,7 @@ impl Instances {
             let text = || format!("{instance} serves with token {token}, and a resource has seen {shown}");
             verdict.check(Check::Tokens, is_later(token, &shown), text);
         }
+
         Some(start)
     }
 

@@ -126,6 +126,7 @@ impl Mail {
                 verdict.check(Check::Mailbox, is_handled, text);
             }
             unhandled += u64::from(!is_handled);
+
             let text = || format!("{unhandled} casts up to {operation} are never handled, and {dropped} are counted");
             verdict.check(Check::Counted, unhandled <= dropped, text);
         }

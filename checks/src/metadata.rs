@@ -53,6 +53,7 @@ impl Changes {
                 .filter(|(_, value)| value.is_none())
                 .map(|(key, _)| key.to_string()),
         );
+
         if let Some(Listed { metadata, open_changes: open, .. }) = self.nodes.get_mut(node) {
             open.insert(
                 request,

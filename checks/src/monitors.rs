@@ -73,6 +73,7 @@ impl Monitors {
             ChildEvent::Idle => None,
             _ => return,
         };
+
         let fate = self.fates.entry(instance.clone()).or_default();
         if fate.exit.is_none() {
             *fate = Fate { order, was_idle: fate.was_idle || exit.is_none(), exit };
@@ -88,6 +89,7 @@ impl Monitors {
     ) {
         let watched = self.open.remove(&(node.clone(), request));
         verdict.check(Check::Monitors, watched.is_some(), || format!("monitor {request} on {node} is answered again"));
+
         let Some((watched, reason)) = watched.zip(reason) else { return };
         let runs = watched
             .as_ref()
@@ -111,6 +113,7 @@ impl Monitors {
             }
             (None, _) => is_explained(),
         };
+
         verdict.check(Check::Monitors, is_true, || {
             format!("monitor {request} on {node} reports {reason:?} of {watched:?}, but the ends are {:?}", self.fates)
         });
@@ -131,6 +134,7 @@ impl Monitors {
                 .map_or(is_declared, |instance| instances.running.contains_key(instance));
             verdict.check(Check::Monitors, may_wait, text);
         }
+
         if let Some(node) = self.lost_sight.intersection(nodes).next().filter(|_| is_planned(verdict)) {
             verdict.check(Check::Monitors, false, || {
                 format!("{node} has reported a running child as lost, without a fault")

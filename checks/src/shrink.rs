@@ -18,11 +18,13 @@ pub fn remove_needless<T: Clone>(events: &mut Vec<T>, mut fails: impl FnMut(&[T]
             }
             end = start;
         }
+
         chunk = if chunk == 1 && events.len() == before {
             0
         } else {
             chunk.min(events.len()).div_ceil(2)
         };
     }
+
     true
 }

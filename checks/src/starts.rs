@@ -68,6 +68,7 @@ impl Starts {
                     new.stops += 1;
                 }
             }
+
             new
         })
     }
@@ -95,6 +96,7 @@ impl Starts {
         for start in self.starts.values_mut() {
             start.stops += 1;
         }
+
         let node = self.nodes.entry(node.clone()).or_default();
         let covers = Vec::from_iter(self.starts.keys().copied());
         let stop = Stop {
@@ -113,6 +115,7 @@ impl Starts {
                 self.starts.entry(start).and_modify(|start| start.stops -= 1);
             }
         }
+
         let start = stop.target.filter(|_| outcome == Outcome::Succeeded)?;
         node.removed.insert(start);
         self.start(start).is_stopped = true;
@@ -127,15 +130,19 @@ impl Starts {
         if before == start {
             return;
         }
+
         for start in start {
             self.requested(start);
         }
+
         let node = self.nodes.entry(name.clone()).or_default();
         node.listed = start;
+
         let Some(start) = start else { return node.removed.extend(before) };
         for stop in node.stops.values_mut() {
             stop.target = stop.target.filter(|target| *target == start);
         }
+
         if !node.removed.is_empty() {
             let is_new = !node.removed.contains(&start);
             verdict.check(Check::Undone, is_new, || format!("{name} has removed start {start}, and lists it again"));
@@ -149,6 +156,7 @@ impl Starts {
             .is_some_and(|node| node.removed.contains(&number));
         let start = self.start(number);
         start.has_begun = true;
+
         if start.outcome == Some(Outcome::Refused) {
             verdict.check(Check::Started, false, || format!("{instance} begins after start {number} was refused"));
         }
@@ -156,6 +164,7 @@ impl Starts {
             let text = || format!("{instance} begins after a stop of start {number} has succeeded");
             verdict.check(Check::Stopped, false, text);
         }
+
         if is_removed {
             let text = || format!("{instance} begins after its node has removed start {number}");
             verdict.check(Check::Undone, false, text);
@@ -183,6 +192,7 @@ impl Starts {
             let is_undone = known.removed.contains(&start) || known.rolled_back.contains(&start);
             verdict.check(Check::Undone, !is_undone, || format!("{node} has undone start {start}, and lists it"));
         }
+
         for (number, start) in self.starts.iter().filter(|_| knows_all) {
             if start.is_stopped {
                 let text = || format!("a stop of start {number} has succeeded, and {node} lists that start");

@@ -53,6 +53,7 @@ impl States {
         let operations: BTreeSet<u64> = list.iter().copied().collect();
         let is_true = operations.len() == list.len() && list.iter().all(|operation| calls.was_handled(*operation));
         verdict.check(Check::State, is_true, || format!("{instance} gets the state {list:?}, which no instance had"));
+
         if let Some(from) = from {
             let is_first = state.merged.insert(from.clone());
             verdict.check(Check::State, is_first, || format!("{instance} merges the state of {from} twice"));
@@ -68,6 +69,7 @@ impl States {
     pub(crate) fn serves(&mut self, instance: &Pid, start: u64, stands: bool, verdict: &mut Verdict) {
         let next = LastServing { instance: instance.clone(), start, has_ended: false, is_lost: false };
         let Some(last) = self.last_serving.replace(next).filter(|last| last.instance != *instance) else { return };
+
         let empty = BTreeSet::new();
         let before = &last.instance;
         let [old, new] =
@@ -77,11 +79,13 @@ impl States {
             let text = || format!("{instance} serves with the operations {back:?}, which {before} went on without");
             verdict.check(Check::Fresh, back.is_empty(), text);
         }
+
         if last.start == start && stands && !last.is_lost && !old.is_empty() {
             let lost: Vec<_> = old.difference(new).collect();
             let text = || format!("{instance} serves without the operations {lost:?} of {before}");
             verdict.check(Check::Moved, lost.is_empty(), text);
         }
+
         if last.has_ended {
             self.by_instance.remove(before);
         }

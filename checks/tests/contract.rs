@@ -13,6 +13,7 @@ fn disabled(faults: Faults, change: fn(&mut Premises)) -> Vec<Check> {
     premises.some_hand_over = true;
     premises.all_hand_over = true;
     change(&mut premises);
+
     let enabled = premises.checks();
     Check::ALL
         .iter()
@@ -80,6 +81,7 @@ fn each_check_of_mail_has_its_premises() {
         change(&mut it);
         Vec::from_iter(OF_MAIL.into_iter().filter(|check| !it.checks().contains(check)))
     };
+
     assert_eq!(disabled(|it| it.may_fail_messages = true), []);
     assert_eq!(disabled(|it| it.faults = Faults::Crashes), [Mailbox, Ordered]);
     assert_eq!(disabled(|it| it.faults = Faults::Any), [Counted, Mailbox, Ordered]);

@@ -190,6 +190,7 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
                 "undone" => Outcome::RolledBack,
                 _ => Outcome::Unknown,
             };
+
             let event = match line[0] {
                 "start" => Event::Start { start: number(1) },
                 "started" => Event::Started { node: &node(line[1]), start: number(2), outcome: outcome() },
@@ -250,6 +251,7 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
                     return true;
                 }
             };
+
             checker.record(&child, event).is_ok()
         })
 }
@@ -266,6 +268,7 @@ fn a_successor_stands_by_at_rest_only_for_the_state_of_a_locked_member() {
         let mut checker = Checker::new([Check::Truth]);
         let mut part = part(&child, lookup);
         assert!(holds(&mut checker, &format!("{STARTED}; {history}")));
+
         if is_locked {
             part.may_await_state(&child);
         }
@@ -304,6 +307,7 @@ fn requests_without_a_certain_outcome_may_have_either() {
         "stop b 5; start 2; began b1 2; serves b1 2",
         "send a 7; handled a1 7; crashed a; began b1 1; serves b1 2",
     ];
+
     for history in histories {
         assert!(holds(&mut Checker::new(Check::ALL.iter().copied()), &format!("{STARTED}; {history}")), "{history}");
     }

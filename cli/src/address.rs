@@ -30,26 +30,31 @@ pub(crate) fn parse_target(text: &str) -> Outcome<Target> {
     if text == "off" {
         return Err(wrong("`off` is valid only for a node"));
     }
+
     if let Some(port) = parse_bare_port(text) {
         let port = port.filter(|port| *port != 0).ok_or_else(|| wrong("a port is 1 to 65535"))?;
         return Ok(Target { url: format!("http://127.0.0.1:{port}"), is_tls: false, port_is_guessed: false });
     }
+
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let is_tls = scheme.eq_ignore_ascii_case("https");
     if !is_tls && !scheme.is_empty() && !scheme.eq_ignore_ascii_case("http") {
         return Err(wrong(&format!("`{scheme}` is not supported")));
     }
+
     let url = format!("{}://{}", if is_tls { "https" } else { "http" }, rest.trim_end_matches('/'));
     let uri: Uri = url.parse().map_err(|error| wrong(&format!("{error}")))?;
     let authority = uri.authority().ok_or_else(|| wrong("it names no host"))?;
     if authority.as_str().contains('@') || uri.query().is_some() || rest.contains('#') {
         return Err(wrong("it is more than an address"));
     }
+
     check_host(authority.host()).map_err(|problem| wrong(&problem))?;
     let has_port = authority.as_str().len() > authority.host().len();
     if has_port && authority.port_u16().is_none_or(|port| port == 0) {
         return Err(wrong("a port is 1 to 65535"));
     }
+
     Ok(Target { url, is_tls, port_is_guessed: !has_port && scheme.is_empty() })
 }
 
@@ -61,6 +66,7 @@ fn check_host(host: &str) -> Result<(), String> {
     if host.starts_with('[') || !is_number {
         return Ok(());
     }
+
     match host.parse::<Ipv4Addr>() {
         Ok(ip) if ip.octets()[0] == 0 && !ip.is_unspecified() => Err(format!("no machine has the address {ip}")),
         Ok(_) => Ok(()),
@@ -79,6 +85,7 @@ pub(crate) fn bind_address(text: &str) -> Outcome<Option<String>> {
         let port = port.ok_or_else(|| wrong("a port is at most 65535"))?;
         return Ok(Some(format!("127.0.0.1:{port}")));
     }
+
     match text.split_once("://") {
         None => Ok(Some(text.to_owned())),
         Some((scheme, host)) if scheme.eq_ignore_ascii_case("http") => Ok(Some(host.trim_end_matches('/').to_owned())),
@@ -157,6 +164,7 @@ mod tests {
             let error_text = parse_target(text).unwrap_err().to_string();
             assert!(error_text.contains("HOST:PORT"), "{text} said {error_text}");
         }
+
         for text in ["99999", "https://127.0.0.1:7501", "ftp://127.0.0.1:21"] {
             assert!(bind_address(text).is_err(), "{text}");
         }

@@ -44,6 +44,7 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
         Failure::failed(format!("cannot serve the admin API at {wanted}: {error}"))
             .hint("choose an address of this machine and a free port with --admin, or --admin off")
     };
+
     let no_address = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::InvalidInput => {
             Failure::usage(format!("--admin {wanted} is not a valid address ({error})"))
@@ -52,12 +53,14 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
         _ => Failure::failed(format!("the host of --admin {wanted} cannot be looked up ({error})"))
             .hint("check the name, and that the name server answers"),
     };
+
     let addrs: Vec<SocketAddr> = tokio::net::lookup_host(&wanted).await.map_err(no_address)?.collect();
     let open = addrs.iter().any(|addr| !is_loopback(addr));
     if open && token.is_none() {
         return Err(Failure::usage(format!("--admin {wanted} is not a loopback address, and there is no token"))
             .hint("give --admin-token-file FILE, or serve at 127.0.0.1"));
     }
+
     if token.is_none() && !args.admin_host.is_empty() {
         tracing::warn!(
             "--admin-host without --admin-token-file: if a proxy serves that name, the admin API may be open to all"
@@ -67,9 +70,11 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
             "the admin API has no token: set one before you add a proxy, since not every proxy is recognised"
         );
     }
+
     if let Some((path, token)) = args.admin_token_file.as_deref().zip(token.as_ref()) {
         check_token_strength(path, token, open)?;
     }
+
     let token = token.map(|token| {
         let (replace, current) = watch::channel(token);
         if let Some(file) = file {
@@ -77,6 +82,7 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
         }
         current
     });
+
     let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
     let addr = listener.local_addr().map_err(cannot)?;
     let recorder = Recorder::install()?;
@@ -99,6 +105,7 @@ fn check_token_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
         Some(weakness) => tracing::warn!("{weakness}"),
         None => {}
     }
+
     Ok(())
 }
 
@@ -125,6 +132,7 @@ pub(crate) fn serve(bound: BoundApi, node: NodeHandle) -> Outcome<RunningApi> {
     if let Some(token) = token {
         admin = admin.token_from(move || token.borrow().expose().to_owned());
     }
+
     Ok(RunningApi {
         readiness_probes: admin.probes(),
         server: admin.serve(listener).map_err(Failure::failed)?,

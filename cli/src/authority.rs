@@ -40,6 +40,7 @@ impl Authority {
             return Err(Failure::usage(format!("there is no authority in {}", dir.display()))
                 .hint("say where it is: --authority DIR; or, for a new cluster, have one made: --new-authority"));
         }
+
         if may_create && !FILES.iter().all(|file| dir.join(file).exists()) {
             match create(dir) {
                 Ok(true) => line(format_args!("{}: a new authority", dir.display())),
@@ -49,6 +50,7 @@ impl Authority {
                 }
             }
         }
+
         let read = |file: &str, prepare: fn(&[u8]) -> Result<String, &'static str>| {
             let path = dir.join(file);
             input::read(&path)
@@ -58,6 +60,7 @@ impl Authority {
                         .hint("an authority needs two files: its certificate and its signing key")
                 })
         };
+
         let certificate = read(CERTIFICATE_FILE, pem_certificates)?;
         let key = read(KEY_FILE, pem_key)?;
         let key = key_pair(&key).ok_or_else(|| {
@@ -66,6 +69,7 @@ impl Authority {
             Failure::usage(format!("{path} holds no key that can sign here: RSA, P-256, P-384 or Ed25519, in PEM"))
                 .hint(format!("check the key with: openssl pkey -in {path} -noout -text_pub"))
         })?;
+
         let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| {
             Failure::usage(format!("{} cannot be used: {error}", dir.join(CERTIFICATE_FILE).display()))
         })?;
@@ -77,14 +81,17 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "ProcessHub node");
+
         let uri = Ia5String::try_from(identity.to_string()).map_err(Failure::failed)?;
         params.subject_alt_names = vec![SanType::URI(uri)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         // Backdate by a day, because the clocks of other machines may be behind.
         params.not_before = OffsetDateTime::from(SystemTime::now() - DAY);
         params.not_after = OffsetDateTime::from(SystemTime::now() + DAY * days);
+
         let key = KeyPair::generate().map_err(Failure::failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(Failure::failed)?;
         Ok((certificate.pem(), key.serialize_pem()))
@@ -101,6 +108,7 @@ fn has_authority_file(dir: &Path) -> bool {
 /// the authority's files exists: a signing key is never overwritten.
 fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     fs::create_dir_all(dir)?;
+
     // Lock the directory, so that concurrent processes wait here and then find the new authority. If the system cannot
     // lock directories, continue without the lock.
     let lock = File::open(dir);
@@ -108,8 +116,10 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     if has_authority_file(dir) {
         return Ok(false);
     }
+
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
+
     // Give each authority a unique name, so that a peer that trusts a different authority reports an unknown issuer
     // instead of a bad signature.
     let number: String = params
@@ -118,12 +128,14 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
         .take(8)
         .map(|byte| format!("{byte:02x}"))
         .collect();
+
     params.distinguished_name = DistinguishedName::new();
     params
         .distinguished_name
         .push(DnType::CommonName, format!("ProcessHub authority {number}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
     let certificate = params.self_signed(&key)?;
     replace_atomically(&dir.join(KEY_FILE), &key.serialize_pem(), Access::Owner)?;
     if let Err(error) = replace_atomically(&dir.join(CERTIFICATE_FILE), &certificate.pem(), Access::World) {
@@ -131,6 +143,7 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
         fs::remove_file(dir.join(KEY_FILE))?;
         return Err(error.into());
     }
+
     Ok(true)
 }
 
@@ -141,6 +154,7 @@ fn key_pair(pem: &str) -> Option<KeyPair> {
     const EC: &[u64] = &[1, 2, 840, 10_045, 2, 1];
     const P256: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
     const P384: &[u64] = &[1, 3, 132, 0, 34];
+
     let forms = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
         PrivateKeyDer::Pkcs8(key) => vec![key.secret_pkcs8_der().to_vec()],
         PrivateKeyDer::Pkcs1(key) => vec![pkcs8(RSA, None, key.secret_pkcs1_der())],
@@ -148,6 +162,7 @@ fn key_pair(pem: &str) -> Option<KeyPair> {
         PrivateKeyDer::Sec1(key) => [P256, P384].map(|curve| pkcs8(EC, Some(curve), key.secret_sec1_der())).to_vec(),
         _ => Vec::new(),
     };
+
     forms
         .into_iter()
         .find_map(|key| KeyPair::try_from(&PrivatePkcs8KeyDer::from(key)).ok())

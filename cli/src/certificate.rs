@@ -33,9 +33,11 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     if identity.to_string().parse().as_ref() != Ok(&identity) {
         return Err(Failure::usage("--cluster must be a name of 1 to 128 bytes"));
     }
+
     if let Some(note) = cluster_name_warning(&args.cluster) {
         warn(note);
     }
+
     let authority = Authority::open(&args.authority, args.new_authority)?;
     let out = match &args.out {
         Some(out) => out.clone(),
@@ -43,6 +45,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     };
     let files = tls_file_paths(&out);
     let (trusted, adds) = trust_bundle_with(&files.authority, &authority.certificate)?;
+
     let list = files.authority.display();
     let signer = args.authority.display();
     if args.trust_only {
@@ -51,12 +54,15 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
                 Failure::usage(format!("there is no {list}")).hint("name the node's --tls directory: --out DIR")
             );
         }
+
         write(&files.authority, &trusted, Access::World)?;
         line(format_args!("{list}: the node also trusts {signer}"));
         return Ok(());
     }
+
     overwrite::check(&files.key, FileKind::Key)?;
     overwrite::check(&files.certificate, FileKind::Certificate)?;
+
     let (certificate, key) = authority.sign(&identity, args.days)?;
     if adds {
         warn(format!(
@@ -65,10 +71,12 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
         ));
     }
     create_dir(&out)?;
+
     // The files can be replaced one by one: a running node reloads them only once they match each other.
     write(&files.authority, &trusted, Access::World)?;
     write(&files.key, &key, Access::Owner)?;
     write(&files.certificate, &certificate, Access::World)?;
+
     // Verify the result: an authority created by another tool may issue certificates that nodes reject.
     Tls::new(files.clone(), identity.clone()).map_err(Failure::failed)?;
     line(format_args!("{}: {identity}, good for {} days", files.certificate.display(), args.days));
@@ -77,6 +85,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
         args.authority.display(),
         authority::KEY_FILE
     ));
+
     let name = &args.name;
     let cluster = &args.cluster;
     let out = out.display();
@@ -91,6 +100,7 @@ fn trust_bundle_with(path: &Path, signer: &str) -> Outcome<(String, bool)> {
     fn parse(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
         CertificateDer::pem_slice_iter(text.as_bytes()).collect()
     }
+
     let unusable = |problem: String| {
         Failure::usage(format!("cannot read the trusted authorities in {}: {problem}", path.display()))
             .hint("nothing was changed: mend the file, or remove it to trust only the signing authority")
@@ -100,12 +110,14 @@ fn trust_bundle_with(path: &Path, signer: &str) -> Outcome<(String, bool)> {
     } else {
         String::new()
     };
+
     // A file of another type must not be overwritten.
     let prepared = if text.trim().is_empty() {
         Ok(String::new())
     } else {
         pem_certificates(text.as_bytes())
     };
+
     let trusted = prepared.and_then(|text| parse(&text).map_err(|_| DAMAGED_PEM));
     let trusted = trusted.map_err(|cause| unusable(cause.to_owned()))?;
     Ok(if trusted.is_empty() {
@@ -168,12 +180,14 @@ fn write_new(path: &Path, text: &str, access: Access) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
     if access == Access::Owner {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     }
+
     #[cfg(not(unix))]
     let _ = access;
     let mut file = options.open(path)?;

@@ -22,6 +22,7 @@ pub(crate) fn raise() {
     // if it is too low.
     let _ =
         limits_to_try(limit).find(|current| setrlimit(Resource::Nofile, Rlimit { current: *current, ..limit }).is_ok());
+
     let most = soft_limit();
     let needed = needed();
     if most < needed {

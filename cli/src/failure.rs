@@ -112,6 +112,7 @@ impl Failure {
                     .map(|(at, part)| format!("{}{part}", if at == 0 { label } else { "    " })),
             );
         }
+
         lines
     }
 
@@ -124,6 +125,7 @@ impl Failure {
             child: self.child.clone(),
             may_have_been_handled: self.handled,
         };
+
         serde_json::to_string(&ErrorBody { error }).unwrap_or_else(|error| error.to_string())
     }
 }

@@ -51,12 +51,14 @@ pub(crate) fn describe_mismatch(wanted: Type, bytes: &[u8]) -> Option<&'static s
     if let Some(words) = foreign(bytes) {
         return Some(words);
     }
+
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(64 << 10)]);
     let lines: Vec<_> = text
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .collect();
+
     let is = |it: Type| lines.iter().any(|line| it.has_line(line));
     let first = *lines.first().filter(|_| !is(wanted))?;
     let key = first.trim_start_matches("- ").trim_start_matches("export ");

@@ -101,9 +101,11 @@ fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
     };
     let mut document = DeTable::parse(text).map_err(describe)?;
     values.resolve_document(text, document.get_mut(), &role)?;
+
     let mut file = File::deserialize(Deserializer::from(document.clone())).map_err(describe)?;
     file.fixed = Table::deserialize(Deserializer::from(document)).map_err(describe)?;
     file.fixed.remove("token");
+
     for Token { principal, allow, .. } in &file.token {
         if allow.iter().any(|it| it.id.is_some() == it.id_prefix.is_some()) {
             return Err(format!("the token of {principal:?} is invalid: give each `allow` either `id` or `id_prefix`"));
@@ -112,6 +114,7 @@ fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
             values.warn(format_args!("the token of {principal:?} allows {kind:?}, but the only kind is `tally`"));
         }
     }
+
     Ok(file)
 }
 
@@ -123,6 +126,7 @@ fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
     let file = file
         .map_err(|problem| invalid_file_error(path, file_type::explain_parse_error(Type::Gateway, &text, problem)))?;
     values.log(path.display());
+
     let allow = |grant: Grant, it: &Allowed| match (&it.id, &it.id_prefix) {
         (Some(id), _) => grant.allow_id(&it.kind, id, &it.verbs),
         (None, Some(prefix)) => grant.allow(&it.kind, prefix, &it.verbs),
@@ -157,6 +161,7 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
     for exposed in secret::exposed(&paths[1]) {
         tracing::warn!("{exposed}");
     }
+
     let [chain, key] = read_chain_and_key(&paths)?;
     let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))?;
     for file in watched {
@@ -168,6 +173,7 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
                 .map_err(|error| invalid_file_error(&paths[0], error))
         });
     }
+
     Ok(tls)
 }
 
@@ -184,6 +190,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
     if !has_store {
         return Err(Failure::usage("--gateway serves durable children, and the node has no store").hint("give --store"));
     }
+
     let watched = WatchedFile::new(path);
     let tokens = Tokens::default();
     let file = load(path, &tokens)?;
@@ -191,6 +198,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         .iter()
         .try_for_each(|text| origin(text).map(drop))
         .map_err(|error| invalid_file_error(path, error))?;
+
     let tls = file.tls.as_ref().map(|files| tls(path, files)).transpose()?;
     let listener = TcpListener::bind(&file.listen).await.map_err(|error| {
         Failure::failed(format!("cannot serve the gateway at {}: {error}", file.listen))
@@ -201,6 +209,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         return Err(invalid_file_error(path, "other machines may reach the gateway, and could read its tokens")
             .hint("set `tls`, or `accept_plaintext` if a proxy encrypts for it"));
     }
+
     #[cfg(unix)]
     crate::descriptors::warn_if_short_of(file.limits.connections.saturating_add(file.limits.new_connections()));
     match secret::exposed(path) {
@@ -208,6 +217,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         Some(exposed) => return Err(Failure::usage(exposed).hint("beyond loopback, the tokens must be private")),
         None => {}
     }
+
     let path = path.to_owned();
     let current = tokens.clone();
     let fixed = file.fixed.clone();
@@ -217,6 +227,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         }
         Ok(())
     });
+
     Ok(Some(BoundGateway { listener, file, tokens, tls }))
 }
 
@@ -238,6 +249,7 @@ pub(crate) fn serve(
         .origins(file.origins)
         .limits(file.limits)
         .probes(probes);
+
     let gateway = if file.accept_plaintext { gateway.accept_plaintext() } else { gateway };
     let server = tls
         .into_iter()

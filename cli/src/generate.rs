@@ -13,6 +13,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
     // Generate into a buffer, because the generator panics on write errors such as a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "process-hub", &mut script);
+
     // Unify the program's name in the bash script: the generator spells a hyphenated name in two ways, which breaks the
     // completion of flags.
     verbatim(
@@ -20,6 +21,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
             .replace("process__subcmd__hub", "process__hub")
             .trim_end(),
     );
+
     Ok(())
 }
 
@@ -36,6 +38,7 @@ pub(crate) fn man(args: &ManArgs) -> Outcome {
         verbatim(String::from_utf8_lossy(&page).trim_end());
         return Ok(());
     };
+
     command.build();
     check_pages(&command, dir)?;
     std::fs::create_dir_all(dir)

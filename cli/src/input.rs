@@ -24,6 +24,7 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
     if read.map_err(|error| error.to_string())? as u64 > MAX_INPUT_BYTES {
         return Err(format!("it has more than {} MiB: split it", MAX_INPUT_BYTES >> 20));
     }
+
     decode(&bytes).map(str::to_owned).map_err(|problem| problem.to_string())
 }
 
@@ -41,6 +42,7 @@ pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let line = error.span().map_or(0, |span| LineIndex::of(text).line_number_at(span.start));
     let mut error = error.clone();
     error.set_input(Some(text));
+
     // Normalize line ends: the error quotes the whole offending line, which ends with a carriage return in a file from
     // Windows.
     let problem = shortened(error.to_string().replace("\r\n", "\n").trim_end(), 2_000);
@@ -103,6 +105,7 @@ pub(crate) fn lookalike_hint(text: &str, line: usize) -> String {
         }
         return String::new();
     };
+
     format!("\nline {line}, column {column} has {description} (U+{:04X}): type {instead}", u32::from(c))
 }
 
@@ -134,8 +137,10 @@ mod tests {
             let error_text = toml_problem(text, &error);
             assert!(error_text.contains(words), "{text:?} said {error_text:?}, which lacks {words:?}");
         }
+
         let error = toml::from_str::<toml::Table>("a = \n").unwrap_err();
         assert!(!toml_problem("a = \n", &error).contains("U+"));
+
         let text = "{\u{201c}add\u{201d}: 3}";
         let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
         assert!(json_problem(text, &error).contains("column 2 has a typographic quote"));

@@ -46,10 +46,12 @@ pub(crate) async fn until_left(
                 Notification::Ready("ready")
             })
         });
+
     if args.until_stdin_closes {
         // Force the leave: once standard input closes, the parent process is gone and cannot send a second signal.
         leave = leave.forced_by(stdin_closed());
     }
+
     leave.await.map_err(|error| {
         let text = error.to_string();
         let (message, hint) = text.rsplit_once(": ").unwrap_or((&text, ""));

@@ -23,6 +23,7 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
         Failure::usage(format!("--log {}: {error}", args.log))
             .hint("give a level, or a filter such as info,process_hub=debug")
     })?;
+
     // Turn off the tracing spans of children's callbacks, unless `--log` names them: this program exports no traces, so
     // the spans would only slow calls down.
     let filter = match "process_hub::callback=off".parse() {
@@ -39,11 +40,13 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
             .try_init(),
         LogFormat::Json => builder.with_writer(move || EscapedJson(writer.clone())).json().try_init(),
     };
+
     set.map_err(Failure::failed)?;
     if let Some(level) = level {
         let levels = "off, error, warn, info, debug and trace";
         tracing::warn!("--log {} is no level, so the node logs at `{level}`: the levels are {levels}", args.log);
     }
+
     Ok(flushed)
 }
 
@@ -54,6 +57,7 @@ fn fallback_level(filter: &str) -> Option<&'static str> {
     if !is_word || filter.parse::<LevelFilter>().is_ok() {
         return None;
     }
+
     let terse = ["warn", "err", "crit", "fatal", "none", "quiet", "silent"];
     Some(if terse.iter().any(|start| filter.to_lowercase().starts_with(start)) {
         "warn"

@@ -47,6 +47,7 @@ fn main() -> ExitCode {
     if let Some(status) = programs::act_as_helper() {
         return status;
     }
+
     match args::parse().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

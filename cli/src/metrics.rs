@@ -33,6 +33,7 @@ impl Recorder {
                 sorted.run_upkeep();
             }
         });
+
         Ok(Self { handle, began_at: SystemTime::now() })
     }
 
@@ -57,6 +58,7 @@ fn append_process_metrics(text: &mut String, began: SystemTime) {
         "Time that all processors have spent on the process",
         seconds,
     );
+
     let began = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     append("process_start_time_seconds", "gauge", "When the process began, since 1970", began);
     if let Some(memory) = memory_stats::memory_stats() {
@@ -67,6 +69,7 @@ fn append_process_metrics(text: &mut String, began: SystemTime) {
             number(memory.physical_mem),
         );
     }
+
     #[cfg(unix)]
     if let Some(open) = crate::descriptors::open_count() {
         let most = usize::try_from(crate::descriptors::soft_limit()).unwrap_or(usize::MAX);

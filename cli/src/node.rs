@@ -44,9 +44,11 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     crate::args::config::log_warnings(args);
     #[cfg(unix)]
     crate::descriptors::raise();
+
     if let Some(note) = certificate::cluster_name_warning(&args.cluster) {
         tracing::info!("{note}");
     }
+
     // Read the manifest first, so that an invalid one fails before the node starts.
     let file = args.children.as_deref().and_then(WatchedFile::new);
     let children = args
@@ -55,12 +57,14 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
         .map(manifest::read_for_node)
         .transpose()?
         .map(|read| (read, file));
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(Failure::failed)?;
     let store = runtime.block_on(async { store::configured_store(args) })?;
     let outcome = runtime.block_on(start_and_serve(args, store.as_ref(), children));
+
     // Wait for the runtime's tasks only if there is a store, because the store closes only once they have ended.
     // Otherwise do not wait: a pending read of standard input cannot be cancelled, and would delay the exit.
     runtime.shutdown_timeout(if store.is_some() { STORE_CLOSE_TIMEOUT } else { Duration::ZERO });
@@ -97,13 +101,16 @@ async fn start_services(
     let Settings { hubs, membership, programs } = settings::read(args, DEFAULT_HUB)?;
     let programs = Programs::new(programs, args, &hubs)?;
     let leave_timeout = leaving::timeout(args.leave_timeout, programs.allowed());
+
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
         manifest.check_against_hub(hub)?;
     }
+
     let bound = admin::bind(args).await?;
     let gateway = gateway::bind(args.gateway.as_deref(), store.is_some()).await?;
     let node = start(args, membership).await?;
     tracing::info!(version = crate::args::VERSION, "the program starts");
+
     let mut first = None;
     for hub in hubs {
         let hub = programs.register(kinds::register(node.hub(hub).startup_nodes(args.startup_nodes)));
@@ -111,8 +118,10 @@ async fn start_services(
         programs.offer(&hub).await?;
         first.get_or_insert(hub);
     }
+
     // Other nodes show this one's health, even if its own admin API is off.
     process_hub_admin::shared::answer_peers(&node);
+
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
     let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;
     let probes = serving
@@ -127,6 +136,7 @@ async fn start_services(
     let admin = addr.as_deref().unwrap_or("off");
     tracing::info!(node = %member.node, boot = %member.boot, listen = %node.listens_at(), admin, "the node runs");
     tokio::spawn(ready::announce(node.clone(), admin.to_owned()));
+
     if let Some((hub, (children, file))) = first.zip(children) {
         if let Some(file) = file {
             tokio::spawn(manifest::fit::warn_of_edits(hub.clone(), file));
@@ -134,6 +144,7 @@ async fn start_services(
         let limit = (!args.join.is_empty()).then_some(args.join_timeout);
         tokio::spawn(start_children(node.clone(), hub, children, limit));
     }
+
     Ok(Running { node, admin_server: serving, gateway, readiness_probes: probes, leave_timeout })
 }
 
@@ -162,6 +173,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
             );
         }
     }
+
     let mut builder = Node::builder(&args.name)
         .listen(&args.listen)
         .join(&args.join)
@@ -171,9 +183,11 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         .weight(args.weight)
         .labels(&args.label)
         .max_protocol(args.max_protocol);
+
     if let Some(advertise) = &args.advertise {
         builder = builder.advertise(advertise);
     }
+
     if let Some(path) = &args.cookie_file {
         let cookies = secret::cookies(path)?;
         // Reject a weak cookie if the node may listen beyond loopback, which requires TLS or `--accept-plaintext`.
@@ -186,15 +200,18 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
+
         // Warn only about a cookie file that other users can access. The library itself warns about a short cookie.
         if let Some(exposed) = &cookies.access_warning {
             tracing::warn!("{exposed}");
         }
+
         builder = builder.cookie(cookies.current.expose());
         if let Some(previous) = &cookies.previous {
             builder = builder.cookie(previous.expose());
         }
     }
+
     if let Some(dir) = &args.tls {
         let files = process_hub_tcp::TlsFiles::in_dir(dir);
         if let Some(exposed) = secret::exposed(&files.key) {
@@ -202,15 +219,18 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         }
         builder = builder.tls(files);
     }
+
     if args.accept_plaintext {
         builder = builder.accept_plaintext();
     }
     if let Some(dir) = &args.record {
         builder = builder.record(dir, args.record_mb << 20);
     }
+
     if let Some(dir) = &args.data_dir {
         builder = builder.data_dir(dir);
     }
+
     builder.start().await.map_err(|error| {
         let text = error.to_string();
         let (message, hint) = text.rsplit_once(": ").unwrap_or((&text, ""));
@@ -221,6 +241,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
             | StartError::Node(StartNodeError::Listen { .. }) => Failure::failed(message),
             _ => Failure::usage(message),
         };
+
         failure.hint(flags_hint(&error).unwrap_or(hint))
     })
 }
@@ -256,13 +277,16 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             "no other node was found; the manifest's children start nevertheless"
         );
     }
+
     // If the node has found others, wait until it has compared registries with them.
     if hub.joined().await.is_err() {
         return;
     }
+
     if hub.is_locked() {
         tracing::info!(hub = %hub.id(), "the manifest's children wait until the hub is unlocked");
     }
+
     let mapping = manifest.mapping.as_ref().map(admin::mapping).transpose();
     let mapping = mapping.map(|mapping| mapping.map(BTreeMap::from_iter));
     let (specs, mapping) = match admin::specs(&hub, &manifest.children).and_then(|specs| Ok((specs, mapping?))) {
@@ -272,9 +296,11 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             return;
         }
     };
+
     let mut started = 0;
     let mut existed = 0;
     let mut failed = 0;
+
     let mut late = 0;
     for batch in specs.chunks(START_BATCH_SIZE) {
         let mut start = hub
@@ -282,10 +308,12 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             .check_existing(false)
             .wait_for_quorum(true)
             .timeout(BATCH_TIMEOUT);
+
         if let Some(mapping) = &mapping {
             let of_batch = batch.iter().filter_map(|spec| mapping.get_key_value(&spec.id));
             start = start.child_mapping(of_batch.map(|(id, nodes)| (id.clone(), nodes.clone())));
         }
+
         match start.disable_logging(true).await {
             Ok(result) => {
                 started += result.started.len();
@@ -310,6 +338,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             }
         }
     }
+
     manifest::fit::warn_of_differing_specs(&hub, &specs);
     tracing::info!(hub = %hub.id(), started, existed, failed, late, "the manifest's children were started");
 }
@@ -324,6 +353,7 @@ async fn until_peer_joined(node: &NodeHandle, hub: &Hub) {
     if members.wait_for(other_is_up).await.is_err() {
         return;
     }
+
     let mut events = hub.events();
     while hub.members().iter().all(|member| member.node == hub.member().node) {
         if events.next().await.is_none() {

@@ -21,6 +21,7 @@ pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(is_control) {
         return text.into();
     }
+
     let mut shown = String::new();
     for c in text.chars() {
         match c {
@@ -32,6 +33,7 @@ pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
             _ => shown.push(c),
         }
     }
+
     shown.into()
 }
 

@@ -50,6 +50,7 @@ pub(crate) fn check(path: &Path, sort: FileKind) -> Outcome {
     {
         return Err(refusal(format!("the name belongs to the database {database}")).hint("write to a new file"));
     }
+
     let hint = "write to a new file, or move this one away if nothing needs it";
     let head = head(path).map_err(|error| refusal(format!("it exists, and cannot be read: {error}")).hint(hint))?;
     let (name, is_own) = sort.recognise(head.trim_start_matches('\u{feff}'));
@@ -57,6 +58,7 @@ pub(crate) fn check(path: &Path, sort: FileKind) -> Outcome {
     if head.trim().is_empty() || is_own && !head.contains('\0') {
         return Ok(());
     }
+
     Err(refusal(format!("it exists, and is no {name}")).hint(hint))
 }
 

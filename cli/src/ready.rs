@@ -24,6 +24,7 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
             Err(_) => return,
         }
     }
+
     let member = node.member();
     let listen = node.listens_at();
     let locked = locked.join(",");
@@ -33,6 +34,7 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
         format!(" locked={locked}")
     };
     line(format_args!("ready listen={listen} admin={admin} boot={} node={}{waits}", member.boot, member.node));
+
     if locked.is_empty() {
         tracing::info!("the node is ready");
         notify(Notification::Ready("ready"));
@@ -55,6 +57,7 @@ async fn until_ready_or_blocked(hub: &Hub, began: Instant) -> Result<(), NotRead
         if now != Err(NotReady::Locked) {
             return now;
         }
+
         // The other nodes may be up but not discovered yet, so wait a little longer.
         let more = async {
             tokio::select! {
@@ -62,6 +65,7 @@ async fn until_ready_or_blocked(hub: &Hub, began: Instant) -> Result<(), NotRead
                 _ = hub.readiness_when(|now| now != Err(NotReady::Locked)) => {}
             }
         };
+
         let _ = tokio::time::timeout(DISCOVERY_TIME.saturating_sub(began.elapsed()), more).await;
         if hub.readiness() == Err(NotReady::Locked) {
             return Err(NotReady::Locked);

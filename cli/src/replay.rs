@@ -39,16 +39,19 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
     let files = find_record_files(&args.paths)?;
     let done = replay(&files, args)?;
     show(&done, args);
+
     if let Some(recorder) = done.recorder {
         let history = recorder.finish(done.end);
         let unable = |error| Failure::failed(error);
         if let Some(path) = &args.html {
             write(path, FileKind::ReplayPage, &history.page().map_err(unable)?)?;
         }
+
         if let Some(path) = &args.history {
             write(path, FileKind::History, &history.json().map_err(unable)?)?;
         }
     }
+
     match (done.diverged, done.read_error) {
         (Some(error), _) => Err(Failure::failed(error)),
         // A torn record, one that ends in the middle of a write, is not an error: the node may have been killed, which
@@ -66,6 +69,7 @@ fn write(path: &Path, sort: FileKind, text: &str) -> Outcome {
     options.write(true).create(true).truncate(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+
     let written = options.open(path).and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| Failure::failed(format!("{} cannot be written: {error}", path.display())))
 }
@@ -78,6 +82,7 @@ fn find_record_files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
             files.push(path.clone());
             continue;
         }
+
         let unreadable = |error| Failure::usage(format!("{} cannot be read: {error}", path.display()));
         let mut found = Vec::new();
         for entry in std::fs::read_dir(path).map_err(unreadable)? {
@@ -86,6 +91,7 @@ fn find_record_files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
                 found.push(file);
             }
         }
+
         // Files are named `NAME-BOOT-NUMBER`, where `BOOT` identifies one run of the node and is highest for the newest
         // run. It has a fixed width, so it can be compared as text.
         let incarnation = |file: &Path| {
@@ -97,12 +103,15 @@ fn find_record_files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
         let newest = found.iter().max_by_key(|file| boot(file)).and_then(|file| incarnation(file));
         found.retain(|file| incarnation(file) == newest);
         found.sort();
+
         if found.is_empty() {
             let hint = "name the directory that the node was given with --record, or files of it";
             return Err(Failure::usage(format!("{} holds no flight records (*.phrec)", path.display())).hint(hint));
         }
+
         files.extend(found);
     }
+
     Ok(files)
 }
 
@@ -127,6 +136,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
             }
             (Err(error), _) => return Err(wrong(&error)),
         };
+
         let (replay, done) = match &mut under_way {
             Some((replay, done)) => {
                 replay.go_on(segment.head()).map_err(|error| wrong(&error))?;
@@ -152,12 +162,14 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
                 (replay, done)
             }
         };
+
         replay_file(path, segment, replay, done);
         done.progress = replay.progress();
         // The replay counted the steps after its first difference from the record as missing. Count them as read but
         // not replayed (`unreplayed_steps`) instead.
         done.progress.missing = done.progress.missing.saturating_sub(done.steps_after_divergence);
         done.progress.beyond += done.steps_after_divergence;
+
         // Keep going after a torn file (one that ends in the middle of a write): after a failed write, the record
         // continues in the next file, following a gap.
         let is_torn = matches!(done.read_error, Some((_, RecordError::Torn { .. })));
@@ -165,6 +177,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
             break;
         }
     }
+
     let (_, done) = under_way.ok_or_else(|| Failure::usage("no files were named"))?;
     Ok(done)
 }
@@ -179,16 +192,19 @@ fn replay_file(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mu
                 return;
             }
         };
+
         let exact = replay.is_exact();
         let mut watch = |_, entry: RecordedStep, outcome: Option<(&Effects, &Node)>| {
             let start = *done.start.get_or_insert(entry.now);
             let t = entry.now.0.saturating_sub(start.0);
             let Some(recorder) = &mut done.recorder else { return };
+
             if exact && outcome.is_none() {
                 recorder.phase(t, "steps are missing or differ: the rest was not replayed");
                 recorder.happens(t, 0, What::Crash, "its state is unknown from here on", None);
                 recorder.happens(t, 0, What::Boot, "continues with the following inputs", None);
             }
+
             // Steps that were not replayed may take at most half of the HTML page's step limit, to leave room for the
             // replayed steps.
             done.unreplayed_steps += usize::from(outcome.is_none());
@@ -197,6 +213,7 @@ fn replay_file(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mu
                 record(recorder, t, &entry, outcome);
             }
         };
+
         let item = match item {
             Recorded::Step(number, entry) if done.diverged.is_some() => {
                 watch(number, entry, None);
@@ -205,6 +222,7 @@ fn replay_file(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mu
             }
             item => item,
         };
+
         if let Err(error) = replay.play(item, &mut watch) {
             done.diverged = Some(error);
         }
@@ -223,6 +241,7 @@ fn new_recorder(head: &Head, files: &[PathBuf]) -> Recorder {
         lanes: vec![(head.beginning.config.name.as_str().to_owned(), false)],
         most_steps: About::MOST_STEPS,
     });
+
     recorder.happens(0, 0, What::Boot, &format!("boots as {member}"), None);
     recorder
 }
@@ -235,6 +254,7 @@ fn record(recorder: &mut Recorder, t: u64, entry: &RecordedStep, outcome: Option
         recorder.arriving(number);
     }
     recorder.begin_step(t, 0, &entry.input);
+
     let Some((effects, node)) = outcome else { return recorder.end(None) };
     for effect in effects {
         if let Effect::Send { to, message, .. } = effect {
@@ -250,6 +270,7 @@ fn show(done: &ReplayResult, args: &ReplayArgs) {
     let ReplayResult { head, progress, read_error: cut, diverged, .. } = done;
     let Replayed { steps, beyond, missing, .. } = *progress;
     let span = progress.to.since(progress.from);
+
     let equal = diverged.is_none();
     if args.json {
         let torn = cut.as_ref().map(|(_, error)| error.to_string());
@@ -260,23 +281,27 @@ fn show(done: &ReplayResult, args: &ReplayArgs) {
         }));
         return;
     }
+
     line(format_args!(
         "node {} boot {}, recorded by {}",
         head.beginning.config.name,
         head.boot(),
         head.program
     ));
+
     let verdict = if equal {
         "all with the effects that were recorded"
     } else {
         "up to one whose effects differ"
     };
     line(format_args!("{steps} steps over {:.3} s were replayed, {verdict}", span.as_secs_f64()));
+
     if missing > 0 {
         line(format_args!("{missing} steps are missing; {beyond} after them were read, but not replayed"));
     } else if beyond > 0 {
         line(format_args!("{beyond} later steps were read, but not replayed"));
     }
+
     if let Some((path, error)) = cut {
         line(format_args!("{}: {error}", path.display()));
     }

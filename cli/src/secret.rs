@@ -56,11 +56,13 @@ pub(crate) fn cookies(path: &Path) -> Outcome<Cookies> {
         return Err(Failure::usage(format!("the cookie file {} is empty", path.display()))
             .hint("write a secret into it: openssl rand -hex 32 > FILE && chmod 600 FILE"));
     };
+
     let previous = lines.next();
     if lines.next().is_some() {
         return Err(Failure::usage(format!("the cookie file {} has more than two lines", path.display()))
             .hint("the first line is the cookie; the second, if any, the previous one while it is being changed"));
     }
+
     let short = [Some(&current), previous.as_ref()]
         .into_iter()
         .flatten()
@@ -100,6 +102,7 @@ fn read(path: &Path, description: &str, most: usize) -> Outcome<Vec<String>> {
         .filter(|line| !line.is_empty())
         .take(most + 1)
         .collect();
+
     if lines.len() > most {
         if let Some(words) = file_type::describe_mismatch(Type::Other, text.as_bytes()) {
             return Err(unusable(words));
@@ -107,6 +110,7 @@ fn read(path: &Path, description: &str, most: usize) -> Outcome<Vec<String>> {
     } else if let Some(mistake) = foreign(text.as_bytes()).or_else(|| lines.iter().copied().find_map(likely_mistake)) {
         tracing::warn!("the {description} file {} is used as written, although {mistake}", path.display());
     }
+
     Ok(lines.into_iter().map(str::to_owned).collect())
 }
 
@@ -134,6 +138,7 @@ pub(crate) fn exposed(path: &Path) -> Option<String> {
 #[cfg(unix)]
 fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
     use std::os::unix::fs::MetadataExt;
+
     // Resolve all symbolic links first, because a mounted secret can be a link to a link.
     let path = path.canonicalize().ok()?;
     let file = path.metadata().ok()?;
@@ -142,10 +147,12 @@ fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
         mode if mode & 0o002 != 0 => "change",
         _ => return None,
     };
+
     let is_closed = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o001 == 0);
     if path.ancestors().skip(1).any(is_closed) {
         return None;
     }
+
     // Accept a file that is mounted into a container: orchestrators make such secrets world-readable inside the
     // container, which does not expose them to the host's users.
     let is_mounted = Path::new("/").metadata().is_ok_and(|root| root.dev() != file.dev());
@@ -180,6 +187,7 @@ mod tests {
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
         let open = |mode| open_to_others(&file(dir.path(), mode), false);
         assert_eq!(open(0o644), None, "its directory is closed");
+
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
         // Two owner-only modes, two group modes (as from Kubernetes or a systemd ACL), and two modes open to all users.
         assert_eq!(
@@ -198,8 +206,10 @@ mod tests {
             println!("skipped: nothing is mounted at /dev/shm");
             return;
         }
+
         let dir = tempfile::tempdir_in(memory).unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+
         let secret = file(dir.path(), 0o444);
         let link = dir.path().join("link");
         std::os::unix::fs::symlink(&secret, &link).unwrap();

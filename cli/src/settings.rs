@@ -92,26 +92,31 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
             names.push(name);
         }
     }
+
     if names.is_empty() {
         names.push(usual);
     }
+
     let hubs: Vec<_> = names
         .into_iter()
         .map(|name| hub(strategies, file, name))
         .collect::<Result<_, _>>()?;
     let mut membership = MembershipConfig::default();
     apply_table("membership", &file.membership, |field, value| membership.set(field, value))?;
+
     let in_file = membership.check().err();
     strategies.apply_set_options(true, |option, value| membership.set(option, value))?;
     membership.check().map_err(|error| match in_file {
         Some(before) if before == error => Problem::File("[membership]".to_owned(), error.to_string()),
         _ => Problem::Arguments(error.to_string()),
     })?;
+
     for (name, program) in &file.programs {
         program
             .check(name, &hubs)
             .map_err(|problem| Problem::File(format!("[programs.{name}]"), problem))?;
     }
+
     Ok(Settings { hubs, membership, programs: file.programs.clone() })
 }
 
@@ -122,6 +127,7 @@ fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Pr
     if let Some(own) = file.hubs.get(name) {
         apply_table(&format!("hubs.{name}"), own, |field, value| config.set(field, value))?;
     }
+
     let in_file = config.check().err();
     strategies.apply(&mut config)?;
     config.check().map_err(|error| match in_file {
@@ -135,6 +141,7 @@ fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Pr
         }
         _ => Problem::Arguments(format!("hub `{name}`: {error}")),
     })?;
+
     Ok(config)
 }
 
@@ -154,10 +161,12 @@ impl Strategies {
             if !known.contains(&option) {
                 return Err(wrong(&format!("there is no such option: use {}", known.join(", "))));
             }
+
             if MembershipConfig::SETTINGS.contains(&option) == of_membership {
                 set(option, value).map_err(|error| wrong(&error))?;
             }
         }
+
         Ok(())
     }
 
@@ -168,6 +177,7 @@ impl Strategies {
         config.synchronization = self.sync.clone().unwrap_or_else(|| config.synchronization.clone());
         config.partition = self.partition.clone().unwrap_or_else(|| config.partition.clone());
         self.apply_set_options(false, |option, value| config.set(option, value))?;
+
         if self.handover {
             config.migration = config.migration.clone().with_handover();
             if !config.migration.hands_over() {
@@ -179,6 +189,7 @@ impl Strategies {
                 return Err(Problem::Arguments(problem.to_owned()));
             }
         }
+
         Ok(())
     }
 }
@@ -211,6 +222,7 @@ fn text(value: &Value) -> Result<String, String> {
                     value => words += &format!(":{option}={}", text(value)?),
                 }
             }
+
             Ok(words)
         }
         value => Scalar::try_from(value.clone()).map(|Scalar(text)| text),
@@ -272,6 +284,7 @@ mod tests {
             .iter()
             .map(|hub| (hub.id.as_str(), hub.concurrent_moves, hub.synchronization.to_string(), hub.stop_timeout))
             .collect();
+
         let seven = Duration::from_secs(7);
         assert_eq!(
             seen,
@@ -281,6 +294,7 @@ mod tests {
             ]
         );
         assert_eq!(settings.membership.suspicion, Duration::from_millis(1_500));
+
         let settings =
             given("--sync pubsub:sync_interval=1s --set max_restarts=2 --set suspicion=7s", text, &[]).unwrap();
         assert_eq!(settings.membership.suspicion, seven);
@@ -330,6 +344,7 @@ mod tests {
             .filter_map(|rest| Some(rest.split_once("```")?.0))
             .collect();
         let [text] = files[..] else { panic!("{} files are shown", files.len()) };
+
         let settings = given("", text, &["audits"]).unwrap();
         let seen: Vec<_> = settings
             .hubs
@@ -337,6 +352,7 @@ mod tests {
             .map(|hub| (hub.id.as_str(), hub.concurrent_moves))
             .collect();
         assert_eq!(seen, [("audits", 256), ("orders", 64)]);
+
         for hub in &settings.hubs {
             assert_eq!(hub.synchronization.to_string(), "pubsub:sync_interval=5s");
             assert_eq!((hub.stop_timeout, hub.max_restarts), (Duration::from_secs(2), 5));

@@ -30,6 +30,7 @@ pub(crate) fn configured_store(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
             None => return Ok(None),
         },
     };
+
     // A pipe or standard input can be read only once.
     let store = match args.store_file.clone().filter(|path| path != Path::new("-") && path.is_file()) {
         Some(path) => AnyStore::from_rotating_url(url.trim(), move || reread_url(&path)),
@@ -63,6 +64,7 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
         Failure::usage(format!("--store-file {}: {problem}", path.display())).hint("write the store's URL into it")
     };
     let text = input::read(path).map_err(|problem| failure(&problem))?;
+
     let mut values = ValueResolver::default();
     let url = url_in(&text, &mut values).map_err(|problem| failure(&problem))?;
     if let Some(file) = written::sqlite_file(&url) {
@@ -70,10 +72,12 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
             .check_relative_path("the URL", file, path)
             .map_err(|problem| failure(&problem))?;
     }
+
     values.log(path.display());
     if let Some(exposed) = secret::exposed(path).filter(|_| secret::may_have_password(&text)) {
         tracing::warn!("{exposed}");
     }
+
     Ok(url)
 }
 

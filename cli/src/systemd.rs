@@ -55,6 +55,7 @@ pub(crate) async fn report_readiness(node: NodeHandle, is_ready: bool) {
 #[cfg(unix)]
 fn send(socket: &OsStr, text: &str) -> io::Result<()> {
     use std::os::unix::net::{SocketAddr, UnixDatagram};
+
     let addr = match socket.as_encoded_bytes() {
         #[cfg(target_os = "linux")]
         [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,

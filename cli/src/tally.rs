@@ -91,6 +91,7 @@ impl Durable for Tally {
             }
             Change::Get => {}
         }
+
         Count { value: self.value }
     }
 

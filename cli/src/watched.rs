@@ -35,6 +35,7 @@ impl WatchedFile {
                 self.stamp = now;
                 return self.path.clone();
             }
+
             last = now;
         }
     }

@@ -62,10 +62,12 @@ fn start_under_load(count: usize, shells: usize) {
         let (status, result) = nodes[0].post(CHILDREN, &json!({ "children": children, "timeout_ms": 100_000 }));
         drop(busy);
         over.store(true, Ordering::Relaxed);
+
         let down: Vec<_> = watchers.into_iter().flat_map(|watcher| watcher.join().unwrap()).collect();
         assert!(down.is_empty(), "{down:?}");
         assert_eq!((status, &result["status"]), (200, &json!("ok")));
     });
+
     let places = agreed(&nodes.each_ref(), count);
     assert_eq!(started(&places), count as u64, "none was started twice");
 }
@@ -80,6 +82,7 @@ fn ever_down(node: &Node, over: &AtomicBool) -> Vec<(String, Vec<String>)> {
         }
         thread::sleep(Duration::from_millis(100));
     }
+
     found
 }
 
@@ -91,5 +94,6 @@ fn started(places: &Places) -> u64 {
         let last = last.entry(node).or_insert(0);
         *last = sequence.max(*last);
     }
+
     last.values().sum()
 }

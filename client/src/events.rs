@@ -63,6 +63,7 @@ impl Child {
                     .fold(client.http.get(url), |it, id| it.header("last-event-id", *id)),
             )
         };
+
         Ok(SseStream::new(client.with_retries(&[kind, id, "events"], false, get).await?.into()))
     }
 }
@@ -85,6 +86,7 @@ impl<E: DeserializeOwned> Subscription<E> {
             };
             let Some(data) = message.data else { continue };
             self.last_id = message.id;
+
             let Data { number, event } = serde_json::from_str(&data).map_err(Error::bad_reply)?;
             let Some(number) = number else { return Ok(Update::Gap) };
             return Ok(Update::Event(number, serde_json::from_value(event).map_err(Error::bad_reply)?));

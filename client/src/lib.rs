@@ -80,6 +80,7 @@ fn http(authorities: Option<Vec<Certificate>>) -> Result<reqwest::Client, Error>
     // This fails if the program has chosen a provider already, which is then used.
     #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+
     // An event stream has a sign of life every 5 s, and a gateway gives up on a call after 15 s.
     let builder = reqwest::Client::builder()
         .read_timeout(Duration::from_secs(20))
@@ -109,9 +110,11 @@ impl Client {
             .collect::<Result<Arc<[_]>, _>>()?;
         let first = (random()? as usize).checked_rem(gateways.len());
         let first = first.ok_or_else(|| Error::invalid("the client has no gateway: give it a URL"))?;
+
         let mut authorization = HeaderValue::try_from(format!("Bearer {}", token.as_ref().trim()))
             .map_err(|_| Error::invalid("the token has a control character: pass it as it was issued"))?;
         authorization.set_sensitive(true);
+
         // A system without authorities trusts none, until `with_authorities` names some.
         let http = http(gateways.iter().all(|url| url.scheme() == "http").then(Vec::new))
             .or_else(|_| http(Some(Vec::new())))?;

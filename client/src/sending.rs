@@ -77,11 +77,13 @@ impl Client {
                         return serde_json::from_value(json!({"Err": detail})).map_err(Error::bad_reply);
                     }
                 };
+
                 let is_part = expects == Expects::Reply && response.headers().contains_key("process-hub-reply");
                 let mut reply = response.bytes().await.map_err(Error::from_http)?;
                 if is_part {
                     reply = [&b"{\"Ok\":"[..], &reply[..], &b"}"[..]].concat().into();
                 }
+
                 serde_json::from_slice(&reply).map_err(Error::bad_reply)
             }
         })
@@ -94,10 +96,12 @@ impl Client {
             .send()
             .await
             .map_err(Error::from_http)?;
+
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
+
         let retry_after = retry_after(response.headers()).unwrap_or_default();
         let mut error = Error::from_response(status.as_u16(), &response.bytes().await.map_err(Error::from_http)?);
         error.retry_after = retry_after;
@@ -120,6 +124,7 @@ impl Client {
         {
             return Err(Error::invalid(format!("{part:?} cannot be part of a URL: use another id or name")));
         }
+
         let deadline = Instant::now() + self.timeout;
         let mut at = self.current_gateway.load(Ordering::Relaxed);
         let mut limit = FIRST_ATTEMPT_TIMEOUT;
@@ -131,6 +136,7 @@ impl Client {
             if let Ok(mut segments) = url.path_segments_mut() {
                 segments.pop_if_empty().push("v1").extend(path);
             }
+
             let mut error = match timeout_at(deadline.min(Instant::now() + limit), attempt(url)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) => error,
@@ -139,14 +145,17 @@ impl Client {
                     Error::unreachable(&format!("{} is silent", self.gateways[at]))
                 }
             };
+
             may_have_taken_effect |= error.may_have_taken_effect && is_call;
             error.may_have_taken_effect = may_have_taken_effect;
             if !error.is_transient {
                 return Err(error);
             }
+
             let now = Instant::now();
             let count = self.gateways.len();
             not_before[at] = now + error.retry_after.min(self.timeout);
+
             let next = (1..=count)
                 .map(|step| (at + step) % count)
                 .min_by_key(|&next| not_before[next].max(now));
@@ -155,10 +164,12 @@ impl Client {
                 .current_gateway
                 .compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
             at = next;
+
             let earliest = not_before[at].max(now);
             if earliest + pause >= deadline {
                 return Err(error);
             }
+
             sleep_until(earliest + jittered(pause)).await;
             pause = (pause * 2).min(MAX_BACKOFF);
         }

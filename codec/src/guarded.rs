@@ -89,6 +89,7 @@ impl Guard {
         if !self.stack.has_room(self.depth.get()) {
             return Err("it is nested too deeply");
         }
+
         self.elements_left.set(
             self.elements_left
                 .get()

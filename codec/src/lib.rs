@@ -166,14 +166,17 @@ fn write<T: Serialize + ?Sized>(
 ) -> Result<Vec<u8>, Error> {
     let mut out = Vec::with_capacity(64);
     out.extend(PACK_PREFIX);
+
     let fits = |form: &Result<Vec<u8>, _>| form.as_ref().is_ok_and(|bytes| bytes.len() <= room);
     let mut best = pack::write(value, out);
     if !fits(&best) {
         best = shorter(best.ok(), pack::write_dense(value, PACK_PREFIX.to_vec()));
     }
+
     if !fits(&best) {
         best = shorter(sealed(), best);
     }
+
     best.map_err(encode_error)
 }
 
@@ -215,6 +218,7 @@ fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Erro
                 Err(failed("this is another type"))
             };
         }
+
         match pack::read(body) {
             Ok(value) => return Ok(value),
             Err(error) if pack::read::<IgnoredAny>(body).is_ok() => return Err(Error::Decode(error.to_string())),
@@ -222,6 +226,7 @@ fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Erro
             Err(_) => {}
         }
     }
+
     Guard::new(LIMIT)
         .read(bytes, config)
         .map(|(value, _)| value)

@@ -29,5 +29,6 @@ pub(crate) fn warn_if_written<R>(state: &'static str, encode: impl FnOnce() -> R
             "a state contains a time of this node's clock, which is wrong on other nodes: in place of `ctx.now()`, use `ctx.set_timer` or `ctx.wall_clock()`"
         );
     }
+
     encoded
 }

@@ -85,10 +85,12 @@ impl Bench {
             let mut effects = Effects::new();
             let begin = ThreadTime::now();
             self.hub.step(self.now, black_box(input), &mut effects);
+
             let took = begin.elapsed();
             self.spent += took;
             self.longest = self.longest.max(took);
             self.steps += 1;
+
             for effect in effects.drain() {
                 match effect {
                     Effect::Start { pid, .. } => {
@@ -108,6 +110,7 @@ impl Bench {
                     _ => {}
                 }
             }
+
             if inputs.is_empty() && self.hub.next_timeout() == Some(Time::ZERO) {
                 inputs.push(HubInput::Tick);
             }
@@ -117,6 +120,7 @@ impl Bench {
     fn meet(&mut self, at: usize) {
         let peer = member(at);
         self.input(HubInput::MemberUp(peer.clone()));
+
         let hello = Hello {
             config: self.hub.config().digest(),
             terms: Default::default(),
@@ -129,6 +133,7 @@ impl Bench {
             memory: WireMemory::default(),
             known: None,
         };
+
         self.numbers.insert(peer.node.clone(), (1, 0));
         self.input(HubInput::Message { from: peer, body: HubMessage::Hello(Box::new(hello)) });
     }
@@ -187,6 +192,7 @@ fn run(children: usize) {
             counter += 1;
             let dot = WireDot { origin: 0, counter };
             starts.push(WireEntry { dot, spec: Arc::new(ChildSpec::new(id.clone(), kind.clone(), vec![0u8; 8])) });
+
             let owner: usize = bench.hub.owner(id).unwrap().as_str()[5..].parse().unwrap();
             if owner != 0 {
                 let row = WireRow {
@@ -201,6 +207,7 @@ fn run(children: usize) {
                 rows.entry(owner).or_default().push(row);
             }
         }
+
         bench.receive_batch(&user, Batch { origins: vec![user.clone()], starts, ..Batch::default() });
         for (owner, rows) in rows {
             bench.receive_batch(&member(owner), Batch { origins: vec![user.clone()], rows, ..Batch::default() });

@@ -62,11 +62,13 @@ impl Server {
     fn new(name: &str, tcp: Tcp, join: &[Addr], data: &Path) -> Outcome<Server> {
         let mut node = NodeConfig::new(NodeId::new(name)?, tcp.local_addr()?.to_string());
         node.join = join.to_vec();
+
         let mut hub = HubConfig::new(HubId::new("game")?);
         hub.set("migration", "hot:handover")?;
         hub.set("partition", "majority:3")?;
         hub.set("stop_timeout", "100ms")?;
         hub.set("recovery_grace", "1s")?;
+
         let setup = Setup::new(node, hub, Cookie::new("the secret of this example")?)?;
         let node = Embedded::new(setup, Dir::open(data.join(name))?)?;
         Ok(Server { node, tcp, began: Instant::now(), replies: BTreeMap::new() })
@@ -78,9 +80,11 @@ impl Server {
                 self.replies.insert(id, reply);
             }
         }
+
         for (_, room) in self.node.serving() {
             room.frames += 1;
         }
+
         Ok(())
     }
 }
@@ -95,6 +99,7 @@ fn until(servers: &mut [Server], done: impl Fn(&[Server]) -> bool) -> Outcome<()
         servers.iter_mut().try_for_each(Server::frame)?;
         std::thread::sleep(Duration::from_millis(16));
     }
+
     Ok(())
 }
 
@@ -125,6 +130,7 @@ fn enter(servers: &mut [Server], rooms: &[ChildId]) -> Outcome<u64> {
         let Reply::Call(answer) = reply(servers, call)? else { return Err("a call gets a call's reply".into()) };
         players += str::from_utf8(&answer?)?.parse::<u64>()?;
     }
+
     for server in servers {
         let players: Vec<u64> = server.node.serving().map(|(_, room)| room.players).collect();
         print!("{} {players:?}  ", server.node.node().member().node);

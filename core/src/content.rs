@@ -85,6 +85,7 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
         .map(str::trim)
         .filter(|line| !line.is_empty())
         .collect();
+
     let is_wanted = |line: &&str| {
         line.strip_prefix("-----BEGIN ")
             .and_then(|it| it.strip_suffix("-----"))
@@ -98,6 +99,7 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
             Ok(lines.join("\n") + "\n")
         };
     }
+
     let first = lines.iter().find(|line| line.contains("-----BEGIN "));
     Err(match (foreign(bytes), first) {
         (Some(words), _) => words,

@@ -43,9 +43,11 @@ impl Trouble {
         self.ended_at = None;
         self.last_seen_at = now;
         self.occurrences += 1;
+
         if !is_new && now < self.next_log_at {
             return None;
         }
+
         self.interval = if is_new {
             MIN_INTERVAL
         } else {
@@ -118,6 +120,7 @@ mod tests {
             begins += usize::from(trouble.happened(Time::from_millis(second * 1_000)).is_some());
             ends += usize::from(trouble.over(Time::from_millis(second * 1_000 + 500)).is_some());
         }
+
         assert_eq!((begins, ends), (5, 5));
         assert_eq!(lines(&mut trouble, 370..400), [370, 380], "the problem was absent for a minute");
         assert_eq!(lines(&mut trouble, 5_000..5_001), [5_000], "it was never ended, but has not happened for long");

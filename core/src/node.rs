@@ -119,6 +119,7 @@ impl Node {
             let problem = "a boot is less than 2^62: check the clock, or name a boot above the node's previous one";
             return Err(ConfigError::new("boot", boot, problem));
         }
+
         Ok(Node {
             detector: FailureDetector::new(&config, boot, seed),
             hubs: SmallMap::new(),
@@ -155,9 +156,11 @@ impl Node {
         }
         self.now = self.now.max(now);
         self.last_step_was_call = false;
+
         let begin = effects.len();
         self.check_input(&input);
         self.feed_search(&input);
+
         match input {
             Input::Search(event) => self.search_event(event),
             Input::Tick => self.tick(effects),
@@ -175,6 +178,7 @@ impl Node {
                         hub.membership_mut().note_own_past_boot(boot);
                     }
                 }
+
                 self.with_detector(effects, |detector, now, facts| detector.link(now, event, facts))
             }
             Input::Message { from, message: Packet(message) } => self.message(from, message, effects),
@@ -209,11 +213,13 @@ impl Node {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }
         }
+
         let is_searching = self.founding_obstacles.is_some() || self.contacts.is_some();
         self.last_step_was_call &= self.leave_attempts.is_empty() && self.closing_hubs.is_empty() && !is_searching;
         if self.last_step_was_call {
             return self.route_through_relays(effects, begin);
         }
+
         self.check_leave_attempts(effects);
         self.review_obstacles();
         self.close_left_hubs(effects);
@@ -228,6 +234,7 @@ impl Node {
         if self.detector.next_timeout().is_some_and(|at| at <= self.now) {
             self.with_detector(effects, |detector, now, facts| detector.tick(now, facts));
         }
+
         let now = self.now;
         for hub in self
             .hubs
@@ -243,6 +250,7 @@ impl Node {
             self.max_protocol = max_protocol;
             return;
         }
+
         match crate::wire::codec::decode(bytes) {
             Ok(message) => self.message(from, message, effects),
             Err(error) => {
@@ -336,12 +344,14 @@ impl Node {
             Request::Explain { ref hub, .. } => (hub, |hub| Reply::Explained(Err(SteerError::UnknownHub(hub)))),
             Request::Plan { ref hub, .. } => (hub, |hub| Reply::Planned(Err(SteerError::UnknownHub(hub)))),
         };
+
         let hub = hub.clone();
         if let Request::Steer { act: Steer::Forget { node }, .. } = &request
             && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.detector.absent_incarnation(node))
         {
             hub.membership_mut().record_absent_member(&member);
         }
+
         match request {
             _ if !self.hubs.contains_key(&hub) => effects.push(Effect::Reply { id, reply: unknown(hub) }),
             Request::LeaveHub { deadline, .. } => self.leave_hub(id, hub, self.now + deadline, effects),
@@ -362,6 +372,7 @@ impl Node {
             .map(|(_, disk)| disk)
             .unwrap_or_default();
         options.check()?;
+
         let id = config.id.clone();
         if self.hubs.contains_key(&id) {
             return Err(ConfigError::new("id", id, "this node is in that hub already: choose another name"));
@@ -370,12 +381,14 @@ impl Node {
             let problem = "this node has left that hub: restart the node, or choose another name";
             return Err(ConfigError::new("id", id, problem));
         }
+
         if self.leaving.is_some() {
             return Err(ConfigError::new("id", id, "this node is leaving the cluster: restart it"));
         }
         if self.hubs.len() >= limits::HUBS {
             return Err(ConfigError::new("id", id, "this node is in too many hubs already"));
         }
+
         let me = self.member().clone();
         let others: Vec<Member> = self
             .members()
@@ -383,19 +396,23 @@ impl Node {
             .map(|info| info.member)
             .filter(|member| *member != me && self.detector.is_up(member))
             .collect();
+
         // On a first start no peer knows this node, so it need not wait to be found.
         let waits = self.has_other_seeds || (self.has_seeds && !config.first_start);
         let alone = others.is_empty() && !waits && options.startup_nodes <= 1;
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
+
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.set_options(options);
         for boot in self.earlier_boot {
             hub.membership_mut().note_own_past_boot(boot);
         }
+
         hub.step(self.now, HubInput::Tick, effects);
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);
         }
+
         hub.membership_mut().note_links(|member| self.detector.has_link(member));
         self.hubs.insert(id, hub);
         Ok(())
@@ -422,9 +439,11 @@ impl Node {
                 .into_iter()
                 .for_each(|hub| hub.membership_mut().extend_search(self.now));
         }
+
         if self.hubs.contains_key(&hub) {
             return self.hub_input(&hub, message, effects);
         }
+
         if let HubInput::Message { from, body } | HubInput::Relayed { origin: from, body } = message {
             self.send_bye_if_closed(hub, from, &body, effects);
         }
@@ -450,6 +469,7 @@ impl Node {
         let mut facts = Vec::new();
         act(&mut self.detector, self.now, &mut facts);
         self.known_names_digest = self.known_names_digest.filter(|_| !facts.contains(&Fact::MembersChanged));
+
         let known: Vec<HubInput> = facts
             .into_iter()
             .filter_map(|fact| self.apply_detector_fact(fact, effects))
@@ -484,6 +504,7 @@ impl Node {
             Fact::Hangup { member, reason } => Effect::Hangup { member, reason },
             Fact::MembersChanged => Effect::ViewChanged { hub: None },
         };
+
         effects.push(effect);
         None
     }
@@ -518,6 +539,7 @@ impl Node {
                 .min()
                 .unwrap_or(Time(u64::MAX))
         };
+
         self.last_step_was_call.then(earliest)
     }
 

@@ -79,6 +79,7 @@ mod tests {
             (Ordered(keys.into_iter().collect()), Ordered(keys.map(|key| (key, ())).into_iter().collect()))
         };
         let (set, map) = both([1, 2]);
+
         let (other_set, other_map) = both([2, 1]);
         let hasher = BuildHasherDefault::<ShortKeyHasher>::default();
         assert!(set != other_set && hasher.hash_one(&set) != hasher.hash_one(&other_set));

@@ -165,6 +165,7 @@ fn describe_unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &PendingEvide
             (hub, *sequence)
         }
     };
+
     let hub = hubs.get(id)?;
     let is_open = match sign {
         PendingEvidence::None | PendingEvidence::Cancelled(_) => true,
@@ -172,6 +173,7 @@ fn describe_unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &PendingEvide
         PendingEvidence::Call(call) => hub.calls().is_delivered(sequence, call),
         PendingEvidence::Confirmed(number) => hub.confirmed_write() == *number,
     };
+
     is_open.then(|| Overdue { hub: Some(id.clone()), ..overdue })
 }
 
@@ -191,6 +193,7 @@ impl EffectTracker {
                 instance: Some((id, sequence)),
                 addr: None,
             });
+
         // An effect that was never answered stays until the next sample, even if the hub has given up its instance.
         let is_open = |key, sign: &PendingEvidence| {
             matches!(sign, PendingEvidence::None | PendingEvidence::Cancelled(_))
@@ -221,10 +224,12 @@ impl EffectTracker {
                     ChildEvent::MayMove => Awaited::BeforeMove,
                     _ => return,
                 };
+
                 (effect, Subject::Instance(hub.clone(), *sequence))
             }
             _ => return,
         };
+
         self.cancel(&key);
         self.late.remove(&key);
     }
@@ -237,6 +242,7 @@ impl EffectTracker {
             self.record(now, effect);
         }
         self.check_stops(now, CHECKS_PER_STEP + effects.len(), hubs);
+
         if self.next_sample_at <= now {
             self.next_sample_at = now + SAMPLE_PERIOD;
             self.sample(now, hubs);
@@ -279,6 +285,7 @@ impl EffectTracker {
             }
             _ => return,
         };
+
         self.begin_wait(key, due, PendingEvidence::None);
     }
 
@@ -300,6 +307,7 @@ impl EffectTracker {
         let is_over = |sign: &PendingEvidence| matches!(sign, PendingEvidence::Cancelled(until) if *until <= now);
         self.late
             .retain(|key, (sign, _)| !is_over(sign) && describe_unanswered(hubs, key, sign).is_some());
+
         for (id, hub) in hubs {
             let supervisor = hub.supervisor();
             let of = |sequence| Subject::Instance(id.clone(), sequence);
@@ -320,6 +328,7 @@ impl EffectTracker {
                     PendingEvidence::Confirmed(hub.confirmed_write()),
                 )
             });
+
             for (key, span, sign) in starts.chain(calls).chain(write) {
                 if self
                     .waits
@@ -340,11 +349,13 @@ impl EffectTracker {
             let Some((_, key)) = is_due.then(|| self.deadlines.pop_first()).flatten() else { return };
             let Some((_, sign)) = self.waits.remove(&key) else { continue };
             let Some(overdue) = describe_unanswered(hubs, &key, &sign) else { continue };
+
             if let (Awaited::Persist, Some(hub)) =
                 (overdue.effect, overdue.hub.as_ref().and_then(|id| hubs.get_mut(id)))
             {
                 hub.membership_mut().note_overdue_write();
             }
+
             self.log_overdue(&overdue);
             if self.late.keys().filter(|(effect, _)| *effect == overdue.effect).count() < CHECKS_PER_STEP {
                 self.late.insert(key, (sign, overdue));
@@ -376,6 +387,7 @@ impl EffectTracker {
                 }
             }
         }
+
         if self.stops.is_empty() {
             self.stops.shrink_to(CHECKS_PER_STEP);
         }

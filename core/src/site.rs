@@ -71,6 +71,7 @@ impl Site {
         if let Some(owner) = self.owner_without_copy(key) {
             return Some(owner.clone());
         }
+
         let record = self.registry.record(key)?;
         self.view
             .owner(&record.placement_subject(key)?)

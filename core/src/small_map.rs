@@ -117,6 +117,7 @@ mod tests {
         assert_eq!(map.remove(&2), tree.remove(&2));
         assert_eq!(map.pop_last(), tree.pop_last());
         assert_eq!(format!("{map:?}"), format!("{tree:?}"));
+
         let hasher = BuildHasherDefault::<ShortKeyHasher>::default();
         assert_eq!(hasher.hash_one(&map), hasher.hash_one(&tree));
         assert!(map.into_iter().eq(tree));

@@ -74,6 +74,7 @@ impl StateTrials {
             _ => self.kinds.get_mut(kind)?,
         };
         trials.awaited.remove(&key);
+
         match trial {
             Trial::Inconclusive => None,
             Trial::Decoded => {
@@ -98,9 +99,11 @@ impl StateTrials {
             trials.forget_past_refusals(site);
         }
         readiness?;
+
         if !self.was_ready {
             self.update_awaited(now, site);
         }
+
         // A single refusal counts only if the new node has found no other state of the kind that it can decode.
         let counts_one = !self.was_ready && !self.is_waiting();
         let fails = |it: &KindTrials| it.refused.len() > usize::from(!counts_one || it.decoded > 0);
@@ -111,6 +114,7 @@ impl StateTrials {
         {
             return Err(NotReady::UndecodableStates);
         }
+
         self.was_ready = !self.is_waiting();
         if self.was_ready { Ok(()) } else { Err(NotReady::TryingStates) }
     }
@@ -134,6 +138,7 @@ impl StateTrials {
         if self.began_at.is_none() && !self.kinds.is_empty() && may_hand_over {
             self.scan_from = Some(RangeStart::Hash(0));
         }
+
         let is_late = now.since(*self.began_at.get_or_insert(now)) >= MAX_WAIT;
         if let Some(from) = self.scan_from.take().filter(|_| !is_late) {
             for (at, (key, record)) in site.registry.range(&from, u64::MAX).take(SCAN_SLICE).enumerate() {
@@ -147,6 +152,7 @@ impl StateTrials {
                 self.scan_from = (at + 1 == SCAN_SLICE).then(|| RangeStart::After(key.clone()));
             }
         }
+
         for KindTrials { awaited, decoded, .. } in self.kinds.values_mut() {
             awaited.retain(|key| !is_late && *decoded < SAMPLE_SIZE && is_due(site, key));
         }

@@ -25,18 +25,22 @@ use crate::world::{hub_id, node, spec};
 fn check_frozen_form(packet: &Packet) {
     let frozen = Message::from(packet);
     assert_eq!(Packet::try_from(&frozen).as_ref(), Ok(packet));
+
     // The frozen interface knows no urgent messages between hubs.
     let is_of_hub = matches!(frozen, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. });
     assert_eq!(frozen.is_urgent(), packet.is_urgent() && !is_of_hub);
+
     for version in VERSIONS {
         let mut old = Vec::new();
         let mut new = Vec::new();
         let written = packet.encode_frame(version, &mut new);
         assert_eq!((&wire::encode_frame(version, &frozen, &mut old), &old), (&written, &new));
+
         if version < frozen.since() {
             assert_eq!(written, Err(wire::EncodeError::Version(version)));
             continue;
         }
+
         let decoded = wire::decode(&new[wire::PREFIX..]).unwrap();
         assert_eq!(Packet::try_from(&decoded).ok(), Packet::decode(&new[wire::PREFIX..]).ok());
     }
@@ -196,6 +200,7 @@ fn an_oversized_newer_input_does_not_read_back() {
 fn an_old_driver_limits_the_protocol() {
     let mut held = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 7).unwrap();
     assert!(Input::max_protocol(held.member().clone(), PROTOCOL + 1).is_err());
+
     let open = Input::Request { id: RequestId(1), request: Request::OpenHub(HubConfig::new(hub_id())) };
     for input in [Input::max_protocol(held.member().clone(), PROTOCOL - 1).unwrap(), open] {
         held.handle(Time::ZERO, input, &mut Effects::new());

@@ -31,6 +31,7 @@ fn distribution() -> impl Strategy<Value = Distribution> {
                 push_interval,
             })
         });
+
     prop_oneof![Just(Distribution::ConsistentHashing), Just(Distribution::Guided), balancer]
 }
 
@@ -123,20 +124,24 @@ fn short_forms_parse_as_documented() {
         "static:3:startup-confirm".parse(),
         Ok(Partition::StaticQuorum { quorum_size: 3, startup_confirm: true })
     );
+
     let threshold_time = Duration::from_secs(30);
     assert_eq!("dynamic:80%".parse(), Ok(Partition::DynamicQuorum { quorum_size: 80, threshold_time }));
     assert_eq!(
         "majority:3".parse(),
         Ok(Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true })
     );
+
     let sync_interval = Duration::from_millis(1_500);
     assert_eq!("pubsub:sync_interval=1500ms".parse(), Ok(Synchronization::PubSub { sync_interval }));
+
     for (text, printed) in
         [("hot", "hot"), ("gossip:recipients=3", "gossip"), ("cold:state_ttl=60s", "cold:state_ttl=1m")]
     {
         let mut config = config();
         let field = if text.starts_with("gossip") { "synchronization" } else { "migration" };
         config.set(field, text).unwrap();
+
         let shown = if field == "migration" {
             config.migration.to_string()
         } else {
@@ -183,6 +188,7 @@ fn parse_errors_suggest_a_remedy() {
         let problem = config().set(field, text).unwrap_err().to_string();
         assert!(problem.contains(words), "{field} = {text} said {problem:?}");
     }
+
     // `static` without a quorum size parses, but leaves the size at 0, which the check rejects.
     let mut config = config();
     config.set("partition", "static").unwrap();

@@ -60,6 +60,7 @@ fn costliest_messages() -> Vec<(&'static str, Vec<u8>)> {
         memory,
         known: None,
     };
+
     let dots = vec![WireDot { origin: 0, counter: 1 }; limits::BATCH / 2 + 1];
     let stops = vec![WireStop { id: ChildId::new("c").unwrap(), dots }; 200];
     let empty = vec![WireStop { id: ChildId::new("c").unwrap(), dots: vec![] }; limits::BATCH / 2 + 1];
@@ -89,6 +90,7 @@ fn decoding_allocates_only_for_received_bytes() {
             assert!(peak_bytes(|| decode(&bytes)) < 4_096, "sort {tag} of a hub's");
         }
     }
+
     for (label, bytes) in costliest_messages() {
         assert!(decode(&bytes).is_ok());
         let room = peak_bytes(|| decode(&bytes));
@@ -97,6 +99,7 @@ fn decoding_allocates_only_for_received_bytes() {
         // While a `Vec` doubles, its old and new buffers both count, so the peak exceeds its final size.
         assert!(room < limits::FRAME * 20, "{label}");
     }
+
     let mut reader = FrameReader::new();
     assert!(peak_bytes(|| reader.push(&[0, 16, 0, 0, 7])) < 4_096, "a frame's length is a claim too");
     assert_eq!(reader.next(), Ok(None));
@@ -106,6 +109,7 @@ fn decoding_allocates_only_for_received_bytes() {
 fn change_metadata(count: usize) -> usize {
     let mut world = world::World::new(&["n1", "n2"]);
     world.start_ok("n1", count);
+
     let began = Instant::now();
     let room = peak_bytes(|| {
         for at in 0..count {

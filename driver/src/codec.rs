@@ -91,6 +91,7 @@ pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError>
         // the current type might misread them.
         return migrated().map_or_else(|| decode(bytes), Ok);
     }
+
     // If migration fails too, report the error for the current type: it is the more useful one for an operator.
     decode(bytes).or_else(|error| migrated().ok_or(error))
 }

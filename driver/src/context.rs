@@ -65,12 +65,14 @@ impl<C: Child> Context<C> {
         let mut new =
             Self::new(self.hub.clone(), self.spec.clone(), self.sequence, self.token.clone(), self.role, self.cause);
         new.may_retry = true;
+
         if let Some(old) = &mut self.background {
             let kept = new.background.get_or_insert_default();
             kept.deferral = old.deferral.take();
             #[cfg(feature = "streams")]
             std::mem::swap(&mut kept.publishing, &mut old.publishing);
         }
+
         std::mem::replace(self, new)
     }
 

@@ -93,12 +93,14 @@ impl Stream for Events {
                 self.wake_up = None;
                 return Poll::Ready(Some(event));
             }
+
             // A second receiver does the waiting, so that this one stays free for the other methods.
             let Some(wake_up) = &mut self.wake_up else {
                 let mut second = Self::new(self.events.resubscribe(), self.node.clone(), self.hub_phase.clone());
                 self.wake_up = Some(Pending::new(async move { second.next().await.map(drop).ok_or(Closed) }));
                 continue;
             };
+
             let has_ended = ready!(Pin::new(wake_up).poll(cx)).is_err();
             self.wake_up = None;
             if has_ended {

@@ -242,6 +242,7 @@ impl Layer {
             .send(Command::Instance { hub: self.0.id().clone(), sequence, answer })
             .await
             .ok()?;
+
         crate::shared::await_answer(self.0.commands(), instance).await.ok()?
     }
 
@@ -258,6 +259,7 @@ impl Layer {
             ("startup_nodes".to_owned(), shared.startup_nodes.to_string()),
             ("HubBuilder::distribution".to_owned(), is_set(shared.distributor.is_some())),
         ]);
+
         let limits = shared.health.limits();
         for kind in shared.kinds.names() {
             let delay = shared.takeover_delays.get(kind.as_str()).map(|delay| format!("{delay:?}"));
@@ -265,6 +267,7 @@ impl Layer {
             options.insert(format!("move_after_failures of {kind}"), or_unset(limits.get(kind).map(u32::to_string)));
             options.insert(format!("precondition of {kind}"), is_set(shared.health.has_precondition(kind)));
         }
+
         options
     }
 
@@ -342,6 +345,7 @@ impl Layer {
                 Err(text) => Poll::Ready(Err(text)),
             }
         });
+
         let outcome = self.within(limit, polled).await;
         match (outcome, catch_panic(|| code.set(None))) {
             (Some(Err(text)), _) | (_, Err(text)) => {

@@ -99,12 +99,14 @@ impl NodeOptions {
             // unacknowledged. The outbound queue must hold those unacknowledged bytes with room to spare.
             ("outbound_bytes", self.limits.outbound_bytes, limits::WINDOW),
         ];
+
         for (field, value, least) in at_least {
             if value < least {
                 let problem = smol_str::format_smolstr!("it has to be at least {least}");
                 return Err(ConfigError { field, value: value.to_smolstr(), problem });
             }
         }
+
         let LinkLimits { connect_timeout, hello_timeout, write_timeout, .. } = self.limits;
         let timeouts =
             [("connect_timeout", connect_timeout), ("hello_timeout", hello_timeout), ("write_timeout", write_timeout)];
@@ -114,6 +116,7 @@ impl NodeOptions {
                 return Err(ConfigError { field, value: "0".into(), problem });
             }
         }
+
         Ok(())
     }
 }

@@ -68,6 +68,7 @@ impl Layer {
             .unwrap_or_else(PoisonError::into_inner)
             .get(name.as_str())
             .cloned();
+
         let responder = Responder::new(move |reply| {
             hub.report(Pid::SERVICES, Report::ServiceReply(ChildEvent::Replied { call, reply }))
         });

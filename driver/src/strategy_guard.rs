@@ -26,18 +26,22 @@ pub(crate) fn guard_strategies(mut config: HubConfig, witness: Option<&Arc<dyn W
         config.redundancy =
             Redundancy::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
+
     if let Migration::Custom(strategy) = config.migration {
         config.migration =
             Migration::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
+
     if let Partition::Custom(strategy) = config.partition {
         config.partition =
             Partition::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
+
     if let Synchronization::Custom(strategy) = config.synchronization {
         config.synchronization =
             Synchronization::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
+
     config
 }
 
@@ -64,6 +68,7 @@ impl<S: ?Sized> Guarded<S> {
             version: 0,
             witness: witness.cloned(),
         };
+
         let known_by = unnamed.catch(&unnamed.question("name and version", None), known_by);
         let (name, version) = known_by.unwrap_or_else(|| (unnamed.name.clone(), unnamed.version));
         Arc::new(Self { name, version, ..unnamed })
@@ -82,6 +87,7 @@ impl<S: ?Sized> Guarded<S> {
                 witness.strategy_panicked(question);
             }
         }
+
         answer
     }
 
@@ -94,6 +100,7 @@ impl<S: ?Sized> Guarded<S> {
     ) -> Option<T> {
         let Some(witness) = &self.witness else { return self.catch(&question, ask) };
         question.arguments = BuildHasherDefault::<DefaultHasher>::default().hash_one(arguments);
+
         let answer = || {
             self.catch(&question, &ask)
                 .inspect(|answer| witness.strategy_answered(&question, answer))
@@ -264,17 +271,21 @@ mod tests {
         config.migration = Migration::Custom(Arc::new(Broken));
         config.synchronization = Synchronization::Custom(Arc::new(Broken));
         config.partition = Partition::Custom(Arc::new(Broken));
+
         let contained = guard_strategies(config.clone(), None);
         assert_eq!(contained, config);
         assert_eq!(contained.digest(), config.digest());
         assert_eq!(contained.redundancy.copies(3), 1);
+
         let Distribution::Custom(strategy) = &contained.distribution else { panic!("not a custom strategy") };
         let spec = ChildSpec::new(ChildId::new("c").unwrap(), Kind::new("k").unwrap(), Vec::new());
         assert_eq!(strategy.owners(&spec, &[], 1), []);
+
         let Migration::Custom(strategy) = &contained.migration else { panic!("not a custom strategy") };
         assert_eq!(strategy.way(&spec), Migration::cold_swap());
         let Partition::Custom(strategy) = &contained.partition else { panic!("not a custom strategy") };
         assert!(!strategy.holds(&[], &[]), "a panicking rule must not let the hub serve");
+
         let Synchronization::Custom(strategy) = &contained.synchronization else { panic!("not a custom strategy") };
         let me = Candidate { node: NodeId::new("n1").unwrap(), weight: 1, labels: Labels::new() };
         assert_eq!(strategy.recipients(&me, 1, std::slice::from_ref(&me)), []);

@@ -54,6 +54,7 @@ pub(crate) async fn write_all<R: Runtime, W: AsyncWrite + Unpin>(
                     Poll::Pending => Poll::Pending,
                 },
             };
+
             match step {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Poll::Ready(count) => {

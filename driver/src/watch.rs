@@ -78,6 +78,7 @@ impl<T: Clone> Receiver<T> {
                     return Ok(value.clone());
                 }
             }
+
             is_open?;
             woken.await;
         }

@@ -96,6 +96,7 @@ impl Child for Reader {
                         sleep(TICK).await;
                     }
                 };
+
                 ctx.attach_task(forward, |_, (), _| {})
             }
             Reads::Flood => {
@@ -146,6 +147,7 @@ async fn cluster(migration: Migration, device: &Arc<Device>) -> Vec<(NodeHandle,
             .unwrap();
         nodes.push((node, hub));
     }
+
     until("both are ready", || {
         nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)
     })
@@ -160,16 +162,19 @@ async fn story_of_a_move(migration: Migration, reads: Reads, is_aborted_once: bo
     let hub = &nodes[0].1;
     let reader = hub.get_or_start::<Reader>("c", reads).await.unwrap();
     sleep(TICK * 50).await;
+
     let other = if reader.pid().unwrap().node.as_str() == "n1" { "n2" } else { "n1" };
     reader.cast(Ask::Stall).await.unwrap();
     hub.operator()
         .migrate(reader.id(), &other.parse().unwrap(), Duration::from_secs(60))
         .await
         .unwrap();
+
     let sent = device.sent.load(Relaxed);
     sleep(TICK * 50).await;
     let items = reader.call(Ask::Items).await.unwrap();
     assert!(items.len() as u64 > sent && items.iter().copied().eq(0..items.len() as u64), "{reads:?}: {items:?}");
+
     hub.stop_children([reader.id().clone()]).await.unwrap();
     device.notes.all().join(" ")
 }
@@ -205,10 +210,12 @@ async fn a_flood_starves_no_call_timer_stream_or_stop() {
         .start()
         .await
         .unwrap();
+
     let reader = hub.get_or_start::<Reader>("c", Reads::Flood).await.unwrap();
     for _ in 0..4 {
         reader.call(Ask::Item(3)).await.unwrap();
     }
+
     let items = reader.call(Ask::Items).await.unwrap();
     assert!((0..4).all(|item| items.contains(&item)));
     hub.stop_children([reader.id().clone()]).await.unwrap();
@@ -300,6 +307,7 @@ mod alone {
             }
             ctx.spawn_cancellable(ready(Some(2)), Idle::push);
         });
+
         child.call(());
         assert_eq!(items(&mut child), [Some(2)]);
         assert_eq!(device.notes.all(), ["open", "close"]);
@@ -313,6 +321,7 @@ mod alone {
             ctx.attach_task(clock.sleep(TICK), |idle, (), _| idle.items.push(Some(1)));
             ctx.spawn_cancellable(async move { clock.timeout(TICK, pending()).await.ok() }, Idle::push);
         });
+
         child.abort_handover().unwrap();
         child.advance(TICK);
         assert_eq!(items(&mut child), [None]);
@@ -323,10 +332,12 @@ mod alone {
         async fn broken() -> u64 {
             panic!("broken")
         }
+
         let mut first = idle();
         let mut second = idle();
         first.with(|_, ctx| ctx.attach_stream(stream::once(broken()), Idle::push));
         second.with(|_, ctx| ctx.attach_task(broken(), |_, _, _| {}));
+
         for child in [first, second] {
             assert_eq!(child.exit_reason(), Some(&ExitReason::Error("panicked: broken".into())));
         }
@@ -342,6 +353,7 @@ mod alone {
             ctx.cancel(timeouts[1]);
             (interval, timeouts)
         });
+
         child.advance(TICK * 2);
         child.with(move |_, ctx| [interval].iter().chain(&timeouts[1..]).for_each(|key| ctx.cancel(*key)));
         child.advance(TICK * 20);

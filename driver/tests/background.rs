@@ -68,6 +68,7 @@ impl Worker {
                     }
                     Request::Work(Work(3))
                 });
+
                 let timer = ctx.run_every(ms(10), |worker, _| worker.0.push(10));
                 ctx.run_after(ms(25), move |_, ctx| ctx.cancel(timer));
             }
@@ -106,6 +107,7 @@ async fn local_and_remote() -> (ChildRef<Worker>, ChildRef<Worker>, Hub) {
     let mut nodes = cluster_of::<Worker>(&Network::default(), 2, config).await;
     let host = nodes[0].1.get_or_start::<Worker>("w", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
+
     let remote = nodes[1].1.get_or_start("w", ()).await.unwrap();
     // Once the child has received its first message, callers on its own node send straight to its mailbox, bypassing
     // the driver.
@@ -147,6 +149,7 @@ async fn handovers_wait_briefly_for_deferred_replies() {
                 .await
                 .unwrap();
         };
+
         let replies = tokio::join!(local.ask(Work(millis)), remote.ask(Work(millis)), moved);
         assert_eq!(replies, (reply.clone(), reply, ()));
         sleep(ms(5_000)).await;
@@ -173,9 +176,11 @@ async fn task_panics_fail_the_whole_instance() {
         .start()
         .await
         .unwrap();
+
     let worker = hub.get_or_start::<Worker>("w", ()).await.unwrap();
     worker.ask(Trick::HoldResource).await.unwrap();
     assert_eq!(Arc::strong_count(&resource), 3);
+
     worker.ask(Trick::PanicInTask).await.unwrap();
     until("the instance has ended", || node.stats().children_ended == 1).await;
     assert_eq!((Arc::strong_count(&resource), node.stats().children_panicked), (2, 1));

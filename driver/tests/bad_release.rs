@@ -73,6 +73,7 @@ impl Child for Lot {
     async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
         let release = ctx.resource::<Release>().unwrap();
         assert!(!release.passes_stage(0), "no connection");
+
         if let Release::Failing(left) = &*release
             && left.load(Ordering::Relaxed) > 0
         {
@@ -126,6 +127,7 @@ async fn open(network: &Network, name: &str, swap: &Migration, release: Release)
         .start()
         .await
         .unwrap();
+
     hub.joined().await.unwrap();
     (node, hub)
 }
@@ -144,6 +146,7 @@ async fn rollout(network: &Network, swap: &Migration, release: Release) -> (Hub,
             .unwrap();
         bid(&old, lot, 7).await;
     }
+
     let (node, new) = open(network, "n2", swap, release).await;
     (old, node, new)
 }
@@ -162,6 +165,7 @@ async fn a_field_without_a_default_halts_the_rollout_and_loses_nothing() {
         let (old, n2, new) = rollout(&network, &swap, Release::NewField).await;
         halts(&new, MINUTE).await;
         assert_eq!(old.readiness(), Ok(()));
+
         n2.leave(MINUTE).await.unwrap();
         let (_, mended) = open(&network, "n2", &swap, Release::Sound).await;
         timeout(MINUTE, mended.ready()).await.unwrap().unwrap();
@@ -222,9 +226,11 @@ async fn a_failed_begin_serving_is_retried_three_times_and_keeps_its_mailbox() {
             spec.restart = restart;
             old.start_child(spec).await.unwrap().unwrap();
             bid(&old, 0, 7).await;
+
             let (n2, _) = open(&network, "n2", &swap, Release::Failing(AtomicU32::new(failures))).await;
             until("both share the hub", || old.members().len() == 2).await;
             assert_eq!(old.operator().drain(MINUTE).await, Ok(0));
+
             old.child(&id("lot0")).typed::<Lot>().cast(8).await.unwrap();
             sleep(Duration::from_secs(10)).await;
             assert_eq!(bid(&old, 0, 9).await, bids, "{swap:?}");
@@ -243,9 +249,11 @@ async fn a_retry_that_hangs_times_out_and_the_next_keeps_the_state() {
         .unwrap()
         .unwrap();
     bid(&old, 0, 7).await;
+
     let (_, new) = open(&network, "n2", &HOT, Release::HangingRetry(AtomicU32::new(0))).await;
     until("both share the hub", || old.members().len() == 2).await;
     assert_eq!(old.operator().drain(MINUTE).await, Ok(0));
+
     sleep(Duration::from_secs(11)).await;
     assert_eq!(bid(&new, 0, 8).await, [7, 8]);
     assert_eq!(log::about("`start` and `accept_handover` took too long").len(), 1);
@@ -259,6 +267,7 @@ async fn undecodable_timers_of_a_kind_without_state_halt_the_rollout() {
         old.start_children((0..20).map(|n| ChildSpec::of::<Bell>(format!("bell{n}"), ()).unwrap()))
             .await
             .unwrap();
+
         let (_, new) = open(&network, "n2", &swap, Release::Sound).await;
         // A new node awaits no trial of such a kind, so it may be ready until the refusals.
         sleep(Duration::from_secs(5)).await;

@@ -65,6 +65,7 @@ async fn filled(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeH
         .unwrap();
     until("all know the children", || nodes.iter().all(|(_, hub)| hub.children().running().len() == 20)).await;
     assert!(nodes.iter().all(|(_, hub)| local(hub) > 0));
+
     nodes
 }
 
@@ -121,16 +122,19 @@ async fn a_hanging_handler_delays_only_its_own_batch() {
             std::future::pending::<()>().await;
         }
     });
+
     hub.hooks()
         .register(HookKind::PreChildrenStart, [picky.before_action()])
         .await
         .unwrap();
+
     let hangs = hub.start_children([counter("hangs")]).submit().await.unwrap();
     hub.start_children([counter("hangs-and-stops")]).initiate().await.unwrap();
     assert_eq!(seconds(hub.start_child(counter("other"))).await, 0);
     assert_eq!(seconds(hub.start_child(counter("panics"))).await, 0);
     assert_eq!(seconds(hub.stop_child(id("hangs-and-stops"))).await, 0);
     assert_eq!(seconds(hangs).await, 5);
+
     until("all failures are counted", || node.stats().hook_handlers_failed == 3).await;
     assert_eq!((local(&hub), node.stats().children_started), (3, 3));
 }
@@ -142,6 +146,7 @@ async fn children_serve_until_the_handler_of_their_move_ends() {
         let hub = &nodes[0].1;
         let notes = Notes::default();
         let count = local(hub);
+
         let served = notes.clone();
         let flush = HookHandler::new("flush", move |hub: Hub, event| {
             let served = served.clone();
@@ -156,6 +161,7 @@ async fn children_serve_until_the_handler_of_their_move_ends() {
                 }
             }
         });
+
         hub.hooks()
             .register(HookKind::PreChildrenRedistribution, [flush.before_action()])
             .await
@@ -251,6 +257,7 @@ async fn a_hanging_handler_delays_a_leave_by_its_timeout() {
         .register(HookKind::PreChildrenRedistribution, [hanging(7)])
         .await
         .unwrap();
+
     let took = seconds(async { assert_eq!(nodes[0].0.leave(LONG).await, Ok(0)) }).await;
     assert!((7..=8).contains(&took), "{took}");
     assert_eq!(local(&nodes[1].1), 20);

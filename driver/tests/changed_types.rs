@@ -103,6 +103,7 @@ async fn open<C: Child>(network: &Network, name: &str, migration: &Migration) ->
         .start()
         .await
         .unwrap();
+
     hub.joined().await.unwrap();
     (node, hub)
 }
@@ -169,6 +170,7 @@ async fn bincode_arguments_and_calls_still_work() {
         .await
         .unwrap()
         .unwrap();
+
     let reply = hub.child(&id("c")).raw().with_timeout(SOON).call(vec![0].into()).await.unwrap();
     assert_eq!(&reply[..], b"\x08migrated\x07");
 }

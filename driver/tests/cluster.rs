@@ -23,12 +23,15 @@ async fn three_nodes_share_and_call_all_children() {
     let (_, first) = &nodes[0];
     let started = first.start_children(counters(300)).await.unwrap();
     assert_eq!(started.errors(), []);
+
     until("all see all", || nodes.iter().all(|(_, hub)| hub.children().running().len() == 300)).await;
     let dumps: Vec<_> = nodes.iter().map(|(_, hub)| hub.children().lookups()).collect();
     assert!(dumps.iter().all(|dump| *dump == dumps[0]));
+
     for (_, hub) in &nodes {
         let local = hub.children().local().running().len();
         assert!((50..=150).contains(&local), "{local}");
+
         for n in [0, 100, 299] {
             let child = id(&format!("c{n}"));
             let (value, pid) = hub.child(&child).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
@@ -45,6 +48,7 @@ async fn each_node_can_cast_to_all() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     nodes[0].1.start_children(counters(3)).await.unwrap();
+
     let see_all = || nodes.iter().all(|(_, hub)| hub.children().running().len() == 3);
     until("all see all", see_all).await;
     for (at, begins) in (0..3).map(|n| (id(&format!("c{n}")), n)) {
@@ -57,9 +61,11 @@ async fn each_node_can_cast_to_all() {
                 .cast(Ask::Add(10))
                 .await
                 .unwrap();
+
             // This call takes the same route as the casts, so its reply shows that they have been handled.
             hub.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap();
         }
+
         assert_eq!(
             nodes[1].1.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap(),
             (begins + 33, pid.to_string())
@@ -74,6 +80,7 @@ async fn children_rebalance_after_crash_and_return() {
     let (_, first) = &nodes[0];
     first.start_children(counters(300)).await.unwrap();
     nodes[2].0.shutdown().await;
+
     let survivors = &nodes[..2];
     until("the survivors run all", || {
         survivors
@@ -84,6 +91,7 @@ async fn children_rebalance_after_crash_and_return() {
     })
     .await;
     until("they agree", || survivors[0].1.children().lookups() == survivors[1].1.children().lookups()).await;
+
     let again = node(&network, "n3", &["n1"]).await;
     let hub = support::hub(&again).await;
     until("it has its share", || hub.children().local().running().len() > 50).await;
@@ -106,24 +114,30 @@ async fn a_lower_boot_is_raised_on_rejoin() {
         options.boot = Some(Boot(boot));
         driver::start(options, TestRuntime::current(), network.clone())
     };
+
     let before = second(5_000).await.unwrap();
     support::hub(&before).await;
     until("they meet", || hub.members().len() == 2).await;
     before.shutdown().await;
+
     let after = second(3_000).await.unwrap();
     let theirs = support::hub(&after).await;
+
     until("they meet again", || {
         hub.members()
             .iter()
             .any(|member| member.node.as_str() == "n2" && member.boot > Boot(5_000))
     })
     .await;
+
     hub.start_children(counters(40)).await.unwrap();
     until("both see all", || theirs.children().running().len() == 40).await;
     assert_eq!(hub.children().lookups(), theirs.children().lookups());
+
     let here = theirs.children().local().running();
     assert!(!here.is_empty());
     assert!(here.iter().all(|(_, pids)| pids[0].boot == Boot(3_000)), "pids keep the boot they were made in");
+
     for (child, _) in here {
         hub.child(&child).typed::<Counter>().call(Ask::Get).await.unwrap();
     }
@@ -136,6 +150,7 @@ async fn leaving_nodes_hand_off_their_children() {
     nodes[0].1.start_children(counters(60)).await.unwrap();
     let remaining = nodes[1].0.leave(Duration::from_secs(10)).await.unwrap();
     assert_eq!(remaining, 0);
+
     let others = [&nodes[0].1, &nodes[2].1];
     until("the others run all", || {
         others.iter().map(|hub| hub.children().local().running().len()).sum::<usize>() == 60
@@ -149,13 +164,16 @@ async fn a_wrong_cookie_or_cluster_gets_no_link() {
     let nodes = cluster(&network, 2).await;
     let mut wrong = options("x1", &["n1"]);
     wrong.cookies = vec![Cookie::new("another secret altogether").unwrap()];
+
     let mut foreign = options("x2", &["n1"]);
     foreign.cluster = "elsewhere".into();
+
     let mut strangers = Vec::new();
     for options in [wrong, foreign] {
         strangers.push(driver::start(options, TestRuntime::current(), network.clone()).await.unwrap());
     }
     tokio::time::sleep(Duration::from_secs(20)).await;
+
     for stranger in &strangers {
         assert!(stranger.stats().handshakes_failed > 0);
         assert_eq!(stranger.stats().links_up, 0);
@@ -196,8 +214,10 @@ async fn garbage_and_silent_connections_are_closed() {
     let mut silent = network.open("n1").unwrap();
     let mut noisy = network.open("n1").unwrap();
     noisy.write_all(b"GET / HTTP/1.1\r\nHost: n1\r\n\r\n").await.unwrap();
+
     let mut lying = network.open("n1").unwrap();
     lying.write_all(&[0x7f, 0xff, 0xff, 0xff]).await.unwrap();
+
     let mut received = Vec::new();
     for stream in [&mut silent, &mut noisy, &mut lying] {
         let cut = tokio::time::timeout(Duration::from_secs(3), stream.read_to_end(&mut received)).await;
@@ -217,12 +237,14 @@ async fn member_watchers_do_not_block_the_node() {
         .await
         .unwrap()
         .unwrap();
+
     let mut watch = first.watch_members();
     let alone = watch.now();
     let second = node(&network, "n2", &["n1"]).await;
     let both = watch.wait_for(|members| members.len() == 2).await.unwrap();
     assert_eq!((alone.len(), both[1].member.node.as_str()), (1, "n2"));
     assert_eq!(hub.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap().0, 5);
+
     second.shutdown().await;
     while watch
         .changed()
@@ -231,6 +253,7 @@ async fn member_watchers_do_not_block_the_node() {
         .iter()
         .any(|info| info.state == MemberState::Up && info.member.node.as_str() == "n2")
     {}
+
     first.shutdown().await;
     assert_eq!(watch.wait_for(|_| false).await, Err(Closed));
 }

@@ -43,6 +43,7 @@ async fn old_lookups_respect_their_scope() {
     let nodes = cluster(&Network::default(), 2).await;
     let hub = &nodes[0].1;
     let other = &nodes[1].1;
+
     for n in 0..20 {
         hub.get_or_start::<Counter>(format!("c{n}"), 0).await.unwrap();
     }

@@ -63,6 +63,7 @@ fn counter(name: &str) -> ChildSpec {
 async fn distribution_panics_affect_only_that_child() {
     let mut config = config();
     config.distribution = Distribution::Custom(Arc::new(Broken));
+
     let nodes = cluster_with(&Network::default(), 3, config).await;
     let children = ["a", "bb", "ccc", "x1", "x2"].map(counter).to_vec();
     let started = nodes[0]
@@ -71,8 +72,10 @@ async fn distribution_panics_affect_only_that_child() {
         .timeout(Duration::from_secs(2))
         .await
         .unwrap();
+
     assert_eq!((started.started.len(), started.errors.len()), (3, 2), "{started:?}");
     assert!(started.errors.iter().all(|failure| failure.id.as_str().starts_with('x')));
+
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("the others run what can run", || {
@@ -82,6 +85,7 @@ async fn distribution_panics_affect_only_that_child() {
             == 3
     })
     .await;
+
     for (node, hub) in left {
         assert!(node.is_alive() && hub.is_alive());
         assert!(hub.child(&id("ccc")).typed::<Counter>().call(Ask::Add(1)).await.is_ok());
@@ -93,10 +97,12 @@ async fn redundancy_panics_fall_back_to_one_copy() {
     let network = Network::default();
     let mut config = config();
     config.redundancy = Redundancy::Custom(Arc::new(Broken));
+
     let nodes = cluster_with(&network, 2, config.clone()).await;
     nodes[0].1.start_children(["a", "b", "c"].map(counter).to_vec()).await.unwrap();
     let copies = |hub: &driver::Hub| ["a", "b", "c"].map(|child| hub.child(&id(child)).pids().len());
     until("two copies run", || nodes.iter().all(|(_, hub)| copies(hub) == [2; 3])).await;
+
     let third = node(&network, "n3", &["n1"]).await;
     let hub = hub_with(&third, config).await;
     until("one copy is left", || nodes.iter().all(|(_, hub)| copies(hub) == [1; 3]) && copies(&hub) == [1; 3]).await;
@@ -110,13 +116,16 @@ async fn partition_rule_panics_lock_the_hub() {
     let network = Network::default();
     let mut config = config();
     config.partition = Partition::Custom(Arc::new(Broken));
+
     let nodes = cluster_with(&network, 3, config.clone()).await;
     nodes[0].1.start_children(["a", "b", "c"].map(counter).to_vec()).await.unwrap();
     assert!(nodes.iter().all(|(_, hub)| !hub.is_locked()));
+
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("both are locked", || left.iter().all(|(_, hub)| hub.is_locked())).await;
     until("nothing runs", || left.iter().all(|(_, hub)| hub.children().local().running().is_empty())).await;
+
     let third = node(&network, "n3", &["n1"]).await;
     let hub = hub_with(&third, config).await;
     until("all serve again", || !hub.is_locked() && left.iter().all(|(_, hub)| !hub.is_locked())).await;

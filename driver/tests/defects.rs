@@ -25,12 +25,14 @@ async fn children_survive_losing_two_owners() {
         let hub = node.hub(config()).child::<Slow>().start().await.unwrap();
         nodes.push((node, hub));
     }
+
     until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 4)).await;
     let first = &nodes[0].1;
     let children: Vec<_> = (0..60)
         .map(|n| ChildSpec::of::<Slow>(format!("c{n}"), Some(2_000)).unwrap())
         .collect();
     assert_eq!(first.start_children(children).await.unwrap().errors(), []);
+
     let of = |hub: &Hub, node: &str| -> Vec<ChildId> {
         let list = hub.children().running();
         list.into_iter()
@@ -40,8 +42,10 @@ async fn children_survive_losing_two_owners() {
     };
     let lost = of(first, "n4");
     assert!(lost.len() > 5, "{}", lost.len());
+
     nodes[3].0.shutdown().await;
     until("its loss is known", || nodes[..3].iter().all(|(_, hub)| hub.members().len() == 3)).await;
+
     // n3 now owns some of the lost children and is still starting them, so no other node knows of an instance.
     let third = NodeId::new("n3").unwrap();
     let mut between = 0;
@@ -50,6 +54,7 @@ async fn children_survive_losing_two_owners() {
         between += usize::from(why.owners == [third.clone()] && first.child(child).pids().is_empty());
     }
     assert!(between > 1, "{between} of {}", lost.len());
+
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("the two that are left run all", || {
@@ -57,6 +62,7 @@ async fn children_survive_losing_two_owners() {
             .all(|(_, hub)| all(hub) == 60 && of(hub, "n3").is_empty() && of(hub, "n4").is_empty())
     })
     .await;
+
     assert_eq!(
         left.iter()
             .map(|(_, hub)| hub.children().local().running().len())
@@ -73,6 +79,7 @@ async fn stale_syncs_remove_no_newer_children() {
     let nodes = cluster_with(&network, 3, HubConfig { synchronization, ..config() }).await;
     let mut events: Vec<_> = nodes.iter().map(|(_, hub)| hub.events()).collect();
     let mut most = [0; 3];
+
     // Nodes synchronize by comparing their registries range by range. Start so many children at a time that every range
     // contains a child that the other node has not received yet.
     for batch in 0..40 {
@@ -87,8 +94,10 @@ async fn stale_syncs_remove_no_newer_children() {
         }
         events.iter_mut().for_each(nothing_is_lost);
     }
+
     until("all see all", || nodes.iter().all(|(_, hub)| all(hub) == 1_000)).await;
     events.iter_mut().for_each(nothing_is_lost);
+
     // Shut down n3. If a stale sync had removed one of its children from another node's registry, that child would now
     // be lost.
     nodes[2].0.shutdown().await;

@@ -61,6 +61,7 @@ async fn busy(migration: Migration, takes: Duration) -> (Vec<(NodeHandle, Hub)>,
     let mut nodes = cluster_of::<Worker>(&network, 2, HubConfig { migration, ..config() }).await;
     let host = nodes[0].1.get_or_start::<Worker>("w", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
+
     let child = nodes[1].1.child_ref("w").unwrap();
     child.call(takes).await.unwrap();
     (nodes, child)
@@ -96,6 +97,7 @@ async fn busy_children_defer_moves_within_the_limit() {
                 );
                 assert_eq!(child.call(Duration::from_secs(1)).await, Ok(2), "the same instance serves");
             };
+
             let (took, ()) =
                 tokio::join!(seconds(async { hub.operator().migrate(child.id(), to, LONG).await.unwrap() }), meanwhile);
             assert_eq!(took, waits, "{migration}");
@@ -124,6 +126,7 @@ async fn a_leave_that_loses_its_taker_logs_its_wait() {
         assert_eq!(waits(), [""; 0]);
         taker.cordon().await.unwrap();
         sleep(Duration::from_secs(6)).await;
+
         let lines = waits();
         assert!(
             matches!(&lines[..], [line] if line.starts_with("WARN") && line.contains("is cordoned")),
@@ -142,6 +145,7 @@ async fn cancelled_moves_reset_the_deferral() {
         let hub = &nodes[0].1;
         let pid = child.pid();
         assert_eq!(hub.operator().drain(Duration::from_secs(20)).await, Ok(1));
+
         hub.operator().undrain().await.unwrap();
         sleep(LIMIT).await;
         assert_eq!(child.pid(), pid);
@@ -174,13 +178,16 @@ async fn random_joins_and_drains_cut_no_job_short() {
                     .await
                     .unwrap();
             }
+
             let node = node(&network, &format!("n{round}"), &["n0"]).await;
             let hub = node.hub(config.clone()).child::<Worker>().start().await.unwrap();
             nodes.push((node, hub));
+
             for nth in children.len()..24 {
                 children.push(nodes[0].1.get_or_start(format!("w{nth}"), ()).await.unwrap());
             }
             sleep(Duration::from_millis(1_000 + draw(round, 9_000))).await;
+
             if round > 0 {
                 let drained = &nodes[draw(!round, round) as usize].1;
                 drained.operator().drain(Duration::from_secs(draw(round + 7, 9))).await.unwrap();
@@ -188,6 +195,7 @@ async fn random_joins_and_drains_cut_no_job_short() {
             }
             sleep(LIMIT).await;
         }
+
         until("all run", || children.iter().all(|child| child.pid().is_some())).await;
         for child in &children {
             assert_eq!(nodes[0].1.operator().explain(child.id()).await.unwrap().obstacles, [], "seed {seed}");

@@ -39,6 +39,7 @@ impl Child for Probe {
             Do::Sleep(seconds) => ctx.sleep(Duration::from_secs(seconds)).await,
             Do::Panic => panic!("asked to"),
         }
+
         self.0
     }
 }
@@ -59,6 +60,7 @@ async fn routed() -> (NodeHandle, Hub, ChildRef<Probe>) {
 async fn direct_messages_arrive_in_order() {
     let (node, _, child) = routed().await;
     let before = node.stats().inputs;
+
     // Send more casts than the mailbox holds, without a pause.
     for count in 0..5_000 {
         child.cast(Do::Count(count)).await.unwrap();
@@ -164,6 +166,7 @@ async fn a_handle_runs_no_method_of_another_kind() {
         until("this node knows the instance", || probe.pid().is_some()).await;
         let twin = hub.child_ref::<Twin>("p").unwrap();
         let twins = [twin.clone(), twin.clone().with_pid(probe.pid().unwrap()), ChildRef::with_backpressure(twin)];
+
         // The later rounds find open routes.
         for _ in 0..3 {
             for twin in &twins {
@@ -183,10 +186,12 @@ async fn direct_routes_close_with_the_quorum() {
     let mut nodes = cluster_of::<Probe>(&Network::default(), 2, HubConfig { partition, ..config() }).await;
     let host = nodes[0].1.get_or_start::<Probe>("p", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
+
     let hub = &nodes[0].1;
     let child = nodes[0].1.child_ref("p").unwrap();
     sleep(Duration::from_secs(30)).await;
     assert!(is_direct(&child).await);
+
     nodes[1].0.shutdown().await;
     until("the hub is locked", || hub.is_locked()).await;
     assert_eq!(child.call(Do::Count(0)).await, Err(CallRefusal::Locked(hub.id().clone()).into()));

@@ -43,6 +43,7 @@ impl Distributor for ByName {
         self.descending
             .set(hub.id().as_str() == "demo")
             .map_err(|_| "it serves another hub")?;
+
         let joined = self.joined.clone();
         let note = HookHandler::new("joins", move |_, event| {
             if let HookEvent::PreNodeJoin { node } = event {
@@ -50,6 +51,7 @@ impl Distributor for ByName {
             }
             async {}
         });
+
         Ok(hub.hooks().register(HookKind::PreNodeJoin, [note]).await?)
     }
 
@@ -64,6 +66,7 @@ impl Distributor for ByName {
                 _ => {}
             }
         }
+
         Ok(())
     }
 }
@@ -82,6 +85,7 @@ async fn member(network: &Network, name: &str) -> (NodeHandle, Hub, Arc<ByName>)
         .start()
         .await
         .unwrap();
+
     hub.ready().await.unwrap();
     (node, hub, strategy)
 }
@@ -91,6 +95,7 @@ async fn init_sets_a_distribution_up_before_the_first_event() {
     let network = Network::default();
     let (_n1, hub, strategy) = member(&network, "n1").await;
     assert_eq!(hub.start_child(counter("c")).await.unwrap().unwrap().node.as_str(), "n1");
+
     let _n2 = member(&network, "n2").await;
     until("the last node has it", || hub.child(&id("c")).pid().is_some_and(|pid| pid.node.as_str() == "n2")).await;
     assert_eq!(*strategy.joined.lock().unwrap(), ["n1", "n2"]);
@@ -140,6 +145,7 @@ async fn children_init_checks_static_children() {
     let strategy = Arc::new(ByName::default());
     let builder = node.hub(config()).child::<Counter>().distribution(strategy.clone());
     let hub = builder.static_children(["good", "refused"].map(counter)).start().await.unwrap();
+
     until("both are checked", || strategy.checked.load(Ordering::Relaxed) == 2).await;
     hub.start_child(counter("later")).await.unwrap().unwrap();
     assert_eq!(hub.children().lookups().into_keys().collect::<Vec<_>>(), [id("later")]);
@@ -150,6 +156,7 @@ async fn children_init_counts_towards_the_deadline() {
     let (_node, hub, _) = member(&Network::default(), "n1").await;
     let hangs = HookHandler::new("hangs", |_, _| std::future::pending()).before_action();
     hub.hooks().register(HookKind::PreChildrenStart, [hangs]).await.unwrap();
+
     let began = Instant::now();
     let result = hub
         .start_children([counter("slow")])

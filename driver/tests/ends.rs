@@ -128,13 +128,16 @@ fn ended_nodes_leak_nothing() {
                 async {}
             });
             hub.hooks().register(HookKind::ChildRegistered, [handler]).await.unwrap();
+
             if shut_down {
                 node.shutdown().await;
                 drop((hub, node));
                 until("nothing is left", || left.strong_count() == 0).await;
             }
+
             left
         });
+
         drop(tokio);
         assert_eq!(left.strong_count(), 0, "shut down: {shut_down}");
     }
@@ -192,6 +195,7 @@ async fn children_end_before_the_recorder_closes() {
     *ENDED.lock().unwrap() = Some(child_ended.clone());
     let mut options = options("n1", &[]);
     options.record = Some(Sink::new(Hanging { child_ended, seen: seen.clone() }));
+
     let node = driver::start(options, TestRuntime::current(), Network::default())
         .await
         .unwrap();
@@ -201,6 +205,7 @@ async fn children_end_before_the_recorder_closes() {
         .unwrap()
         .unwrap();
     node.shutdown().await;
+
     let seen = *seen.lock().unwrap();
     assert_eq!(seen, Some(true), "children must end before the sink is dropped");
 }
@@ -248,6 +253,7 @@ async fn discarded_duplicate_links_are_not_failures() {
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut nodes = Vec::new();
     let begin = tokio::time::Instant::now();
+
     for name in &names {
         let mut options = options(name, &all);
         options.limits.strangers_per_ip = 64;
@@ -255,8 +261,10 @@ async fn discarded_duplicate_links_are_not_failures() {
         let network = OneHost(network.clone(), Duration::from_millis(nodes.len() as u64));
         nodes.push(driver::start(options, TestRuntime::current(), network).await.unwrap());
     }
+
     let linked = |node: &driver::NodeHandle| node.stats().links_up - node.stats().links_down >= 11;
     until("all are linked", || nodes.iter().all(linked)).await;
+
     let took = begin.elapsed();
     let stats: Vec<_> = nodes.iter().map(driver::NodeHandle::stats).collect();
     let failed: u64 = stats.iter().map(|stats| stats.handshakes_failed).sum();
@@ -302,6 +310,7 @@ async fn cancelled_leaves_still_end_the_node() {
         .await
         .unwrap()
         .unwrap();
+
     let waited = tokio::time::timeout(Duration::ZERO, node.leave(Duration::from_secs(5))).await;
     assert!(waited.is_err());
     tokio::time::timeout(Duration::from_secs(60), node.closed()).await.unwrap();
@@ -313,6 +322,7 @@ async fn busy_members_keep_their_handshakes_and_spend_no_accept_rate() {
     let network = Network::default();
     let mut options = options("n1", &[]);
     options.limits.accepts_per_second = 2;
+
     let cookie = options.cookies[0].clone();
     let n1 = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let mut proved = Vec::new();
@@ -326,6 +336,7 @@ async fn busy_members_keep_their_handshakes_and_spend_no_accept_rate() {
             stream.write_all(&std::mem::take(&mut out)).await.unwrap();
             let mut piece = Vec::new();
             assert_ne!(stream.read_buf(&mut piece).await.unwrap(), 0, "{name} is refused");
+
             if let Some(link) = opening.receive(&piece, &[], &mut out).unwrap() {
                 Packet::KEEPALIVE.encode_frame(link.peer.version, &mut out).unwrap();
                 break;
@@ -333,6 +344,7 @@ async fn busy_members_keep_their_handshakes_and_spend_no_accept_rate() {
         }
         proved.push((stream, out));
     }
+
     tokio::time::sleep(Duration::from_secs(8)).await;
     for (stream, first_frame) in &mut proved[1..] {
         stream.write_all(first_frame).await.unwrap();

@@ -22,6 +22,7 @@ fn counts(nodes: &[(NodeHandle, Hub)]) -> (u64, u64) {
 async fn awaited_start_takes_at_most_five_frames() {
     let nodes = cluster(&Network::default(), 3).await;
     sleep(Duration::from_secs(5)).await;
+
     let before = counts(&nodes);
     for at in 0..TIMES {
         let result = nodes[0]
@@ -32,6 +33,7 @@ async fn awaited_start_takes_at_most_five_frames() {
         sleep(Duration::from_millis(5)).await;
     }
     sleep(Duration::from_millis(100)).await;
+
     let (frames, inputs) = counts(&nodes);
     let frames = frames - before.0;
     let inputs = inputs - before.1;
@@ -49,10 +51,12 @@ async fn remote_call_takes_two_frames_and_no_input() {
     let (_, hub) = nodes.iter().find(|(node, _)| node.member().node != host).unwrap();
     let child = hub.get_or_start::<Counter>("c", 0).await.unwrap();
     sleep(Duration::from_secs(5)).await;
+
     let before = counts(&nodes);
     for _ in 0..TIMES {
         child.call(Ask::Get).await.unwrap();
     }
+
     let (frames, inputs) = counts(&nodes);
     assert_eq!(((frames - before.0) / TIMES, (inputs - before.1) / TIMES), (2, 0));
 }

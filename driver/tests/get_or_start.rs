@@ -20,6 +20,7 @@ async fn race(hubs: &[Hub], numbers: std::ops::Range<usize>) {
             (number, child.call(Ask::Add(1)).await.unwrap().0)
         });
     }
+
     let mut sums = callers.join_all().await;
     sums.sort_unstable();
     for child in sums.chunks(hubs.len()) {
@@ -72,6 +73,7 @@ async fn children_start_once_during_a_join() {
                     specs.extend(children.into_iter().filter_map(|child| child.spec));
                 }
             }
+
             specs
         });
     }
@@ -104,6 +106,7 @@ async fn callers_retry_when_the_starter_is_lost() {
 async fn callers_outlast_a_broken_link() {
     let network = Network::slow(Duration::from_millis(3));
     let (nodes, hubs): (Vec<_>, Vec<_>) = cluster_of::<Counter>(&network, 2, config()).await.into_iter().unzip();
+
     // The link breaks at a different moment in each round: while it carries the forwarded start requests, the answers
     // to them, or the calls that follow.
     for round in 0..12 {
@@ -131,6 +134,7 @@ async fn dropped_requests_do_not_undo_a_stop() {
             .await
             .is_err()
     );
+
     hub.stop_child(id("slow")).await.unwrap().unwrap();
     sleep(Duration::from_secs(5)).await;
     assert_eq!(hub.children().count(), 0);

@@ -46,6 +46,7 @@ impl Sensor {
         if silent.as_deref() == Some(ctx.pid().node.as_str()) {
             std::future::pending::<()>().await;
         }
+
         let busy = ctx.resource::<Arc<Busy>>().unwrap();
         busy.1.fetch_max(busy.0.fetch_add(1, SeqCst) + 1, SeqCst);
         ctx.sleep(Duration::from_millis(self.millis.expect("a broken sensor"))).await;
@@ -96,6 +97,7 @@ async fn hall(count: usize) -> (Vec<(NodeHandle, Hub)>, Group<Sensor>, Arc<Busy>
             .unwrap();
         nodes.push((node, hub));
     }
+
     until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 3)).await;
     let hub = &nodes[0].1;
     let group = hub.children().tagged("hall").group();
@@ -220,6 +222,7 @@ async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
         nodes.push((node.hub(config()).child::<Joiner>().start().await.unwrap(), node));
     }
     until("all are ready", || nodes.iter().all(|(hub, _)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
+
     let hub = &nodes[0].0;
     let mut replies = Vec::new();
     for (name, changes) in [("plain", 0), ("changed", 2)] {
@@ -227,6 +230,7 @@ async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
         for _ in 0..changes {
             child.call(()).await.unwrap();
         }
+
         let other = nodes
             .iter()
             .map(|(hub, _)| &hub.member().node)
@@ -241,6 +245,7 @@ async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
 async fn a_child_leaves_and_joins_a_group_and_keeps_its_state() {
     let (nodes, group, _) = hall(3).await;
     assert!(group.ask(Add(1)).await.is_complete());
+
     nodes[1]
         .1
         .child(&id("s0"))
@@ -249,6 +254,7 @@ async fn a_child_leaves_and_joins_a_group_and_keeps_its_state() {
         .unwrap();
     assert_eq!(nodes[2].1.child(&id("s0")).metadata(), Some(Metadata::new()));
     assert!(group.ask(Add(1)).await.is_complete());
+
     nodes[2]
         .1
         .child(&id("s0"))

@@ -86,6 +86,7 @@ async fn cluster(network: &Network, size: usize, migration: &Migration) -> Vec<(
         let hub = open(&node, migration).await;
         nodes.push((node, hub));
     }
+
     until("all views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == size)).await;
     nodes
 }
@@ -127,6 +128,7 @@ async fn send_numbers(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Call
             }
             book.sent.entry(child.clone()).or_default().insert(number);
         }
+
         let reply = hub.child(&child).typed::<Ledger>().call(Order::Note(number)).await;
         let mut book = book.lock().unwrap();
         match reply {
@@ -202,6 +204,7 @@ async fn children_stay_if_their_snapshot_fails() {
     let first = &nodes[0].1;
     first.start_children(ledgers(8, Behaviour::Stubborn)).await.unwrap();
     first.child(&id("c1")).typed::<Ledger>().call(Order::Note(7)).await.unwrap();
+
     let second = open(&node(&network, "n2", &["n1"]).await, &migration).await;
     until("it is there", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -217,6 +220,7 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
     let first = &nodes[0].1;
     first.start_children(ledgers(1, Behaviour::Proud)).await.unwrap();
     first.child(&id("c0")).typed::<Ledger>().call(Order::Note(7)).await.unwrap();
+
     let before = first.child(&id("c0")).pid().unwrap();
     let away = if before.node.as_str() == "n1" { "n2" } else { "n1" };
     let refused = first
@@ -240,6 +244,7 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
         let is_hot = migration == Migration::hot_swap();
         let nodes = cluster(&Network::default(), 2, &migration.with_handover()).await;
         let first = &nodes[0].1;
+
         let second = &nodes[1].1;
         second.operator().set_weight(0).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -247,11 +252,13 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
         second.operator().set_weight(1).await.unwrap();
         first.operator().set_weight(0).await.unwrap();
         tokio::time::sleep(Duration::from_secs(2)).await;
+
         let obstacles = first.operator().explain(&id("c0")).await.unwrap().obstacles;
         assert!(
             matches!(&obstacles[0], Obstacle::HandoverFailed { node, reason, .. } if node.as_str() == "n2" && reason == why),
             "{obstacles:?}"
         );
+
         tokio::time::sleep(Duration::from_secs(40)).await;
         let lines = log::about("a handover has failed");
         assert!(
@@ -260,6 +267,7 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
         );
         // At once, and after 10 and 30 s, for all children together. A cold swap gives up when its states expire.
         assert!(lines.len() == 3 * loggers || !is_hot, "{lines:#?}");
+
         for (node, _) in nodes {
             node.shutdown().await;
         }
@@ -273,6 +281,7 @@ async fn drained_children_keep_their_state() {
     let nodes = cluster(&network, 2, &migration).await;
     let first = &nodes[0].1;
     first.start_children(ledgers(40, Behaviour::Willing)).await.unwrap();
+
     for n in 0..40 {
         first
             .child(&id(&format!("c{n}")))
@@ -281,9 +290,11 @@ async fn drained_children_keep_their_state() {
             .await
             .unwrap();
     }
+
     let plan = first.operator().plan(Change::Leave(NodeId::new("n2").unwrap())).await.unwrap();
     assert!(plan.total > 5, "{}", plan.total);
     assert_eq!(nodes[1].1.operator().drain(SOON).await, Ok(0));
+
     for n in 0..40 {
         assert_eq!(read(first, &id(&format!("c{n}"))).await, [n]);
     }
@@ -297,6 +308,7 @@ async fn drains_work_while_rebalancing_is_paused() {
     let nodes = cluster(&network, 2, &migration).await;
     let first = &nodes[0].1;
     let second = &nodes[1].1;
+
     first.start_children(ledgers(20, Behaviour::Willing)).await.unwrap();
     first.operator().pause().await.unwrap();
     assert!(here(second) > 2);

@@ -19,6 +19,7 @@ async fn member(network: &Network, name: &str, is_picky: bool) -> (NodeHandle, H
             Ok(())
         }
     };
+
     let builder = node.hub(config()).child::<Counter>().child::<Slow>();
     let hub = builder
         .move_after_failures::<Counter>(2)
@@ -26,6 +27,7 @@ async fn member(network: &Network, name: &str, is_picky: bool) -> (NodeHandle, H
         .start()
         .await
         .unwrap();
+
     until("the node is ready", || hub.readiness().is_ok()).await;
     (node, hub)
 }
@@ -36,6 +38,7 @@ async fn child_that_keeps_failing_moves() {
     let (_n1, hub) = member(&network, "n1", false).await;
     let _n2 = member(&network, "n2", false).await;
     hub.start_children([ChildSpec::of::<Counter>("c", 0).unwrap()]).await.unwrap();
+
     let pid = || hub.child(&id("c")).pid();
     let first = pid().unwrap().node;
     for stays in [true, false] {
@@ -44,6 +47,7 @@ async fn child_that_keeps_failing_moves() {
         until("it runs again", || pid().is_some() && pid() != before).await;
         assert_eq!(pid().unwrap().node == first, stays);
     }
+
     let Rule::Avoiding { avoided, .. } = hub.operator().explain(&id("c")).await.unwrap().rule else { panic!() };
     assert!(avoided[0].0 == first && avoided[0].1.contains("asked to"), "{avoided:?}");
 }
@@ -55,12 +59,14 @@ async fn joining_node_gets_only_children_whose_precondition_it_meets() {
     hub.start_children((0..40).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), n % 2).unwrap()))
         .await
         .unwrap();
+
     let pids = |rest| {
         (0..40)
             .filter(|n| n % 2 == rest)
             .map(|n| hub.child(&id(&format!("c{n}"))).pid())
             .collect::<Vec<_>>()
     };
+
     let high = pids(1);
     let _n2 = member(&network, "n2", true).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
@@ -82,6 +88,7 @@ async fn start_that_waits_moves_when_its_node_gives_up() {
         Layer::of(its).cannot_run(&slow, "no file").await;
         owner
     };
+
     let (started, first) = tokio::join!(started.into_future(), give_up);
     assert_eq!(started.unwrap().errors, []);
     assert_ne!(hub.child(&slow).pid().unwrap().node, first);

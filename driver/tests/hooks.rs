@@ -70,12 +70,15 @@ async fn handlers_run_by_priority_and_then_as_registered() {
         .register(kind, [notes.handler("b"), notes.handler("first").priority(5)])
         .await
         .unwrap();
+
     hub.hooks()
         .register(kind, [notes.handler("a"), notes.handler("last").priority(-5)])
         .await
         .unwrap();
+
     let listed: Vec<_> = hub.hooks().list().into_iter().map(|info| (info.id, info.priority)).collect();
     assert_eq!(listed, [("first".into(), 5), ("b".into(), 0), ("a".into(), 0), ("last".into(), -5)]);
+
     hub.start_child(counter("c")).await.unwrap().unwrap();
     until("all have run", || notes.all().len() == 4).await;
     assert_eq!(notes.all(), ["first", "b", "a", "last"].map(|name| format!("{name} child_registered")));
@@ -88,12 +91,14 @@ async fn start_hooks_run_in_the_reference_order() {
     for kind in [HookKind::ChildRegistered, HookKind::PostChildrenStart, HookKind::PreChildrenStart] {
         hub.hooks().register(kind, [notes.handler("h")]).await.unwrap();
     }
+
     hub.hooks()
         .register(HookKind::ChildDataAlter, [notes.alter("h")])
         .await
         .unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
     until("all have run", || notes.all().len() == 4).await;
+
     let order = ["pre_children_start", "child_data_alter", "post_children_start", "child_registered"];
     assert_eq!(notes.all(), order.map(|key| format!("h {key}")));
 }
@@ -108,6 +113,7 @@ async fn cancelled_handlers_no_longer_run() {
         .register(kind, [notes.handler("a"), notes.handler("b")])
         .await
         .unwrap();
+
     hub.start_child(counter("c1")).await.unwrap().unwrap();
     until("both have run", || notes.all().len() == 2).await;
     hub.hooks().cancel(kind, ["a", "nobody"]).await.unwrap();
@@ -122,6 +128,7 @@ async fn a_duplicate_id_refuses_the_whole_group() {
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
     hub.hooks().register(kind, [notes.handler("a")]).await.unwrap();
+
     let refused = hub.hooks().register(kind, [notes.handler("b"), notes.handler("a")]).await;
     assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["a".into()] }));
     assert_eq!(hub.hooks().list().len(), 1);
@@ -134,6 +141,7 @@ async fn handlers_of_the_builder_miss_nothing() {
     let twice = [notes.handler("a"), notes.handler("a")];
     let refused = node.hub(config()).hook_handlers(HookKind::PreNodeJoin, twice).start().await;
     assert!(matches!(refused, Err(OpenHubError::Hook(HookError::AlreadyRegistered { .. }))), "{refused:?}");
+
     let hub = node
         .hub(config())
         .child::<Counter>()
@@ -144,6 +152,7 @@ async fn handlers_of_the_builder_miss_nothing() {
         .start()
         .await
         .unwrap();
+
     until("the static child runs", || hub.child(&id("s")).pid().is_some()).await;
     until("all handlers have run", || notes.all().len() == 3).await;
     assert_eq!(notes.all(), ["pre_node_join", "child_data_alter", "child_registered"].map(|key| format!("a {key}")));
@@ -155,6 +164,7 @@ async fn failing_handlers_are_reported_without_blocking() {
     let notes = Notes::default();
     let mut events = hub.events();
     let panics = HookHandler::new("panics", |_, _| async { panic!("no") }).priority(3);
+
     let panics_at_once = HookHandler::new("at once", |_, _| -> std::future::Ready<()> { panic!("never") }).priority(2);
     let hangs = HookHandler::new("hangs", |_, _| std::future::pending())
         .timeout(Duration::from_secs(1))
@@ -165,9 +175,11 @@ async fn failing_handlers_are_reported_without_blocking() {
         .await
         .unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
+
     // The hub keeps serving while the handlers run.
     hub.child(&id("c")).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
     assert_eq!(notes.all(), [""; 0]);
+
     until("the last one has run", || notes.all().len() == 1).await;
     let mut failed = Vec::new();
     while let Some(event) = events.try_next() {
@@ -175,6 +187,7 @@ async fn failing_handlers_are_reported_without_blocking() {
             failed.push((id, why));
         }
     }
+
     let words = [("panics", "panicked: no"), ("at once", "panicked: never"), ("hangs", "it took longer than 1s")];
     assert_eq!(failed, words.map(|(id, why)| (id.into(), why.into())));
     assert_eq!(node.stats().hook_handlers_failed, 3);
@@ -191,6 +204,7 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
         .register(kind, [notes.alter("x"), notes.alter("y"), swaps, panics])
         .await
         .unwrap();
+
     let seen = Notes::default();
     let altered = seen.clone();
     let watch = HookHandler::alter("watch", move |_, spec: ChildSpec| {
@@ -198,6 +212,7 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
         async { spec }
     });
     hub.hooks().register(kind, [watch.priority(-1)]).await.unwrap();
+
     hub.start_children([counter("c")])
         .metadata(Metadata::new().with("tag", "t"))
         .await
@@ -205,6 +220,7 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
     assert_eq!(seen.all(), [r#"Some(Text("xy"))"#]);
     let declared = hub.child(&id("c")).lookup().unwrap().spec.unwrap();
     assert_eq!((declared.metadata.tag(), declared.metadata.get("by")), (Some("t"), None));
+
     // A hanging handler delays the start until its timeout; then the start continues without it.
     let hangs = HookHandler::alter("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(2));
     hub.hooks().register(kind, [hangs]).await.unwrap();
@@ -231,6 +247,7 @@ async fn alter_handlers_see_the_nodes_of_all_copies() {
         });
         hub.hooks().register(HookKind::ChildDataAlter, [alter]).await.unwrap();
     }
+
     nodes[0].1.start_child(counter("c")).await.unwrap().unwrap();
     let owners = nodes[0].1.operator().explain(&id("c")).await.unwrap().owners;
     assert_eq!((owners.len(), notes.all()), (2, vec![format!("{owners:?}"); 2]));
@@ -287,6 +304,7 @@ async fn restart_hooks_run_on_every_node() {
             .await
             .unwrap();
     }
+
     let hub = &nodes[0].1;
     let pid = hub.start_child(counter("c")).await.unwrap().unwrap();
     hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await.unwrap_err();
@@ -303,11 +321,13 @@ async fn the_shutdown_hook_runs_once() {
             .register(HookKind::CoordinatorShutdown, [notes.handler("h")])
             .await
             .unwrap();
+
         if leaves {
             node.leave(Duration::from_secs(5)).await.unwrap();
         } else {
             node.shutdown().await;
         }
+
         until("the handler has run", || !notes.all().is_empty()).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(notes.all(), ["h coordinator_shutdown"]);
@@ -334,11 +354,13 @@ proptest! {
 #[tokio::test(start_paused = true)]
 async fn handler_drop_panics_are_contained() {
     struct PanicsOnDrop;
+
     impl Drop for PanicsOnDrop {
         fn drop(&mut self) {
             panic!("not here");
         }
     }
+
     let handler = |id: &str| {
         let touchy = PanicsOnDrop;
         HookHandler::new(id, move |_, _| {
@@ -348,9 +370,11 @@ async fn handler_drop_panics_are_contained() {
     };
     let (node, hub) = one_node().await;
     hub.start_child(counter("c")).await.unwrap().unwrap();
+
     let kind = HookKind::ChildRegistered;
     hub.hooks().register(kind, [handler("a")]).await.unwrap();
     assert!(hub.hooks().register(kind, [handler("a")]).await.is_err());
+
     hub.hooks().cancel(kind, ["a"]).await.unwrap();
     assert!(node.is_alive());
     hub.child(&id("c")).typed::<Counter>().call(Ask::Add(1)).await.unwrap();

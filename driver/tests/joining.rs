@@ -96,6 +96,7 @@ impl Transport for Proxied {
                 }
             });
         }
+
         Ok(self.network.establish(stream).await?)
     }
 
@@ -156,8 +157,10 @@ async fn pairs_that_have_formed_apart_merge() {
             nodes.push((side.node(name, &[BALANCER]).await, side.clone()));
         }
     }
+
     sleep(Duration::from_secs(60)).await;
     assert!(nodes.iter().all(|((_, hub), _)| hub.members().len() == 2));
+
     for (_, side) in nodes.iter() {
         side.balance(&["c", "a", "d", "b"]);
     }
@@ -172,6 +175,7 @@ async fn reaching_itself_does_not_cancel_a_rejection() {
     network.balance(&["n1", "n2", "n2", "n2"]);
     let mut options = options("n2", &[BALANCER]);
     options.cookies = vec![Cookie::new("another secret altogether").unwrap()];
+
     let n2 = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let hub = hub(&n2).await;
     sleep(Duration::from_secs(120)).await;
@@ -184,6 +188,7 @@ async fn a_proxy_without_a_node_is_no_rejection() {
     let network = Proxied::default();
     let nodes = [network.node("n1", &["n2", "n3"]).await, network.node("n2", &["n1", "n3"]).await];
     assert_eq!(seconds_until_ready(&nodes[0].1).await, 9);
+
     until("they share the hub", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     let lines = log::about("addr=");
     assert!(lines.iter().any(|line| line.contains("has no running node behind it")), "{lines:?}");
@@ -208,6 +213,7 @@ async fn a_proxy_that_adds_a_header_is_named() {
     let (_n2, hub) = network.node("n2", &["n1"]).await;
     sleep(Duration::from_secs(60)).await;
     assert_eq!(hub.readiness(), Err(NotReady::Rejected));
+
     let lines = log::about("addr=");
     assert!(lines.iter().any(|line| line.contains("PROXY header")), "{lines:?}");
     assert!(!lines.iter().any(|line| line.contains("cookie")), "{lines:?}");
@@ -220,6 +226,7 @@ async fn a_half_working_link_founds_no_cluster() {
         let network = Proxied::default();
         let n1 = network.cluster().await;
         network.close_after(Some(bytes));
+
         let (n2, hub) = network.node("n2", &["n1"]).await;
         let heal = async {
             sleep(Duration::from_secs(30)).await;
@@ -236,12 +243,14 @@ async fn a_node_that_has_met_a_member_waits_for_its_registry() {
     let network = Network::slow(Duration::from_millis(100));
     let proxied = Proxied { network: network.clone(), ..Proxied::default() };
     let _n1 = proxied.cluster().await;
+
     let (_n2, hub) = proxied.node("n2", &["n1"]).await;
     until("n2 has met n1", || hub.readiness() == Err(NotReady::Comparing)).await;
     network.stall(true);
     sleep(Duration::from_secs(300)).await;
     assert_eq!(hub.readiness(), Err(NotReady::Joining));
     assert!(!log::about("a member was lost before this node had its registry").is_empty());
+
     network.stall(false);
     assert_eq!(children_when_ready(&hub).await, CHILDREN);
 }

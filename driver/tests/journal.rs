@@ -56,6 +56,7 @@ mod moody {
 #[tokio::test(start_paused = true)]
 async fn restart_failures_and_recovery_are_logged() {
     use std::sync::atomic::Ordering::Relaxed;
+
     log::listen();
     let network = Network::default();
     let mut hubs = Vec::new();
@@ -64,26 +65,32 @@ async fn restart_failures_and_recovery_are_logged() {
         hubs.push(node.hub(config()).child::<moody::Flaky>().start().await.unwrap());
     }
     until("both are there", || hubs.iter().all(|hub| hub.members().len() == 2)).await;
+
     let started = hubs[0].start_child(ChildSpec::of::<moody::Flaky>("m", ()).unwrap()).await;
     let at = started.unwrap().unwrap().node;
     moody::MAY.store(false, Relaxed);
     hubs[0].child(&id("m")).typed::<moody::Flaky>().cast(()).await.unwrap();
     until("it is gone", || hubs.iter().all(|hub| hub.child(&id("m")).pid().is_none())).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
+
     let lines = log::about("cannot be started");
     assert!((2..=5).contains(&lines.len()), "{lines:#?}");
     assert!(lines[0].starts_with("WARN"), "{lines:#?}");
+
     for part in ["hub=demo", "id=m", "kind=\"moody\"", "reason=\"not in the mood\""] {
         assert!(lines[0].contains(part), "{part} is not in {:?}", lines[0]);
     }
+
     for hub in &hubs {
         let why = hub.operator().explain(&id("m")).await.unwrap();
         let failed = Obstacle::Failed { node: at.clone(), reason: "not in the mood".into() };
         assert!(why.obstacles.contains(&failed), "{:?} knows of {:?}", hub.member(), why.obstacles);
     }
+
     moody::MAY.store(true, Relaxed);
     until("it runs", || hubs[0].child(&id("m")).pid().is_some()).await;
     tokio::time::sleep(Duration::from_secs(15)).await;
+
     let lines = log::about("the child runs again");
     assert_eq!(lines.len(), 1, "{lines:#?}");
     let why = hubs[1].operator().explain(&id("m")).await.unwrap();
@@ -97,6 +104,7 @@ async fn unawaited_start_failures_are_logged() {
     let hub = cluster(&Network::default(), 1).await.remove(0).1;
     hub.start_children([counter("never", i64::MIN)]).initiate().await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     let lines = log::about("never");
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].starts_with("WARN") && lines[0].contains("cannot count from there"), "{lines:#?}");
@@ -107,13 +115,16 @@ async fn crash_loops_do_not_flood_the_log() {
     log::listen();
     let hub = cluster(&Network::default(), 1).await.remove(0).1;
     run(&hub, 1).await;
+
     for _ in 0..50 {
         let _ = hub.child(&id("c0")).typed::<Counter>().call(Ask::Panic).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+
     let lines = log::about("c0");
     assert!(lines.iter().any(|line| line.contains("asked to")), "{lines:#?}");
     assert!((1..=4).contains(&lines.len()), "{lines:#?}");
+
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(log::about("the child runs again").len(), 1);
 }
@@ -183,6 +194,7 @@ async fn a_kind_without_handover_is_logged_and_moves_no_state() {
     let nodes = cluster_with(&Network::default(), 2, HubConfig { migration, ..config() }).await;
     run(&nodes[0].1, 20).await;
     assert_eq!(nodes[1].0.leave(Duration::from_secs(10)).await.unwrap(), 0);
+
     tokio::time::sleep(Duration::from_secs(15)).await;
     let lines = log::about("");
     let count = |words: &str| lines.iter().filter(|line| line.contains(words)).count();
@@ -201,13 +213,16 @@ async fn quorum_loss_and_recovery_are_logged() {
     let nodes = cluster_with(&network, 2, config.clone()).await;
     let (first, hub) = &nodes[0];
     run(hub, 20).await;
+
     let here = hub.children().local().running().len();
     let _ = log::about("");
     nodes[1].0.shutdown().await;
     until("it is locked", || hub.is_locked()).await;
+
     let lines = log::about("the hub is locked");
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].starts_with("WARN") && lines[0].contains(&format!("children={here}")), "{here}: {lines:#?}");
+
     let second = node(&network, "n2", &["n1"]).await;
     let _theirs = hub_with(&second, config).await;
     until("it is unlocked", || !hub.is_locked()).await;
@@ -221,6 +236,7 @@ async fn a_late_start_is_not_logged_as_failed() {
     let (_node, hub) = cluster_of::<Slow>(&Network::default(), 1, config()).await.remove(0);
     let late = ChildSpec::of::<Slow>("tardy", Some(2_000)).unwrap();
     hub.start_children([late]).timeout(Duration::from_secs(1)).await.unwrap();
+
     let lines = log::about("tardy");
     assert!(matches!(&lines[..], [line] if line.contains("the child stays declared, and may run")), "{lines:#?}");
     until("it runs", || hub.child(&id("tardy")).pid().is_some()).await;
@@ -234,15 +250,18 @@ async fn only_lasting_absence_makes_a_child_down() {
         (hub.down_children, hub.down_child)
     };
     let start = |name: String, ms| hub.start_children([ChildSpec::of::<Slow>(&name, Some(ms)).unwrap()]).initiate();
+
     // Each start takes 3 s and one begins every 300 ms, so ten children are starting at any moment.
     for number in 0..100 {
         start(format!("quick{number}"), 3_000).await.unwrap();
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert_eq!(down().await, (0, None));
     }
+
     start("slow".to_owned(), 60_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(25)).await;
     assert_eq!(down().await, (1, Some(id("slow"))));
+
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!((down().await, node.checkup().await.unwrap().stalls), ((0, None), 0));
 }

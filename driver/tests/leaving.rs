@@ -43,6 +43,7 @@ async fn two(one: HubConfig, other: HubConfig) -> ((NodeHandle, Hub), (NodeHandl
     let n1 = node(&network, "n1", &[]).await;
     let first = hub_with(&n1, one).await;
     start(&first, 50).await;
+
     let n2 = node(&network, "n2", &["n1"]).await;
     let second = hub_with(&n2, other).await;
     until("they meet", || n1.members().len() == 2).await;
@@ -91,8 +92,10 @@ async fn incompatible_nodes_report_their_differences() {
         assert_eq!(mismatch.member.node, other.member().node);
         assert_eq!(mismatch.fields, [("migration".into(), ours.into(), theirs.into())]);
     }
+
     let why = first.operator().explain(&id("c1")).await.unwrap().obstacles;
     assert!(matches!(&why[..], [Obstacle::OtherSettings { node, .. }] if *node == n2.member().node), "{why:?}");
+
     let warnings = log::about("do not share this hub");
     for words in ["migration is cold here and custom own v1 there", "migration is custom own v1 here and cold there"] {
         let lines = warnings.iter().filter(|line| line.contains(words));
@@ -101,6 +104,7 @@ async fn incompatible_nodes_report_their_differences() {
             "{warnings:?}"
         );
     }
+
     n2.shutdown().await;
     until("it is over", || first.operator().mismatches().is_empty()).await;
     assert_eq!(log::about("no longer conflict").len(), 1);
@@ -133,11 +137,14 @@ async fn cordoned_and_weightless_nodes_take_no_children() {
     nodes[2].1.operator().set_weight(0).await.unwrap();
     until("it has given its own away", || nodes[2].1.children().local().running().is_empty()).await;
     tokio::time::sleep(SOON).await;
+
     let here = nodes[0].1.children().local().running().len() as u64;
     assert!(here > 10);
+
     let Err(LeaveError::LastCopies(last)) = nodes[0].0.try_leave(SOON).await else { panic!("it has left") };
     let why: Vec<&NotTaking> = last[0].others.iter().map(|(_, why)| why).collect();
     assert_eq!((last[0].children, why), (here, vec![&NotTaking::Cordoned, &NotTaking::NoShare]));
+
     nodes[1].1.operator().uncordon().await.unwrap();
     assert_eq!(nodes[0].0.try_leave(SOON).await, Ok(0));
     until("all are there", || nodes[1].1.children().local().running().len() == 60).await;
@@ -170,13 +177,16 @@ async fn the_last_node_warns_however_it_ends() {
         let (node, hub) = &nodes[1];
         start(hub, 7).await;
         assert_eq!(nodes[0].0.leave(SOON).await, Ok(0));
+
         until("it runs all alone", || hub.children().local().running().len() == 7 && hub.members().len() == 1).await;
         assert_eq!(log::about("have ended with this node"), [""; 0]);
+
         match how {
             "leave" => assert_eq!(node.leave(SOON).await, Ok(0)),
             "leave the hub" => assert_eq!(hub.leave(SOON).await, Ok(0)),
             _ => {}
         }
+
         node.shutdown().await;
         let lines = log::about("have ended with this node");
         let warns = |line: &String| line.starts_with("WARN") && line.contains("children=7");

@@ -23,6 +23,7 @@ async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(
         let hub = node.hub(config()).child::<Counter>().child::<Meter>().start().await.unwrap();
         nodes.push((node, hub));
     }
+
     until("both see both", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     nodes.try_into().unwrap()
 }
@@ -178,6 +179,7 @@ async fn stalled_links_are_closed_and_reopened() {
     let network = Network::slow(Duration::from_millis(1));
     let nodes = pair(&network, 8 << 20, Duration::from_millis(300)).await;
     let links = nodes[0].0.stats().links_up;
+
     network.stall(true);
     nodes[0].1.start_children(large(0, 40)).initiate().await.unwrap();
     until("the link was given up", || nodes[0].0.stats().links_down > 0).await;
@@ -194,6 +196,7 @@ async fn bad_frames_close_links_without_loss() {
     let nodes = pair(&network, 8 << 20, Duration::from_secs(10)).await;
     nodes[0].1.start_children(large(0, 10)).await.unwrap();
     agree(&nodes, 10).await;
+
     let bad = || nodes.iter().map(|(node, _)| node.stats().frames_bad).sum::<u64>();
     let no_message = [&wire::prefix(5).unwrap()[..], &[0xff; 5]].concat();
     let too_long = u32::MAX.to_be_bytes().to_vec();
@@ -203,6 +206,7 @@ async fn bad_frames_close_links_without_loss() {
         nodes[0].1.start_children(large(number, 10)).initiate().await.unwrap();
         until("it was found out", || bad() == number as u64).await;
         assert!(network.is_injected());
+
         agree(&nodes, 10 + number * 10).await;
         let again = nodes.each_ref().map(|(node, _)| node.stats().links_up);
         assert!(again[0] > links[0] && again[1] > links[1], "{links:?} {again:?}");
@@ -221,6 +225,7 @@ async fn slow_links_send_large_calls_in_parts() {
         let child = hub.get_or_start::<Meter>(format!("m{number}"), ()).await.unwrap();
         remote.extend(child.pid().filter(|pid| pid.node != hub.member().node).map(|_| child));
     }
+
     let frames_of_a_large_call = async || {
         assert_eq!(remote[0].call("small".to_owned()).await.unwrap(), 5);
         let before = node.stats().frames_sent;
@@ -228,6 +233,7 @@ async fn slow_links_send_large_calls_in_parts() {
         node.stats().frames_sent - before
     };
     assert!(frames_of_a_large_call().await < 8);
+
     network.stall(true);
     let resume = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -240,6 +246,7 @@ async fn slow_links_send_large_calls_in_parts() {
 #[tokio::test(start_paused = true)]
 async fn mixed_up_clusters_warn_once_for_each_cause() {
     log::listen();
+
     // First one node dials three strangers, and then they dial that node.
     let strangers = ["s1", "s2", "s3"];
     let cases: [(&[&str], &[&str], &str); 2] =
@@ -252,6 +259,7 @@ async fn mixed_up_clusters_warn_once_for_each_cause() {
             options.cookies = vec![driver::Cookie::new("the secret of the other cluster").unwrap()];
             nodes.push(driver::start(options, TestRuntime::current(), network.clone()).await.unwrap());
         }
+
         tokio::time::sleep(Duration::from_secs(4)).await;
         let lines = log::about(text);
         assert!(lines.len() >= 3, "{lines:#?}");

@@ -53,9 +53,11 @@ impl Child for Desk {
         if ctx.id().as_str() == "frail" && !ctx.resource::<Handled>().unwrap().0.lock().unwrap().is_empty() {
             return Err(ChildError::new("the database is down"));
         }
+
         if ctx.id().as_str() == "vain" {
             ctx.address().open(ctx.hub())?.call(Job::Work(0, 0)).await?;
         }
+
         Ok(Desk)
     }
 
@@ -75,12 +77,14 @@ impl Child for Desk {
                 let refusal = Some(CallError::SelfCall(ctx.id().clone()));
                 assert_eq!(me.call(Job::Work(0, 0)).await.err(), refusal);
                 assert_eq!(me.clone().with_pid(ctx.pid()).call(Job::Work(0, 0)).await.err(), refusal);
+
                 for number in 1..=5 {
                     assert_eq!(me.cast(Job::Work(number, 0)).await.err(), refusal.clone().filter(|_| number == 5));
                 }
                 ctx.spawn(async move { me.call(Job::Work(6, 0)).await }, |_, _, _| {});
             }
         }
+
         None
     }
 }
@@ -100,8 +104,10 @@ async fn pair(is_direct: bool) -> (Vec<(NodeHandle, Hub)>, Handled) {
             .start()
             .await
             .unwrap();
+
         nodes.push((node, hub));
     }
+
     until("both are ready", || {
         nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)
     })
@@ -138,6 +144,7 @@ async fn casts_wait_for_room_in_order_and_until_their_timeout() {
                 .unwrap();
         }
         assert_eq!(desk.cast(Job::Work(50, 0)).await, Err(CallRefusal::Overloaded(id("d")).into()));
+
         sleep(millis(2_000)).await;
         assert_eq!(handled.take(), Vec::from_iter(0..50));
     }
@@ -172,6 +179,7 @@ async fn waiting_casts_survive_moves_in_order() {
                 desk.cast(Job::Work(number, 20)).await.unwrap();
             }
         };
+
         let migrate = async {
             for _ in 0..8 {
                 sleep(millis(300)).await;
@@ -182,6 +190,7 @@ async fn waiting_casts_survive_moves_in_order() {
                 hub.operator().migrate(desk.id(), &to.member().node, IDLE).await.unwrap();
             }
         };
+
         tokio::join!(send, migrate);
         sleep(millis(500)).await;
         assert_eq!(handled.take(), Vec::from_iter(0..200));
@@ -209,6 +218,7 @@ async fn the_idle_time_begins_when_the_last_reply_is_complete() {
             if let Some(items) = desk.call(job).await.unwrap() {
                 assert!(matches!(items.open(hub).collect::<Vec<_>>().await[..], [Ok(())]));
             }
+
             let replied = Instant::now();
             assert_eq!(monitor.await, EndReason::Idle);
             assert!((IDLE..IDLE * 5 / 4).contains(&replied.elapsed()), "{:?}", replied.elapsed());
@@ -227,11 +237,13 @@ async fn messages_after_get_or_start_are_handled_once_around_the_removal() {
         let name = format!("d{number}");
         let first = hub.get_or_start::<Desk>(&name, ()).await.unwrap().pid();
         sleep(IDLE * 5 / 4 - millis(20) + millis(number / 12)).await;
+
         let desk = hub.get_or_start::<Desk>(&name, ()).await.unwrap();
         match number / 2 % 2 {
             0 => _ = desk.call(Job::Work(number, 0)).await.unwrap(),
             _ => desk.cast(Job::Work(number, 0)).await.unwrap(),
         }
+
         desk.pid() == first
     };
     let stayed = join_all((0..480).map(race)).await;
@@ -257,6 +269,7 @@ async fn a_callback_cannot_wait_for_its_own_instance_but_a_task_can() {
             .call(Job::SendToItself)
             .await
             .unwrap();
+
         sleep(millis(200)).await;
         assert_eq!(handled.take(), [1, 2, 3, 4, 6]);
         let error = nodes[0].1.get_or_start::<Desk>("vain", ()).await.unwrap_err().to_string();
@@ -274,8 +287,10 @@ async fn the_caller_learns_why_an_idle_child_cannot_start_again() {
         .start()
         .await
         .unwrap();
+
     let desk = hub.get_or_start::<Desk>("frail", ()).await.unwrap();
     assert!(desk.call(Job::Work(0, 0)).await.is_ok());
+
     until("it is removed", || hub.child(desk.id()).lookup().is_none()).await;
     let error = desk.call(Job::Work(1, 0)).await.map(drop).unwrap_err();
     assert_eq!(error.to_string(), "child `frail` could not be started again: the database is down");

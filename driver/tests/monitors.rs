@@ -91,10 +91,12 @@ async fn a_child_calls_and_watches_an_address_from_another_hub() {
         .get_or_start::<Watcher>("w", ())
         .await
         .unwrap();
+
     let counter = nodes[0].1.get_or_start::<Counter>("c", 0).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(watcher.call(Some((&counter).into())).await, Ok(vec![]));
     assert_eq!(counter.call(Ask::Get).await.unwrap().0, 1);
+
     nodes[0].1.stop_child(id("c")).await.unwrap().unwrap();
     sleep(SECOND * 5).await;
     assert_eq!(watcher.call(None).await, Ok(vec![EndReason::Stopped]));
@@ -112,6 +114,7 @@ async fn an_address_keeps_its_written_form_and_its_pid() {
         .with_pid("n1/2/3".parse().unwrap());
     let written = r#"{"hub":"demo","id":"c","pid":{"node":"n1","boot":2,"sequence":3}}"#;
     assert_eq!(serde_json::to_string(&ChildAddress::from(&child)).unwrap(), written);
+
     let read: ChildAddress<Counter> = layer::decode(&layer::encode(&ChildAddress::from(&child), 999).unwrap()).unwrap();
     assert_eq!(read.open(&hub).unwrap().call(Ask::Get).await, Err(CallRefusal::NotFound(id("c")).into()));
 }
@@ -121,11 +124,13 @@ async fn the_stream_has_the_same_events_and_ends_with_the_node() {
     let (node, hub) = cluster(&Network::default(), 1).await.remove(0);
     let streamed = tokio::spawn(hub.events().collect::<Vec<_>>());
     let mut plain = hub.events();
+
     for name in ["a", "b"] {
         sleep(SECOND).await;
         hub.get_or_start::<Counter>(name, 0).await.unwrap();
     }
     node.shutdown().await;
+
     let streamed = streamed.await.unwrap();
     assert_eq!(
         streamed

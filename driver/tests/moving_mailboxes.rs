@@ -78,6 +78,7 @@ impl Child for Clerk {
         } else {
             millis(1_000)
         };
+
         if !takes.is_zero() {
             ctx.sleep(takes).await;
         }
@@ -104,13 +105,16 @@ impl Cluster {
             let mut options = options(name, &["n1"]);
             options.mailbox_capacity = mailbox;
             options.max_protocol = protocol;
+
             let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
             let hub = node.hub(HubConfig { migration: migration.clone(), ..config() });
             let hub = hub.resource(office.clone()).child::<Clerk>().start().await.unwrap();
             nodes.push((node, hub));
         }
+
         until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 3))
             .await;
+
         let host = nodes[0].1.get_or_start::<Clerk>("c", ()).await.unwrap().pid().unwrap().node;
         nodes.sort_by_key(|(node, _)| node.member().node != host);
         sleep(millis(100)).await;
@@ -152,6 +156,7 @@ impl Cluster {
                 .find(|(name, _)| *name == counter)
                 .map_or(0, |(_, count)| count)
         };
+
         self.nodes.iter().map(|(node, _)| of(node)).sum()
     }
 
@@ -225,6 +230,7 @@ async fn a_mailbox_outlasts_a_slow_start_even_if_its_node_leaves() {
         let cluster = Cluster::new(Migration::cold_swap(), 1_024).await;
         fill(cluster.plain(0), Job::Pause, 100, 0).await;
         cluster.office.lock().unwrap().start_time = millis(6_000);
+
         if leaves {
             assert_eq!(cluster.nodes[0].0.leave(millis(3_000)).await, Ok(0))
         } else {
@@ -242,6 +248,7 @@ async fn one_senders_casts_keep_their_order_through_fifty_moves() {
     {
         let cluster = Cluster::new(migration, 1_024).await;
         cluster.office.lock().unwrap().work_time = millis(if is_confirmed { 6 } else { 0 });
+
         let clerk = if is_confirmed { cluster.patient(2) } else { cluster.plain(2) };
         let moves = std::cell::Cell::new(0);
         let send = async {
@@ -251,8 +258,10 @@ async fn one_senders_casts_keep_their_order_through_fifty_moves() {
                 sent += 1;
                 sleep(millis(1)).await;
             }
+
             sent
         };
+
         let migrate = async {
             for number in 1..=50 {
                 sleep(millis(number % 5 * 7)).await;
@@ -270,6 +279,7 @@ async fn messages_that_a_move_has_delayed_overflow_no_small_mailbox() {
         let cluster = Cluster::new(migration, 2).await;
         cluster.office.lock().unwrap().work_time = millis(1);
         cluster.plain(0).cast(Job::Pause).await.unwrap();
+
         let send = async |number: u64| {
             sleep(millis(200 + number)).await;
             let clerk = cluster.plain(number as usize % 3);
@@ -280,6 +290,7 @@ async fn messages_that_a_move_has_delayed_overflow_no_small_mailbox() {
             }
             .unwrap();
         };
+
         let began = Instant::now();
         tokio::join!(cluster.migrate(1), join_all((0..60).map(send)));
         assert!(began.elapsed() < millis(1_300), "the messages have waited for a timer");
@@ -291,6 +302,7 @@ async fn messages_that_a_move_has_delayed_overflow_no_small_mailbox() {
 async fn large_casts_that_a_start_has_delayed_overflow_no_link() {
     let cluster = Cluster::new(Migration::cold_swap().with_handover(), 1_024).await;
     cluster.office.lock().unwrap().start_time = millis(1_000);
+
     let send = async |_| {
         sleep(millis(500)).await;
         cluster.plain(2).cast(Job::Note(0, vec![7; 64 << 10].into())).await.unwrap();
@@ -325,6 +337,7 @@ async fn a_starting_child_can_cast_to_itself() {
 async fn senders_get_their_turns_and_send_each_message_once() {
     let cluster = Cluster::new(hot(), 16).await;
     cluster.office.lock().unwrap().work_time = millis(50);
+
     let before = cluster.total("bytes_sent");
     let padding = Bytes::from(vec![7; 4_000]);
     for from in [0, 1] {
@@ -338,6 +351,7 @@ async fn senders_get_their_turns_and_send_each_message_once() {
                     .unwrap();
             }
         };
+
         join_all((0..32).map(caller)).await;
         cluster.assert_handled(320).await;
     }
@@ -351,6 +365,7 @@ async fn the_casts_of_a_child_that_never_returns_are_dropped_and_reported() {
     cluster.office.lock().unwrap().start_time = 60 * MINUTE;
     sleep(4 * MINUTE).await;
     assert_eq!(cluster.total("casts_dropped"), 0);
+
     sleep(MINUTE + millis(5_000)).await;
     assert_eq!((cluster.total("casts_dropped"), cluster.reported_causes()), (100, vec!["expired".to_owned()]));
 }
@@ -371,6 +386,7 @@ async fn a_move_under_protocol_7_counts_its_losses() {
     let cluster = Cluster::with_protocol(hot(), 1_024, 7).await;
     fill(cluster.plain(1), note(0), 5, 0).await;
     cluster.assert_handled(6).await;
+
     // An embedded node takes no offers.
     Layer::of(&cluster.nodes[0].1).serve("offer", |_, _, responder| responder.fail(ChildError::new("no such service")));
     fill(cluster.plain(1), note(0), 5, 0).await;
@@ -388,6 +404,7 @@ async fn a_leave_awaits_its_nodes_calls_for_five_seconds() {
     {
         let cluster = Cluster::new(hot(), 1_024).await;
         cluster.office.lock().unwrap().work_time = millis(work_time);
+
         let clerk = cluster.plain(2).with_timeout(timeout);
         let leave = async {
             sleep(millis(200)).await;

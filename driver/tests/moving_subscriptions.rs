@@ -85,6 +85,7 @@ impl Child for Ticker {
             Some(Quirk::TicksOnArrival) => self.tick(1, ctx),
             _ => {}
         }
+
         Ok(())
     }
 
@@ -103,6 +104,7 @@ pub(crate) fn swaps() -> [HubConfig; 2] {
 pub(crate) async fn move_on(nodes: &Nodes, child: &str) -> bool {
     let pid = |at: usize| nodes[at].1.child(&id(child)).pid();
     until("all agree on the instance", || pid(0).is_some() && pid(0) == pid(1) && pid(0) == pid(2)).await;
+
     let host = nodes
         .iter()
         .position(|(_, hub)| hub.member().node == pid(0).unwrap().node)
@@ -121,6 +123,7 @@ async fn subscribed(config: HubConfig, quirk: Option<Quirk>) -> (Nodes, ChildRef
     let mut nodes = cluster_of::<Ticker>(&Network::slow(Duration::from_millis(5)), 3, config).await;
     let pid = nodes[0].1.get_or_start::<Ticker>("t", quirk).await.unwrap().pid().unwrap();
     nodes.sort_by_key(|(_, hub)| hub.member().node != pid.node);
+
     let ticker = nodes[2].1.child_ref::<Ticker>("t").unwrap();
     until("the subscriber finds the ticker", || ticker.pid().is_some()).await;
     let updates = ticker.subscribe().await.unwrap();
@@ -172,6 +175,7 @@ async fn an_aborted_move_is_no_gap() {
     let (nodes, ticker, mut updates) = subscribed(hot, Some(Quirk::Refuses)).await;
     ticker.call(2).await.unwrap();
     assert!(!move_on(&nodes, "t").await);
+
     ticker.call(2).await.unwrap();
     assert_eq!(nodes[0].0.leave(Duration::from_secs(120)).await.unwrap(), 0);
     ticker.call(1).await.unwrap();
@@ -204,6 +208,7 @@ async fn a_retried_successor_counts_on_after_a_gap() {
         let (nodes, ticker, mut updates) = subscribed(config, Some(Quirk::FailsAtThree)).await;
         ticker.call(2).await.unwrap();
         assert!(move_on(&nodes, "t").await);
+
         let mut numbers = Vec::new();
         while let Ok(Some(update)) = timeout(Duration::from_secs(6), updates.next()).await {
             numbers.push(if let Update::Event(number, _) = update { number } else { 0 });

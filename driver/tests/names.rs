@@ -60,6 +60,7 @@ impl Transport for Named {
         if found.is_some() {
             self.counts[0].fetch_add(1, Ordering::Relaxed);
         }
+
         match found {
             Some(Some(addrs)) if addrs.is_empty() => Err(io::Error::other("no such name")),
             Some(Some(addrs)) => Ok(addrs),
@@ -94,18 +95,22 @@ async fn one_host_name_forms_one_cluster() {
         let names: Vec<String> = (0..count).map(|n| format!("n{n:02}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         network.name("all", &names);
+
         let mut nodes = Vec::new();
         for name in &names {
             nodes.push(network.node(name, "all").await);
         }
+
         until("all see all", || nodes.iter().all(|node| sees(node, count))).await;
         if count > crate::size(2, 5) {
             continue;
         }
+
         let links: Vec<u64> = nodes.iter().map(|node| node.stats().links_up).collect();
         tokio::time::sleep(Duration::from_secs(300)).await;
         network.counted();
         tokio::time::sleep(Duration::from_secs(300)).await;
+
         let [looked, dialled] = network.counted();
         assert!(
             looked <= count * 25 && dialled == 0,
@@ -121,9 +126,11 @@ async fn own_name_to_join_is_no_news_in_a_cluster() {
     log::listen();
     let network = Named::default();
     network.name("first", &["a"]);
+
     let nodes = [network.node("a", "first").await, network.node("b", "first").await];
     until("they meet", || nodes.iter().all(|node| sees(node, 2))).await;
     assert_eq!(log::about("resolves only to this node").len(), 1, "a was alone at first");
+
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(log::about("resolves only to this node").len(), 0);
 }
@@ -134,13 +141,16 @@ async fn records_that_come_late_are_found() {
     log::listen();
     let network = Named::default();
     network.name("all", &[]);
+
     let mut nodes = vec![network.node("a", "all").await];
     tokio::time::sleep(Duration::from_secs(60)).await;
     // The name is looked up every few seconds, but the failure is logged at growing intervals.
     assert_eq!(log::about("no such name").len(), 3);
+
     network.name("all", &["a"]);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(log::about("resolves only to this node").len(), 3);
+
     network.name("all", &["a", "b"]);
     nodes.push(network.node("b", "all").await);
     network.name("others", &["c", "d"]);
@@ -161,6 +171,7 @@ async fn bad_addresses_do_not_block_others() {
         driver::start(options, TestRuntime::current(), network.clone()).await.unwrap()
     };
     network.name("all", &[SILENT, "nobody", "stranger", "b", "a"]);
+
     let nodes = [network.node("a", "all").await, network.node("b", "all").await];
     let begin = tokio::time::Instant::now();
     until("both see both", || nodes.iter().all(|node| sees(node, 2))).await;
@@ -175,6 +186,7 @@ async fn hanging_lookups_are_not_repeated() {
     log::listen();
     let network = Named::default();
     network.names.lock().unwrap().insert(Addr::new("all"), None);
+
     let node = network.node("a", "all").await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!((network.counted(), log::about("do the name servers answer?").len()), ([1, 0], 1));
@@ -211,8 +223,10 @@ async fn peers_refuse_a_duplicate_node_name() {
             let n1 = process(&network, "n1", "n1", 5, third).await;
             let first = process(&network, "x", "x1", boots[0], &["n1"]).await;
             until("the first is known", || sees(&n1, 2) && sees(&first, 2)).await;
+
             // Both nodes may have dialled. Wait until only one of the two links is left.
             tokio::time::sleep(Duration::from_secs(5)).await;
+
             let links = [&n1, &first].map(|node| node.stats().links_up);
             let later = process(&network, "x", "x2", boots[1], second).await;
             let hub = later.hub(config()).child::<Counter>();
@@ -221,6 +235,7 @@ async fn peers_refuse_a_duplicate_node_name() {
                 .start()
                 .await
                 .unwrap();
+
             let runs = async {
                 loop {
                     assert!(
@@ -230,6 +245,7 @@ async fn peers_refuse_a_duplicate_node_name() {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             };
+
             tokio::select! {
                 () = is_refused(&later, "x1") => {}
                 () = runs => {}
@@ -249,6 +265,7 @@ async fn the_younger_of_two_namesakes_ends() {
             let network = Network::slow(Duration::from_millis(1));
             let first = process(&network, "x", "x1", boots[0], joins[0]).await;
             tokio::time::sleep(Duration::from_millis(500)).await;
+
             let later = process(&network, "x", "x2", boots[1], joins[1]).await;
             is_refused(&later, "x1").await;
             tokio::time::sleep(Duration::from_secs(60)).await;
@@ -268,10 +285,12 @@ async fn one_of_two_simultaneous_namesakes_survives() {
             let n1 = process(&network, "n1", "n1", 5, &[]).await;
             let n2 = process(&network, "n2", "n2", 5, &["n1"]).await;
             until("the others are there", || sees(&n1, 2) && sees(&n2, 2)).await;
+
             let [x1, x2] = [("x1", boots[0], joins[0]), ("x2", boots[1], joins[1])]
                 .map(|(addr, boot, join)| process(&network, "x", addr, boot, join));
             let (x1, x2) = tokio::join!(x1, x2);
             tokio::time::sleep(Duration::from_secs(60)).await;
+
             let up: Vec<_> = [("x1", &x1), ("x2", &x2)]
                 .into_iter()
                 .filter(|(_, node)| node.is_alive())
@@ -293,6 +312,7 @@ async fn a_node_can_be_restarted_at_another_address() {
         let n2 = process(&network, "n2", "n2", 5, &["n1"]).await;
         let first = process(&network, "x", "x1", boots[0], &["n1"]).await;
         until("the first is known", || [&n1, &n2, &first].into_iter().all(|node| sees(node, 3))).await;
+
         let (_, later) = tokio::join!(first.shutdown(), process(&network, "x", "x2", boots[1], &["n1"]));
         let is_there = |node: &NodeHandle| {
             node.members()

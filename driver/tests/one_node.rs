@@ -98,11 +98,14 @@ async fn panics_fail_the_call_and_restart() {
         .await
         .unwrap()
         .unwrap();
+
     let result = hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await;
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = result else { panic!("{result:?}") };
     assert_eq!(why, "panicked: asked to");
+
     until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
     assert_eq!(hub.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap().0, 5);
+
     let stale = hub
         .child(&id("c"))
         .typed::<Counter>()
@@ -110,6 +113,7 @@ async fn panics_fail_the_call_and_restart() {
         .call(Ask::Get)
         .await;
     assert_eq!(stale, Err(CallError::Refused(request::CallError::NotFound(id("c")))));
+
     let temporary = ChildSpec::of::<Counter>("t", 5).unwrap().restart(Restart::Temporary);
     hub.start_child(temporary).await.unwrap().unwrap();
     let _ = hub.child(&id("t")).typed::<Counter>().call(Ask::Panic).await;
@@ -121,6 +125,7 @@ async fn a_message_of_another_type_is_an_error() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     hub.start_children(counters(0..1)).await.unwrap();
+
     let bytes = vec![99, 1, 2].into();
     let refused = hub
         .child(&id("c0"))
@@ -128,6 +133,7 @@ async fn a_message_of_another_type_is_an_error() {
         .with_timeout(Duration::from_secs(1))
         .call(bytes)
         .await;
+
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = refused else { panic!("{refused:?}") };
     assert!(why.starts_with("the message does not fit kind `counter`"));
 }
@@ -148,6 +154,7 @@ async fn event_streams_report_hooks_and_lag() {
     let hub = hub(&node).await;
     let mut events = hub.events();
     hub.start_children(counters(0..1)).await.unwrap();
+
     let mut keys = Vec::new();
     while let Some(event) = events.try_next() {
         if let HubEvent::Hook(event) = event {
@@ -155,6 +162,7 @@ async fn event_streams_report_hooks_and_lag() {
         }
     }
     assert_eq!(keys, ["pre_children_start", "post_children_start", "child_registered"]);
+
     hub.start_children(counters(1..3_000)).await.unwrap();
     assert!(matches!(events.next().await, Some(HubEvent::Lagged(1..))));
 }
@@ -166,6 +174,7 @@ async fn duplicate_hubs_and_kinds_are_refused() {
     let config = || HubConfig::new(HubId::new("demo").unwrap());
     let again = node.hub(config()).start().await;
     assert_eq!(again.unwrap_err(), OpenHubError::AlreadyOpen(config().id));
+
     let twice = node.hub(config()).child::<Counter>().child::<Counter>().start().await;
     assert!(matches!(twice, Err(OpenHubError::DuplicateKind(_))));
     assert_eq!(node.get_hub(opened.id()).unwrap().id(), opened.id());
@@ -178,11 +187,13 @@ async fn operations_fail_after_a_shutdown() {
     let first = node(&network, "n1", &[]).await;
     let hub = hub(&first).await;
     hub.start_children(counters(0..3)).await.unwrap();
+
     let mut events = hub.events();
     first.shutdown().await;
     assert!(!first.is_alive() && !hub.is_alive());
     assert!(matches!(hub.start_children(counters(3..4)).await, Err(StartError::Closed(_))));
     assert!(matches!(hub.child(&id("c0")).typed::<Counter>().call(Ask::Get).await, Err(CallError::Closed(_))));
+
     while events.try_next().is_some() {}
     // The node's address is free again.
     node(&network, "n1", &[]).await;
@@ -200,6 +211,7 @@ async fn hubs_are_locked_before_their_first_quorum() {
     )
     .await;
     assert!(hub.is_locked());
+
     let refused = hub.start_children(counters(0..1)).await.unwrap_err();
     assert!(matches!(refused, StartError::Refused(request::StartError::Locked(_))), "{refused}");
     assert!(hub.child(&id("c0")).lookup().is_none());
@@ -233,6 +245,7 @@ async fn busy_children_do_not_starve_the_driver() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Busy>().start().await.unwrap();
     hub.start_child(ChildSpec::of::<Busy>("c", ()).unwrap()).await.unwrap().unwrap();
+
     let callers = (0..40).map(|_| {
         let hub = hub.clone();
         tokio::spawn(async move {
@@ -240,6 +253,7 @@ async fn busy_children_do_not_starve_the_driver() {
             HANDLED.load(Ordering::SeqCst)
         })
     });
+
     let callers: Vec<_> = callers.collect();
     let mut seen = Vec::new();
     for caller in callers {

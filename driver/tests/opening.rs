@@ -15,8 +15,10 @@ async fn static_children_wait_for_min_nodes() {
     });
     let builder = node(&network, "n1", &[]).await.hub(config()).child::<Counter>();
     let first = builder.static_children(specs).min_nodes(2).start().await.unwrap();
+
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(first.children().count(), 0);
+
     hub(&node(&network, "n2", &["n1"]).await).await;
     until("both run", || first.children().copies_by_node().values().sum::<usize>() == 2).await;
     assert!(
@@ -31,9 +33,11 @@ async fn a_new_hub_waits_for_its_startup_nodes() {
     let builder = node(&network, "n1", &[]).await.hub(config()).child::<Counter>();
     let specs = [ChildSpec::of::<Counter>("a", 0).unwrap()];
     let first = builder.static_children(specs).startup_nodes(2).start().await.unwrap();
+
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!((first.is_locked(), first.children().count()), (true, 0));
     assert_eq!(first.operator().lock_cause().map(|lock| lock.code()), Some("startup_nodes"));
+
     hub(&node(&network, "n2", &["n1"]).await).await;
     until("the child runs", || first.children().copies_by_node().values().sum::<usize>() == 1).await;
     assert!(!first.is_locked());

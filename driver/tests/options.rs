@@ -35,6 +35,7 @@ fn hooks(events: &mut Events) -> Vec<HookEvent> {
             hooks.push(event);
         }
     }
+
     hooks
 }
 
@@ -49,8 +50,10 @@ async fn load_is_reported_once_per_push_interval() {
         let node = node(&Network::default(), "n1", &[]).await;
         let hub = hub_with(&node, HubConfig { distribution, ..config() }).await;
         hub.joined().await.unwrap();
+
         let mut events = hub.events();
         tokio::time::sleep(Duration::from_secs(30)).await;
+
         let reported = hooks(&mut events);
         let reported = reported
             .iter()
@@ -75,6 +78,7 @@ async fn the_load_balancer_places_copies_on_different_nodes() {
             .all(|(_, pids)| pids.len() == 2 && pids[0].node != pids[1].node),
         "{started:?}"
     );
+
     let counts = nodes[0].1.children().copies_by_node();
     assert!(counts.len() == 3 && counts.values().all(|count| *count >= 10), "{counts:?}");
 }
@@ -87,13 +91,16 @@ async fn two_hubs_are_balanced_independently() {
     };
     let network = Network::default();
     let first = cluster_with(&network, 3, balanced("demo")).await;
+
     let mut second = Vec::new();
     for (node, _) in &first {
         second.push(hub_with(node, balanced("other")).await);
     }
+
     until("the views are complete", || second.iter().all(|hub| hub.members().len() == 3)).await;
     first[1].1.start_children(counters(30)).await.unwrap();
     second[2].start_children(counters(60)).await.unwrap();
+
     for (hub, least) in [(&first[0].1, 5), (&second[0], 10)] {
         let counts = hub.children().copies_by_node();
         assert!(counts.len() == 3 && counts.values().all(|count| *count >= least), "{counts:?}");
@@ -106,12 +113,14 @@ async fn migrated_guided_children_await_their_new_node() {
     let guided = HubConfig { distribution: Distribution::Guided, ..config() };
     let nodes = cluster_with(&network, 3, guided).await;
     let first = &nodes[0].1;
+
     let child = id("c0");
     first
         .start_children(counters(1))
         .child_mapping([(child.clone(), [name("n2")])])
         .await
         .unwrap();
+
     assert_eq!(
         first
             .operator()
@@ -121,10 +130,12 @@ async fn migrated_guided_children_await_their_new_node() {
             .node,
         name("n3")
     );
+
     nodes[2].0.shutdown().await;
     until("its loss is known", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(first.child(&child).pid(), None, "no other node takes the child over");
+
     let again = hub_with(&node(&network, "n3", &["n1"]).await, first.config().clone()).await;
     until("it is back with its node", || again.child(&child).pid().is_some_and(|pid| pid.node == name("n3"))).await;
 }
@@ -163,6 +174,7 @@ async fn role_notifications(model: Model, signal: Signal) -> Vec<(Role, Vec<Role
         let hub = node.hub(config).child::<Player>().start().await.unwrap();
         nodes.push((node, hub));
     }
+
     until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     let hub = &nodes[0].1;
     hub.start_child(ChildSpec::of::<Player>("p", ()).unwrap())
@@ -170,6 +182,7 @@ async fn role_notifications(model: Model, signal: Signal) -> Vec<(Role, Vec<Role
         .unwrap()
         .unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let mut reported = Vec::new();
     for pid in hub.child(&id("p")).pids() {
         reported.push(
@@ -181,12 +194,14 @@ async fn role_notifications(model: Model, signal: Signal) -> Vec<(Role, Vec<Role
                 .unwrap(),
         );
     }
+
     reported
 }
 
 #[tokio::test(start_paused = true)]
 async fn role_notifications_follow_the_signal() {
     use Role::{Active, Passive};
+
     // Under active-active, all copies start as active.
     for (signal, expected) in
         [(Signal::None, vec![]), (Signal::Passive, vec![]), (Signal::Active, vec![Active]), (Signal::All, vec![Active])]
@@ -194,6 +209,7 @@ async fn role_notifications_follow_the_signal() {
         let each = (Active, expected);
         assert_eq!(role_notifications(Model::ActiveActive, signal).await, [each.clone(), each], "{signal:?}");
     }
+
     // Under active-passive, both copies start as passive. One is then promoted, and is notified of its promotion
     // whichever `Signal` is configured.
     for (signal, first) in [
@@ -214,6 +230,7 @@ async fn the_factor_sets_the_copy_count() {
     let nodes = cluster_with(&network, 4, config).await;
     let started = nodes[0].1.start_children(counters(20)).await.unwrap();
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 3), "{started:?}");
+
     until("another node sees all copies", || {
         nodes[3].1.children().copies_by_node().values().sum::<usize>() == 60
     })
@@ -232,10 +249,12 @@ async fn cluster_size_counts_only_hub_members() {
         .start()
         .await
         .unwrap();
+
     until("all nodes have met", || bystander.members().len() == 3 && nodes[0].0.members().len() == 3).await;
     let started = nodes[0].1.start_children(counters(10)).await.unwrap();
     assert_eq!(started.errors(), [], "no copy is expected on a node without the hub");
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 2), "{started:?}");
+
     // Once the `bystander` node opens the hub too, it counts towards the cluster size and gets a copy of each child.
     let third = hub_with(&bystander, nodes[0].1.config().clone()).await;
     let full = |hub: &Hub| hub.children().copies_by_node().values().copied().collect::<Vec<_>>() == [10, 10, 10];
@@ -251,6 +270,7 @@ async fn idle_frames(synchronization: Synchronization, size: usize) -> u64 {
     let nodes = cluster_with(&network, size, HubConfig { synchronization, ..config() }).await;
     nodes[0].1.start_children(counters(20)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(crate::size(3, 30))).await;
+
     let before = nodes[0].0.stats().frames_sent;
     tokio::time::sleep(Duration::from_secs(10)).await;
     nodes[0].0.stats().frames_sent - before
@@ -337,17 +357,21 @@ async fn moved(migration: Migration, takes: CallbackTimes) -> (String, i64, Vec<
         let hub = node.hub(config).child::<Mover>().start().await.unwrap();
         nodes.push((node, hub));
     }
+
     until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     let hub = &nodes[0].1;
     let mut events = hub.events();
+
     let child = owned_by(hub, "n1").await;
     hub.start_child(ChildSpec::of::<Mover>(&child, takes).unwrap())
         .await
         .unwrap()
         .unwrap();
     hub.child(&child).typed::<Mover>().call(7).await.unwrap();
+
     let _ = hub.operator().migrate(&child, &name("n2"), Duration::from_secs(10)).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
+
     let count = hub.child(&child).typed::<Mover>().call(0).await.unwrap();
     let mut reasons: Vec<String> = hooks(&mut events)
         .into_iter()
@@ -358,6 +382,7 @@ async fn moved(migration: Migration, takes: CallbackTimes) -> (String, i64, Vec<
             _ => None,
         })
         .collect();
+
     reasons.dedup();
     let at: Option<Pid> = hub.child(&child).pid();
     (at.map_or_else(String::new, |pid| pid.node.as_str().to_owned()), count, reasons)
@@ -369,6 +394,7 @@ async fn owned_by(hub: &Hub, node: &str) -> ChildId {
         .map(|n| ChildSpec::of::<Mover>(format!("p{n}"), CallbackTimes::default()).unwrap())
         .collect();
     hub.start_children(probes).await.unwrap();
+
     let child = (0..40)
         .map(|n| id(&format!("p{n}")))
         .find(|child| hub.child(child).pid().unwrap().node.as_str() == node);
@@ -413,6 +439,7 @@ async fn child_migration_timeout_limits_hot_moves() {
         child_migration_timeout,
         retention: 5 * S,
     };
+
     let takes = CallbackTimes { accept: 2_000, ..CallbackTimes::default() };
     let late = vec!["its successor was not ready in time".to_owned()];
     assert_eq!(moved(hot(S), takes).await, ("n1".to_owned(), 7, late));
@@ -432,9 +459,11 @@ async fn startup_confirm_locks_until_the_first_quorum() {
         let config = partitioned(Partition::StaticQuorum { quorum_size: 2, startup_confirm });
         let first = node(&network, "n1", &[]).await;
         let hub = hub_with(&first, config.clone()).await;
+
         tokio::time::sleep(10 * S).await;
         assert_eq!(hub.is_locked(), startup_confirm);
         assert_eq!(hub.start_children(counters(1)).await.is_ok(), !startup_confirm);
+
         // Once the hub has had a quorum, losing it locks the hub, whether or not `startup_confirm` is set.
         let second = node(&network, "n2", &["n1"]).await;
         let theirs = hub_with(&second, config).await;
@@ -452,12 +481,15 @@ async fn untracked_sizes_admit_no_extra_nodes() {
         let config = partitioned(Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size });
         let nodes = cluster_with(&network, 3, config.clone()).await;
         until("there is a quorum", || nodes.iter().all(|(_, hub)| !hub.is_locked())).await;
+
         let fourth = node(&network, "n4", &["n1"]).await;
         let theirs = hub_with(&fourth, config).await;
         tokio::time::sleep(20 * S).await;
+
         let seen = (theirs.is_locked(), nodes[0].1.members().len());
         assert_eq!(seen, if track_max_size { (false, 4) } else { (true, 3) }, "{track_max_size}");
         assert_eq!(nodes[0].1.start_children(counters(1)).await.unwrap().errors(), [], "the three go on");
+
         // Two nodes are a majority of three, but not of four.
         nodes[2].0.shutdown().await;
         fourth.shutdown().await;

@@ -35,12 +35,15 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
     let network = Network::default();
     let mut options = options("n1", &[]);
     options.mailbox_capacity = 2;
+
     let host = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let hub = host.hub(config()).child::<Slow>().start().await.unwrap();
     hub.start_child(ChildSpec::of::<Slow>("s", ()).unwrap()).await.unwrap().unwrap();
+
     let other = support::node(&network, "n2", &["n1"]).await;
     let there = other.hub(config()).child::<Slow>().start().await.unwrap();
     until("n2 knows of it", || there.child(&id("s")).pid().is_some() && there.members().len() == 2).await;
+
     let mut handled = 0;
     for caller in [&hub, &there] {
         let calls: Vec<_> = (0..6)
@@ -49,6 +52,7 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
                 tokio::spawn(async move { caller.child(&id("s")).typed::<Slow>().call(()).await })
             })
             .collect();
+
         let mut answered = 0;
         let mut refused = 0;
         for call in calls {
@@ -58,6 +62,7 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
                 other => panic!("{other:?}"),
             }
         }
+
         // Two calls fit in the mailbox. A third fits if the child took the first before all had arrived.
         assert!(
             (2..=3).contains(&answered) && refused == 6 - answered,
@@ -65,6 +70,7 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
         );
         handled += answered;
     }
+
     assert_eq!(
         hub.child(&id("s")).typed::<Slow>().call(()).await.unwrap(),
         handled + 1,

@@ -82,6 +82,7 @@ async fn no_node_gets_an_instance_in_its_stop_callback() {
             .cast(Order::Close(0))
             .await
             .unwrap();
+
         sleep(Duration::from_millis(50)).await;
         assert_eq!(room(other, "r", Restart::Transient, 500).await.call(Order::Post).await, Ok(1));
         sleep(Duration::from_millis(50)).await;
@@ -95,6 +96,7 @@ async fn calls_behind_the_end_fail_as_not_handled() {
         let (last, first, second) =
             tokio::join!(child.call(Order::Close(100)), child.call(Order::Post), child.call(Order::Post));
         assert_eq!(last, Ok(1));
+
         for behind in [first, second] {
             assert_eq!(behind, Err(CallRefusal::NotFound(id("r")).into()));
             assert!(!behind.unwrap_err().may_have_been_handled());

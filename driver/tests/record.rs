@@ -59,6 +59,7 @@ fn file(segment: u32, pieces: &[Piece]) -> Vec<u8> {
         first: 0,
         beginning: Beginning::clone(beginning),
     };
+
     let mut writer = SegmentWriter::begin(Vec::new(), &head).unwrap();
     for piece in rest {
         match piece {
@@ -67,9 +68,11 @@ fn file(segment: u32, pieces: &[Piece]) -> Vec<u8> {
             Piece::Beginning(_) => panic!("a second beginning"),
         }
     }
+
     let written = writer.written();
     let bytes = writer.into_inner();
     assert_eq!(written, bytes.len() as u64);
+
     bytes
 }
 
@@ -82,6 +85,7 @@ fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> 
             Err(error) => return Ok((replay.progress(), Some(error))),
         }
     }
+
     Ok((replay.progress(), None))
 }
 
@@ -95,11 +99,13 @@ async fn run_workload(kept: &MemorySink) -> Vec<driver::NodeHandle> {
     for name in ["n2", "n3"] {
         nodes.push(node(&network, name, &["n1"]).await);
     }
+
     let mut hubs = Vec::new();
     for node in &nodes {
         hubs.push(hub(node).await);
     }
     until("all views are complete", || hubs.iter().all(|hub| hub.members().len() == 3)).await;
+
     let specs = (0..40).map(|number| ChildSpec::of::<Counter>(format!("c{number}"), number).unwrap());
     hubs[0].start_children(specs).await.unwrap();
     for number in 0..40 {
@@ -110,6 +116,7 @@ async fn run_workload(kept: &MemorySink) -> Vec<driver::NodeHandle> {
             .await
             .unwrap();
     }
+
     hubs[1]
         .stop_children((0..10).map(|number| id(&format!("c{number}"))))
         .await
@@ -125,6 +132,7 @@ async fn replays_reproduce_every_effect() {
     let nodes = run_workload(&kept).await;
     nodes[0].leave(Duration::from_secs(5)).await.unwrap();
     until("the node has ended", || !nodes[0].is_alive()).await;
+
     let (progress, error) = replay(&kept.file()).unwrap();
     assert_eq!(error, None);
     assert!(progress.steps > 100, "{progress:?}");
@@ -137,12 +145,14 @@ async fn replays_end_at_a_full_sinks_gap() {
     let kept = MemorySink::default();
     let nodes = run_workload(&kept).await;
     let before = replay(&kept.file()).unwrap().0;
+
     kept.full.store(true, Ordering::Release);
     tokio::time::sleep(Duration::from_secs(3)).await;
     kept.full.store(false, Ordering::Release);
     tokio::time::sleep(Duration::from_secs(3)).await;
     nodes[0].leave(Duration::from_secs(5)).await.unwrap();
     until("the node has ended", || !nodes[0].is_alive()).await;
+
     let (progress, error) = replay(&kept.file()).unwrap();
     assert_eq!(error, None);
     assert_eq!(progress.steps, before.steps, "steps before the gap are replayed");
@@ -203,6 +213,7 @@ async fn oversized_requests_leave_the_record_intact() {
     hub.child(&id("c20")).typed::<Counter>().call(Ask::Get).await.unwrap();
     nodes[0].leave(Duration::from_secs(5)).await.unwrap();
     until("the node has ended", || !nodes[0].is_alive()).await;
+
     let (progress, error) = replay(&kept.file()).unwrap();
     assert_eq!((error, progress.missing), (None, 0));
     assert_eq!(progress.steps + 1, nodes[0].stats().inputs, "the refused one was left out");
@@ -226,12 +237,14 @@ async fn custom_strategies_leave_a_record_gap() {
     let node = driver::start(kept.options("n1", &[]), TestRuntime::current(), Network::default())
         .await
         .unwrap();
+
     let mut config = HubConfig::new(HubId::new("own").unwrap());
     config.distribution = driver::core::config::Distribution::Custom(Arc::new(FirstOfAll));
     node.hub(config).start().await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     node.leave(Duration::from_secs(1)).await.unwrap();
     until("the node has ended", || !node.is_alive()).await;
+
     let (progress, error) = replay(&kept.file()).unwrap();
     assert_eq!((error, progress.missing), (None, 1), "{progress:?}");
     assert!(progress.beyond > 0, "{progress:?}");
@@ -254,6 +267,7 @@ fn small() -> Vec<u8> {
         fingerprint.add(&effects);
         RecordedStep::close(fingerprint.value(), &mut bytes);
     }
+
     let steps = Piece::Steps { first: 0, count: 2, bytes };
     file(0, &[Piece::Beginning(Box::new(beginning)), steps, Piece::Gap { first: 2, count: 5 }])
 }
@@ -266,6 +280,7 @@ fn records_match_the_golden_file() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, small()).unwrap();
     }
+
     let golden = std::fs::read(path).unwrap();
     check_small(&golden);
     assert_eq!(golden, small(), "the same is written today");
@@ -286,6 +301,7 @@ fn check_small(golden: &[u8]) {
     );
     assert_eq!((opened.now, tick.now, &tick.input), (Time(5), Time(9), &Input::Tick));
     assert_eq!(Segment::open(golden).unwrap().head().beginning.config.name.as_str(), "n1");
+
     let (progress, error) = replay(golden).unwrap();
     assert_eq!((progress.steps, error), (2, None));
 }
@@ -296,10 +312,12 @@ fn invalid_record_files_give_clear_errors() {
     assert_eq!(Segment::open(b"").unwrap_err(), RecordError::Torn { at: 0 });
     assert_eq!(Segment::open(b"PHRECORE").unwrap_err(), RecordError::Mark);
     assert_eq!(Segment::open(b"{\"format\": 1, \"a\": 2}").unwrap_err(), RecordError::Mark);
+
     let mut newer = good.clone();
     newer[8] = 2;
     let message = Segment::open(&newer).unwrap_err().to_string();
     assert!(message.contains("format 2.3, this program reads 1.3"), "{message}");
+
     for cut in 0..good.len() {
         match Segment::open(&good[..cut]) {
             Err(RecordError::Torn { .. }) => {}

@@ -46,6 +46,7 @@ async fn a_custom_recorder_receives_the_metrics() {
         .start()
         .await
         .unwrap();
+
     let _ = node.publish_metrics().await;
     let keys = keys.0.lock().unwrap();
     for name in ["process_hub_nodes", "process_hub_starts_total", "process_hub_call_duration_seconds"] {
@@ -64,14 +65,17 @@ async fn failed_calls_count_by_kind_and_error() {
         .start()
         .await
         .unwrap();
+
     let child = hub.get_or_start::<Count>("c", 0).await.unwrap();
     child.call(Ask::Get).await.unwrap();
     hub.child(child.id()).raw().call("no message".into()).await.unwrap_err();
     child.call(Ask::Panic).await.unwrap_err();
+
     for name in ["a", "b"] {
         hub.child_ref::<Slow>(name).unwrap().call(()).await.unwrap_err();
     }
     hub.child(&id("a")).raw().call("".into()).await.unwrap_err();
+
     let counters = keys.1.lock().unwrap();
     let failures = counters
         .iter()
@@ -82,6 +86,7 @@ async fn failed_calls_count_by_kind_and_error() {
             let labels: Vec<_> = key.labels().map(|label| format!("{}={}", label.key(), label.value())).collect();
             format!("{} {count:?}", labels.join(" "))
         });
+
     let expected = ["kind=counter error=failed 2", "kind=slow error=not_found 2", "kind= error=not_found 1"];
     assert_eq!(counted.collect::<Vec<_>>(), expected.map(|own| format!("node=n1 hub=h {own}")));
 }

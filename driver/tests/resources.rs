@@ -43,6 +43,7 @@ async fn each_node_has_separate_resources() {
         hubs.push(builder.child::<User>().resource(Pool(name)).start().await.unwrap());
     }
     until("both have joined", || hubs.iter().all(|hub| hub.readiness().is_ok())).await;
+
     for n in 0..20 {
         let spec = ChildSpec::of::<User>(format!("u{n}"), false).unwrap();
         let pid = hubs[0].start_child(spec.clone()).await.unwrap().unwrap();

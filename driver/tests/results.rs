@@ -166,21 +166,25 @@ async fn lookups_list_every_copy() {
     let network = Network::default();
     let nodes = cluster_with(&network, 3, HubConfig { redundancy, ..config() }).await;
     let first = &nodes[0].1;
+
     first
         .start_child(ChildSpec::of::<Counter>("a", 1).unwrap())
         .await
         .unwrap()
         .unwrap();
+
     let one_active = |hub: &Hub| {
         let lookup = hub.child(&id("a")).lookup();
         lookup.is_some_and(|row| {
             row.placements.iter().map(|place| place.role).collect::<Vec<_>>() == [Role::Active, Role::Passive]
         })
     };
+
     until("all see an active copy and a passive one", || nodes.iter().all(|(_, hub)| one_active(hub))).await;
     let pids = first.child(&id("a")).pids();
     assert_eq!(pids.len(), 2);
     assert_ne!(pids[0].node, pids[1].node);
+
     for (_, hub) in &nodes {
         assert_eq!((hub.child(&id("a")).pids(), hub.child(&id("a")).pid()), (pids.clone(), pids.first().cloned()));
         assert_eq!(*hub.children().running(), [(id("a"), pids.clone())]);
@@ -213,9 +217,11 @@ async fn late_starters_are_rolled_back_too() {
     assert!(undone.rollback);
     assert_eq!((ids(undone.cids()), undone.errors()), (vec!["early"], &[timed_out("late"), never("bad")][..]));
     assert_eq!(hub.children().count(), 0, "undeclared at once");
+
     // Wait until long after the late child would have started.
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!((hub.children().count(), hub.children().running().len()), (0, 0));
+
     let mut registered = Vec::new();
     while let Some(event) = events.try_next() {
         if let HubEvent::Hook(HookEvent::ChildRegistered { id, .. }) = event {
@@ -238,14 +244,17 @@ async fn hubs_survive_failing_static_children() {
         .start()
         .await
         .unwrap();
+
     let mut events = hub.events();
     until("the others run", || hub.children().running().len() == 9).await;
+
     let mut failed = Vec::new();
     while let Some(event) = events.try_next() {
         if let HubEvent::Hook(HookEvent::ChildStartFailed { id, .. }) = event {
             failed.push(id);
         }
     }
+
     assert_eq!(failed, [id("bad")]);
     assert!(hub.is_alive() && hub.child(&id("bad")).lookup().is_none());
     hub.start_child(slow("more", 0)).await.unwrap().unwrap();
@@ -256,18 +265,21 @@ async fn start_failures_are_logged_unless_disabled() {
     log::listen();
     let (_node, hub) = slow_hub().await;
     hub.start_children([bad("culprit")]).await.unwrap();
+
     let hub_id = config().id;
     let expected =
         format!("WARN message=a child was not started hub={hub_id} id=culprit reason=\"start_failed: never\"");
     assert_eq!(log::about("culprit"), [expected]);
     let silent = hub.start_children([bad("culprit")]).disable_logging(true).await.unwrap();
     assert_eq!(silent.errors(), [never("culprit")], "the result still reports the failure");
+
     hub.start_children([slow("culprit", 60_000)])
         .disable_logging(true)
         .timeout(Duration::ZERO)
         .await
         .unwrap();
     assert_eq!(log::about("culprit"), [""; 0]);
+
     let explicit = hub.start_children([bad("other")]).disable_logging(false).await.unwrap();
     assert_eq!((explicit.errors().len(), log::about("other").len()), (1, 1));
 }

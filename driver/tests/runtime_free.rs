@@ -31,6 +31,7 @@ fn no_source_names_a_runtime() {
     let mut found = Vec::new();
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut found);
     assert!(found.len() > 20, "the sources were looked for in the wrong place");
+
     for path in found {
         let text = fs::read_to_string(&path).unwrap();
         for word in FORBIDDEN {

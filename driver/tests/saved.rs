@@ -46,13 +46,16 @@ impl SavedStore for Disk {
             disk.refuses -= 1;
             return Err(part);
         }
+
         let hub = part.hub().clone();
         let last = part.is_last();
+
         if part.is_first() {
             disk.begun.remove(&hub);
             disk.lost.remove(&hub);
         }
         disk.begun.entry(hub.clone()).or_default().push(*part);
+
         if last && disk.loses > 0 {
             disk.loses -= 1;
             disk.lost.insert(hub);
@@ -61,6 +64,7 @@ impl SavedStore for Disk {
             let parts = disk.begun.remove(&hub).unwrap_or_default();
             disk.whole.insert(hub, parts);
         }
+
         Ok(())
     }
 
@@ -125,6 +129,7 @@ async fn hubs_on_one_disk_are_independent() {
     for round in 0..2 {
         let mut options = options("n1", &[]);
         options.store = Some(Store::new(disk.clone()));
+
         let node = driver::start(options, TestRuntime::current(), Network::default())
             .await
             .unwrap();
@@ -132,11 +137,13 @@ async fn hubs_on_one_disk_are_independent() {
         for id in &ids {
             hubs.push(hub_with(&node, HubConfig::new(id.clone())).await);
         }
+
         if round == 0 {
             disk.0.lock().unwrap().loses = 1;
             hubs[0].start_children(counters(0..3)).await.unwrap();
             hubs[1].start_children(counters(10..15)).await.unwrap();
         }
+
         let counts = [3, 5];
         until("all run", || hubs.iter().map(|hub| hub.children().lookups().len()).eq(counts)).await;
         node.shutdown().await;
@@ -151,17 +158,21 @@ async fn only_changes_are_saved_each_second() {
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     let second = || tokio::time::sleep(Duration::from_secs(1));
     second().await;
+
     let before = disk.savings();
     for n in 0..50 {
         hub.start_children(counters(n..n + 1)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let savings = disk.savings() - before;
     assert!((4..=6).contains(&savings), "{savings} in five seconds");
+
     second().await;
     let savings = disk.savings();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!((disk.savings(), disk.kept()), (savings, 50), "nothing has changed");
+
     // A change just before the node ends is saved too.
     hub.stop_children([id("c3")]).await.unwrap();
     node.leave(Duration::from_secs(1)).await.unwrap();
@@ -173,6 +184,7 @@ async fn failed_saves_are_retried() {
     let disk = Disk::default();
     let (_node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     (disk.0.lock().unwrap().refuses, disk.0.lock().unwrap().loses) = (20, 2);
+
     // Large enough that the save has several parts.
     let large = |n| {
         ChildSpec::of::<Counter>(format!("c{n}"), n)
@@ -196,12 +208,14 @@ async fn disk_hangs_and_recoveries_are_logged_once() {
     for (n, hang) in hangs.into_iter().enumerate() {
         hang(&mut disk.0.lock().unwrap(), true);
         hub.start_children(counters(n..n + 1)).await.unwrap();
+
         let mut logged = Vec::new();
         for seconds in [8, 4, 60] {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             logged.push(log::about("hub=demo").iter().filter(|line| line.starts_with("ERROR")).count());
         }
         assert_eq!(logged, [0, 1, 0]);
+
         hang(&mut disk.0.lock().unwrap(), false);
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(log::about("is saved again").len(), 1);
@@ -215,6 +229,7 @@ async fn stuck_disks_do_not_block_shutdown() {
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     disk.0.lock().unwrap().refuses = usize::MAX;
     hub.start_children(counters(0..3)).await.unwrap();
+
     let begun = tokio::time::Instant::now();
     node.shutdown().await;
     assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
@@ -225,15 +240,18 @@ fn part() -> Vec<u8> {
     use process_hub_core::driver::Request;
     use process_hub_core::id::{Boot, Member, NodeId, RequestId};
     use process_hub_core::request::StartOptions;
+
     let id = HubId::new("h").unwrap();
     let me = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
     let mut hub =
         process_hub_core::Hub::new(HubConfig::new(id.clone()), me, true, process_hub_core::Time::ZERO).unwrap();
+
     let options = StartOptions { wait: false, ..StartOptions::default() };
     let children = counters(0..4).collect();
     let request = Request::Start { hub: id, children, options };
     let input = process_hub_core::internals::HubInput::Request { id: RequestId(1), request };
     hub.step(process_hub_core::Time::from_millis(1), input, &mut process_hub_core::driver::Effects::new());
+
     let mut bytes = Vec::new();
     hub.save_part(&mut hub.begin_saving()).unwrap().encode(&mut bytes).unwrap();
     bytes
@@ -267,6 +285,7 @@ async fn restored_children_start_as_recovered() {
         let mut options = options("n1", &[]);
         options.store = Some(Store::new(disk.clone()));
         options.boot = Some(driver::core::id::Boot(boot));
+
         let node = driver::start(options, TestRuntime::current(), Network::default())
             .await
             .unwrap();
@@ -335,6 +354,7 @@ async fn large_disk() -> (Disk, usize) {
         .unwrap();
     node.shutdown().await;
     assert_eq!(disk.kept(), count);
+
     (disk, count)
 }
 
@@ -349,6 +369,7 @@ async fn in_a_task(test: impl Future<Output = ()> + Send + 'static) {
 async fn restoring(disk: &Disk) -> (NodeHandle, Hub, Hub) {
     let mut options = options("n1", &[]);
     options.store = Some(Store::new(disk.clone()));
+
     let node = driver::start(options, TestRuntime::current(), Network::default())
         .await
         .unwrap();
@@ -364,9 +385,11 @@ async fn node_serves_during_a_large_restore() {
         let (_node, hub, other) = restoring(&disk).await;
         other.start_children(counters(0..1)).await.unwrap();
         assert!(hub.readiness().is_err() && hub.children().lookups().len() < count);
+
         // A save waits for the restore.
         hub.save(Duration::from_secs(5)).await.unwrap();
         assert_eq!(disk.0.lock().unwrap().whole[hub.id()].iter().map(SavedPart::len).sum::<usize>(), count);
+
         hub.ready().await.unwrap();
         assert_eq!(hub.children().lookups().len(), count);
     })

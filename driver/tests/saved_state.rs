@@ -69,6 +69,7 @@ impl SavedStateStore for Disk {
 async fn node_on(name: &str, disk: &Disk) -> (NodeHandle, Hub) {
     let mut options = options(name, &[]);
     options.store = Some(Store::new(disk.clone()));
+
     let node = driver::start(options, TestRuntime::current(), Network::default())
         .await
         .unwrap();
@@ -88,9 +89,11 @@ async fn only_changes_are_written() {
     let disk = Disk::default();
     let (node, hub) = node_on("n1", &disk).await;
     hub.operator().cordon().await.unwrap();
+
     let writes = disk.0.lock().unwrap().writes;
     hub.operator().cordon().await.unwrap();
     assert_eq!(disk.0.lock().unwrap().writes, writes);
+
     node.shutdown().await;
     assert!(starts_cordoned("n1", &disk).await);
 }
@@ -103,6 +106,7 @@ async fn failed_writes_are_reported_and_repeated() {
     disk.0.lock().unwrap().is_full = true;
     assert!(matches!(hub.operator().cordon().await, Err(SteerError::Refused(Why::NotSaved))));
     assert_eq!(log::about("state is not saved").len(), 1);
+
     disk.0.lock().unwrap().is_full = false;
     hub.operator().cordon().await.unwrap();
     node.shutdown().await;
@@ -115,10 +119,12 @@ async fn shutdown_waits_for_the_write_of_a_closed_hub() {
     let (node, hub) = node_on("n1", &disk).await;
     disk.0.lock().unwrap().held = Some(Vec::new());
     assert!(matches!(hub.operator().cordon().await, Err(SteerError::Refused(Why::NotSaved))));
+
     hub.leave(Duration::from_secs(1)).await.unwrap();
     let ending = tokio::spawn(async move { node.shutdown().await });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!ending.is_finished());
+
     let held = disk.0.lock().unwrap().held.take().unwrap();
     for write in held {
         disk.save_state(write);
@@ -131,6 +137,7 @@ async fn the_fixture_applies_only_to_its_node() {
     log::listen();
     let file = StateFile::read(FIXTURE).unwrap();
     assert_eq!(file.cluster, "c");
+
     let disk = || Disk(Arc::new(Mutex::new(Content { state: Some(file.state.clone()), ..Content::default() })));
     assert!(starts_cordoned("n1", &disk()).await);
     assert!(!starts_cordoned("n2", &disk()).await);

@@ -41,6 +41,7 @@ impl Child for Probe {
             }
             Do::Panic => panic!("asked to"),
         }
+
         self.0
     }
 }
@@ -60,10 +61,12 @@ impl Pair {
         sleep(Duration::from_secs(30)).await;
         let host = nodes[0].1.child(&id("p")).pid().unwrap().node;
         nodes.sort_by_key(|(node, _)| node.member().node == host);
+
         let (host, _) = nodes.remove(1);
         let (caller, hub) = nodes.remove(0);
         let pair = Self { caller, host, child: hub.child_ref("p").unwrap(), hub };
         assert!(pair.is_direct(&pair.child).await);
+
         pair
     }
 
@@ -125,6 +128,7 @@ async fn a_broken_link_loses_no_call_and_repeats_none() {
         let network = Network::slow(Duration::from_millis(1));
         let pair = Pair::new(&network, config()).await;
         let links = pair.caller.stats().links_down;
+
         let breaks = async {
             if loses_reply {
                 sleep(Duration::from_millis(5)).await;
@@ -132,6 +136,7 @@ async fn a_broken_link_loses_no_call_and_repeats_none() {
             network.inject(u32::MAX.to_be_bytes().to_vec());
         };
         assert_eq!(tokio::join!(pair.child.call(Do::Work(10)), breaks).0, Ok(1));
+
         sleep(Duration::from_secs(5)).await;
         assert!(pair.caller.stats().links_down > links);
         assert_eq!(pair.child.call(Do::Get).await, Ok(1));
@@ -156,6 +161,7 @@ async fn only_calls_by_name_reach_the_next_instance() {
     let child = &pair.child;
     let pinned = pair.child.clone().with_pid(pair.child.pid().unwrap());
     assert!(pair.is_direct(&pinned).await);
+
     let (panicked, by_name, by_pid) =
         tokio::join!(child.call(Do::Panic), child.call(Do::Count(0)), pinned.call(Do::Count(1)));
     assert_eq!(panicked, Err(CallRefusal::Failed(id("p"), "panicked: asked to".into()).into()));

@@ -54,6 +54,7 @@ impl Child for Probe {
                 .unwrap(),
             Do::End => drop(ctx.run_after(Duration::ZERO, |_, ctx| ctx.stop())),
         }
+
         self.0.push(path());
         self.0.clone()
     }
@@ -111,12 +112,15 @@ impl Exported {
                     .find(|it| it.key.as_str() == key)
                     .map(|it| it.value.to_string())
             };
+
             value("kind").filter(|kind| kind == "probe")?;
             assert_eq!((value("hub").unwrap(), value("id").unwrap()), ("demo".to_owned(), "p".to_owned()));
+
             let ids = |span: &SpanData| (span.span_context.trace_id(), span.span_context.span_id());
             let parent = spans.iter().find(|parent| ids(parent) == (ids(span).0, span.parent_span_id));
             Some(format!("{} > {} on {}", parent.map_or("", |parent| &parent.name), span.name, value("node")?))
         };
+
         spans.iter().filter_map(describe).collect()
     }
 }
@@ -132,12 +136,14 @@ async fn local_callbacks_need_no_opentelemetry() {
     let _subscribed = subscribe(registry());
     let (_node, _, child) = alone().await;
     let by_pid = child.clone().with_pid(child.pid().unwrap());
+
     // The first message goes through the driver. It opens the direct route, on which later messages go straight to the
     // child's mailbox.
     child.call(Do::Note).instrument(info_span!("first")).await.unwrap();
     child.call(Do::Sleep).instrument(info_span!("direct")).await.unwrap();
     child.cast(Do::Note).instrument(info_span!("cast")).await.unwrap();
     by_pid.cast(Do::Note).instrument(info_span!("pid")).await.unwrap();
+
     let paths = child.call(Do::Note).await.unwrap();
     assert_eq!(paths, ["start", "first:handle", "direct:handle", "cast:handle", "pid:handle", "handle"]);
 }

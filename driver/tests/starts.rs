@@ -30,10 +30,12 @@ async fn static_children_tolerate_ids_that_run() {
             .start()
             .await
             .unwrap();
+
         hub.joined().await.unwrap();
         until("they run", || hub.children().running().len() == 3).await;
         nodes.push((node, hub));
     }
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     for (_, hub) in &nodes {
         let list = hub.children().running();
@@ -47,6 +49,7 @@ async fn static_children_start_after_a_cancelled_open() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(support::config()).child::<Counter>().static_children(counters(&["c"]));
     assert!(tokio::time::timeout(Duration::ZERO, hub.start()).await.is_err());
+
     let name = support::config().id;
     until("it is open", || node.get_hub(&name).is_some()).await;
     let hub = node.get_hub(&name).unwrap();
@@ -63,6 +66,7 @@ async fn one_running_copy_counts_as_started() {
     let hub = n1.hub(config.clone()).child::<Counter>().start().await.unwrap();
     let other = n2.hub(config).start().await.unwrap();
     until("both are there", || hub.members().len() == 2 && other.members().len() == 2).await;
+
     let pid = hub.start_child(counters(&["c"]).remove(0)).await.unwrap().unwrap();
     assert_eq!(pid.node.as_str(), "n1");
 }
@@ -73,6 +77,7 @@ async fn static_children_wait_for_the_quorum() {
     let network = Network::default();
     let mut config = HubConfig::new(HubId::new("demo").unwrap());
     config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
+
     let mut hubs = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let node = node(&network, name, &["n1"]).await;
@@ -82,6 +87,7 @@ async fn static_children_wait_for_the_quorum() {
             .static_children(counters(&["a", "b", "c"]));
         hubs.push((hub.start().await.unwrap(), node));
     }
+
     let refused = hubs[0].0.start_children(counters(&["d"])).await;
     assert!(matches!(refused, Err(StartError::Refused(request::StartError::Locked(_)))), "{refused:?}");
     let started = hubs[0].0.start_children(counters(&["d"])).wait_for_quorum(true).await.unwrap();
@@ -98,6 +104,7 @@ async fn submitted_starts_run_before_being_awaited() {
     assert_eq!(pending.await.unwrap().status(), Status::Ok);
     let refused = hub.start_children(counters(&["a"])).submit().await.unwrap().await;
     assert_eq!(refused, Err(StartError::Refused(request::StartError::AlreadyStarted(vec![id("a")]))));
+
     // Dropping the future that waits for the result does not cancel the stop.
     drop(hub.stop_children([id("a")]).submit().await.unwrap());
     until("it has ended", || hub.child(&id("a")).pid().is_none()).await;
@@ -115,6 +122,7 @@ async fn child_metadata_overrides_batch_metadata() {
         .child_metadata(&id("b"), Metadata::new().with("tag", "one"))
         .await
         .unwrap();
+
     assert_eq!(started.errors(), []);
     assert_eq!(hub.children().tagged("all").running().len(), 1);
     let metadata = hub.child(&id("b")).lookup().unwrap().spec.unwrap().metadata.clone();
@@ -126,6 +134,7 @@ async fn a_node_alone_is_neither_locked_nor_partitioned() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
     assert!(hub.is_alive() && !hub.is_locked());
+
     node.shutdown().await;
     assert!(!hub.is_alive());
     assert!(hub.start_children(counters(&["a"])).submit().await.is_err());

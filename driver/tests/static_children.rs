@@ -30,6 +30,7 @@ impl Child for Poller {
         if database.is_down.load(Relaxed) {
             return Err(ChildError::new("the database is down"));
         }
+
         database
             .first_starts
             .fetch_add(usize::from(ctx.start_cause() == StartCause::New), Relaxed);
@@ -53,6 +54,7 @@ async fn cluster(database: &Arc<Database>, restart: Restart, latency_ms: u64) ->
             .resource(database.clone());
         hubs.push(hub.static_children(specs).start().await.unwrap());
     }
+
     hubs
 }
 
@@ -74,6 +76,7 @@ async fn a_failed_first_start_is_repeated_and_a_later_stop_stays() {
         let hubs = cluster(&database, restart, 1).await;
         sleep(Duration::from_secs(45)).await;
         assert!(hubs.iter().any(|hub| checks(hub) == ["static_child_failing"]), "{restart:?}");
+
         database.is_down.store(false, Relaxed);
         until("all children run", || hubs.iter().all(|hub| hub.children().running().len() == 24)).await;
         hubs[0].stop_children([id("p0")]).await.unwrap();

@@ -73,6 +73,7 @@ async fn dropping_a_migration_cancels_only_the_wait() {
     let nodes = cluster(&network, 2).await;
     let first = &nodes[0].1;
     first.start_children(counters(1)).await.unwrap();
+
     let child = id("c0");
     let away = if node_of(first, &child) == name("n1") {
         name("n2")
@@ -127,22 +128,27 @@ async fn rebalancing_is_planned_paused_and_resumed() {
     let nodes = cluster(&network, 2).await;
     let first = &nodes[0].1;
     first.start_children(counters(60)).await.unwrap();
+
     let before = first.children().lookups();
     let join = Change::Join { node: name("n3"), weight: 1, labels: Vec::new() };
     let plan = first.operator().plan(join.clone()).await.unwrap();
     assert!((5..50).contains(&plan.total), "{}", plan.total);
+
     nodes[1].1.operator().pause().await.unwrap();
     until("all nodes know of the pause", || nodes.iter().all(|(_, hub)| hub.operator().steering().paused)).await;
+
     let joiner = node(&network, "n3", &["n1"]).await;
     let third = hub(&joiner).await;
     until("it is there", || first.members().len() == 3 && all(&third) == 60).await;
     tokio::time::sleep(SOON).await;
     assert_eq!((here(&third), first.children().lookups()), (0, before));
+
     let moved = &plan.moves[0];
     let why = third.operator().explain(&moved.id).await.unwrap();
     assert!(why.obstacles.contains(&Obstacle::Paused), "{why:?}");
     assert_eq!(why.owners, [name("n3")]);
     assert!(third.operator().steering().paused, "a joiner learns of it");
+
     third.operator().resume().await.unwrap();
     until("what was planned has moved", || here(&third) == plan.total as usize && all(first) == 60).await;
     assert!(plan.moves.iter().all(|moved| node_of(first, &moved.id) == name("n3")));
@@ -196,6 +202,7 @@ async fn size_resets_require_a_sized_quorum() {
     let nodes = cluster(&network, 1).await;
     let refused = nodes[0].1.operator().reset_cluster_size(3).await;
     assert_eq!(refused, Err(request::ResetError::NoQuorum(config().id).into()));
+
     let majority = HubConfig {
         partition: Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true },
         ..config()
@@ -203,6 +210,7 @@ async fn size_resets_require_a_sized_quorum() {
     let alone = cluster_with(&Network::default(), 1, majority).await;
     let refused = alone[0].1.operator().reset_cluster_size(0).await;
     assert_eq!(refused, Err(request::ResetError::OutOfRange(0).into()));
+
     alone[0].1.operator().reset_cluster_size(1).await.unwrap();
     until("it has its quorum", || !alone[0].1.is_locked()).await;
 }
@@ -212,6 +220,7 @@ async fn after_a_shutdown_nothing_is_steered() {
     let network = Network::default();
     let nodes = cluster(&network, 1).await;
     nodes[0].0.shutdown().await;
+
     let hub = &nodes[0].1;
     assert_eq!(hub.operator().cordon().await, Err(SteerError::Closed(driver::Closed)));
     assert_eq!(hub.operator().drain(SOON).await, Err(SteerError::Closed(driver::Closed)));
@@ -258,6 +267,7 @@ async fn leaving_a_hub_answers_pending_requests() {
     let nodes = cluster(&network, 1).await;
     let hub = &nodes[0].1;
     hub.start_children(counters(3)).await.unwrap();
+
     let waits = ChildSpec::of::<Counter>("waits", 1).unwrap().requires(["gpu"]);
     let pending = hub.start_children([waits]).submit().await.unwrap();
     let left = hub.leave(Duration::from_secs(1)).await;
@@ -282,8 +292,10 @@ async fn the_load_balancer_scores_every_node() {
         }
         panic!("the node ended");
     };
+
     let scoreboard = tokio::time::timeout(Duration::from_secs(60), scored).await.unwrap();
     assert!(scoreboard.iter().all(|(_, score)| *score < 1_000), "{scoreboard:?}");
+
     first.start_children(counters(30)).await.unwrap();
     until("all see all", || nodes.iter().all(|(_, hub)| all(hub) == 30)).await;
     assert!(nodes.iter().all(|(_, hub)| here(hub) >= 5), "{:?}", first.children().copies_by_node());

@@ -79,6 +79,7 @@ async fn read(mut rows: ReplyStream<(u64, String)>) -> (u64, Option<StreamError>
             Err(failure) => error = Some(failure),
         }
     }
+
     (count, error)
 }
 
@@ -91,6 +92,7 @@ async fn all_items_arrive_in_order_on_any_node() {
     {
         assert_eq!(read(table.stream(Export(rows, size)).await.unwrap()).await, (rows, None));
     }
+
     let (rows, error) = read(tables[1].stream(Export(1, 300_000)).await.unwrap()).await;
     assert!(rows == 0 && error.as_ref().is_some_and(|error| error.to_string().contains("limit")), "{error:?}");
 }
@@ -102,6 +104,7 @@ async fn the_child_waits_for_a_slow_caller_and_stops_when_it_goes() {
     rows.next().await.unwrap().unwrap();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(tables[1].ask(Work).await.unwrap(), (512, 1));
+
     for expected in 1..600 {
         assert_eq!(rows.next().await.unwrap().unwrap().0, expected);
     }
@@ -116,8 +119,10 @@ async fn the_work_ends_when_its_caller_is_lost_or_never_comes() {
     let unopened = tables[1].ask(Export(9, 1)).await.unwrap();
     let rows = tables[1].stream(Export(u64::MAX, 1)).await.unwrap();
     assert_eq!(tables[0].ask(Work).await.unwrap().1, 2);
+
     nodes[1].0.shutdown().await;
     assert!(matches!(read(rows).await, (_, Some(StreamError::Closed(_)))));
+
     sleep(Duration::from_secs(16)).await;
     assert_eq!(tables[0].ask(Work).await.unwrap().1, 0);
     assert_eq!(read(unopened.open(&nodes[0].1)).await, (0, Some(StreamError::Gone)));

@@ -81,10 +81,12 @@ async fn listening(config: HubConfig, quirk: Option<Quirk>, listener: Listener) 
             .unwrap();
         nodes.push((node, hub));
     }
+
     until("all have joined", || nodes.iter().all(|(_, hub)| hub.members().len() == 3)).await;
     let ticker = nodes[0].1.get_or_start::<Ticker>("t", quirk).await.unwrap();
     nodes[0].1.get_or_start::<Listener>("l", listener).await.unwrap();
     assert_eq!(seen(&nodes).await, [0], "a gap marks the beginning");
+
     (nodes, ticker)
 }
 
@@ -106,6 +108,7 @@ async fn each_event_arrives_once_while_both_children_move_or_fail_to() {
                     assert_eq!(tokio::join!(move_on(&nodes, "l"), move_on(&nodes, "t")), (!refuses, true));
                 }
             };
+
             tokio::join!(moves, async {
                 for _ in 0..50 {
                     ticker.call(2).await.unwrap();
@@ -138,11 +141,13 @@ async fn the_last_events_arrive_if_the_publisher_ends_during_the_move() {
             let listener = Listener { is_slow: true, ..Listener::default() };
             let (nodes, ticker) = listening(config, restarts.then_some(Quirk::StopsAtFive), listener).await;
             ticker.call(2).await.unwrap();
+
             let end = async {
                 sleep(Duration::from_millis(millis)).await;
                 for _ in 0..moves {
                     assert!(move_on(&nodes, "t").await);
                 }
+
                 ticker.call(3).await.unwrap();
                 if !restarts {
                     nodes[0].1.stop_children([id("t")]).await.unwrap();

@@ -41,6 +41,7 @@ impl Child for Radio {
         if matches!(order, Order::SignOff) {
             ctx.stop();
         }
+
         (0..count).fold(None, |_, _| ctx.publish(&"x".repeat(size)).ok())
     }
 
@@ -81,11 +82,13 @@ fn slow() -> Network {
 async fn every_node_gets_the_later_events_in_order() {
     let (_nodes, radios) = three(&slow()).await;
     radios[1].call(Order::Play(2, 1)).await.unwrap();
+
     let mut subscriptions = Vec::new();
     for radio in &radios {
         subscriptions.push(radio.subscribe().await.unwrap());
     }
     assert_eq!(radios[2].call(Order::Play(3_000, 100)).await.unwrap(), Some(3_002));
+
     for subscription in &mut subscriptions {
         assert_eq!(drain(subscription).await, Vec::from_iter(3..=3_002));
     }
@@ -98,12 +101,14 @@ async fn an_event_crosses_to_a_node_once() {
     for _ in 0..100 {
         subscriptions.push(radios[1].subscribe().await.unwrap());
     }
+
     let before = nodes[0].0.stats().bytes_sent;
     radios[0].call(Order::Play(1, 200_000)).await.unwrap();
     for subscription in &mut subscriptions {
         assert!(matches!(subscription.next().await, Some(Update::Event(1, event)) if event.len() == 200_000));
     }
     sleep(Duration::from_secs(5)).await;
+
     let sent = nodes[0].0.stats().bytes_sent - before;
     assert!((200_000..250_000).contains(&sent), "{sent}");
 }
@@ -119,6 +124,7 @@ async fn a_stalled_subscriber_gets_a_gap_and_delays_no_other() {
             assert!(matches!(quick.next().await, Some(Update::Event(number, _)) if number == expected));
         }
     }
+
     let numbers = drain(&mut stalled).await;
     assert!(numbers[0] == 0 && numbers.len() <= 4_097, "{} updates", numbers.len());
     assert_eq!(numbers[1..], Vec::from_iter(numbers[1]..=10_000));
@@ -141,13 +147,16 @@ async fn a_subscription_follows_its_child_from_before_its_start_to_its_stop() {
     hub.stop_children([radios[1].id().clone()]).await.unwrap();
     let mut subscription = radios[1].subscribe().await.unwrap();
     assert_eq!(drain(&mut subscription).await, [0; 0]);
+
     hub.get_or_start::<Radio>("r", ()).await.unwrap();
     assert_eq!(drain(&mut subscription).await, [0]);
     nodes[0].0.shutdown().await;
     assert_eq!(drain(&mut subscription).await, [0]);
+
     radios[2].call(Order::Play(1, 1)).await.unwrap();
     hub.stop_children([radios[1].id().clone()]).await.unwrap();
     assert_eq!(drain(&mut subscription).await, [1, 0]);
+
     nodes[1].0.shutdown().await;
     assert_eq!(subscription.next().await, None);
     assert!(matches!(radios[1].subscribe().await, Err(CallError::Closed(_))));

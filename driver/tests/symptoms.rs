@@ -60,6 +60,7 @@ async fn one_hanging_child_among_many_is_found_and_a_busy_child_is_not() {
     for seconds in [25, 25, 25, 60] {
         child.cast(Some(seconds)).await.unwrap();
     }
+
     for second in 0..155 {
         match second {
             ..105 | 145.. => assert_eq!(checks(&hub), [""; 0], "{second}"),

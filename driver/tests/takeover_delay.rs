@@ -41,16 +41,19 @@ impl Cluster {
         for (option, value) in settings.iter() {
             config.set(option, value).unwrap();
         }
+
         let mut nodes = Vec::new();
         for name in ["n1", "n2", "n3"] {
             nodes.push(member(&network, name, &config).await);
         }
         until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 3))
             .await;
+
         let counters = (0..30).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap());
         assert_eq!(nodes[0].1.start_children(counters).await.unwrap().errors, []);
         let theirs = local(&nodes[2].1);
         assert!(!theirs.is_empty());
+
         Self { network, config, nodes, children_of_n3: theirs }
     }
 
@@ -90,11 +93,13 @@ async fn children_wait_for_their_lost_node() {
         &[("partition", "static:2")],
         &[("redundancy", "replication:2")],
     ];
+
     for (settings, away) in settings.into_iter().zip([8, 0, 8, 8, 8, 0]).take(crate::size(2, 6)) {
         let cluster = Cluster::new(settings).await;
         let before = cluster.started_on_survivors();
         cluster.nodes[2].0.shutdown().await;
         sleep(Duration::from_secs(away)).await;
+
         let (_node, back) = member(&cluster.network, "n3", &cluster.config).await;
         sleep(DELAY + Duration::from_secs(5)).await;
         assert_eq!(local(&back), cluster.children_of_n3, "{settings:?}, {away} s");
@@ -109,15 +114,18 @@ async fn only_delayed_kinds_wait_for_takeover() {
     hub.start_children((0..30).map(|n| ChildSpec::of::<Slow>(format!("s{n}"), Some(0)).unwrap()))
         .await
         .unwrap();
+
     let lost = cluster.lose_n3().await;
     sleep_until(lost + DELAY - Duration::from_secs(2)).await;
     assert!((0..30).all(|n| hub.child(&id(&format!("s{n}"))).pid().is_some()));
     assert_eq!(cluster.running(), 0);
+
     let mut obstacles = BTreeSet::new();
     for (_, hub) in &cluster.nodes[..2] {
         obstacles.extend(hub.operator().explain(&cluster.children_of_n3[0]).await.unwrap().obstacles);
     }
     assert!(obstacles.contains(&Obstacle::AwaitsNode("n3".parse().unwrap())), "{obstacles:?}");
+
     sleep(Duration::from_secs(4)).await;
     assert_eq!(cluster.running(), cluster.children_of_n3.len());
 }
@@ -133,9 +141,11 @@ async fn takeover_delays_survive_losses_and_stops() {
         .await
         .unwrap()
         .unwrap();
+
     cluster.nodes[1].0.shutdown().await;
     sleep_until(lost + DELAY - Duration::from_secs(1)).await;
     assert_eq!(cluster.running(), 0);
+
     sleep(Duration::from_secs(2)).await;
     assert_eq!(cluster.running(), cluster.children_of_n3.len() - 1);
 }
@@ -146,6 +156,7 @@ async fn takeover_delays_end_when_the_node_returns() {
     cluster.lose_n3().await;
     sleep(Duration::from_secs(6)).await;
     assert_eq!(cluster.running(), 0);
+
     let _back = member(&cluster.network, "n3", &cluster.config).await;
     sleep(Duration::from_secs(6)).await;
     assert_eq!(cluster.running(), cluster.children_of_n3.len());

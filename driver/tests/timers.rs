@@ -69,10 +69,12 @@ async fn moved(migration: Migration, start: Duration, moves: usize) -> (Vec<Node
         nodes.push(node);
         sleep(SECOND * 6).await;
     }
+
     until("all are ready", || hubs.iter().all(|hub| hub.readiness().is_ok() && hub.members().len() == 3)).await;
     let deadline = Instant::now() + start + SPAN;
     let lot = hubs[0].get_or_start::<Lot>("vase", start).await.unwrap();
     until("the lot runs", || lot.pid().is_some()).await;
+
     let first = hubs
         .iter()
         .position(|hub| hub.member().node == lot.pid().unwrap().node)
@@ -84,6 +86,7 @@ async fn moved(migration: Migration, start: Duration, moves: usize) -> (Vec<Node
             .await
             .unwrap();
     }
+
     (nodes, lot, deadline)
 }
 
@@ -95,6 +98,7 @@ async fn a_quiet_lot_closes_on_time_after_many_moves_or_slow_starts() {
         let (nodes, lot, deadline) = moved(migration.with_handover(), start, moves).await;
         sleep_until(deadline - LATENCY * 3).await;
         assert_eq!(lot.call(Order::Read).await, Ok(vec![]));
+
         sleep_until(deadline + LATENCY * 40).await;
         assert_eq!(lot.call(Order::Read).await, Ok(vec![0]));
         assert!(nodes.iter().all(|node| node.stats().casts_dropped == 0));

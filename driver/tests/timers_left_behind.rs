@@ -55,6 +55,7 @@ fn only_a_one_shot_timer_that_was_set_later_gets_a_warning() {
                 ctx.interval(HOUR, || ())
             }
         });
+
         tally.advance(Duration::from_secs(2));
         tally.hand_over().unwrap();
         assert_eq!(log::about("a move has dropped a timer").len(), warnings);

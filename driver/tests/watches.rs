@@ -70,6 +70,7 @@ impl Child for Actor {
                 Act::EndSoon(number) => _ = ctx.send_after(Duration::from_millis(20), vec![Act::End(number)]),
             }
         }
+
         self.0.clone()
     }
 
@@ -128,13 +129,16 @@ async fn a_watch_from_start_passes_over_moves_and_reports_once() {
         hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])])
             .await
             .unwrap();
+
         let mut watch = hub.watch(&id("t")).await.unwrap();
         for name in ["t", "w", "t", "w"] {
             shift(hub, name).await;
         }
         assert_eq!(((&mut watch).now_or_never(), learned(hub, "w").await), (None, vec![]));
+
         hub.stop_child(id("t")).await.unwrap().unwrap();
         assert_eq!(watch.await, EndReason::Stopped);
+
         for _ in 0..3 {
             shift(hub, "w").await;
             assert_eq!(learned(hub, "w").await, [EndReason::Stopped]);
@@ -149,6 +153,7 @@ async fn each_of_a_thousand_short_jobs_reports_its_reason() {
     let jobs = (0..1_000).map(|n| spec(n.to_string(), [Act::EndSoon(n)]));
     let (result, watches) = hub.start_children(jobs).watched().await.unwrap();
     assert_eq!(watches.len(), 1_000);
+
     for ((job, pids), watch) in result.started.iter().zip(watches) {
         let expected = fate(job.as_str().parse().unwrap());
         assert_eq!(watch.await, expected);
@@ -167,12 +172,14 @@ async fn watchers_that_move_while_their_targets_end_learn_each_reason_once() {
         let pairs =
             (0..484).flat_map(|n| [spec(format!("t{n}"), []), spec(format!("w{n}"), [Act::Watch(format!("t{n}"))])]);
         hub.start_children(pairs).await.unwrap();
+
         let ends = async {
             for n in 0..484 {
                 actor(hub, &format!("t{n}")).cast(vec![Act::End(n)]).await.unwrap();
                 sleep(Duration::from_millis(1)).await;
             }
         };
+
         tokio::join!(async { leaver.leave(SECOND * 120).await.unwrap() }, ends);
         sleep(SECOND * 5).await;
         for n in 0..484 {
@@ -186,6 +193,7 @@ async fn guests_that_enter_during_their_start_count_as_running() {
     let nodes = three(Migration::hot_swap()).await;
     let hub = &nodes[0].1;
     let names = (0..30).map(|n| format!("guest{n}"));
+
     hub.start_children([spec("room", [])]).await.unwrap();
     sleep(SECOND).await;
     hub.start_children(names.clone().map(|it| spec(it, [Act::Enter("room".into()), Act::Sleep(3_000)])))
@@ -193,6 +201,7 @@ async fn guests_that_enter_during_their_start_count_as_running() {
         .unwrap();
     sleep(SECOND * 3).await;
     assert_eq!(learned(hub, "room").await, []);
+
     hub.stop_children(names.map(|it| id(&it))).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(learned(hub, "room").await, vec![EndReason::Stopped; 60]);
@@ -220,6 +229,7 @@ async fn a_reused_name_does_not_inherit_the_last_end() {
     hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])])
         .await
         .unwrap();
+
     shift(hub, "w").await;
     actor(hub, "t").call(vec![Act::End(1)]).await.unwrap();
     sleep(SECOND).await;
@@ -233,10 +243,12 @@ async fn a_failure_and_a_lost_node_are_reported_although_the_child_returns() {
     let pid = nodes[0].1.get_or_start::<Counter>("c", 0).await.unwrap().pid().unwrap();
     let (host, _) = nodes.remove(nodes.iter().position(|(_, hub)| hub.member().node == pid.node).unwrap());
     sleep(SECOND).await;
+
     let hub = &nodes[0].1;
     let first = hub.watch(&id("c")).await.unwrap();
     hub.child_ref::<Counter>("c").unwrap().cast(Ask::Panic).await.unwrap();
     assert_eq!(first.await, EndReason::Failed("panicked: asked to".into()));
+
     let second = hub.watch(&id("c")).await.unwrap();
     sleep(SECOND * 5).await;
     host.shutdown().await;
@@ -252,13 +264,16 @@ async fn a_moved_watch_waits_for_another_hub_that_opens_late() {
         let (node, _) = nodes.iter().find(|(node, _)| node.member().node == host).unwrap();
         hub_with(node, HubConfig::new(HubId::new("other").unwrap())).await
     };
+
     hub.start_children([spec("w", [])]).await.unwrap();
     let counter = open_beside_watcher().await.get_or_start::<Counter>("c", 0).await.unwrap();
     actor(hub, "w").call(vec![Act::WatchCounter((&counter).into())]).await.unwrap();
     shift(hub, "w").await;
+
     let other = open_beside_watcher().await;
     sleep(SECOND * 5).await;
     assert_eq!(learned(hub, "w").await, []);
+
     other.stop_child(id("c")).await.unwrap().unwrap();
     sleep(SECOND * 3).await;
     assert_eq!(learned(hub, "w").await, [EndReason::Stopped]);

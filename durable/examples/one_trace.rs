@@ -88,6 +88,7 @@ async fn front(address: String) -> Result<(), Box<dyn Error>> {
     let node = Node::builder("front").join([address]).start().await?;
     let hub = node.hub(HubConfig::new("shop".parse()?)).start().await?;
     hub.ready().await?;
+
     let checkout = hub.child_ref::<Checkout>("till")?;
     let sold = checkout
         .call("tea".to_owned())
@@ -107,6 +108,7 @@ async fn back() -> Result<(), Box<dyn Error>> {
     let hub = hub.child::<Checkout>().durable::<Sales>().start().await?;
     let till = ChildSpec::of::<Checkout>("till", ())?.requires(["back"]);
     hub.start_child(till).await?.map_err(|failure| failure.reason.to_string())?;
+
     println!("Press Enter to end. In another terminal: cargo run --example one_trace {}", node.listens_at());
     tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await??;
     node.shutdown().await;

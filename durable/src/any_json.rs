@@ -84,6 +84,7 @@ impl<'de> Visitor<'de> for Converter {
             };
             map.insert(key, value);
         }
+
         match map.get(RAW).and_then(Value::as_str) {
             Some(text) => serde_json::from_str(text).map_err(A::Error::custom),
             None => Ok(map.into()),

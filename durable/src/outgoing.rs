@@ -26,6 +26,7 @@ impl Outgoing {
         };
         let json = serde_json::to_value(message).map_err(unfit)?;
         let _: D::Message = serde::Deserialize::deserialize(&json).map_err(unfit)?;
+
         Ok(Self {
             hub: hub.to_owned(),
             kind: D::KIND,

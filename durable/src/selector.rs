@@ -45,6 +45,7 @@ impl Selector<'_> {
         } else {
             return None;
         };
+
         Some(format!("{self} {problem}"))
     }
 

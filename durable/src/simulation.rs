@@ -213,6 +213,7 @@ pub fn observe(hub: HubBuilder, store: impl StateStore, observer: Arc<dyn Observ
     if !hub.has_extension::<Setup>() {
         return hub;
     }
+
     hub.extension(|setup: &mut Setup| {
         setup.store = Some(AnyStore::new(store));
         setup.observer = Some(observer);
@@ -283,6 +284,7 @@ pub fn fuzz_record(bytes: &[u8]) {
         framed.extend(driver::core::hashing::stable_hash(&framed).to_le_bytes());
         framed
     };
+
     for bytes in [bytes, &framed(1), &framed(2), &framed(3)] {
         let Ok(mut record) = Record::decode(bytes) else { continue };
         // Without a parked message this time has no meaning, so a lower format may drop it.
@@ -291,19 +293,24 @@ pub fn fuzz_record(bytes: &[u8]) {
         assert!(written.len() <= record.size() || written[3] == 3);
         assert_eq!(Record::decode(&written), Ok(record));
     }
+
     if let Ok(item) = decode_value::<Item>(bytes) {
         Record::default().move_out(&item);
         assert_eq!(decode_value(&encode_value(&item)), Ok(item));
     }
+
     let cursor = String::from_utf8_lossy(bytes).into_owned();
     for search in [crate::Search::equal("n", 1), driver::layer::decode(bytes).unwrap_or_default()] {
         let _ = (search.read("s".into(), 1), search.after(cursor.clone()).read("s".into(), 1));
     }
+
     let sealed = crate::record::export::seal("k", "a", bytes);
     assert_eq!(crate::record::export::unseal("k", "a", &sealed), Ok(Some(bytes)));
+
     let _ = crate::record::export::unseal("k", "a", bytes);
     let mut message = [b"PHI\x01", bytes].concat();
     message.extend(driver::core::hashing::stable_hash(&message).to_le_bytes());
+
     let _ = Content::default().add(crate::backup::INBOX, "1", &message);
     let mut part = [b"PHP\x01", bytes].concat();
     part.extend(driver::core::hashing::stable_hash(&part).to_le_bytes());
@@ -325,10 +332,12 @@ pub async fn fuzz_requests(hub: &Hub, id: &ChildId, bytes: &[u8]) -> usize {
         let send = || route.call(request.clone(), std::time::Duration::from_secs(60));
         let answers = (send().await, send().await);
         assert!(answers.0.is_ok() && answers.1.is_ok(), "{request:?} gets {answers:?}");
+
         if let (Ok(Answer::Done(first)), Ok(Answer::Done(second))) = answers {
             assert!(first == second || request.op.key().is_none(), "{request:?} gets {first:?}, then {second:?}");
             done += 1;
         }
     }
+
     done
 }

@@ -179,6 +179,7 @@ impl<D: Durable> TestChild<D> {
             .messages
             .extract_if(.., |_, sent| sent.to.kind == R::KIND)
             .next();
+
         let (number, sent) = or_panic(oldest.ok_or_else(|| format!("{self:?} has no message to `{}`", R::KIND)));
         let message = SentMessage { may_have_taken_effect, ..SentMessage::new(number, &sent, true) };
         self.turn(Work::Report(Box::new(message)));
@@ -200,6 +201,7 @@ impl<D: Durable> TestChild<D> {
             let (at_ms, timer) = timers.fold((end_ms, Timer::End), Ord::min);
             let wall_ms = self.wall_ms().max(at_ms);
             lock(&self.env).wall_ms = wall_ms;
+
             match timer {
                 Timer::Alarm(name) => {
                     self.record.alarms.remove(&name);
@@ -255,6 +257,7 @@ impl<D: Durable> TestChild<D> {
             Some(Ok(Ran::Refused(refusal)) | Err(refusal)) => refusal.text,
             Some(Ok(Ran::Dropped)) | None => "it waits for something: use a fake that answers at once".to_owned(),
         };
+
         panic!("a callback of {} `{}` has failed: {problem}", D::KIND, self.address.id);
     }
 
@@ -266,6 +269,7 @@ impl<D: Durable> TestChild<D> {
         let rows = Arc::make_mut(&mut self.rows);
         let deletes = orders.contains(&Order::Delete);
         self.record.state = state.or(self.record.state.take());
+
         for order in orders {
             match order.clone() {
                 Order::Row { .. } | Order::Log { .. } | Order::Layout(..) if deletes => continue,
@@ -277,6 +281,7 @@ impl<D: Durable> TestChild<D> {
             }
             self.record.apply(order, wall_ms, || 1);
         }
+
         reply
     }
 }

@@ -189,6 +189,7 @@ impl<D: Durable> Turn<D> {
         let bytes = layer::encode(&activity, MAX_ACTIVITY).map_err(invalid)?;
         layer::decode::<A>(&bytes)
             .map_err(|error| invalid(format!("`{}` could not be read back: {error}", A::NAME)))?;
+
         let id = self.env.random();
         let key = activity.key().unwrap_or_else(|| format!("{id:032x}"));
         if !(1..=MAX_KEY).contains(&key.len()) {
@@ -198,6 +199,7 @@ impl<D: Durable> Turn<D> {
                 key.len()
             )));
         }
+
         self.request(id, A::NAME, bytes, Target::Outside(key.as_str().into()), A::RETRY_FOR);
         Ok(key)
     }

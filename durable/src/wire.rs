@@ -83,11 +83,13 @@ impl Request {
     /// The memory that the request takes while it waits, in bytes.
     pub(crate) fn size(&self) -> usize {
         const OVERHEAD: usize = 256;
+
         let more = self
             .batch
             .iter()
             .flat_map(|batch| &batch.more)
             .map(|(_, message)| ENTRY + message.len());
+
         match &self.op {
             Op::Call { message: bytes, .. } | Op::Query { query: bytes, .. } => {
                 OVERHEAD + bytes.len() + more.sum::<usize>() + self.principal.as_ref().map_or(0, SmolStr::len)

@@ -14,6 +14,7 @@ async fn mutated_requests_are_answered_or_rejected() {
     let mut target = body::Target::start().await;
     let mut random = ChaCha8Rng::seed_from_u64(1);
     assert_eq!(target.run(REQUESTS).await, 6);
+
     let mut readable = 0;
     while readable < 40 {
         let mut bytes = REQUESTS.to_vec();

@@ -43,6 +43,7 @@ impl Durable for Book {
             Change::Mark(mark) => ctx.map(MARKS).put(&mark, &()).unwrap(),
             Change::Trim(first) => ctx.log(LINES).trim(first),
         }
+
         format!("{:?}", ctx.log(LINES).numbers())
     }
 
@@ -89,6 +90,7 @@ async fn library(dir: &TempDir) -> (NodeHandle, Hub, DurableRef<Book>) {
         .start()
         .await
         .unwrap();
+
     let book = hub.durable_ref("b").unwrap().with_timeout(Duration::from_secs(120));
     let large = (0..6).map(|_| Change::Write(4, 200_000));
     for change in [Change::Write(900, 1), Change::Write(900, 2), Change::Trim(3), Change::Mark(7)]
@@ -97,6 +99,7 @@ async fn library(dir: &TempDir) -> (NodeHandle, Hub, DurableRef<Book>) {
     {
         book.call(change).await.unwrap();
     }
+
     (node, hub, book)
 }
 
@@ -110,6 +113,7 @@ async fn export(archive: &Archive, kind: &str) -> (Vec<(ChildId, Bytes)>, u64) {
         page.digest = page.digest.wrapping_add(more.digest);
         page.next = more.next;
     }
+
     (page.records, page.digest)
 }
 
@@ -121,6 +125,7 @@ pub(crate) async fn move_to(dir: &TempDir, hub: &Hub, pause: &Pause) {
         .unwrap()
         .with_events();
     hub.durables().hold_maintenance(pause.token, Maintenance::Moved).await.unwrap();
+
     for kind in &pause.kinds {
         target.import(kind, &export(&source, kind).await.0, true).await.unwrap();
     }
@@ -186,6 +191,7 @@ async fn children_of_all_sizes_keep_their_rows_in_shared_reads() {
                 .unwrap();
         }
     }
+
     move_to(&other, &hub, &hub.durables().begin_maintenance(Maintenance::Moved).await.unwrap()).await;
     assert_eq!(stored_rows(&other), 1_823 + 2 * 962);
 }
@@ -310,6 +316,7 @@ async fn a_node_with_other_kinds_and_another_store_takes_no_snapshot() {
     let other = tempdir().unwrap();
     let (n1, hub) = start(file(&dir)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
+
     let n2 = node("n2", Some(&n1)).await;
     let stray = shop(&n2, file(&other)).durable::<Book>().start().await.unwrap();
     let archive = stray.durables().archive().unwrap();
@@ -328,6 +335,7 @@ async fn a_member_without_store_labels_prevents_a_purge() {
     let (n1, hub) = start(file(&dir)).await;
     let n2 = node("n2", Some(&n1)).await;
     let _storeless = n2.hub(HubConfig::new(HubId::new("shop").unwrap())).start().await.unwrap();
+
     let archive = hub.durables().archive().unwrap();
     until("the purge is refused", async || {
         archive
@@ -349,6 +357,7 @@ async fn a_copy_without_a_seal_does_not_silence_its_original() {
         until("the outbox is empty", async || durables.info("cart", id).await.unwrap().unwrap().unsent == 0).await;
     };
     has_sent("p", 1).await;
+
     let record = durables.export("cart", None).await.unwrap().records.pop().unwrap().1;
     durables
         .import("cart", &[("copy".parse().unwrap(), record)], false)

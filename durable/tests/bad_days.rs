@@ -29,15 +29,18 @@ async fn unfit_stores_fail_the_start() {
             .await
             .contains("cannot be used")
     );
+
     std::fs::write(dir.path().join("text"), "no database ".repeat(99)).unwrap();
     assert!(
         refusal(Sqlite::open(dir.path().join("text")))
             .await
             .contains("is not one of ProcessHub")
     );
+
     start(file(&dir)).await.0.shutdown().await;
     sql(&dir, "UPDATE process_hub_store SET cluster = 'staging'");
     assert!(refusal(file(&dir)).await.contains("belongs to another cluster"));
+
     sql(&dir, "UPDATE process_hub_store SET format = 2");
     assert!(
         refusal(file(&dir))
@@ -98,6 +101,7 @@ fn bad_urls_are_refused_without_their_passwords() {
         "s3://key:secret@b",
         "postgres://u:secret@h:x/d",
     ];
+
     for url in urls.into_iter().chain([
         "postgres://u:a@secret@h/d",
         "postgres://u:a/secret@h/d",
@@ -121,9 +125,11 @@ async fn unreadable_records_are_refused_until_they_are_deleted() {
         ("CAST(x'50484401' || zeroblob(3000000) AS BLOB)", ErrorKind::Unreadable, "has 3000004 bytes"),
         ("x'5048440400'", ErrorKind::Newer, "has format 4"),
     ];
+
     for (body, kind, words) in cases {
         let cart = cart(&hub, "c");
         assert_eq!(cart.ask(add("tea")).await, Ok(1));
+
         sql(&dir, &format!("UPDATE process_hub_children SET body = {body}, version = randomblob(16)"));
         assert_error(cart.read(Items).await, kind, words);
         assert_error(cart.ask(add("jam")).await, kind, words);
@@ -148,6 +154,7 @@ async fn a_call_outlasts_a_short_outage() {
     let dir = tempdir().unwrap();
     let (_node, hub) = start(file(&dir)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
+
     let lock = sql(&dir, "BEGIN IMMEDIATE");
     let error = cart(&hub, "c")
         .with_timeout(Duration::from_millis(300))
@@ -156,6 +163,7 @@ async fn a_call_outlasts_a_short_outage() {
         .unwrap_err();
     assert!(error.may_have_taken_effect(), "{error}");
     assert_eq!(hub.readiness(), Ok(()));
+
     drop(lock);
     assert_eq!(cart(&hub, "c").ask_once("k", add("jam")).await, Ok(2));
 }
@@ -166,6 +174,7 @@ async fn a_node_with_another_store_is_not_ready_until_the_hub_adopts_it() {
     let new = tempdir().unwrap();
     let (first, hub) = start(file(&old)).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
+
     let second = node("n2", Some(&first)).await;
     let hub = shop(&second, file(&new)).durable::<Cart>().start().await.unwrap();
     let readiness = hub
@@ -175,6 +184,7 @@ async fn a_node_with_another_store_is_not_ready_until_the_hub_adopts_it() {
     assert_error(cart(&hub, "c").read(Items).await, ErrorKind::OtherStore, "give it the store of the others");
     assert_error(hub.durables().list("cart", None, 9).await, ErrorKind::OtherStore, "adopt-store");
     assert_error(hub.durables().adopt_store().await, ErrorKind::OtherStore, "node n1 still runs");
+
     first.shutdown().await;
     until("the hub adopts the store", async || hub.durables().adopt_store().await == Ok(256)).await;
     hub.ready().await.unwrap();

@@ -65,6 +65,7 @@ async fn a_handler_on_any_node_gets_the_principal_of_its_own_call() {
         let (principal, host) = book.clone().on_behalf_of("zoë").unwrap().call(Visit::Sign).await.unwrap();
         assert_eq!(principal.as_deref(), Some("zoë"));
         assert_eq!(book.call(Visit::Sign).await.unwrap().0, None);
+
         hosts.insert(host);
         hosts.len() == 2
     })
@@ -77,6 +78,7 @@ async fn a_principal_does_not_get_the_reply_under_the_key_of_another() {
     let node = node("n1", None).await;
     let hub = open(&node, Memory::default()).await;
     hub.ready().await.unwrap();
+
     let [ann, bob] = ["ann", "bob"].map(|name| book(&hub, "b").on_behalf_of(name).unwrap());
     let first = ann.call_once("key", Visit::Sign).await.unwrap();
     assert_error(bob.call_once("key", Visit::Sign).await, ErrorKind::KeyReused, "another principal");

@@ -30,6 +30,7 @@ async fn a_file_of_format_1_opens() {
     std::fs::copy(fixture, dir.path().join("store.db")).unwrap();
     let mut config = HubConfig::new(HubId::new("demo").unwrap());
     config.first_start = true;
+
     let node = node("n1", None).await;
     let hub = node
         .hub(config)
@@ -38,6 +39,7 @@ async fn a_file_of_format_1_opens() {
         .start()
         .await
         .unwrap();
+
     assert_eq!(hub.durable_ref::<Tally>("a").unwrap().call(1).await, Ok(4));
     assert_eq!(hub.durables().info("tally", "b").await.unwrap().unwrap().alarms[0].name, "later-1");
 }
@@ -78,9 +80,11 @@ async fn calls_go_on_while_a_node_joins_and_another_leaves() {
             }
         })
     });
+
     let callers: Vec<_> = callers.collect();
     until("the second node has shards", async || hub.children().local().count() > 0).await;
     assert_eq!(first.leave(std::time::Duration::from_secs(20)).await, Ok(0));
+
     for caller in callers {
         caller.await.unwrap();
     }
@@ -92,6 +96,7 @@ async fn a_node_gets_at_most_a_quarter_more_shards_than_its_share() {
     let dir = tempdir().unwrap();
     let (first, heavy) = start(file(&dir)).await;
     heavy.operator().set_weight(20).await.unwrap();
+
     let second = node("n2", Some(&first)).await;
     let hub = shop(&second, file(&dir)).durable::<Cart>().start().await.unwrap();
     until("the second node owns 15 shards", async || {
@@ -103,6 +108,7 @@ async fn a_node_gets_at_most_a_quarter_more_shards_than_its_share() {
                 .await;
             owned += usize::from(why.is_ok_and(|why| why.owners.contains(&second.member().node)));
         }
+
         owned == 15
     })
     .await;
@@ -142,10 +148,12 @@ async fn an_export_moves_children_to_another_store() {
     let new = tempdir().unwrap();
     let (_one, from) = start(file(&old)).await;
     let (_other, to) = start(file(&new)).await;
+
     cart(&from, "a").ask_once("k", add("tea")).await.unwrap();
     cart(&from, "b").ask(add("tea")).await.unwrap();
     cart(&to, "b").ask(add("jam")).await.unwrap();
     assert_eq!(cart(&to, "a").read(Items).await, Ok(Vec::new()), "it is awake without a record");
+
     let mut records = from.durables().export("cart", None).await.unwrap().records;
     let imported = to.durables().import("cart", &records, false).await.unwrap();
     assert_eq!((imported.written, imported.kept), (1, vec![ChildId::new("b").unwrap()]));
@@ -153,6 +161,7 @@ async fn an_export_moves_children_to_another_store() {
     assert_eq!(cart(&to, "b").read(Items).await.unwrap(), ["jam"]);
     assert_eq!(to.durables().import("cart", &records, true).await.unwrap().written, 2);
     assert_eq!(cart(&to, "b").read(Items).await.unwrap(), ["tea"]);
+
     records[1].1.truncate(9);
     assert_error(
         to.durables().import("cart", &records, true).await,

@@ -53,9 +53,11 @@ impl Durable for Diary {
         ctx.log(LINES).append(&text).unwrap();
         ctx.publish(&text).unwrap();
         ctx.set_alarm(&text, Duration::from_secs(3_600));
+
         for _ in 0..messages {
             ctx.send::<Wall>("w", text.repeat(200)).unwrap();
         }
+
         std::mem::replace(&mut self.0, text)
     }
 
@@ -72,6 +74,7 @@ async fn start(dir: &TempDir) -> (NodeHandle, Hub) {
         .start()
         .await
         .unwrap();
+
     (node, hub)
 }
 
@@ -93,6 +96,7 @@ fn mentions(dir: &TempDir, table: &str, word: &str) -> usize {
             }
         }
     }
+
     count
 }
 

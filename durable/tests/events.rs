@@ -56,6 +56,7 @@ async fn next(updates: &mut Subscription<u64>, count: usize) -> Vec<u64> {
             },
         );
     }
+
     values
 }
 
@@ -108,6 +109,7 @@ async fn a_slow_subscriber_catches_up_from_the_store() {
     let dir = tempdir().unwrap();
     let (_node, ticker) = ticker::<3_600>(&dir).await;
     ticker.call(1).await.unwrap();
+
     let mut slow = ticker.subscribe().await.unwrap();
     let mut prompt = ticker.subscribe().await.unwrap();
     for _ in 0..6 {
@@ -123,6 +125,7 @@ async fn events_that_were_not_stored_are_a_gap() {
     let (node, unstored) = ticker::<0>(&dir).await;
     unstored.call(3).await.unwrap();
     assert_eq!(next(&mut unstored.subscribe_after(1).await.unwrap(), 1).await, [0]);
+
     node.shutdown().await;
     let (_node, ticker) = ticker::<3_600>(&dir).await;
     ticker.call(2).await.unwrap();
@@ -136,6 +139,7 @@ async fn a_deletion_is_a_gap() {
     let mut updates = ticker.subscribe().await.unwrap();
     ticker.call(2).await.unwrap();
     assert_eq!(next(&mut updates, 2).await, [1, 2]);
+
     ticker.delete().await.unwrap();
     assert_eq!(next(&mut updates, 1).await, [0]);
     ticker.call(1).await.unwrap();
@@ -150,6 +154,7 @@ async fn a_deletion_ends_the_stored_events() {
     ticker.delete().await.unwrap();
     ticker.call(1).await.unwrap();
     assert_eq!(next(&mut ticker.subscribe_after(0).await.unwrap(), 2).await, [0, 1]);
+
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     let rows = || {
         database

@@ -116,6 +116,7 @@ async fn only_a_committed_message_arrives() {
     let dir = tempfile::tempdir().unwrap();
     let (_node, hub) = start(file(&dir)).await;
     hub.ready().await.unwrap();
+
     let mut database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     for (name, commits) in [("tea", true), ("gin", false), ("jam", true)] {
         let transaction = database

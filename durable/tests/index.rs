@@ -53,6 +53,7 @@ async fn start<const INDEX: u32>(store: impl StateStore, orders: &[(&str, &str, 
     for order in orders {
         place::<INDEX>(&hub, *order).await.unwrap();
     }
+
     (node, hub)
 }
 
@@ -65,6 +66,7 @@ async fn find(hub: &Hub, search: Search) -> Result<String, DurableError> {
         ids.extend(page.hits.iter().map(|hit| hit.id.to_string()));
         next = page.next.map(|cursor| search.after(cursor));
     }
+
     Ok(ids.join(" "))
 }
 
@@ -89,6 +91,7 @@ async fn searches_follow_calls_and_refuse_bad_input() {
     let last = [("a1", "open", 10), ("a2", "opened", -3), ("b1", "open", 9), ("b2", "paid", 0), ("c", "", i64::MAX)];
     let (_node, hub) = start::<1>(file(&dir), &[&earlier[..], &last].concat()).await;
     assert_error(place::<1>(&hub, ("a1", "bomb", 1)).await, ErrorKind::Failed, "on purpose");
+
     place::<1>(&hub, ("x", &format!("\0{}", "é".repeat(200)), 0)).await.unwrap();
     assert_eq!(
         find(&hub, Search::equal("status", format!("\u{fffd}{}", "é".repeat(126))))
@@ -96,6 +99,7 @@ async fn searches_follow_calls_and_refuse_bad_input() {
             .unwrap(),
         "x"
     );
+
     hub.durables().delete("order", "x").await.unwrap();
     for (search, ids) in [
         (open(), "a1 b1"),
@@ -115,6 +119,7 @@ async fn searches_follow_calls_and_refuse_bad_input() {
     ] {
         assert_eq!(find(&hub, search.clone()).await.unwrap(), ids, "{search:?}");
     }
+
     for (search, words) in [
         (Search::equal("a b", 1), "is no name"),
         (Search::equal("status", "\0"), "contains NUL"),

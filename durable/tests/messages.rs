@@ -52,6 +52,7 @@ impl Durable for Account {
             Change::Job(0, _) => ctx.send::<Self>("bank", Change::Book(1)).unwrap(),
             Change::Job(hops, load) => ctx.send::<Self>(ctx.id().clone(), Change::Job(hops - 1, load)).unwrap(),
         }
+
         None
     }
 
@@ -74,6 +75,7 @@ async fn start(dir: &TempDir, is_fixed: &Arc<AtomicBool>) -> (NodeHandle, Hub) {
         .start()
         .await
         .unwrap();
+
     (node, hub)
 }
 

@@ -84,6 +84,7 @@ impl Durable for Worker {
                 }
             }
         }
+
         self.0
     }
 
@@ -117,6 +118,7 @@ impl Works {
             .start()
             .await
             .unwrap();
+
         hub.ready().await.unwrap();
         Self { node, hub, is_mended }
     }
@@ -147,6 +149,7 @@ impl Works {
             page.records.extend(more.records);
             page.next = more.next;
         }
+
         page.records
     }
 
@@ -162,9 +165,11 @@ impl Works {
         let alarms = info.alarms.len() as u64 + info.unlisted_alarms;
         assert_eq!((alarms, info.pending.len() as u64, info.unsent), (1_200, asks, messages));
         assert_eq!(self.hub.durables().messages("worker", "w", None).await.unwrap().len(), messages);
+
         self.is_mended.store(true, Ordering::Relaxed);
         self.call(Task::Alarms(3..1_200, None)).await;
         self.call(Task::Alarms(0..3, Some(0))).await;
+
         let count = async |id: &str| worker(&self.hub, id).query(()).await.unwrap();
         until("all is done", async || (count("w").await, count("stuck").await) == (asks + 3, messages as u64)).await;
         until("nothing is left", async || {
@@ -188,11 +193,13 @@ async fn an_operator_reaches_spilled_queues_and_a_backup_takes_them_to_any_store
     let dirs = [(); 3].map(|()| tempdir().unwrap());
     let works = Works::open(file(&dirs[0])).await;
     works.fill().await;
+
     let durables = works.hub.durables();
     let info = works.info("w").await;
     assert!(info.bytes < 2_000 && info.unlisted_alarms == 200, "{} bytes", info.bytes);
     assert_eq!(durables.drop_message("worker", "w", 300).await, Ok(true));
     assert_eq!(durables.drop_request("worker", "w", &info.pending[9].id).await, Ok(true));
+
     let records = works.backup().await;
     let with_rows = Works::restore(file(&dirs[1]), &records).await;
     let rowless = Works::restore(Rowless(file(&dirs[2])), &records).await;

@@ -49,6 +49,7 @@ impl<const NEW: bool> Durable for Account<NEW> {
                 ctx.send::<Self>("bob", Change::Fee(-1)).unwrap();
             }
         }
+
         Ok(Vec::new())
     }
 
@@ -175,6 +176,7 @@ async fn a_dropped_rejection_and_a_reused_key_are_findings() {
     let dir = tempdir().unwrap();
     let (_node, hub, bob) = start::<false>(file(&dir)).await;
     hub.ready().await.unwrap();
+
     let fill = "WITH RECURSIVE n (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM n LIMIT 100000)
         INSERT INTO process_hub_inbox SELECT 'shop', n, 'account', 'eve', NULL, 0, 1, 0, 1, 'no', '1' FROM n";
     execute(&dir, fill);
@@ -182,6 +184,7 @@ async fn a_dropped_rejection_and_a_reused_key_are_findings() {
     books(&bob, &[-1]).await;
     assert_eq!(hub.durables().inbox_backlog().await.unwrap()[0].parked, 100_000);
     assert!(finds(&hub, "messages_dropped"));
+
     for (amount, is_reused) in [(-1, false), (-2, true)] {
         bob.call_once("fee", Change::Fee(amount)).await.unwrap().unwrap();
         assert_eq!(finds(&hub, "key_reused"), is_reused);

@@ -118,6 +118,7 @@ impl Durable for Clerk {
             Step::Panic => panic!("on purpose"),
             Step::Result(result) => self.results.push(result.chars().take(200).collect()),
         }
+
         ctx.publish(&())?;
         Ok(self.keys.clone())
     }
@@ -146,6 +147,7 @@ impl Office {
             .start()
             .await
             .unwrap();
+
         Self { hub, outside, node }
     }
 
@@ -186,6 +188,7 @@ async fn the_inbox_parks_a_result() {
     let node = node("n1", None).await;
     let hub = shop(&node, file(&dir)).durable::<Clerk>().start().await.unwrap();
     hub.ready().await.unwrap();
+
     let forged = process_hub_durable::Outgoing::new::<Clerk>("shop", "c", &Step::Result("paid".into())).unwrap();
     forged
         .send_sqlite(&rusqlite::Connection::open(dir.path().join("store.db")).unwrap())
@@ -228,10 +231,12 @@ async fn a_cancelled_activity_starts_no_attempt_but_reports_one_that_succeeds() 
     let office = Office::open(&dir).await;
     office.occupy().await;
     office.call("queued", Step::Run("fine".into())).await;
+
     for id in ["a", "queued"] {
         office.call(id, Step::Cancel).await;
     }
     assert_eq!(office.results("queued", 1).await, ["it was cancelled"]);
+
     let soon = office.clerk("a").with_timeout(Duration::from_secs(2));
     until("the wait times out", async || {
         soon.wait_for((), |_| false).await.unwrap_err().to_string().contains("outcome")
@@ -248,11 +253,14 @@ async fn children_take_turns_at_the_permits_and_a_deleted_one_gets_no_result() {
     let office = Office::open(&dir).await;
     office.occupy().await;
     office.clerk("a").delete().await.unwrap();
+
     for _ in 0..30 {
         office.call("greedy", Step::Run("fine".into())).await;
     }
+
     let key = office.call("modest", Step::Run("fine".into())).await.remove(0);
     assert_eq!(office.attempts().len(), 2);
+
     office.outside.gate.add_permits(1);
     assert_eq!(office.results("greedy", 30).await.len(), 30);
     assert!(office.attempts()[..10].contains(&key));
@@ -267,6 +275,7 @@ async fn outputs_that_exceed_a_record_together_are_all_handled_without_another_a
     for _ in 0..12 {
         office.call("c", Step::Run("large".into())).await;
     }
+
     office.outside.gate.add_permits(1);
     assert!(office.results("c", 12).await.iter().all(|result| result.starts_with("\"xxx")));
     assert_eq!(office.attempts().len(), 14);
@@ -279,6 +288,7 @@ async fn a_queued_activity_survives_a_restart() {
     office.occupy().await;
     let keys = office.call("queued", Step::Run("fine".into())).await;
     office.node.shutdown().await;
+
     let office = Office::open(&dir).await;
     assert_eq!(office.results("queued", 1).await, ["\"done\""]);
     assert_eq!(office.attempts(), keys);
@@ -294,6 +304,7 @@ async fn an_ask_gets_the_reply_or_the_failure_and_a_rollback_starts_nothing() {
         ("b", Step::Panic, "it has failed: "),
         ("b", Step::RunAndFail, "\"changed my mind\""),
     ];
+
     for (at, (id, step, result)) in asks.into_iter().enumerate() {
         office.call("a", Step::Ask(id.into(), step.into())).await;
         let results = office.results("a", at + 1).await;
@@ -301,6 +312,7 @@ async fn an_ask_gets_the_reply_or_the_failure_and_a_rollback_starts_nothing() {
     }
     assert_eq!((office.results("b", 0).await, office.attempts()), (vec![], vec![]));
     assert_eq!(office.call("b", Step::NameSender).await, [""; 0]);
+
     let undeclared = office.clerk("a").call(Step::AskCart).await.unwrap().unwrap_err();
     assert!(undeclared.as_str().contains("add `on.ask(…)`"), "{undeclared}");
     assert_error(office.clerk("a").call(Step::Panic).await, ErrorKind::Failed, "on purpose");

@@ -81,6 +81,7 @@ impl Durable for Endpoint {
             Step::Remind => ctx.set_alarm("digest", HOUR),
             Step::Log(line) => self.0.push(line),
         }
+
         Vec::new()
     }
 
@@ -102,6 +103,7 @@ async fn start(store: &Memory) -> (NodeHandle, Hub) {
         .start()
         .await
         .unwrap();
+
     (node, hub)
 }
 
@@ -144,6 +146,7 @@ async fn the_last_failed_attempt_comes_before_the_result_and_its_handler_can_can
 async fn only_an_operator_ends_a_long_pause() {
     let (_node, hub) = start(&Memory::default()).await;
     endpoint(&hub).call(Step::Deliver("down never zero fine".into())).await.unwrap();
+
     let request = pending(&hub).await.remove(0).id;
     for attempts in [2, 3] {
         let waits = |it: &PendingInfo| (it.stage, it.attempts) == ("waiting", attempts);
@@ -160,6 +163,7 @@ async fn an_operator_fires_an_alarm_once() {
     let durables = hub.durables();
     endpoint(&hub).call(Step::Remind).await.unwrap();
     assert_eq!(durables.fire_alarm("endpoint", "e", "digest").await, Ok(true));
+
     until("the alarm fires", async || endpoint(&hub).query(()).await.unwrap() == ["digest"]).await;
     assert_eq!(durables.fire_alarm("endpoint", "e", "digest").await, Ok(false));
     assert_eq!(durables.fire_alarm("endpoint", "typo", "digest").await, Ok(false));

@@ -67,8 +67,10 @@ impl<const VERSION: u32> Durable for Hall<VERSION> {
                 Change::Trim(first) => ctx.log(LINES).trim(first),
                 Change::SayAndPanic => panic!("after line {}", ctx.log(LINES).append(&String::new())?),
             }
+
             Ok::<_, DurableError>(format!("{:?}", ctx.log(LINES).numbers()))
         };
+
         result.await.unwrap_or_else(|error| error.to_string())
     }
 
@@ -79,9 +81,11 @@ impl<const VERSION: u32> Durable for Hall<VERSION> {
     async fn query_rows(self, question: Question, rows: &Rows) -> String {
         const AS_TEXT: Map<String, String> =
             Map::new("seats").migrate(|old| Ok::<_, ChildError>(format!("{} EUR", old.read::<i64>()?)));
+
         fn keys<K: std::fmt::Debug>(entries: Vec<(K, String)>) -> String {
             format!("{:?}", entries.into_iter().map(|(key, _)| key).collect::<Vec<_>>())
         }
+
         match question {
             Question::Seats(seats) => format!("{:?}", rows.map(SEATS).get_many(&seats).await),
             Question::SeatsAsText => format!("{:?}", rows.map(AS_TEXT).range(.., 9).await),
@@ -117,6 +121,7 @@ async fn a_map_merges_the_turn_with_the_store_and_outlives_its_node() {
     first.call(book([("a", 1), ("b", 2), ("d", 4)])).await.unwrap();
     first.call(Change::Measure(vec![i64::MIN, -2, -1, 0, 1, 300])).await.unwrap();
     node.shutdown().await;
+
     let (_node, _, hall) = hall::<0>(&dir).await;
     assert_eq!(hall.call(Change::Swap("a".into(), "c".into())).await.unwrap(), r#"None [("b", 2), ("c", 1)]"#);
     let seats = ["d", "a", &"k".repeat(2_000), "c", "d"].map(String::from).into();
@@ -131,6 +136,7 @@ async fn a_log_outgrows_a_record_and_is_read_in_pages() {
     for _ in 0..4 {
         hall.call(Change::Say(8, 100_000)).await.unwrap();
     }
+
     assert_error(hall.call(Change::SayAndPanic).await, ErrorKind::Failed, "after line 33");
     assert_eq!(hall.call(Change::Trim(3)).await.unwrap(), "3..33");
     assert_eq!(hall.query(Question::Lines(0, 99)).await.unwrap(), "[3, 4, 5]");
@@ -149,12 +155,14 @@ async fn changes_over_a_limit_are_refused_by_name() {
             .unwrap()
             .contains("the limit is 262144")
     );
+
     assert!(
         hall.call(Change::Say(1_001, 1))
             .await
             .unwrap()
             .contains("a turn can change 1000 rows")
     );
+
     assert!(
         hall.call(book([(&"k".repeat(1_025), 1)]))
             .await
@@ -170,10 +178,12 @@ async fn trimmed_and_deleted_rows_leave_the_store() {
     for _ in 0..5 {
         hall.call(Change::Say(1_000, 1)).await.unwrap();
     }
+
     hall.call(Change::Trim(2_501)).await.unwrap();
     until("the trimmed rows are gone", async || stored_rows(&dir) == 2_500).await;
     hall.delete().await.unwrap();
     assert_eq!(hall.call(Change::Say(2, 1)).await.unwrap(), "1..3");
+
     until("the deleted rows are gone", async || stored_rows(&dir) == 2).await;
     assert_eq!(hall.query(Question::Lines(0, 9)).await.unwrap(), "[1, 2]");
 }
@@ -184,6 +194,7 @@ async fn an_old_value_is_converted_and_a_misfit_refuses_the_call() {
     let (node, _, old) = hall::<0>(&dir).await;
     old.call(book([("a", 7)])).await.unwrap();
     assert_error(old.query(Question::SeatsAsText).await, ErrorKind::Unreadable, "a row in `seats` of version 0");
+
     node.shutdown().await;
     let (_node, _, new) = hall::<1>(&dir).await;
     assert_eq!(new.query(Question::SeatsAsText).await.unwrap(), r#"[("a", "7 EUR")]"#);
@@ -197,9 +208,11 @@ async fn keys_move_to_rows_and_are_still_found() {
         assert_eq!(cart(&hub, "c").ask_once(&format!("key {call}"), add("")).await, Ok(call));
     }
     assert!(hub.durables().info("cart", "c").await.unwrap().unwrap().keys < 20);
+
     node.shutdown().await;
     let (_node, hub) = start(file(&dir)).await;
     cart(&hub, "c").delete().await.unwrap();
+
     for call in 1..=100 {
         assert_eq!(cart(&hub, "c").ask_once(&format!("key {call}"), add("")).await, Ok(call));
     }
@@ -218,6 +231,7 @@ async fn a_strict_call_refuses_a_key_of_another_message() {
             .await
             .unwrap();
     }
+
     hall.call_once("first", seats(6)).await.unwrap();
     assert_eq!(hall.query(Question::Seats(vec!["e".into()])).await.unwrap(), "[Some(5)]");
 }

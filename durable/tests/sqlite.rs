@@ -76,8 +76,10 @@ async fn a_log_that_a_reader_has_held_shrinks_without_another_write() {
         .execute_batch("CREATE TABLE filler AS SELECT zeroblob(24000000)")
         .unwrap();
     assert_eq!(cart(&hub, "c").ask(add("tea")).await, Ok(1));
+
     let size = || fs::metadata(dir.path().join("store.db-wal")).unwrap().len();
     assert!(size() > 24_000_000 && hub.durables().store_bloat().is_none());
+
     drop(reader);
     until("the log shrinks", async || size() <= 20 << 20).await;
     assert_eq!(cart(&hub, "c").ask(add("jam")).await, Ok(2));

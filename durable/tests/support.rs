@@ -36,6 +36,7 @@ impl Cart {
             "milk" => ctx.set_alarm("sour", Duration::from_millis(300)),
             _ => {}
         }
+
         self.items.len()
     }
 
@@ -140,11 +141,13 @@ pub(crate) async fn survives_a_crash<S: StateStore>(connect: impl Fn() -> S) {
     let (node, hub) = start(connect()).await;
     assert_eq!(cart(&hub, "c1").ask_once("order-17", add("tea")).await, Ok(1));
     assert_eq!(cart(&hub, "c2").ask(add("milk")).await, Ok(1));
+
     node.shutdown().await;
     let (_node, hub) = start(connect()).await;
     assert_eq!(cart(&hub, "c1").ask(add("jam")).await, Ok(2));
     assert_eq!(cart(&hub, "c1").ask_once("order-17", add("tea")).await, Ok(1));
     assert_eq!(cart(&hub, "c1").read(Items).await.unwrap(), ["tea", "jam"]);
+
     until("the alarm fires", async || cart(&hub, "bin").read(Items).await.unwrap() == ["sour milk of c2"]).await;
     assert_eq!(hub.durables().list("cart", None, 9).await.unwrap(), ["bin", "c1"].map(|id| id.parse().unwrap()));
 }

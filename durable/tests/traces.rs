@@ -18,6 +18,7 @@ fn process(address: &str) -> Command {
         .env_remove("OTEL_TRACES_SAMPLER")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
+
     command
 }
 
@@ -29,6 +30,7 @@ fn span<'a>(output: &'a str, name: &str, text: &str) -> &'a str {
         .filter(|span| field(span, "Name") == name && span.contains(text))
         .collect();
     assert_eq!(spans.len(), 1, "{name} with {text} in {output}");
+
     spans[0]
 }
 

@@ -91,6 +91,7 @@ fn main() -> Result<(), BoxError> {
             }
             is_waiting = false;
         }
+
         if !is_waiting && should_leave {
             node.leave(TIMEOUT);
             is_waiting = true;

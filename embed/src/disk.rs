@@ -71,6 +71,7 @@ fn read<T, V: Debug>(
         Ok(Some(Err(bad))) => format!("{bad}: {remedy}"),
         Err(error) => format!("it cannot be read: {error}"),
     };
+
     Err(EmbedError::File { name: name.into(), problem })
 }
 
@@ -91,6 +92,7 @@ impl Disk {
         if let Some(by) = state.as_ref().map(|state| &state.by().node).filter(|by| *by != node) {
             tracing::warn!(%hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
         }
+
         Ok(Self {
             cluster: cluster.into(),
             hub: hub.clone(),
@@ -126,6 +128,7 @@ impl Disk {
             self.restoring.insert(id);
             inputs.push(Input::Request { id, request });
         }
+
         inputs
     }
 
@@ -154,6 +157,7 @@ impl Disk {
             Effect::Reply { reply: Reply::Left(_), .. } => self.has_left = true,
             _ => {}
         }
+
         Some(effect)
     }
 
@@ -181,6 +185,7 @@ impl Disk {
     fn save(&mut self, now: Time, hub: &Hub) -> Result<(), EncodeError> {
         let print = Some(hub.saved_print());
         self.has_changed = self.saved_digest != print;
+
         let (mut saving, mut content) = match self.saving.take() {
             Some(unfinished) => unfinished,
             None if self.has_changed && self.save_at() <= now => {
@@ -192,6 +197,7 @@ impl Disk {
         };
         let Some(part) = hub.save_part(&mut saving) else { return Ok(()) };
         files::write_part(&part, &mut content)?;
+
         if part.is_last() {
             self.saves += 1;
             self.next_save_at = now + SAVE_INTERVAL;
@@ -199,6 +205,7 @@ impl Disk {
         } else {
             self.saving = Some((saving, content));
         }
+
         Ok(())
     }
 

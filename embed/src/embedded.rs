@@ -151,6 +151,7 @@ impl<C> Embedded<C> {
             }
             _ => true,
         });
+
         if self.left_at.is_some() {
             let gone = |(id, child)| Effect::Reply { id, reply: Reply::Call(Err(CallError::Gone(child))) };
             rest.extend(core::mem::take(&mut self.calls).into_iter().map(gone));
@@ -171,6 +172,7 @@ impl<C> Embedded<C> {
             let Self { node, links, instances, disk, effects, left_at, resends, inputs, .. } = self;
             resends.note(now, &mut input);
             node.step(now, input, effects);
+
             for effect in effects.drain() {
                 let mut effect = links
                     .apply(now, node, effect)
@@ -178,10 +180,12 @@ impl<C> Embedded<C> {
                 if let Some((disk, _)) = disk {
                     effect = effect.and_then(|effect| disk.apply(effect));
                 }
+
                 if let Some(Effect::Reply { reply: Reply::Left(_), .. }) = effect {
                     left_at.get_or_insert(now);
                 }
                 effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some(), inputs));
+
                 // The first request is the start-up's own.
                 rest.extend(
                     effect.filter(|it| !matches!(it, Effect::Reply { id: RequestId(1), reply: Reply::Opened(Ok(())) })),
@@ -228,6 +232,7 @@ impl<C> Embedded<C> {
             let (Target::Child(child) | Target::Pid(child, _)) = to;
             self.calls.insert(id, child.clone());
         }
+
         self.inputs.push_back(Input::Request { id, request });
         id
     }

@@ -79,9 +79,11 @@ impl Writer {
             files.replace(&self.name, content.clone());
             self.writing = Some((*number, Some(now + HANG_THRESHOLD)));
         }
+
         if self.writing.is_some() {
             self.due = now + POLL_INTERVAL;
         }
+
         written
     }
 
@@ -93,6 +95,7 @@ impl Writer {
         if outcome.is_none() && hangs_at.take_if(|at| *at <= now).is_some() {
             tracing::error!(file, "a file is not saved: its disk hangs, or is too slow");
         }
+
         let outcome = outcome?;
         self.writing = None;
         if let Err(error) = outcome {
@@ -108,9 +111,11 @@ impl Writer {
             }
             return None;
         }
+
         if self.failures > 0 {
             tracing::info!(file, "the file is saved again");
         }
+
         self.due = now;
         self.failures = 0;
         self.pending.take_if(|(newest, _)| *newest == number);

@@ -162,6 +162,7 @@ impl<C> Instances<C> {
                 running.instance.token = token;
                 // A passive copy has seen none of the child's messages.
                 running.idle_checks = 0;
+
                 if running.serves {
                     children.serve(&mut running.child, &running.instance);
                     self.report_watches(children, &key);
@@ -172,10 +173,12 @@ impl<C> Instances<C> {
                 let running = self.all.get_mut(&key)?;
                 running.serves = false;
                 self.watches.change(&key, watch_changes(children, &mut running.child), false);
+
                 let state = children.save(&mut running.child).map(Into::into).map_err(text);
                 let event = ChildEvent::state(attempt, state, mem::take(&mut running.mailbox).into());
                 let mut belongings = Belongings::default();
                 belongings.watches = self.watches.pack(node, &key);
+
                 if !belongings.is_empty() {
                     self.report(key.clone(), ChildEvent::Belongings { attempt, belongings: Box::new(belongings) });
                 }
@@ -192,6 +195,7 @@ impl<C> Instances<C> {
                         .and_then(|()| belongings.map_or(Ok(()), |it| self.adopt(&key, id, &it))),
                     StateUse::Merge { .. } => children.merge(child, &state),
                 };
+
                 self.report(key, ChildEvent::StateTaken { result: result.map_err(text) });
             }
             Effect::Stop { hub, sequence, why, .. } => {
@@ -235,6 +239,7 @@ impl<C> Instances<C> {
                 return Some(other);
             }
         }
+
         None
     }
 
@@ -244,29 +249,35 @@ impl<C> Instances<C> {
             self.report_watches(children, key);
         }
         self.ready.extend(self.busy.drain(..));
+
         let mut handled = 0;
         while handled < most
             && let Some(key) = self.ready.pop_front()
         {
             let Some(running) = self.all.get_mut(&key) else { continue };
             invariant!(running.is_scheduled, "{} has a turn that it has not asked for", running.instance.pid);
+
             if running.serves && !running.mailbox.is_empty() && children.is_busy(&running.child) {
                 self.busy.push(key);
                 continue;
             }
+
             running.is_scheduled = false;
             let Some(message) = running.mailbox.pop_front_if(|_| running.serves) else { continue };
             handled += 1;
             running.idle_checks = 0;
+
             let reply = children
                 .handle(&mut running.child, &message.payload)
                 .map(Into::into)
                 .map_err(text);
             self.watches.change(&key, watch_changes(children, &mut running.child), false);
+
             if let Some(wait) = self.room_waits.get_mut(&key) {
                 wait.ahead = wait.ahead.saturating_sub(1);
                 self.room_checks.insert(key.clone());
             }
+
             if let Some(call) = message.call {
                 self.report(key.clone(), ChildEvent::Replied { call, reply });
             }
@@ -282,6 +293,7 @@ impl<C> Instances<C> {
             let Some(running) = self.all.get_mut(&key) else { continue };
             let is_quiet = running.serves && running.mailbox.is_empty() && !children.is_busy(&running.child);
             running.idle_checks = if is_quiet { running.idle_checks.saturating_add(1) } else { 0 };
+
             if running.idle_checks > CHECKS_PER_IDLE_TIME {
                 self.report(key, ChildEvent::Idle);
             }
@@ -344,6 +356,7 @@ impl<C> Instances<C> {
         self.idle.cancel(&key);
         self.room_waits.remove(&key);
         self.watches.watcher_ended(&key);
+
         if !mailbox.is_empty() {
             self.report(key.clone(), ChildEvent::unhandled(mailbox.into()));
         }
@@ -358,14 +371,17 @@ impl<C> Instances<C> {
             Err(error) => return self.report(key, ChildEvent::StartFailed { reason: text(error) }),
         };
         self.watches.change(&key, watch_changes(children, &mut child), true);
+
         if !standby {
             children.serve(&mut child, &instance);
             self.watches.change(&key, watch_changes(children, &mut child), false);
         }
+
         if let Some(timeout) = children.idle_timeout(&child) {
             self.idle
                 .set(now, &key, (timeout / CHECKS_PER_IDLE_TIME.into()).max(Duration::from_millis(1)));
         }
+
         let running = Running {
             instance,
             child,
@@ -374,6 +390,7 @@ impl<C> Instances<C> {
             is_scheduled: false,
             idle_checks: 0,
         };
+
         let replaced = self.all.insert(key.clone(), running);
         invariant!(replaced.is_none(), "instance {} is started twice", key.1);
         self.report(key, ChildEvent::Started);
@@ -405,6 +422,7 @@ impl<C> Instances<C> {
             running.mailbox.push_back(message);
             return self.schedule(key);
         }
+
         let Some(call) = message.call else {
             let hub = key.0;
             let id = running.instance.spec.id.clone();
@@ -412,6 +430,7 @@ impl<C> Instances<C> {
                 .inputs
                 .push_back(Input::Dropped { hub, id, cause: DropCause::MailboxFull, count: 1 });
         };
+
         self.report(key, ChildEvent::Refused { call });
     }
 

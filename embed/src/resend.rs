@@ -66,6 +66,7 @@ impl Resends {
                     return;
                 };
                 call.deadline.get_or_insert(now + timeout);
+
                 if call.is_cancelled {
                     *request = call.request(&self.hub, now);
                 }
@@ -100,6 +101,7 @@ impl Resends {
             }
             last => last,
         };
+
         self.open.remove(&id);
         Some(Effect::Reply { id, reply })
     }

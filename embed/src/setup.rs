@@ -41,6 +41,7 @@ impl Setup {
         let failed = |error| std::io::Error::other(alloc::format!("the system has no random numbers: {error}"));
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(failed)?;
+
         let millis = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         // The same scale as the program's boots, so that either can follow the other under one name.
         let boot = u64::try_from(millis << 20).unwrap_or(u64::MAX) | getrandom::u64().map_err(failed)? >> 44;
@@ -77,6 +78,7 @@ impl Setup {
                 return Err(ConfigError { field, value: "0".into(), problem: "must be at least 1".into() });
             }
         }
+
         let node = Node::new(self.node.clone(), self.boot, stable_hash(&self.seed))?;
         let handshake = HandshakeConfig::new(node.member().clone(), &self.node.advertise, &self.cluster, &self.cookie)?;
         Ok((node, Links::new(handshake.versions(versions_up_to(self.options.max_protocol)?), self.seed)))

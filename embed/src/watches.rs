@@ -63,6 +63,7 @@ impl Watches {
             self.requests.remove(&id);
             self.inputs.push_back(Input::Cancel { hub, id });
         }
+
         let Some(from) = from else { return };
         let id = RequestId(u64::MAX - self.issued);
         self.issued += 1;

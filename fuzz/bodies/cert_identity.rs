@@ -11,10 +11,12 @@ pub fn run(bytes: &[u8]) {
     for identity in Identity::of_certificate(bytes).unwrap_or_default() {
         check(&identity);
     }
+
     let text = String::from_utf8_lossy(bytes);
     if let Ok(identity) = text.parse() {
         check(&identity);
     }
+
     let (cluster, node) = text.split_once('/').unwrap_or(("c", &text));
     if let Some(node) = NodeId::new(node).ok().filter(|_| !cluster.is_empty()) {
         check(&Identity { cluster: cluster.into(), node });
@@ -24,6 +26,7 @@ pub fn run(bytes: &[u8]) {
 fn check(identity: &Identity) {
     let printed = identity.to_string();
     assert_eq!(printed.parse().as_ref(), Ok(identity), "{printed}");
+
     let parts = printed.strip_prefix("processhub://").and_then(|rest| rest.split_once('/'));
     let Some((cluster, node)) = parts else { panic!("{printed} has not two parts") };
     let is_plain = |part: &str| {

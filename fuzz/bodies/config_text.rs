@@ -14,6 +14,7 @@ pub fn run(bytes: &[u8]) {
         assert_eq!(config, before, "rejected text changes nothing");
         return;
     }
+
     // Purely local settings are not in `fields()`, so they have no printed form to check.
     let Some((_, printed)) = config.fields().into_iter().find(|(name, _)| name == field) else { return };
     let mut again = before;
@@ -22,5 +23,6 @@ pub fn run(bytes: &[u8]) {
     if again.set(field, &printed).is_ok() {
         assert_eq!(again, config, "{field} = {printed}");
     }
+
     let _ = config.check();
 }

@@ -48,16 +48,20 @@ pub fn decisions(bytes: &[u8]) -> Decisions {
     while !acts.draw.is_empty() && acts.done.len() < MOST {
         acts.one();
     }
+
     let Acts { mut done, at, leased, .. } = acts;
     setup.faults_until = at + SECOND;
+
     let mut core: Vec<usize> = (0..setup.nodes).filter(|_| leased || draw.below(4) > 0).collect();
     if core.is_empty() {
         core.push(0);
     }
+
     let mut others: Vec<usize> = (0..setup.nodes).filter(|host| !core.contains(host)).collect();
     let silenced = others.split_off(draw.below(others.len() + 1));
     let heal = Act::Heal { core, crashed: others, silenced };
     done.push(Decision { at: setup.faults_until, fault: 0, act: heal });
+
     let written = json!({ "format": 1, "violates": null, "setup": setup, "decisions": done, "quirks": quirks });
     Decisions::from_json(&written.to_string()).expect("drawn decisions are valid")
 }
@@ -94,26 +98,31 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
     // Use odd sizes under leases. After all nodes have lost their state, a static quorum with an even number of nodes
     // stays locked until an operator resets the cluster's size (see `docs/reference/guarantees.md`).
     let nodes = if leased { draw.one(&[3, 3, 5]) } else { draw.one(&[3, 2, 4, 5]) };
+
     let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
     let mut settings: BTreeMap<String, String> = hub
         .fields()
         .iter()
         .map(|(field, value)| (field.to_string(), value.to_string()))
         .collect();
+
     settings.extend(
         [("restart_backoff", 10), ("pause_bound", 1_000), ("recovery_grace", 1_000)]
             .iter()
             .chain(&spans)
             .map(|(field, millis)| ((*field).to_owned(), format!("{}us", millis * 1_000))),
     );
+
     if let Partition::StaticQuorum { startup_confirm, .. } = hub.partition {
         let rule = Partition::StaticQuorum { quorum_size: nodes as u32 / 2 + 1, startup_confirm };
         settings.insert("partition".to_owned(), rule.to_string());
     }
+
     if let Partition::MajorityQuorum { .. } = hub.partition {
         let rule = Partition::MajorityQuorum { initial_cluster_size: nodes as u32, track_max_size: true };
         settings.insert("partition".to_owned(), rule.to_string());
     }
+
     let mut clock = || ClockSetup { offset: 1 << draw.below(40), ppm: draw.below(256) as i64 - 128 };
     let clocks = (0..nodes).map(|_| clock()).collect();
     let seed: u64 = draw.byte().into();
@@ -167,6 +176,7 @@ fn strategies(draw: &mut Draw<'_>) -> HubConfig {
     let balanced = Distribution::CentralizedLoadBalancer(balancer);
     let hashed = Distribution::ConsistentHashing;
     hub.distribution = draw.one(&[hashed.clone(), hashed, Distribution::Guided, balanced]);
+
     let cold = Migration::ColdSwap { handover: true, state_ttl: span(1_000), state_query_timeout: span(200) };
     let hot = |handover| Migration::HotSwap {
         handover,
@@ -175,11 +185,13 @@ fn strategies(draw: &mut Draw<'_>) -> HubConfig {
         retention: span(400),
     };
     hub.migration = draw.one(&[hot(true), cold, hot(false), Migration::cold_swap(), Migration::Autonomous]);
+
     let passive = Model::ActivePassive;
     let standby = Redundancy::Replication { factor: Factor::Copies(2), model: passive, signal: Signal::All };
     if !hub.migration.hands_over() {
         hub.redundancy = draw.one(&[Redundancy::Singularity, Redundancy::replication(2), standby]);
     }
+
     let sync_interval = span(draw.one(&[500, 2_000]));
     let gossip = Synchronization::Gossip { sync_interval, recipients: 2 };
     hub.synchronization = draw.one(&[Synchronization::PubSub { sync_interval }, gossip]);
@@ -189,6 +201,7 @@ fn strategies(draw: &mut Draw<'_>) -> HubConfig {
         Partition::DynamicQuorum { quorum_size: 60, threshold_time: span(2_000) },
         Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true },
     ]);
+
     hub
 }
 
@@ -222,6 +235,7 @@ impl<'d, 'a> Acts<'d, 'a> {
         } else {
             2
         };
+
         let paused = vec![0; setup.nodes];
         let is_plain = setup.seeds == 0 && !setup.neighbour;
         let mut acts = Self {
@@ -235,10 +249,12 @@ impl<'d, 'a> Acts<'d, 'a> {
             paused,
             done: vec![],
         };
+
         for host in 0..setup.nodes {
             acts.at += acts.draw.one(&[1_000, 1, 300_000]);
             acts.push(Act::Boot { host, lower: false });
         }
+
         acts
     }
 
@@ -296,6 +312,7 @@ impl<'d, 'a> Acts<'d, 'a> {
             29 => Act::Uncut { from, to },
             _ => Act::Cut { from, to },
         };
+
         let to_itself = matches!(act, Act::Cut { from, to } | Act::Uncut { from, to } | Act::Congest { from, to, .. }
             | Act::Disconnect { from, to } if from == to);
         if !to_itself {

@@ -27,6 +27,7 @@ fn play(bytes: &[u8]) -> Vec<u64> {
         Some(224..) => Cluster::new(draw.config(), 3),
         _ => return vec![alone(draw)],
     };
+
     while cluster.act(&mut draw) {}
     cluster.finish();
     cluster.hosts().map(Host::fingerprint).collect()

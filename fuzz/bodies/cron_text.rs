@@ -30,6 +30,7 @@ pub fn run(bytes: &[u8]) -> bool {
     {
         *old = byte % 128;
     }
+
     check(&String::from_utf8_lossy(rest), now_ms) | check(&String::from_utf8_lossy(&chosen), now_ms)
 }
 
@@ -38,8 +39,10 @@ fn check(text: &str, now_ms: u64) -> bool {
     let is_tidy = |error: &String| assert!(error.len() < 2_500 && !error.contains(char::is_control), "{error:?}");
     let Ok(at_ms) = next(now_ms).inspect_err(is_tidy) else { return false };
     assert!(at_ms > now_ms, "{text:?} fires at {at_ms}, which is not after {now_ms}");
+
     for between in [now_ms.midpoint(at_ms), at_ms - 1] {
         assert_eq!(next(between), Ok(at_ms), "{text:?} after {now_ms}, and after {between}");
     }
+
     true
 }

@@ -20,10 +20,12 @@ pub fn run(bytes: &[u8]) -> bool {
     let lines: Vec<_> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
     let is_a_line = |number: &u64| assert!((1..=lines.len() as u64 + 1).contains(number), "there is no line {number}");
     let Ok(children) = read(bytes).inspect_err(is_a_line) else { return false };
+
     for lost in (0..lines.len()).filter(|at| lines[*at].contains(&b'{')) {
         let rest = [lines[..lost].concat(), lines[lost + 1..].concat()].concat();
         assert!(read(&rest).is_err(), "the loss of line {} goes unnoticed", lost + 1);
     }
+
     let mut again = vec![Line::Begin { durable_export: FORMAT }];
     again.extend(
         children
@@ -32,10 +34,12 @@ pub fn run(bytes: &[u8]) -> bool {
             .map(|[kind, id, record]| Line::Record { kind, id, record }),
     );
     again.push(Line::End(Ending { records: children.len() as u64, ..Ending::default() }));
+
     let text: String = again
         .iter()
         .map(|line| serde_json::to_string(line).expect("a line is JSON") + "\n")
         .collect();
     assert_eq!(read(text.as_bytes()), Ok(children));
+
     true
 }

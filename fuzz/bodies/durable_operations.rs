@@ -47,9 +47,11 @@ impl Target {
             .start()
             .await
             .unwrap();
+
         let dir = tempfile::tempdir().unwrap();
         let mut config = HubConfig::new(HubId::new("fuzz").unwrap());
         config.first_start = true;
+
         let hub = node
             .hub(config)
             .state_store(Sqlite::open(dir.path().join("store.db")))
@@ -66,14 +68,17 @@ impl Target {
             .durable_ref::<Counter>(id.as_str())
             .unwrap()
             .with_timeout(Duration::from_secs(60));
+
         // Unlike the raw requests, this query waits until the child's shard runs.
         assert_eq!(child.query(0).await, Ok(0));
+
         let done = fuzz_requests(&self.hub, &id, bytes).await;
         if done > 0 {
             let count = child.query(0).await.unwrap();
             assert_eq!(child.call(0).await, Ok(count + 1));
             assert!(self.hub.durables().info(Counter::KIND, id.as_str()).await.unwrap().is_some());
         }
+
         done
     }
 }

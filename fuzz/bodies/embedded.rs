@@ -112,6 +112,7 @@ pub fn setup(name: &str, boot: u8) -> Setup {
     hub.set("partition", "majority:1").unwrap();
     hub.first_start = true;
     hub.recovery_grace = Duration::from_millis(1);
+
     let node = NodeConfig::new(NodeId::new(name).unwrap(), name);
     let cookie = Cookie::new("the secret of a fuzzer");
     Setup::with_seed(node, hub, cookie.unwrap(), Boot(boot.into()), [boot; 32])
@@ -125,6 +126,7 @@ fn assert_serves(node: &mut Embedded<()>, wire: &mut Wire) {
         if node.readiness().is_ok() && start.is_none() {
             start = Some(node.start([ChildSpec::new(id.clone(), Kind::new("echo").unwrap(), [])]));
         }
+
         for effect in node.pump(node.now() + Duration::from_millis(100), wire, &mut Echo).unwrap() {
             match effect {
                 Effect::Reply { reply: Reply::Start(_), .. } => _ = node.call(id.clone(), "hi", Duration::MAX),
@@ -142,6 +144,7 @@ fn assert_serves(node: &mut Embedded<()>, wire: &mut Wire) {
 fn link(rounds: u8, piece: usize, bytes: &[u8]) {
     let mut dialling = setup("b", 2);
     dialling.node.join = vec!["a".into()];
+
     let mut nodes = [setup("a", 1), dialling].map(|setup| Embedded::without_disk(setup).unwrap());
     let mut wires = [Wire { is_called: true, ..Wire::default() }, Wire::default()];
     for round in 0..rounds % 16 {
@@ -152,6 +155,7 @@ fn link(rounds: u8, piece: usize, bytes: &[u8]) {
         let written = std::mem::take(&mut wires[at].written);
         wires[1 - at].arrived.push_back(written);
     }
+
     wires[0].arrived.extend(bytes.chunks(piece).map(<[u8]>::to_vec));
     assert_serves(&mut nodes[0], &mut wires[0]);
 }
@@ -160,6 +164,7 @@ fn file(which: usize, at: usize, bytes: &[u8]) {
     let files = Memory::default();
     let mut node = Embedded::new(setup("a", 1), files.clone()).unwrap();
     assert_serves(&mut node, &mut Wire::default());
+
     let name = {
         let mut all = files.0.lock().unwrap();
         let (name, content) = all.iter_mut().nth(which % 2).unwrap();
@@ -167,6 +172,7 @@ fn file(which: usize, at: usize, bytes: &[u8]) {
         content.splice(at..content.len().min(at + bytes.len() + which / 2), bytes.iter().copied());
         name.clone()
     };
+
     match Embedded::new(setup("a", 2), files) {
         Ok(mut node) => assert_serves(&mut node, &mut Wire::default()),
         Err(error) => assert!(matches!(&error, EmbedError::File { name: named, .. } if *named == name), "{error}"),

@@ -14,6 +14,7 @@ pub fn run(bytes: &[u8]) {
             assert!(prepare(text.as_bytes()).is_ok(), "a prepared file keeps its section");
         }
     }
+
     let text = String::from_utf8_lossy(bytes);
     for role in [Role::Setting, Role::Prefix, Role::Path, Role::DataDir, Role::Store, Role::Secret, Role::Data] {
         let escaped = resolve(&format!("{LITERAL_PREFIX}{text}"), role, &|_| None).expect("the escape always works");
@@ -24,9 +25,11 @@ pub fn run(bytes: &[u8]) {
             _ => "",
         };
         assert_eq!((escaped.text, escaped.has_suspect_placeholder), (format!("{prefix}{text}"), false));
+
         if text.starts_with(LITERAL_PREFIX) {
             continue;
         }
+
         let unset = resolve(&text, role, &|_| None);
         let set = resolve(&text, role, &|_| Some("value".to_owned()));
         match &unset {

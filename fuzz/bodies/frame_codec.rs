@@ -46,6 +46,7 @@ fn read(stream: &[u8], piece: usize) -> Found {
         reader.push(piece);
         drain(&mut reader, &mut found);
     }
+
     found
 }
 

@@ -28,11 +28,13 @@ fn play(script: &[u8]) -> [Side; 6] {
         Side::new("n1", "shared", false, 5),
         Side::new("n4", "another", true, 6),
     ];
+
     for act in script.chunks_exact(3) {
         let sent = forge(&sides, act);
         let to = usize::from(act[0] >> 4) % sides.len();
         sides[to].receive(sent);
     }
+
     sides
 }
 
@@ -59,6 +61,7 @@ fn forge(sides: &[Side], act: &[u8]) -> Vec<u8> {
         3 => sent.push(act[2]),
         _ => {}
     }
+
     sent
 }
 
@@ -70,6 +73,7 @@ fn check(side: &Side, sides: &[Side]) {
         // the first message that it sent.
         false => other.sent == side.received && other.received[..] == side.sent[..1],
     };
+
     let partner = sides
         .iter()
         .find(|other| other.initiator != side.initiator && matches_transcript(other) || done(other, side));
@@ -108,6 +112,7 @@ impl Side {
             }
             false => (Handshake::responder(config, [nonce; 32]), vec![]),
         };
+
         Side {
             member,
             cookie,
@@ -126,6 +131,7 @@ impl Side {
             assert!(step.is_err(), "a finished handshake rejects further input");
             return;
         }
+
         match step {
             Ok(Step::Send(answer)) => self.sent.push(answer),
             Ok(Step::Done { send, peer }) => {

@@ -65,6 +65,7 @@ impl ModelHandler {
             3 if alters => Behavior::Swaps,
             _ => Behavior::Ends,
         };
+
         Self {
             id: format!("h{}", below(7)),
             priority: i32::from(below(4)) - 2,
@@ -95,6 +96,7 @@ impl ModelHandler {
                 misbehave(behavior)
             })
         };
+
         handler.priority(self.priority).timeout(Duration::from_millis(10))
     }
 }
@@ -116,6 +118,7 @@ impl Reference {
         if let Some(wrong) = group.iter().find(|known| known.alters != (kind == HookKind::ChildDataAlter)) {
             return Err(HookError::WrongKind { kind, id: wrong.id.as_str().into() });
         }
+
         let mut taken: BTreeSet<&str> = self.0.get(&kind).into_iter().flatten().map(|known| &*known.id).collect();
         let twice = group
             .iter()
@@ -125,6 +128,7 @@ impl Reference {
         if !ids.is_empty() {
             return Err(HookError::AlreadyRegistered { kind, ids });
         }
+
         let all = self.0.entry(kind).or_default();
         for known in group {
             // Insert after all handlers of equal or higher priority.
@@ -134,6 +138,7 @@ impl Reference {
                 .unwrap_or(all.len());
             all.insert(at, known.clone());
         }
+
         Ok(())
     }
 
@@ -161,6 +166,7 @@ impl Reference {
                 }
             }
         }
+
         notes
     }
 }
@@ -176,6 +182,7 @@ pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> 
         if bytes.is_empty() {
             break;
         }
+
         let kind = *bytes.choose(&KINDS).unwrap_or(&KINDS[0]);
         match bytes.int_in_range(0..=4).unwrap_or(0) {
             0..=2 => {
@@ -197,10 +204,12 @@ pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> 
                 let spec = child(&format!("c{turn}"));
                 let declared = spec.clone();
                 hub.start_child(spec).await.expect("the hub runs").expect("the child starts");
+
                 // Paused time advances only when all tasks are idle, so this sleep lets all handlers finish.
                 tokio::time::sleep(Duration::from_secs(10)).await;
                 let noted = std::mem::take(&mut *notes.lock().unwrap_or_else(PoisonError::into_inner));
                 assert_eq!(noted, reference.start(), "{:?}", reference.0);
+
                 let is = hub
                     .child(&declared.id)
                     .lookup()
@@ -209,6 +218,7 @@ pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> 
                 assert_eq!(*is, declared, "the declared spec is unchanged");
             }
         }
+
         let listed = |info: HandlerInfo| (info.kind, info.id.to_string(), info.priority);
         assert_eq!(hub.hooks().list().into_iter().map(listed).collect::<Vec<_>>(), reference.list());
     }

@@ -35,9 +35,11 @@ pub fn run(bytes: &[u8]) {
         }
         cluster.act(&mut draw);
     }
+
     draw.note("The hostile member is gone.");
     cluster.network.kill(cluster.hostile);
     cluster.network.run(Duration::ZERO);
+
     let end = cluster.network.now + AGREE;
     while cluster.disagreement().is_some() && cluster.network.now < end {
         cluster.network.run(Duration::from_secs(1));
@@ -136,9 +138,11 @@ impl Cluster {
         if draw.byte() < 192 {
             config.partition = Partition::Divergence;
         }
+
         let mut network = Network::new(0);
         let honest = &HONEST[..2 + draw.below(2)];
         draw.note(format!("{honest:?} form a cluster with {:?}.", config.shared_fields()));
+
         for (seed, me) in (0..).zip(honest) {
             let mut node = NodeConfig::new(name(me), *me);
             node.join = honest
@@ -146,6 +150,7 @@ impl Cluster {
                 .filter(|other| *other != me)
                 .map(|other| (*other).into())
                 .collect();
+
             let mut host = Host::new(node, seed);
             for node in HONEST.iter() {
                 host.newest.trust(&name(node));
@@ -153,6 +158,7 @@ impl Cluster {
             host.ask(Request::open_hub(HubConfig { first_start: true, ..config.clone() }));
             network.add((*me).into(), Party::Honest(host));
         }
+
         let member = Member { node: name("n4"), boot: Boot(1) };
         let liar = Liar { member, known: None, received: Vec::new(), traffic: Vec::new() };
         let hostile = network.add("n4".into(), Party::Hostile(liar));
@@ -192,6 +198,7 @@ impl Cluster {
             draw.show(hub.view_hash());
             draw.show(hub.registry().declared_digest());
         }
+
         match draw.below(12) {
             0..5 => {
                 let message = draw.packet(&self.config, &me);
@@ -208,6 +215,7 @@ impl Cluster {
                 if let Ok(message) = Packet::decode(&bytes) {
                     self.doubt(&message);
                 }
+
                 // If the node has already closed the link, send the frame under the identity that the liar claims.
                 let claimed = self.network.machines[self.hostile].member();
                 let from = self.network.peer(to, self.hostile).unwrap_or(claimed).clone();
@@ -226,6 +234,7 @@ impl Cluster {
             }),
             _ => {}
         }
+
         let span = draw.one(&[0, 0, 1, 20, 100, 300, 2_000].map(Duration::from_millis));
         draw.note(fmt::from_fn(move |f| write!(f, "{span:?} pass.")));
         self.network.run(span);
@@ -282,6 +291,7 @@ impl Cluster {
                 return Some(format!("{} requests are open, {} moves", hub.open_requests(), hub.migrations()));
             }
         }
+
         let mut running: BTreeMap<ChildId, BTreeSet<NodeId>> = BTreeMap::new();
         for host in self.hosts() {
             for child in host.running() {
@@ -291,6 +301,7 @@ impl Cluster {
                     .insert(host.node.member().node.clone());
             }
         }
+
         for (child, lookup) in first.registry().iter() {
             let owners: BTreeSet<NodeId> = first.owners(&child.clone()).into_iter().cloned().collect();
             let wanted = if lookup.spec.is_some() { owners } else { BTreeSet::new() };
@@ -300,6 +311,7 @@ impl Cluster {
                 return Some(format!("{child} runs on {found:?} and belongs to {wanted:?}"));
             }
         }
+
         running
             .pop_first()
             .map(|(child, nodes)| format!("{child} is not declared and runs on {nodes:?}"))

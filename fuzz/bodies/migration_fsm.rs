@@ -57,6 +57,7 @@ pub fn run(bytes: &[u8]) {
     let mut draw = Draw::new(&bytes[..bytes.len().min(1 + MOST)]);
     let mut pair = Pair::new(draw.byte());
     draw.note(format!("A child begins to move, with migration = {}.", pair.migration));
+
     while !draw.is_empty() {
         let step = draw.byte();
         let side = usize::from(step & 1);
@@ -69,6 +70,7 @@ pub fn run(bytes: &[u8]) {
             120..126 => Next::Late(side, Duration::from_secs(6)),
             _ => Next::Late(side, Duration::from_secs(40)),
         };
+
         draw.note(next);
         pair.next(next);
     }
@@ -98,6 +100,7 @@ impl Pair {
             3 => Migration::hot_swap().with_handover(),
             _ => Migration::Autonomous,
         };
+
         let synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(1) };
         let config = HubConfig { migration: migration.clone(), synchronization, ..HubConfig::new(hub()) };
         let host = |at: usize| {
@@ -107,6 +110,7 @@ impl Pair {
             host.ask(Request::open_hub(config.clone()));
             host
         };
+
         let child = ChildId::new("c").expect("a name");
         let hosts = [host(0), host(1)];
         let mut pair = Self {
@@ -117,17 +121,20 @@ impl Pair {
             whole: false,
             ways: [VecDeque::new(), VecDeque::new()],
         };
+
         pair.next(Next::Link);
         pair.settle(Duration::from_secs(5));
         let children = vec![ChildSpec::new(child.clone(), Kind::new("k").expect("a name"), vec![])];
         pair.hosts[0].ask(Request::Start { hub: hub(), children, options: StartOptions::default() });
         pair.settle(Duration::from_secs(3));
+
         let here = pair
             .hosts
             .iter()
             .position(|host| host.copies(&child) == (1, 0))
             .expect("it runs");
         pair.whole = pair.migration != Migration::Autonomous;
+
         let to: NodeId = name(NAMES[1 - here]);
         let act = Steer::Migrate { id: child, to, timeout: Duration::from_secs(60) };
         pair.hosts[here].ask(Request::Steer { hub: hub(), act });
@@ -151,6 +158,7 @@ impl Pair {
                 self.linked = false;
                 self.whole = false;
                 self.ways.iter_mut().for_each(VecDeque::clear);
+
                 for at in 0..2 {
                     let member = self.hosts[1 - at].node.member().clone();
                     self.hosts[at].step(Input::Link(LinkEvent::Down { member }));
@@ -158,6 +166,7 @@ impl Pair {
             }
             Next::Link if !self.linked => {
                 self.linked = true;
+
                 // For each node, the boot (incarnation number) under which its peer knows it. Read both values before
                 // either node handles the new link.
                 let known = [0, 1].map(|at: usize| self.hosts[1 - at].node.known_boot(&name(NAMES[at])));
@@ -188,6 +197,7 @@ impl Pair {
             let from = self.hosts[1 - at].node.member().clone();
             return self.hosts[at].step(Input::Message { from, message });
         }
+
         if let Some(due) = self.hosts[at].due.pop_front() {
             self.hosts[at].answer(due, how);
         }
@@ -207,6 +217,7 @@ impl Pair {
         for at in 0..2 {
             let now = self.hosts[at].now;
             self.hosts[at].run_to(now);
+
             let mut hung_up = false;
             for traffic in std::mem::take(&mut self.hosts[at].traffic) {
                 match traffic {
@@ -215,14 +226,17 @@ impl Pair {
                     _ => {}
                 }
             }
+
             if hung_up && self.linked {
                 return self.next(Next::Cut);
             }
         }
+
         let states = self.hosts.iter().flat_map(|host| &host.states);
         for state in states {
             assert_eq!(state, "state", "the state equals the snapshot (HANDOVER)");
         }
+
         if self.whole {
             let copies = self.hosts.iter().map(|host| host.copies(&self.child));
             let (serving, frozen) = copies.fold((0, 0), |all, here| (all.0 + here.0, all.1 + here.1));
@@ -239,16 +253,19 @@ impl Pair {
                 self.next(Next::Step(0));
                 self.next(Next::Step(1));
             }
+
             let next = self
                 .hosts
                 .iter()
                 .filter_map(|host| host.node.next_timeout())
                 .min()
                 .unwrap_or(end);
+
             let latest = self.hosts[0].now.max(self.hosts[1].now);
             for at in 0..2 {
                 self.time(at, next.max(latest).min(end));
             }
+
             self.collect();
             if !self.linked {
                 self.next(Next::Link);
@@ -274,6 +291,7 @@ impl Pair {
             let views = hubs.map(|hub| (hub.view(), hub.is_settled(), hub.phase()));
             return Some(format!("they have not settled: {views:?}"));
         }
+
         if hubs.iter().any(|hub| hub.migrations() > 0 || hub.open_requests() > 0) {
             return Some("the move is not over".to_owned());
         }
@@ -282,6 +300,7 @@ impl Pair {
             let left = self.hosts.iter().any(|host| host.copies(&self.child) != (0, 0));
             return left.then(|| "it is not declared and runs".to_owned());
         }
+
         let owner = hubs[0].owner(&self.child)?.clone();
         let right = |host: &Host| host.copies(&self.child) == (usize::from(host.node.member().node == owner), 0);
         let copies = [0, 1].map(|at| self.hosts[at].copies(&self.child));

@@ -12,16 +12,19 @@ pub fn run(bytes: &[u8]) {
     check(&text, HubId::MAX_LEN, &HubId::new(&text).map(|name| name.to_string()));
     check(&text, ChildId::MAX_LEN, &ChildId::new(&text).map(|name| name.to_string()));
     check(&text, Kind::MAX_LEN, &Kind::new(&text).map(|name| name.to_string()));
+
     if let Ok(pid) = text.parse::<Pid>() {
         let printed = pid.to_string();
         assert_eq!(printed.parse(), Ok(pid.clone()), "{printed}");
         // A pid is split at its last two slashes, so the node name may contain slashes too.
         assert!(text.starts_with(pid.node.as_str()));
     }
+
     if let Some(context) = TraceContext::parse(&text, &text) {
         assert_eq!(context.to_string()[2..], text[2..55]);
         assert_eq!(TraceContext::parse(&context.to_string(), context.state()), Some(context));
     }
+
     if let Ok(token) = Token::from_sortable_bytes(bytes) {
         assert_eq!(token.to_sortable_bytes(), bytes);
         assert_eq!(Token::from_sortable_text(&token.to_sortable_text()), Ok(token));
@@ -29,9 +32,11 @@ pub fn run(bytes: &[u8]) {
     if let Ok(token) = Token::from_sortable_text(&text) {
         assert_eq!(token.to_sortable_text(), text);
     }
+
     let (Ok(node), Ok(hub)) = (NodeId::new(&text), HubId::new(&text)) else { return };
     let pid = Pid { node: node.clone(), boot: Boot(bytes.len() as u64), sequence: 1 };
     assert_eq!(pid.to_string().parse(), Ok(pid));
+
     let to = Member { node, boot: Boot(1) };
     let message = Message::Relay { to, hub, body: HubMessage::Bye };
     let mut bytes = Vec::new();

@@ -15,6 +15,7 @@ pub fn run(bytes: &[u8]) {
     if sort % 2 == 0 {
         return read(bytes);
     }
+
     let config = NodeConfig::new(NodeId::new("n1").expect("a name"), "n1:1");
     let beginning = Beginning { config, boot: Boot(1), seed: 1 };
     let head = Head { program: String::new(), segment: 0, first: 0, beginning };
@@ -31,6 +32,7 @@ fn read(bytes: &[u8]) {
         let Ok(item) = item else { break };
         read += 1;
         assert!(read <= bytes.len(), "an item takes a byte at least");
+
         if let Some(replaying) = &mut replay
             && replaying.play(item, &mut |_, _, _| {}).is_err()
         {

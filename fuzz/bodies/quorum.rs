@@ -19,15 +19,18 @@ pub fn run(bytes: &[u8]) {
         2 => Partition::DynamicQuorum { quorum_size, threshold_time: Duration::from_secs(30) },
         _ => Partition::MajorityQuorum { initial_cluster_size: quorum_size, track_max_size: below(1) == 0 },
     };
+
     let most = if matches!(rule, Partition::DynamicQuorum { .. }) {
         100
     } else {
         limits::MEMBERS as u32
     };
     assert_eq!(rule.check().is_ok(), rule == Partition::Divergence || (1..=most).contains(&quorum_size));
+
     if rule.check().is_err() {
         return;
     }
+
     let members = limits::MEMBERS as u32;
     let count = Count { connected: below(members), lost: below(members), size: below(members) };
     let held = |count| verdict(&rule, count) == Verdict::Held;
@@ -54,6 +57,7 @@ fn two_parts(rule: &Partition, size: u32, left: u32) {
     let left = left % (size + 1);
     let serves = |connected| verdict(rule, Count { connected, lost: size - connected, size }) == Verdict::Held;
     assert!(!(serves(left) && serves(size - left)), "{left} of {size} and the others both serve under {rule:?}");
+
     let needed = grants(rule, size).expect("a rule that is safe for some size has leases");
     assert!(2 * needed > most, "two leases of {needed} among {most} under {rule:?}");
     assert!(needed >= majority(size), "and no lease is of a minority");

@@ -9,5 +9,6 @@ pub fn random_input(number: u64) -> Vec<u8> {
         state ^= state << 17;
         (state >> 32) as u8
     };
+
     (0..4_000 + number % 4).map(next).collect()
 }

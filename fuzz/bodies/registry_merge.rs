@@ -72,6 +72,7 @@ pub fn run(bytes: &[u8]) {
         if who != 0 {
             one.apply(draw.below(PEERS.len()), change);
         }
+
         if who != 1 {
             other.apply(draw.below(PEERS.len()), change);
         }
@@ -88,6 +89,7 @@ pub fn run(bytes: &[u8]) {
         let has_later = |author: &&Member| all().any(|later| later.node == author.node && later.boot > author.boot);
         let authors = all().filter(has_later).map(|author| author.node.clone()).collect();
         assert_eq!(retire(&mut [&mut one, &mut other, &mut third]), authors, "each counts as one number");
+
         one.welcome(LATECOMER);
         one.apply(LATECOMER, &history.changes);
         for replica in [&one, &other, &third] {
@@ -105,6 +107,7 @@ impl History {
             if draw.is_empty() {
                 break;
             }
+
             let id = draw.child();
             let declared: Vec<Name> = history.declared(&id).map(|(name, _)| name.clone()).collect();
             match draw.below(4) {
@@ -113,9 +116,11 @@ impl History {
                     let number: &mut u64 = numbers.entry(author.clone()).or_default();
                     // Sometimes skip a counter value, to model a start that no replica ever receives.
                     *number += 1 + u64::from(draw.byte() > 239);
+
                     let args = u8::try_from(history.starts.len()).unwrap_or(u8::MAX);
                     let mut spec = draw.spec(vec![args]);
                     spec.id = id.clone();
+
                     let entry = WireEntry { dot: WireDot { origin: 0, counter: *number }, spec: Arc::new(spec) };
                     history.starts.insert((*number, author.clone()), (id, args));
                     history.changes.push(Change::Start((*number, author), entry));
@@ -135,6 +140,7 @@ impl History {
                 _ => {}
             }
         }
+
         history
     }
 
@@ -185,6 +191,7 @@ impl Replica {
     fn new(node: &str) -> Self {
         let mut config = HubConfig::new(hub());
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(1) };
+
         let me = Member { node: name(node), boot: Boot(1) };
         let now = Time::from_millis(1);
         let hub = Hub::new(config, me.clone(), true, now).expect("in bounds");
@@ -192,6 +199,7 @@ impl Replica {
         for at in 0..PEERS.len() {
             replica.welcome(at);
         }
+
         replica
     }
 
@@ -199,6 +207,7 @@ impl Replica {
     fn welcome(&mut self, at: usize) {
         let from = peer(at);
         self.input(HubInput::MemberUp(from.clone()));
+
         let hello = Hello {
             config: self.hub.config().digest(),
             terms: self.hub.config().fields().into(),
@@ -240,6 +249,7 @@ impl Replica {
                 });
                 u16::try_from(at).unwrap_or(u16::MAX)
             };
+
             let mut dot = |name: &Name| WireDot { origin: origin(&name.1), counter: name.0 };
             match change {
                 Change::Start(name, entry) => {
@@ -258,11 +268,13 @@ impl Replica {
                 }
             }
         }
+
         let number = self.next_batch[through];
         self.next_batch[through] += 1;
         if number > 0 {
             batch.snapshot = Snapshot::Not;
         }
+
         let batch = Arc::new(batch);
         for _ in 0..2 {
             let body = HubMessage::Batch { epoch: 1, number, batch: batch.clone() };
@@ -293,6 +305,7 @@ fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
         let request = Request::Steer { hub: hub(), act: Steer::Forget { node: peer(at).node } };
         replicas[0].input(HubInput::Request { id: RequestId(1), request });
     }
+
     let mut retired = BTreeSet::new();
     talk(replicas, &mut |context| {
         let all = context.seen.iter().filter(|seen| seen.upto == u64::MAX);
@@ -314,6 +327,7 @@ fn talk(replicas: &mut [&mut Replica], look: &mut impl FnMut(&WireContext)) {
                 if let HubMessage::Same { context, .. } | HubMessage::Digests { context, .. } = &body {
                     look(context);
                 }
+
                 let from = members[at].clone();
                 match members.iter().position(|member| *member == to) {
                     Some(other) => replicas[other].input(HubInput::Message { from, body }),

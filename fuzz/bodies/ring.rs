@@ -56,6 +56,7 @@ fn one_hash(without: &Ring, with: &Ring, joiner: &NodeId, hash: u64, k: usize, m
         assert_eq!(owners.first().copied(), ring.owner(hash).filter(|_| k > 0));
         assert!(owners.iter().all(|node| ring.weight(node) > Some(0)), "of those with a weight");
     }
+
     // The other owners keep their order: the joiner is inserted among them, and the last one may drop out.
     let others: Vec<&NodeId> = after.iter().copied().filter(|node| *node != joiner).collect();
     assert_eq!(others, before[..others.len()]);
@@ -66,6 +67,7 @@ fn one_hash(without: &Ring, with: &Ring, joiner: &NodeId, hash: u64, k: usize, m
 /// Checks that the arcs are disjoint, cover the whole ring, and give each node a share that matches its weight.
 fn shares(ring: &Ring) {
     const WHOLE: u128 = 1 << 64;
+
     let weights: u128 = ring.nodes().iter().filter_map(|node| ring.weight(node)).map(u128::from).sum();
     let mut arcs: Vec<(u64, u64)> = Vec::new();
     for node in ring.nodes() {
@@ -76,6 +78,7 @@ fn shares(ring: &Ring) {
         assert!(off * 100 <= due * TOLERANCE, "{node} has {share}, and {due} is its share");
         arcs.extend(own);
     }
+
     arcs.sort_unstable();
     assert!(arcs.windows(2).all(|pair| pair[0].1 < pair[1].0), "no hash has two first owners");
     let covered: u128 = arcs.iter().map(|(from, to)| u128::from(to - from) + 1).sum();

@@ -27,6 +27,7 @@ pub fn run(bytes: &[u8]) {
         assert_eq!(StateFile::read(&file).map(|file| file.state).as_ref(), Ok(&state));
         restore_state(state);
     }
+
     let parts = match sort % 2 {
         0 => SavedFile::read(bytes).map(|file| file.parts).unwrap_or_default(),
         _ => SavedPart::decode(rest).into_iter().collect(),
@@ -34,10 +35,12 @@ pub fn run(bytes: &[u8]) {
     if parts.is_empty() {
         return;
     }
+
     let mut writer = SavedWriter::begin(Vec::new(), "c").expect("room in memory");
     for part in parts.iter() {
         writer.part(part).expect("a parsed part can be written");
     }
+
     if let Ok(file) = SavedFile::read(&writer.into_inner()) {
         assert_eq!(file.parts, parts);
     }
@@ -59,6 +62,7 @@ fn restore(parts: Vec<SavedPart>) {
     for part in parts {
         host.ask(Request::Restore { hub: hub(), part: Box::new(part) });
     }
+
     // Run through the recovery grace period, plus some time for the children that start after it.
     for _ in 0..60 {
         host.run_to(host.now + Duration::from_millis(250));
@@ -67,8 +71,10 @@ fn restore(parts: Vec<SavedPart>) {
         }
     }
     assert_eq!(host.open_requests(), 0);
+
     let hub = host.node.hub(&hub()).expect("the hub is open");
     assert!(hub.is_settled(), "{} moves", hub.migrations());
+
     let mut saving = hub.begin_saving();
     let parts: Vec<SavedPart> = std::iter::from_fn(|| hub.save_part(&mut saving)).collect();
     let names: BTreeSet<&ChildId> = parts.iter().flat_map(SavedPart::children).map(|spec| &spec.id).collect();

@@ -56,15 +56,18 @@ pub fn run(bytes: &[u8]) {
     let [one, other, at, changes @ ..] = bytes else { return };
     let (name, version, first) = &all[usize::from(*one) % all.len()];
     check(name, *version, first);
+
     let second = &all[usize::from(*other) % all.len()].2;
     let mut spliced = first[..usize::from(*at).min(first.len())].to_vec();
     spliced.extend(second.get(spliced.len()..).unwrap_or_default());
+
     for change in changes.chunks_exact(2) {
         let place = usize::from(change[0]) % spliced.len().max(1);
         for byte in spliced.get_mut(place) {
             *byte = change[1];
         }
     }
+
     let Ok(message) = decode(&spliced) else { return };
     let mut again = Vec::new();
     encode(&message, &mut again).expect("a decoded message encodes");

@@ -24,6 +24,7 @@ enum Tree {
 pub fn run(bytes: &[u8]) {
     let _ = decode_state::<serde_json::Value>(bytes);
     let Ok(tree) = decode_state::<Tree>(bytes) else { return };
+
     // Compare values by their encoded bytes, because a NaN is not equal to itself.
     let plain = |tree: &Tree| encode_bincode(tree, usize::MAX).expect("bincode writes any tree");
     for state in [encode_state(&tree).ok(), Some(plain(&tree))].into_iter().flatten() {

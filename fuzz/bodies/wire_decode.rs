@@ -27,6 +27,7 @@ fn round_trip(bytes: &[u8]) {
     encode(&message, &mut again).expect("a decoded message encodes");
     assert!(again.len() <= bytes.len(), "the shortest form is not longer");
     assert_eq!(decode(&again).as_ref(), Ok(&message), "and is the same message");
+
     let mut fixed = Vec::new();
     encode(&message, &mut fixed).expect("for the second time");
     assert_eq!(fixed, again, "there is one encoding");

@@ -64,6 +64,7 @@ fn run(args: &[String]) -> Result<String, String> {
     let Some((_, target)) = TARGETS.iter().find(|(known, _)| known == name) else {
         return Err(format!("there is no target {name:?}: build with `--features full`, or add it to {}", file!()));
     };
+
     let check = |input: &dyn std::fmt::Display, bytes: &[u8]| match shrink(bytes, target) {
         Some(failure) => Err(format!("{name} fails on input {input}. Shrunk:\n{failure:#}")),
         None => Ok(()),
@@ -72,12 +73,14 @@ fn run(args: &[String]) -> Result<String, String> {
         let bytes = std::fs::read(inputs).map_err(|error| format!("cannot read {inputs:?}: {error}\n{USAGE}"))?;
         return check(inputs, &bytes).map(|()| format!("{name}: {inputs} passes"));
     };
+
     let began = Instant::now();
     let mut passed = 0;
     for number in numbers.take_while(|_| began.elapsed() < limit) {
         check(&number, &random_input::random_input(number))?;
         passed += 1;
     }
+
     Ok(format!("{name}: {passed} inputs of {inputs} pass in {:.1?}", began.elapsed()))
 }
 

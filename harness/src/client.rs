@@ -38,6 +38,7 @@ impl Cluster {
         let mut rng = rng_stream(self.world.seed, &format!("workload {first}"));
         let mut times: Vec<_> = (0..count).map(|_| self.plan.operation_time(&mut rng)).collect();
         times.sort();
+
         // If the time window for operations has already opened, shift it so that it opens now.
         let origin = self.began_at().max(self.world.now().saturating_sub(self.plan.window.start));
         let kept = (first..)
@@ -128,6 +129,7 @@ impl Cluster {
         lock(&self.world.log).called_children.insert(id.clone());
         let mut via = rng_stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
         via += (self.plan.timing_seed % self.size() as u64) as usize;
+
         let mut timeout = FIRST_ATTEMPT_TIMEOUT;
         let mut deadline = self.world.now() + WAIT_TIMEOUT;
         let mut tried = Vec::new();
@@ -136,12 +138,15 @@ impl Cluster {
             via = order
                 .find(|index| self.machines[*index].running_node().is_some())
                 .unwrap_or(via);
+
             let hub = self.hub_of_child::<C>(via, &id).unwrap_or_else(|| self.hub(via));
             let first = tried.is_empty();
             tried.push(name(via));
+
             // The failure report lists only the first and the last attempt.
             let note = |text| self.world.log(via, if first { Event::Note(text) } else { Event::Detail(text) });
             note(format!("A caller sends {text} to {child} through {}.", name(via)));
+
             let mut expired = self.world.sleep(timeout);
             let target = hub.child(&id).typed::<C>().with_timeout(timeout);
             let spec = on_demand.clone();
@@ -157,11 +162,13 @@ impl Cluster {
                         Err(error) => return Err(error.to_string()),
                     }
                 }
+
                 attempt.await.map_err(|error| match error {
                     CallError::Refused(request::CallError::Timeout(_)) => TIMED_OUT.to_owned(),
                     error => error.to_string(),
                 })
             });
+
             // A paused node cannot enforce the timeout, so the caller has a timer too.
             let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
                 Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
@@ -169,6 +176,7 @@ impl Cluster {
             })
             .await;
             let timed_out = outcome.is_none();
+
             let problem = match outcome {
                 Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
@@ -186,6 +194,7 @@ impl Cluster {
                 Some(Err(problem)) => problem,
                 None => TIMED_OUT.to_owned(),
             };
+
             note(format!("{text} is not acknowledged: {problem}. The caller retries."));
             if self.has_faults() {
                 deadline = self.world.now() + WAIT_TIMEOUT;
@@ -195,6 +204,7 @@ impl Cluster {
                     format!("{child} has not answered {text} for two simulated minutes: {problem}"),
                 );
             }
+
             if !timed_out {
                 expired.await;
             }
@@ -218,6 +228,7 @@ impl Cluster {
         for id in applied {
             *counts.entry(id).or_default() += 1;
         }
+
         let (promise, text) = match counts.iter().find(|(_, count)| **count != 1) {
             Some((id, 0)) => (Promise::NoCallLost, format!("call {id:?} was acknowledged, but its effect is lost")),
             Some((id, count)) => (Promise::AppliedOnce, format!("call {id:?} took effect {count} times")),
@@ -255,6 +266,7 @@ pub(crate) async fn run_staggered<F: Future>(world: &World, futures: Vec<(Durati
         {
             started.extend(waiting.next().map(|(.., number, future)| (number, Box::pin(future))));
         }
+
         started.retain_mut(|(number, future)| {
             future
                 .as_mut()
@@ -262,6 +274,7 @@ pub(crate) async fn run_staggered<F: Future>(world: &World, futures: Vec<(Durati
                 .map(|output| outputs.insert(*number, output))
                 .is_pending()
         });
+
         if started.is_empty() && waiting.peek().is_none() {
             Poll::Ready(())
         } else {
@@ -269,5 +282,6 @@ pub(crate) async fn run_staggered<F: Future>(world: &World, futures: Vec<(Durati
         }
     })
     .await;
+
     outputs.into_values().collect()
 }

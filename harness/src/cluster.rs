@@ -64,6 +64,7 @@ impl Cluster {
         let hosts = Vec::from_iter((0..software.hosts.len()).map(|at| HostMachine::new(&world, &software.hosts, at)));
         hosts.iter().for_each(HostMachine::boot);
         machines[..world.founders].iter().for_each(Machine::boot);
+
         Self {
             world,
             machines,
@@ -225,6 +226,7 @@ impl Cluster {
             if let Some(violation) = failed {
                 self.world.fail(violation.promise, violation.text);
             }
+
             if self.world.now() > deadline {
                 self.world
                     .fail(Promise::Progress, format!("still not true after two simulated minutes: {description}"));
@@ -244,16 +246,19 @@ impl Cluster {
         self.faults_over().await;
         #[cfg(feature = "durable")]
         self.advance_late_clocks();
+
         let began = self.world.now();
         loop {
             // The story shows only the queries of the round that fails.
             let waited = self.world.now() - began;
             lock(&self.world.log).is_polling = waited <= UNTIL_ASYNC_TIMEOUT;
+
             let is_done = done().await;
             lock(&self.world.log).is_polling = false;
             if is_done {
                 return;
             }
+
             if waited > UNTIL_ASYNC_TIMEOUT {
                 self.world
                     .fail(Promise::Progress, format!("still not true after ten simulated minutes: {description}"));
@@ -276,6 +281,7 @@ impl Cluster {
                 .count();
             hub.members().len() + without == members
         };
+
         let complete = |machine: &Arc<Machine>| {
             machine.process().is_none() || machine.running_node().is_some_and(|it| it.alive().all(is_whole))
         };
@@ -290,6 +296,7 @@ impl Cluster {
         let before = link.is_cut();
         let below = cause == Cause::Scenario && self.world.platform.cut(from, to, cut);
         if below { &link.simulator_cut } else { &link.cut }.set(cause, cut);
+
         if link.is_cut() != before {
             self.world.record_fault(ClusterFault::Disturbance);
             self.world.log(from, Event::Cut(to, cut));

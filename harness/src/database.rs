@@ -74,6 +74,7 @@ impl Database {
         } else {
             self.log(|who| Event::Note(format!("{who} cannot write \"{key}\" to the database: its condition fails.")));
         }
+
         self.world.sleep(ONE_WAY_DELAY).await;
         accepted
     }

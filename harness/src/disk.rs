@@ -53,11 +53,13 @@ impl SavedStore for Disk {
             file.failed = false;
         }
         file.failed |= self.full.is_closed();
+
         let last = part.is_last();
         file.partial.push(*part);
         if last && !file.failed {
             file.complete = std::mem::take(&mut file.partial);
         }
+
         Ok(())
     }
 

@@ -45,6 +45,7 @@ pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children:
         .filter(|at| !subject.contains(at))
         .collect();
     let mut omitted: BTreeSet<usize> = rest.extract_if(.., |at| repeats.contains(at)).collect();
+
     let runs = lines.chunk_by(|one, next| one.0 == next.0);
     let in_flood: Vec<bool> = runs
         .flat_map(|run| {
@@ -53,10 +54,12 @@ pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children:
         })
         .collect();
     rest.sort_by_key(|&at| (in_flood[at], distance(at)));
+
     for (sort, count) in RESERVED_LINES {
         let kept: Vec<usize> = rest.iter().copied().filter(|&at| lines[at].0 == sort).take(count).collect();
         rest.retain(|at| !kept.contains(at));
     }
+
     let room = MAX_LINES.saturating_sub(lines.len() - rest.len() - omitted.len());
     omitted.extend(rest.into_iter().skip(room));
     omitted
@@ -76,6 +79,7 @@ fn repeats(lines: &[(LineKind, &str)]) -> BTreeSet<usize> {
             series.entry((faults, Vec::from_iter(words))).or_default().push(at);
         }
     }
+
     series.values().flat_map(|all| all.windows(3).map(|three| three[1])).collect()
 }
 
@@ -101,11 +105,13 @@ fn subject_lines(
     let lines_of = |name| (0..lines.len()).filter(|&at| mentions(lines[at].1, name)).collect::<Vec<_>>();
     let mut found: Vec<_> = names.into_iter().map(lines_of).filter(|lines| !lines.is_empty()).collect();
     found.sort_by_key(Vec::len);
+
     let mut subject = BTreeSet::new();
     for mut lines in found {
         if lines.len() >= MIN_FLOOD_LINES {
             lines.retain(|at| !repeats.contains(at));
         }
+
         if subject.len() + lines.len() <= SUBJECT_LINES {
             subject.extend(lines);
         } else if subject.is_empty() {
@@ -119,16 +125,19 @@ fn subject_lines(
             );
         }
     }
+
     let acts = |text: &str| {
         named
             .clone()
             .any(|child| text.strip_prefix(child).is_some_and(|it| it.starts_with(" on ")))
     };
+
     for at in (0..lines.len()).rev().filter(|at| acts(lines[*at].1) && !repeats.contains(at)) {
         if subject.len() < SUBJECT_LINES {
             subject.insert(at);
         }
     }
+
     subject
 }
 
@@ -152,6 +161,7 @@ pub(crate) fn printable(text: &str) -> String {
             c => line.push(c),
         }
     }
+
     line
 }
 
@@ -180,6 +190,7 @@ mod tests {
         lines[401..404].fill((LineKind::Routine, "c starts"));
         lines[500] = (LineKind::Step, "rent answers");
         lines[600] = (LineKind::Step, "cart \"a b\" has nothing");
+
         let kept = kept(&lines, "m45 of rent is not in \"a b\" on n1");
         assert_eq!(kept.len(), MAX_LINES);
         assert!([200, 300, 399, 400, 404, 500, 600, 999].iter().all(|at| kept.contains(at)), "{kept:?}");
@@ -201,6 +212,7 @@ mod tests {
         let lines: Vec<_> = others.chain([(LineKind::Step, "call 7"); 100]).collect();
         let kept = kept(&lines, "call 7 is lost");
         assert!(kept.len() == MAX_LINES && kept.contains(&400) && kept.contains(&499));
+
         for (sort, count) in RESERVED_LINES {
             assert_eq!(kept.iter().filter(|at| lines[**at].0 == sort).count(), count);
         }

@@ -164,20 +164,24 @@ impl fmt::Display for Failure {
         if self.promise == Promise::Reached {
             return write!(f, "the simulation has tested too little: {}", self.message);
         }
+
         writeln!(f, "the simulation failed with seed {}: {}", self.seed, self.outcome())?;
         writeln!(f, "Broken promise: {}.", self.promise)?;
         if let Some(size) = self.size() {
             writeln!(f, "{size}")?;
         }
+
         if self.is_out_of_time {
             writeln!(f, "Shrinking ran out of time: raise `shrink_time`, or build with optimisation.")?;
         }
+
         let lines: Vec<_> = self
             .story
             .iter()
             .enumerate()
             .map(|(at, line)| (self.omitted_lines.contains(&at), line))
             .collect();
+
         for run in lines.chunk_by(|one, next| one.0 && next.0) {
             match run {
                 // Print a single omitted line anyway: the placeholder would take a line too.
@@ -185,14 +189,17 @@ impl fmt::Display for Failure {
                 _ => writeln!(f, "  ({} more lines)", run.len())?,
             }
         }
+
         if !self.checks.is_empty() {
             writeln!(f, "Judged by {}.", self.checks.join(", "))?;
         }
+
         match &self.page {
             Some(Ok(path)) => writeln!(f, "Page: {}", path.display())?,
             Some(Err(problem)) => writeln!(f, "No page: {problem}")?,
             None => writeln!(f, "For a page of this run, add `.record(DIR)` to the simulation.")?,
         }
+
         write!(f, "to repeat this simulation: SIM_CASE={}", self.case)
     }
 }

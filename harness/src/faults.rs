@@ -284,6 +284,7 @@ impl Faults {
             follows_marks,
             ..
         } = self.clone();
+
         let mut plan = Plan {
             spared_machine: rng.random_range(0..size),
             window,
@@ -293,6 +294,7 @@ impl Faults {
             follows_marks,
             ..Plan::default()
         };
+
         let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
         let possible = possible.filter(|it| size > 2 || *it != Fault::NodeLoss);
         let possible = possible.filter(|it| !it.needs_port() || hosts.iter().any(|host| host.port.is_some()));
@@ -300,11 +302,13 @@ impl Faults {
         let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_host_fault());
         let most = if hosts.is_empty() { 0 } else { self.max_faults.div_ceil(2) };
         plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut rng_stream(seed, "host faults"));
+
         let possible = possible.into_iter().filter(|it| *it != Fault::Deadline);
         let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_store_fault());
         plan.faults = self.draw_from(&of_nodes, self.max_faults, &plan, size, &mut rng);
         plan.store_faults =
             self.draw_from(&of_store, self.max_faults.div_ceil(2), &plan, size, &mut rng_stream(seed, "store faults"));
+
         // Each has its own stream and comes last, so that it changes neither the other faults nor their numbers.
         for family in copies.into_iter().filter(|_| self.max_faults > 0) {
             let (count, mut rng) = if family == Fault::Move {
@@ -312,11 +316,13 @@ impl Faults {
             } else {
                 (2, rng_stream(seed, "backups"))
             };
+
             for _ in 0..count {
                 let copy = plan.draw_backup_or_move(family, size, &mut rng);
                 plan.store_faults.push(copy);
             }
         }
+
         let mut rng = rng_stream(seed, "outage");
         let has_outage = self.families.contains(&Fault::Deadline) && self.max_faults > 0 && rng.random_bool(0.5);
         plan.outage = has_outage.then(|| (plan.random_time(&mut rng), rng.random()));
@@ -335,6 +341,7 @@ impl Faults {
         if possible.is_empty() || most == 0 {
             return faults;
         }
+
         // Only these let an instance go on after it was replaced or frozen, so they are drawn twice as often.
         let favoured = possible
             .iter()
@@ -345,6 +352,7 @@ impl Faults {
             if matches!(family, Fault::Join | Fault::NodeLoss) && faults.iter().any(|it| it.family == family) {
                 continue;
             }
+
             // Overlapping faults are the most likely to reveal bugs, so half of the faults begin soon after the
             // previous one.
             let at = match faults.last() {
@@ -363,6 +371,7 @@ impl Faults {
             let span = millis(rng.random_range(span));
             faults.push(PlannedFault { family, at, duration: span, machine, peer, detail_seed: rng.random() });
         }
+
         faults.sort_by_key(|fault| fault.at);
         faults
     }
@@ -485,6 +494,7 @@ impl Plan {
             let other = others[rng.random_range(0..others.len())];
             other.at + rng.random_range(other.duration / 2..other.duration)
         };
+
         let machine = rng.random_range(0..size);
         PlannedFault { family, at, duration: Duration::ZERO, machine, peer: machine, detail_seed: 0 }
     }

@@ -23,10 +23,12 @@ impl Gate {
         if closed {
             return causes.insert(cause) && causes.len() == 1;
         }
+
         let opened = causes.remove(&cause) && causes.is_empty();
         if opened {
             waiting.drain(..).for_each(Waker::wake);
         }
+
         opened
     }
 

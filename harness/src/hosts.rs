@@ -110,9 +110,11 @@ impl HostMachine {
                 .platform
                 .boot(self.machine, Box::pin(async move { process.spawn(run) }));
         }
+
         let process = Process::new(self.world.clone(), self.machine, 0, Arc::default());
         *lock(&self.process) = Some(process.clone());
         self.world.log(self.machine, Event::Process(What::Boot, "the process starts"));
+
         let program = self.spec.program.clone();
         let host = Host(process.clone());
         let name = self.name();

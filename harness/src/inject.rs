@@ -32,6 +32,7 @@ const ABORT_POLLS: u32 = 20;
 pub(crate) async fn inject(cluster: &Cluster) {
     let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
     all.sort_by_key(|(_, (_, fault))| fault.at);
+
     let faults =
         all.into_iter()
             .filter(|(_, (event, _))| cluster.plan.keeps_event(*event))
@@ -46,6 +47,7 @@ pub(crate) async fn inject(cluster: &Cluster) {
                     Injection { cluster, cause, fault }.run().await
                 })
             });
+
     run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
 }
@@ -73,6 +75,7 @@ async fn complete_rollout(cluster: &Cluster) {
             reconfigured: reconfigured && !has.reconfigured && machine.software.next_settings.is_some(),
             uses_new_store: *lock(&cluster.world.store_faults.moving) == Move::Finished,
         };
+
         if lacks != Release::default() {
             // As an operator would, give the previously restarted node time to rejoin before restarting the next one.
             cluster.sleep(Duration::from_secs(3)).await;
@@ -90,16 +93,19 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
             .world
             .log(machine.index(), Event::Fault(format!("{} {text}.", name(machine.index()))))
     };
+
     log_fault(match change {
         Release { uses_new_store: true, .. } => "leaves the cluster for the new store",
         Release { upgraded: true, .. } => "leaves the cluster for an upgrade",
         _ => "leaves the cluster for new settings",
     });
+
     {
         let mut release = lock(&machine.release);
         release.upgraded |= change.upgraded;
         release.reconfigured |= change.reconfigured;
     }
+
     leave(cluster, &running.node, log_fault).await;
     if !running.process.is_killed() {
         #[cfg(feature = "durable")]
@@ -123,6 +129,7 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
                 for last in last.iter().filter(|_| is_first) {
                     log_fault(&format!("waits to leave: {last}"));
                 }
+
                 is_first = false;
                 cluster
                     .sleep(remaining().saturating_sub(reserve).min(TARGET_POLL_INTERVAL))
@@ -133,6 +140,7 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
             _ => return,
         }
     };
+
     log_fault(&format!("waits no longer, and leaves although {obstacle}"));
     let _ = node.leave(remaining().max(reserve)).await;
 }
@@ -184,10 +192,12 @@ impl Injection<'_> {
                     .iter()
                     .map(|(from, to)| cluster.world.link(*from, *to))
                     .collect();
+
                 cluster.world.record_fault(ClusterFault::Disturbance);
                 for link in links.iter() {
                     link.reset();
                 }
+
                 let lossy = |on| links.iter().for_each(|link| _ = link.lossy.set(cause, on));
                 self.hold_for_duration(
                     format!("The connections of {node} break, and its new ones lose packets"),
@@ -272,6 +282,7 @@ impl Injection<'_> {
         switch(true);
         self.cluster.sleep(self.fault.duration).await;
         switch(false);
+
         let node = name(self.fault.machine);
         self.log_fault(match self.fault.family {
             Fault::Pause => format!("The pause of {node} ends."),
@@ -296,6 +307,7 @@ impl Injection<'_> {
     async fn crash(&self) {
         let machine = self.machine();
         let node = name(self.fault.machine);
+
         if machine.process().is_none() {
             return;
         }
@@ -303,12 +315,14 @@ impl Injection<'_> {
             self.log_fault(format!("{node} crashes and restarts at once."));
             return machine.boot();
         }
+
         let wiped = machine.software.has_disks && self.fault.detail_seed.is_multiple_of(4);
         self.log_fault(format!("{node} crashes{}.", if wiped { " and loses its disk" } else { "" }));
         if wiped {
             self.cluster.world.record_fault(ClusterFault::DiskLoss);
             machine.disk.wipe();
         }
+
         machine.kill();
         self.cluster.sleep(self.fault.duration).await;
         if !machine.is_destroyed() {
@@ -326,9 +340,11 @@ impl Injection<'_> {
                 .into_iter()
                 .eq(hub.children().lookups().into_keys())
         });
+
         if !saved || spared.running_node().is_none() {
             return;
         }
+
         self.log_fault("All nodes lose power.".to_owned());
         let killed: Vec<_> = self.cluster.machines.iter().filter(|machine| machine.kill()).collect();
         self.cluster.sleep(self.fault.duration).await;
@@ -353,6 +369,7 @@ impl Injection<'_> {
         let hubs = self.cluster.latest_incarnation(self.fault.machine).hubs;
         let most = (hubs.iter().map(|hub| hub.config().clock_drift_ppm).min().unwrap_or(0) / 2).cast_signed();
         self.cluster.world.record_fault(ClusterFault::ClockJump);
+
         let drift = if jump % 2 == 0 { most } else { -most };
         self.log_fault(format!(
             "The clock of {} jumps by {jump} s and drifts by {drift} ppm.",
@@ -383,6 +400,7 @@ impl Injection<'_> {
             if undone || self.machine().is_destroyed() || !self.machine().software.has_disks {
                 return;
             }
+
             self.cluster.sleep(Duration::from_millis(500)).await;
         }
     }
@@ -400,6 +418,7 @@ impl Injection<'_> {
         } else {
             node.to_string()
         };
+
         match self.fault.family {
             Fault::Drain => {
                 self.log_fault_with_span(format!("An operator drains {place}"));
@@ -423,16 +442,19 @@ impl Injection<'_> {
                 let Some(child) = children.nth(usize::from(self.fault.detail_seed) % children.len().max(1)) else {
                     return;
                 };
+
                 let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
                 let to = if here {
                     self.cluster.hub(self.fault.peer).member().node.clone()
                 } else {
                     node.clone()
                 };
+
                 self.log_fault(format!("An operator moves {child} to {to}."));
                 if self.fault.family == Fault::AbortedMove {
                     return self.abort_move(&hub, &child, &to).await;
                 }
+
                 let _ = hub.operator().migrate(&child, &to, span).await;
             }
         }
@@ -448,6 +470,7 @@ impl Injection<'_> {
                 .hub_history(hub.id())
                 .is_some_and(|it| it.doom_snapshot(child, is_doomed))
         };
+
         doom(true);
         let moved = hub.operator().migrate(child, to, ABORT_POLL_INTERVAL).await;
         let polls = if matches!(moved, Err(SteerError::Refused(Why::Timeout { .. }))) {
@@ -455,6 +478,7 @@ impl Injection<'_> {
         } else {
             0
         };
+
         for _ in 0..polls {
             if !doom(false) {
                 if !self.fault.duration.as_millis().is_multiple_of(4) {
@@ -463,6 +487,7 @@ impl Injection<'_> {
                 }
                 return;
             }
+
             doom(true);
             self.cluster.sleep(ABORT_POLL_INTERVAL).await;
         }

@@ -93,6 +93,7 @@ impl Cluster {
                 "a link or the store is still cut, or a node paused: heal and resume before `quiet()`".to_owned(),
             );
         }
+
         for machine in self.machines.iter().filter(|machine| machine.process().is_some()) {
             match machine.started_node().map(|started| started.node.failure()) {
                 None => return unsettled(format!("{} has not started", name(machine.index()))),
@@ -100,6 +101,7 @@ impl Cluster {
                 Some(None) => {}
             }
         }
+
         let nodes = self.running_nodes();
         // Do not require a running instance if children may still be failing: a child that keeps failing spends most of
         // its time waiting for a restart.
@@ -118,10 +120,12 @@ impl Cluster {
                 registries.push(registry.map_err(|(promise, text)| (promise, place + &text))?);
             }
         }
+
         #[cfg(feature = "durable")]
         if !nodes.is_empty() && registries.len() == ids.len() {
             self.check_durable(&nodes)?;
         }
+
         Ok(registries)
     }
 
@@ -131,6 +135,7 @@ impl Cluster {
         let Some(first) = hubs.first() else { return Ok(Registry::new()) };
         let mut names: Vec<_> = hubs.iter().map(|hub| hub.member().node.clone()).collect();
         names.sort();
+
         for hub in hubs {
             let node = &hub.member().node;
             let view: Vec<_> = hub.members().iter().map(|member| member.node.clone()).collect();
@@ -141,6 +146,7 @@ impl Cluster {
                 return unsettled(format!("{node} is not ready: {reason}"));
             }
         }
+
         let has_one_active = first.config().redundancy.model() == Model::ActivePassive;
         let mut part = Part::new(names.clone()).one_active(has_one_active && !failing);
         let registry = first.children().lookups();
@@ -156,6 +162,7 @@ impl Cluster {
             }
             part.expects(id, least..=most);
         }
+
         if let Some(history) = lock(&self.world.history).hub_history(first.id()) {
             history.judge_lookups(&self.world, part, hubs, late)?;
         }

@@ -111,6 +111,7 @@ pub(crate) fn format_encoded(value: &[u8]) -> String {
 /// Formats a value roughly like Rust code, such as `Pay { id: 3 }`. Long lists are truncated.
 pub(crate) fn format_value(value: &Value) -> String {
     const MAX_ITEMS: usize = 8;
+
     let list = |items: &mut dyn ExactSizeIterator<Item = String>| {
         let more = (items.len() > MAX_ITEMS).then(|| format!("and {} more", items.len() - MAX_ITEMS));
         items.take(MAX_ITEMS).chain(more).collect::<Vec<_>>().join(", ")

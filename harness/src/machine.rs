@@ -226,6 +226,7 @@ impl Machine {
             } else {
                 ClusterFault::Resume(self.index)
             });
+
             let (kind, text) = if paused {
                 (What::Pause, "the process is paused")
             } else {
@@ -240,6 +241,7 @@ impl Machine {
         if self.is_destroyed() {
             return;
         }
+
         self.kill();
         let process = {
             let mut state = lock(&self.state);
@@ -248,6 +250,7 @@ impl Machine {
             state.process.insert(process).clone()
         };
         self.world.log(self.index, Event::Process(What::Boot, "the process starts"));
+
         let start = self.clone().start(process.clone());
         self.world
             .platform
@@ -266,18 +269,21 @@ impl Machine {
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
         options.record =
             (software.is_recorded && lock(&self.world.log).keeps_events).then(|| Sink::new(process.clone()));
+
         let watcher = Arc::new(Watcher::new(&self, process.clone(), release));
         options.witness = Some(watcher.clone());
         options.store = software.has_disks.then(|| Store::new(self.disk.clone()));
         if release.reconfigured && software.next_settings.is_none() {
             options.weight = 2;
         }
+
         let node = self
             .world
             .platform
             .start_node(NodeStart { options, process: process.clone() })
             .await;
         let node = node.unwrap_or_else(|error| panic!("{name} cannot start: {error}"));
+
         let open = software
             .upgraded_open_hubs
             .as_ref()
@@ -286,6 +292,7 @@ impl Machine {
         let _service = open(node.clone())
             .await
             .unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
+
         let hubs: Arc<[Hub]> = watcher.end_set_up().iter().filter_map(|id| node.get_hub(id)).collect();
         let first = hubs.first();
         #[cfg(feature = "durable")]
@@ -293,6 +300,7 @@ impl Machine {
             .iter()
             .find(|hub| process_hub_durable::simulation::unanswered(hub).is_some())
             .or(first);
+
         let hub = first.unwrap_or_else(|| panic!("the service has opened no hub on {name}: await `HubBuilder::start`"));
         {
             let running = Running { process, node: node.clone(), hub: hub.clone(), hubs: hubs.clone() };
@@ -302,6 +310,7 @@ impl Machine {
                 .replace(running)
                 .map_or(0, |before| before.panic_count());
         }
+
         node.closed().await;
         lock(&self.world.history).node_ended(&self.world, self.index, "its node shuts down");
     }
@@ -314,6 +323,7 @@ impl Machine {
         config.first_start &= !self.software.has_disks || lock(&self.state).incarnations == 1;
         config.first_start |=
             self.software.starts_quickly && self.index < self.world.founders && lock(&self.state).incarnations == 1;
+
         if release.reconfigured {
             self.software.next_settings.unwrap_or(|config| config.concurrent_moves = 1)(config);
         }

@@ -44,6 +44,7 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
     let Some(world) = notes::world() else { return };
     let known = &mut lock(&world.log).reached_marks;
     known.insert(mark);
+
     let Some(process) = notes::current_process().filter(|process| process.machine < world.founders) else { return };
     let is_ready = |pending: &PendingFault| {
         pending.hit.is_none() && pending.earliest_at <= world.now() && pending.spared_machine != Some(process.machine)
@@ -56,6 +57,7 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
     else {
         return;
     };
+
     // The node stands still until the scenario's task has begun the fault.
     process.fault_gate.set(*cause, true);
     pending.hit = Some((mark, process));
@@ -72,6 +74,7 @@ impl Cluster {
             due.await;
             return fault;
         }
+
         let lead = fault.at.saturating_sub(plan.window.start) * u32::from(fault.detail_seed.min(1 << 15)) / (1 << 15);
         let from = self.began_at() + fault.at - lead;
         let spared = plan.spares(fault.family).then_some(plan.spared_machine);
@@ -79,6 +82,7 @@ impl Cluster {
         lock(&world.pending_faults)
             .0
             .insert(cause, PendingFault { fault, earliest_at: from, spared_machine: spared, waker, hit: None });
+
         let is_hit = || {
             lock(&world.pending_faults)
                 .0
@@ -86,10 +90,12 @@ impl Cluster {
                 .is_some_and(|pending| pending.hit.is_some())
         };
         poll_fn(|cx| if is_hit() { Poll::Ready(()) } else { due.as_mut().poll(cx) }).await;
+
         let Some((mark, process)) = lock(&world.pending_faults).0.remove(&cause).and_then(|pending| pending.hit) else {
             return fault;
         };
         process.fault_gate.set(cause, false);
+
         let machine = process.machine;
         world.log(machine, Event::Fault(format!("{} reaches the mark \"{mark}\".", name(machine))));
         PlannedFault {

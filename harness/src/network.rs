@@ -135,14 +135,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let link = this.world.link(this.from, this.to);
+
         if let Some(stall) = &mut this.stall {
             ready!(stall.as_mut().poll(cx));
             this.stall = None;
         }
+
         ready!(link.cut.poll_open(cx));
         if link.reset_count.load(Ordering::Relaxed) != this.resets_at_open {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
+
         let read = ready!(Pin::new(&mut this.inner).poll_read(cx, buf));
         this.stall = link.loses_a_packet().then(|| this.world.sleep(RETRANSMISSION_DELAY));
         Poll::Ready(read)

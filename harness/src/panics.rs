@@ -42,6 +42,7 @@ thread_local! {
 /// are always forwarded.
 pub(crate) fn install_hook(silent: bool) {
     static HOOK: Once = Once::new();
+
     HOOK.call_once(|| {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
@@ -49,6 +50,7 @@ pub(crate) fn install_hook(silent: bool) {
             if noted.0.contains(SHUTDOWN_MESSAGE) && notes::world().is_some() {
                 return;
             }
+
             // madsim refuses a thread through an error code, on which the standard library asserts.
             if noted.0.contains("left: -1")
                 && noted
@@ -58,6 +60,7 @@ pub(crate) fn install_hook(silent: bool) {
             {
                 noted.0 = THREAD_HINT.to_owned();
             }
+
             let is_real_io = noted.0 == REAL_IO_HINT && notes::world().is_some();
             if notes::world().is_some() {
                 let violation = Violation {
@@ -70,6 +73,7 @@ pub(crate) fn install_hook(silent: bool) {
                         .push((notes::current_process().map(|it| it.machine), violation))
                 });
             }
+
             // Ignore the result: `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
             STRAYS.set(STRAYS.get() + u64::from(!POLLING.get()));
@@ -98,6 +102,7 @@ pub(crate) fn log(world: &World) {
             format!("panics{at}: {}", panic.text)
         };
         world.log(machine.unwrap_or(0), Event::Custom(LineKind::Failure, format!("A task{on} {does}.")));
+
         if [REAL_IO_HINT, THREAD_HINT].contains(&panic.text.as_str()) {
             lock(&world.log).record_violation(panic);
         }
@@ -133,6 +138,7 @@ pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
         );
         return Violation { promise: Promise::NoPanic, text, source_location };
     }
+
     Violation { promise, text: if last == THREAD_HINT { last } else { text }, source_location }
 }
 

@@ -29,6 +29,7 @@ impl PathCoverage {
             .filter(|(_, has_run)| !**has_run)
             .map(|(path, _)| path.as_str())
             .collect();
+
         match missed.split_at_checked(MAX_LISTED_PATHS) {
             Some((first, more @ [_, ..])) => Some(format!("{}; and {} more", first.join("; "), more.len())),
             _ => (!missed.is_empty()).then(|| missed.join("; ")),

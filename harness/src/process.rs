@@ -170,11 +170,13 @@ impl Future for Spawned {
         if process.is_killed() {
             return Poll::Pending;
         }
+
         ready!(process.fault_gate.poll_open(cx));
         ready!(process.paused.poll_open(cx));
         let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
         let polled = notes::with_process(process, || panics::poll_catching_panic(Pin::new(&mut task), cx));
         panics::log(&process.world);
+
         match polled {
             Poll::Pending => {
                 lock(&process.tasks).waiting.insert(*number, task);
@@ -199,6 +201,7 @@ impl Drop for Spawned {
         if !self.process.is_killed() && panics::last().1.is_some() {
             return;
         }
+
         let mut tasks = lock(&self.process.tasks);
         let all = self.process.is_killed().then(|| std::mem::take(&mut tasks.waiting));
         let own = tasks.waiting.remove(&self.number);
@@ -213,6 +216,7 @@ impl Runtime for Process {
         if self.is_killed() {
             return;
         }
+
         let mut tasks = lock(&self.tasks);
         let number = tasks.spawn_count;
         tasks.spawn_count += 1;

@@ -29,6 +29,7 @@ impl Progress {
             case.seed,
             printable(&violation.text)
         ));
+
         Self {
             began_at: Instant::now(),
             limit,
@@ -43,6 +44,7 @@ impl Progress {
         if self.is_out_of_time {
             return false;
         }
+
         let elapsed = self.began_at.elapsed();
         self.is_out_of_time = elapsed >= self.limit;
         if self.is_out_of_time || elapsed >= self.printed_at + PRINT_INTERVAL {

@@ -62,6 +62,7 @@ pub(crate) fn install(world: &World) {
         has_booted,
     };
     let _ = world.shared::<InstalledProxies>().0.set(Mutex::new(proxies));
+
     // Half-working links are no planned act.
     *lock(&world.max_durable_wait) = None;
 }
@@ -115,6 +116,7 @@ impl<T: Transport> ProxiedTransport<T> {
         if this.with_proxies(|proxies| proxies.has_balancer) == Some(true) {
             options.join = vec![Addr::new(BALANCER)];
         }
+
         let now = this.world.now();
         this.fault = this.with_proxies(|proxies| proxies.draw_boot_fault(machine, now)).flatten();
         if let Some(TruncationFault { until, bytes, closes }) = this.fault {
@@ -124,6 +126,7 @@ impl<T: Transport> ProxiedTransport<T> {
             let text = format!("For {seconds:.2} s, each new connection of {node} {end} after {bytes} bytes.");
             this.world.log(machine, Event::Fault(text));
         }
+
         this
     }
 
@@ -144,6 +147,7 @@ impl<T: Transport> ProxiedTransport<T> {
             let _ = stray.write_all(b"GET /health HTTP/1.0\r\n\r\n").await;
             let _ = stray.flush().await;
         }
+
         let connection = self.inner.connect(addr).await?;
         Ok(self.wrap(connection))
     }
@@ -173,6 +177,7 @@ impl<T: Transport> Transport for ProxiedTransport<T> {
                 .await
                 .or_else(|error| if has_sidecar { Ok(closed_connection(addr)) } else { Err(error) });
         }
+
         let Some(machine) = self.with_proxies(|proxies| proxies.pick_machine(self.world.now())).flatten() else {
             return Ok(closed_connection(addr));
         };
@@ -222,8 +227,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
         if fault.bytes == 0 {
             return if fault.closes { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
+
         let before = buf.filled().len();
         ready!(Pin::new(inner).poll_read(cx, buf))?;
+
         let delivered = fault.bytes.min(buf.filled().len() - before);
         fault.bytes -= delivered;
         buf.set_filled(before + delivered);

@@ -77,6 +77,7 @@ impl Relay {
                 if vanish_count() != count_at_open {
                     return Poll::Ready(true);
                 }
+
                 for slot in &mut pumps {
                     match slot.as_mut().map(|pump| pump.as_mut().poll(cx)) {
                         Some(Poll::Ready(Ok(()))) if !has_half_close => return Poll::Ready(false),
@@ -84,6 +85,7 @@ impl Relay {
                         _ => {}
                     }
                 }
+
                 if pumps.iter().all(Option::is_none) {
                     Poll::Ready(false)
                 } else {
@@ -92,6 +94,7 @@ impl Relay {
             })
             .await
         };
+
         if has_vanished {
             // The restarted host resets the connection at the node's next packet.
             let _ = from_node.read_u8().await;
@@ -120,13 +123,16 @@ impl Relay {
                     to.flush().await?;
                 }
                 world.sleep(FRAGMENT_GAP).await;
+
                 // An end or an error comes again at the next read.
                 let _ = poll_fn(|cx| Poll::Ready(pin!(from.read_buf(&mut bytes)).poll(cx))).await;
             }
+
             to.write_all(&bytes[sent..]).await?;
             to.flush().await?;
             bytes.clear();
         }
+
         to.shutdown().await
     }
 }

@@ -40,6 +40,7 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
             .collect(),
         most_steps: About::MOST_STEPS,
     });
+
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
     let mut replay = Replay {
         log,
@@ -55,15 +56,18 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         t: 0,
         lane: 0,
     };
+
     if !log.events.iter().any(|(.., event)| matches!(event, Event::FlightRecord(_))) {
         replay
             .add_story_line("The nodes' own steps are not shown: this run has no flight records.", LineKind::Scenario);
     }
+
     for (at, machine, event) in &log.events {
         replay.t = to_micros(*at);
         replay.lane = lane(*machine);
         replay.replay_event(event);
     }
+
     let Replay { mut recorder, mut story, line_kinds: sorts, shown_children, t, .. } = replay;
     recorder.happens(t, 0, What::Other, "The test fails.", None);
     recorder.violation(t, None, &format!("{:?}", failure.promise), None, &failure.outcome());
@@ -73,6 +77,7 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         .iter()
         .map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text))
         .collect();
+
     let lines: Vec<_> = sorts
         .into_iter()
         .zip(story.lines.iter().map(|line| line.text.as_str()))
@@ -183,15 +188,18 @@ impl Replay<'_> {
         if let (Input::Message { from, message }, false) = (&input, keepalive) {
             self.match_with_send(&from.node, message);
         }
+
         self.recorder
             .begin_step(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
         if let Input::Child { hub, sequence, event } = &input {
             self.describe_child_event(hub, *sequence, event);
         }
+
         let mut effects = Effects::new();
         if let Some(node) = self.nodes.get_mut(&self.lane) {
             node.step(now, input, &mut effects);
         }
+
         for effect in effects {
             self.describe_effect(effect);
         }
@@ -298,6 +306,7 @@ impl Replay<'_> {
             }
             _ => return,
         };
+
         let sort = match event {
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => LineKind::Failure,
             ChildEvent::Started | ChildEvent::Exited { .. } => LineKind::Routine,
@@ -321,6 +330,7 @@ impl Replay<'_> {
             self.shown_children.insert(spec.id.clone());
             self.push_line(&text, sort);
         }
+
         text
     }
 

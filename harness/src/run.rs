@@ -107,13 +107,16 @@ impl Runner {
     fn run_on_this_thread(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
         panics::install_hook(matches!(purpose, Purpose::Shrink | Purpose::Explain));
         self.software.is_recorded = case.is_recorded();
+
         let plan = Plan {
             kept_events: case.kept_events.clone(),
             timing_seed: case.timing,
             ..self.plan(case.seed)
         };
+
         // A run with faults begins once all nodes are ready. One seed in eight still takes the long way there.
         self.software.starts_quickly = plan.events(false).next().is_some() && case.seed % 8 != 5;
+
         let simulator = self.simulator;
         let setup = self.setup(&case, &plan);
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
@@ -130,8 +133,10 @@ impl Runner {
                 self.software.host_names(),
                 shared_log,
             );
+
             Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
         });
+
         let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main))).and_then(|()| {
             ended
                 .take()
@@ -142,6 +147,7 @@ impl Runner {
             panics::log_fatal(&mut log);
             log.record_violation(panics::violation(Promise::Assertion, panic));
         }
+
         Outcome { log, ended }
     }
 
@@ -158,6 +164,7 @@ impl Runner {
         } else {
             self.latency.clone()
         };
+
         let mut hosts = self.software.host_names();
         hosts.extend(self.software.hosts.iter().filter_map(HostSpec::backend));
         Setup { seed, machines: self.machines(), hosts, latency }
@@ -169,39 +176,48 @@ impl Runner {
                 *lock(&link.base_loss_rate) = self.packet_loss_rate;
             }
         }
+
         *lock(&world.max_durable_wait) = plan
             .max_durable_wait
             .filter(|_| !self.may_panic && self.packet_loss_rate == 0.0);
+
         if self.proxies {
             crate::proxies::install(&world);
         }
         if self.proxies || self.packet_loss_rate > 0.0 || self.latency.start.max(self.latency.end) > HEALTHY_LATENCY {
             world.record_fault(ClusterFault::Disturbance);
         }
+
         if !self.software.has_disks {
             world.record_fault(ClusterFault::DiskLoss);
         }
         lock(&world.history).judges_children = self.invariants;
         notes::attach_world(&world);
+
         let cluster = Arc::new(Cluster::boot(world.clone(), &self.software, plan));
         let mut test = pin!(self.test(&cluster, scenario));
         let ended = poll_fn(|cx| panics::poll_catching_panic(test.as_mut(), cx)).await;
         notes::detach_world();
+
         if let Err(panic) = &ended {
             lock(&world.log).record_violation(panics::violation(Promise::Assertion, panic));
         }
+
         let fingerprint = Fingerprint {
             elapsed: world.now(),
             counters_hash: cluster.counters_hash(),
             random: world.platform.fingerprint(),
         };
+
         let judges = lock(&world.history).exercised_checks();
         lock(&world.log).exercised_checks = judges;
         *lock(&world.pending_faults) = Default::default();
+
         // Kill all machines, or their tasks would leak memory.
         for machine in cluster.machines.iter() {
             _ = machine.kill();
         }
+
         for host in cluster.hosts.iter() {
             host.kill();
         }
@@ -218,6 +234,7 @@ impl Runner {
                 .await;
             cluster.injecting.store(true, Ordering::Relaxed);
         }
+
         let began = cluster.began_at();
         lock(&cluster.world.log).coverage = Default::default();
         if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps_event(DrawnEvent::Outage)) {
@@ -226,6 +243,7 @@ impl Runner {
                 .store_faults
                 .plan(Outage::Planned(began + at, began + cluster.plan.window.end * 2, choice));
         }
+
         let mut faults = pin!(inject(cluster));
         let mut scenario = pin!(async {
             scenario(cluster.clone()).await;
@@ -233,23 +251,28 @@ impl Runner {
             if self.invariants {
                 cluster.check_invariants().await;
             }
+
             // Check for panics again, because injected faults and spawned tasks can outlast the scenario.
             if has_faults || panics::spawned_task_panics() > 0 {
                 self.check_panics(cluster);
             }
         });
+
         poll_fn(|cx| {
             panics::log(&cluster.world);
+
             // The rest of a failed run would only slow shrinking down.
             if lock(&cluster.world.log).violation.is_some() {
                 return Poll::Ready(());
             }
+
             if panics::spawned_task_panics() > 0 {
                 self.check_panics(cluster);
             }
             if cluster.injecting.load(Ordering::Relaxed) && faults.as_mut().poll(cx).is_ready() {
                 cluster.injecting.store(false, Ordering::Relaxed);
             }
+
             scenario.as_mut().poll(cx)
         })
         .await;

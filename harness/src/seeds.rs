@@ -25,6 +25,7 @@ const VARIABLES: [&str; 4] = ["SIM_SEEDS", "SIM_CASE", "SIM_THREADS", "SIM_SECON
 /// Warns once of mistyped variables. The usual seeds would run and pass, which looks like a mended failure.
 fn warn_of_typos() {
     static ONCE: Once = Once::new();
+
     ONCE.call_once(|| {
         for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
             if let Some(meant) = intended_variable(&name) {
@@ -58,6 +59,7 @@ pub fn seeds(usual: Range<u64>) -> Range<u64> {
     if std::env::var_os("MADSIM_TEST_SEED").is_some() {
         return seed()..seed().saturating_add(1);
     }
+
     let Ok(text) = var("SIM_SEEDS") else { return usual };
     let end = |to: &str| if to.is_empty() { Some(u64::MAX) } else { to.parse().ok() };
     let range = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..end(to)?));
@@ -126,6 +128,7 @@ impl Case {
         if rest == CASE_VERSION {
             return seed.parse().ok().map(Self::with_all_events);
         }
+
         let (timing, events) = rest.strip_prefix(CASE_VERSION)?.strip_prefix(':')?.split_once(':')?;
         let event = |text: &str| match text.split_at_checked(1)? {
             ("f", number) => number.parse().ok().map(DrawnEvent::Fault),
@@ -156,6 +159,7 @@ fn format_events(events: impl Iterator<Item = DrawnEvent>) -> String {
         DrawnEvent::Outage => "d".to_owned(),
         DrawnEvent::Operation(number) => format!("o{number}"),
     });
+
     names.collect::<Vec<_>>().join(",")
 }
 

@@ -30,12 +30,15 @@ pub(crate) fn shrink(
                     return Some(true);
                 }
             }
+
             Some(false)
         });
+
         if !finished {
             break;
         }
     }
+
     best
 }
 

@@ -99,6 +99,7 @@ impl<S: Simulator> Simulation<S> {
             may_panic: false,
             invariants: true,
         };
+
         let case = std::env::var("SIM_CASE").ok();
         let shrink_runs = 400;
         let shrink_time = Duration::from_secs(60);
@@ -116,6 +117,7 @@ impl<S: Simulator> Simulation<S> {
             shrink_time,
             record: None,
         };
+
         Self { search, simulator: PhantomData }
     }
 
@@ -145,14 +147,17 @@ impl<S: Simulator> Simulation<S> {
         let is_valid = name.starts_with(char::is_alphabetic)
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
         assert!(is_valid, "{name:?} is no host name: write a name and a port, such as \"bank.example:443\"");
+
         let is_node = name.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok());
         let is_taken = is_node || ["test", "localhost"].contains(&name) || hosts.iter().any(|other| other.name == name);
         assert!(!is_taken, "the host name {name:?} is taken: choose another");
+
         hosts.push(HostSpec {
             name: name.to_owned(),
             port,
             program: Arc::new(move |host| Box::pin(program(host))),
         });
+
         self
     }
 
@@ -380,6 +385,7 @@ impl Search {
         self.runner.software.has_disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
         let only = self.case.as_deref().map(Case::read);
         assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
+
         let mut summary = Summary::new(self.marks.clone());
         let searched = match only {
             Some(case) => {
@@ -395,6 +401,7 @@ impl Search {
                 self.budget.sweep(self.seeds.clone(), attempt, |log| summary.add(log))
             }
         };
+
         let Err(found) = searched else { return self.conclude(summary) };
         let FailedRun { case, log, violation, panic, difference } = *found;
         let is_whole = self.case.is_none() && self.shrink_runs > 0;
@@ -403,6 +410,7 @@ impl Search {
         failure
             .story
             .extend(difference.into_iter().flat_map(|difference| difference.story));
+
         let hard_to_read =
             is_whole && failure.events > MAX_READABLE_EVENTS && failure.promise != Promise::Deterministic;
         let smaller = hard_to_read
@@ -420,11 +428,13 @@ impl Search {
         for HostSpec { name, .. } in portless.filter(|_| faults.has(Fault::needs_port)) {
             print(format_args!("warning: {name} has neither vanished nor sent fragments: name it \"{name}:PORT\""));
         }
+
         let Some(unmet) = unmet else { return Ok(ran) };
         let len = |seeds: &Range<u64>| seeds.end.saturating_sub(seeds.start);
         if self.case.is_none() && len(&self.seeds) >= len(&self.usual_seeds) {
             return Err((Failure::unreached(self.seeds.start, unmet.clone()), Box::new(unmet)));
         }
+
         print(format_args!("warning: {unmet}"));
         Ok(ran)
     }
@@ -438,16 +448,19 @@ impl Search {
         };
         let mut once = self.runner.run(scenario, &case, purpose);
         let mut difference = None;
+
         if purpose == Purpose::Compare && once.log.violation.is_none() {
             let again = self.runner.run(scenario, &case, purpose);
             difference = once.difference(&again).filter(|_| again.log.violation.is_none());
             once.log.violation = again.log.violation;
         }
+
         let Outcome { mut log, ended } = once;
         if let Some(Difference { sentence, .. }) = &difference {
             let text = format!("seed {} gives two different runs: {sentence}; {NONDETERMINISM_HINT}", case.seed);
             log.record_violation(Violation { promise: Promise::Deterministic, text, source_location: None });
         }
+
         let Some(violation) = log.violation.take() else { return Ok(log) };
         let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
         Err(Box::new(FailedRun { case, log, violation, panic, difference }))
@@ -470,11 +483,13 @@ impl Search {
                 let state =
                     format_args!("seed {} is tried for a smaller failure than SIM_CASE={}", case.seed, first.case);
                 progress.allows_run(state).then_some(())?;
+
                 let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
                 let violation = log.violation.take().filter(|violation| violation.is_same_failure(found))?;
                 let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
                 Some((self.explain(scenario, case, &log, violation, progress), panic))
             });
+
         next.filter(|(failure, _)| failure.events < first.events)
     }
 
@@ -501,6 +516,7 @@ impl Search {
                 .filter(|violation| violation.is_same_failure(&found))
                 .map(|violation| (violation, log))
         };
+
         let (violation, log) = if found.promise == Promise::Deterministic {
             (found, None)
         } else {
@@ -513,6 +529,7 @@ impl Search {
                     ))
                 };
                 case = shrink(case.seed, events.clone(), self.shrink_runs, &mut goes_on, fails);
+
                 if !case.is_recorded() {
                     // This case runs without flight records. Look for a timing that also fails with them, because they
                     // give a better report.
@@ -523,6 +540,7 @@ impl Search {
                     case = recorded.unwrap_or(case);
                 }
             }
+
             match repeat(&case, Purpose::Explain) {
                 Some((violation, log)) => (violation, Some(log)),
                 None => (
@@ -534,6 +552,7 @@ impl Search {
                 ),
             }
         };
+
         let mut failure = Box::new(Failure {
             seed: case.seed,
             promise: violation.promise,
@@ -554,9 +573,11 @@ impl Search {
             case: case.to_string(),
             page: self.record.as_ref().map(|_| Err("the run does not repeat".to_owned())),
         });
+
         if let Some(log) = log {
             add_story_and_page(&mut failure, &log, &self.runner, self.record.as_deref());
         }
+
         failure
     }
 }

@@ -23,6 +23,7 @@ impl FirstAnswers {
         if *first == answer {
             return Ok(());
         }
+
         let method = method(question);
         let there = name(*there);
         let here = name(machine);

@@ -128,6 +128,7 @@ impl Oracle {
         let clock = self.tick();
         let Some(subscriber) = self.subscribers.get_mut(subscription) else { return Ok(()) };
         subscriber.is_waiting = matches!(seen, Seen::Waiting);
+
         match seen {
             Seen::Event(position, event) => {
                 let none = BTreeMap::new();
@@ -136,6 +137,7 @@ impl Oracle {
                 let position = origin(handovers, position);
                 let previous = origin(handovers, Position { number: position.number.saturating_sub(1), ..position });
                 let problem = subscriber.problem(published, previous.epoch, position, event);
+
                 subscriber.event_epoch = Some(position.epoch);
                 subscriber.last_received.insert(position.epoch, position.number);
                 let got = |problem| format!("gets event {}, {}, {problem}", position.number, format_encoded(event));
@@ -147,6 +149,7 @@ impl Oracle {
             }
             Seen::Waiting | Seen::Ended => {}
         }
+
         Ok(())
     }
 }
@@ -171,6 +174,7 @@ impl Subscriber {
             };
             return Some(format!("which was not {act} under that number"));
         }
+
         if [at.epoch]
             .iter()
             .chain(&self.event_epoch)
@@ -178,9 +182,11 @@ impl Subscriber {
         {
             return Some("twice or out of order".to_owned());
         }
+
         if self.event_epoch.is_some_and(|epoch| epoch != at.epoch && epoch != previous) {
             return Some("from another numbering, without a gap".to_owned());
         }
+
         let (missed, _) = self
             .undelivered(published, previous)
             .next()
@@ -224,6 +230,7 @@ impl Cluster {
                     if let Some((handovers, active)) = handovers.get(&subscriber.source).zip(active) {
                         inherited.extend(ancestors(handovers, active).map(|from| (from.epoch, from.number)));
                     }
+
                     active
                         .into_iter()
                         .chain(subscriber.event_epoch)
@@ -231,6 +238,7 @@ impl Cluster {
                         .collect()
                 }
             };
+
             // After its snapshot, a predecessor of the active instance is such a duplicate.
             let mut owed = epochs.into_iter().filter_map(|epoch| {
                 let last = inherited.get(&epoch).copied().unwrap_or(u64::MAX);
@@ -239,10 +247,12 @@ impl Cluster {
                     .next()
                     .filter(|(number, _)| *number <= last)
             });
+
             if let Some((number, _)) = owed.find(|(_, at)| *at + OVERDUE_AFTER < self.world.now()) {
                 return subscriber.violation(&format!("gets neither event {number} nor a gap"));
             }
         }
+
         Ok(())
     }
 }
@@ -283,6 +293,7 @@ impl Observer for Watcher {
             last_received: BTreeMap::new(),
             is_waiting: false,
         };
+
         oracle.subscribers.push(subscriber);
         oracle.subscribers.len() as u64 - 1
     }
@@ -302,6 +313,7 @@ impl Observer for Watcher {
                 world.log(self.0.machine, Event::Detail(format!("A {who} gets {got}.")));
             }
         }
+
         if let Err((promise, text)) = verdict {
             world.record_violation(promise, text);
         }
@@ -329,9 +341,11 @@ mod tests {
                 oracle.publish(Duration::ZERO, source.clone(), at(position), &event);
             }
             oracle.handovers.insert(source.clone(), [(2, at((1, 2)))].into());
+
             let (machine, process, since, event_epoch, last_received, is_waiting) = Default::default();
             oracle.subscribers =
                 vec![Subscriber { source, machine, process, since, event_epoch, last_received, is_waiting }];
+
             let verdict = seen
                 .iter()
                 .try_for_each(|it| oracle.record_poll(0, Seen::Event(at(*it), &event)));
@@ -355,10 +369,12 @@ mod tests {
                 last_received: seen,
                 is_waiting,
             }];
+
             let mut oracle = Oracle { subscribers, ..Oracle::default() };
             for _ in 0..2 {
                 oracle.record_stored_event(Duration::ZERO, "kind", &id, 1, &event);
             }
+
             let verdict = numbers
                 .iter()
                 .try_for_each(|&number| oracle.record_poll(0, Seen::Event(Position { epoch: 1, number }, &event)));

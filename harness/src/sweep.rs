@@ -49,10 +49,12 @@ impl Budget {
             }
             let _ = sender.send((seed, result));
         };
+
         thread::scope(|scope| {
             for (sender, _) in std::iter::repeat_n(sender, threads).zip(seeds) {
                 scope.spawn(|| work(sender));
             }
+
             let failures = results
                 .iter()
                 .filter_map(|(seed, result)| Some((seed, result.map(&mut passed).err()?)));
@@ -92,11 +94,13 @@ impl Summary {
         self.path_coverage.merge(log.path_coverage);
         self.unreached_marks.retain(|mark| !log.reached_marks.contains(mark));
         self.coverage.merge(log.coverage);
+
         for mark in log.reached_marks.iter() {
             self.coverage.add(Reached::Mark(mark), 1);
         }
         self.has_tested_children |= log.has_tested_children;
         self.exercised_checks.extend(log.exercised_checks);
+
         if self.printed_at.elapsed() >= 2 * PRINT_INTERVAL {
             self.printed_at = Instant::now();
             print(format_args!("{} seeds have passed", self.seeds_run.seeds));
@@ -116,20 +120,24 @@ impl Summary {
             let names = Vec::from_iter(self.exercised_checks.iter().map(|check| check.name())).join(", ");
             print(format_args!("{seeds} seeds have passed, judged by {names}"));
         }
+
         if has_faults {
             print(format_args!("{seeds} seeds have tested {}", self.coverage));
         }
+
         if has_faults && !self.has_tested_children {
             print(format_args!(
                 "warning: no fault has reached a child: start children earlier, or set `Faults::between`"
             ));
         }
+
         if let Some(missed) = self.path_coverage.missed() {
             print(format_args!("{seeds} seeds have passed, but none has run {}", printable(&missed)));
         }
         for mark in self.unreached_marks {
             print(format_args!("{seeds} seeds have passed, but none has reached the mark \"{}\"", printable(mark)));
         }
+
         self.seeds_run
     }
 }
@@ -151,6 +159,7 @@ mod tests {
                 Ok(seed)
             }
         };
+
         let budget = Budget { threads: 2, time: Duration::MAX };
         assert_eq!(budget.sweep(0..u64::MAX, run, |seed| passed.push(seed)), Err(2));
         passed.sort_unstable();

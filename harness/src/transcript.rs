@@ -75,6 +75,7 @@ impl Transcript {
                 *text += &format!(" (at {:?}, with the checksum {:016x})", line.at, line.content.digest);
             }
         }
+
         let [one, other] = texts;
         let sentence = format!("the first has `{}` where the second has `{}`", one.trim_start(), other.trim_start());
         let equal = self.0[at.saturating_sub(CONTEXT_LINES)..at]

@@ -72,18 +72,21 @@ impl Witness for Watcher {
             for opened in lock(&self.opened_hubs).iter_mut() {
                 opened.push(id.clone());
             }
+
             lock(&self.world.history).watch_hub(id);
             hub = machine
                 .software
                 .resources
                 .iter()
                 .fold(hub.resource(machine.database()), |hub, add| add(hub, &machine));
+
             #[cfg(feature = "durable")]
             {
                 hub = crate::durable::attach(hub, self, self.release.uses_new_store);
             }
             hub = crate::subscriptions::attach(hub, id, self);
         }
+
         if self.is_recorded { hub.direct_messages(false) } else { hub }
     }
 
@@ -91,6 +94,7 @@ impl Witness for Watcher {
         if let Input::Child { hub, sequence, event } = input {
             self.record(hub, |history| history.lose_doomed_snapshot((self.machine, *sequence), event));
         }
+
         if let Input::Request { id, request } = input
             && self.is_recorded
             && !self.is_killed()
@@ -107,6 +111,7 @@ impl Witness for Watcher {
         if self.is_killed() {
             return;
         }
+
         lock(&self.world.history).observe_input(&self.world, self.machine, input);
         let Input::Child { hub, sequence, event } = input else { return };
         match event {

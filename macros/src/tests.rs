@@ -24,6 +24,7 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
             TraitItem::Fn(function) => function.default.map(|_| function.sig.ident.to_string()),
             _ => None,
         });
+
         let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
         // Existing kinds may have constants of their own with these names.
         let from_options = ["MAILBOX_CAPACITY", "IDLE_TIMEOUT"];
@@ -46,12 +47,14 @@ fn no_method_of_a_reference_hides_a_typed_method() {
             }
             _ => Vec::new(),
         });
+
         let public = members.filter_map(|member| match member {
             ImplItem::Fn(it) if matches!(it.vis, Visibility::Public(_)) && it.sig.receiver().is_some() => {
                 Some(it.sig.ident.to_string())
             }
             _ => None,
         });
+
         let public = BTreeSet::from_iter(public.chain(["clone".to_owned()]));
         assert_eq!(public, reserved.map(str::to_owned).collect(), "{file}");
     }
@@ -139,6 +142,7 @@ fn a_wrong_item_or_option_gets_one_error() {
 #[test]
 fn a_wrong_method_gets_one_error() {
     use MacroKind::{Child, Durable};
+
     for (sort, methods, words) in [
         (Durable, "#[call] fn add(self) {}", "take `&mut self`"),
         (Durable, "#[call] #[query] fn add(&self) {}", "one marker"),

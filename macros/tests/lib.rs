@@ -30,5 +30,6 @@ fn each_mistake_gets_one_error_at_its_line() -> std::io::Result<()> {
         let fits = |(words, line): (&str, usize)| matches!(reported[..], [(error, place)] if error.contains(words) && place.contains(&format!(".rs:{line}:")));
         assert!(expected.is_some_and(fits), "{path:?} expects {expected:?}, and gets:\n{errors}");
     }
+
     Ok(())
 }

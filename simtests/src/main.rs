@@ -256,11 +256,13 @@ impl RunArgs {
             ..Options::default()
         };
         let options = self.with.iter().try_fold(options, |options, strategy| options.with(strategy))?;
+
         if self.profile == Profile::Chain && self.nodes.is_some_and(|nodes| nodes != 3) {
             eprintln!(
                 "warning: `--nodes` has no effect on the profile `chain`, which has three nodes: use `long-chain`"
             );
         }
+
         for strategy in self
             .with
             .iter()
@@ -270,6 +272,7 @@ impl RunArgs {
                 "warning: `--with {strategy}` has no effect, because a later `--with` names a strategy of its kind"
             );
         }
+
         Ok(options)
     }
 }
@@ -292,6 +295,7 @@ fn part_of_chains(text: &str) -> Result<Range<u64>, String> {
         let parts = u64::from(parts.parse::<u32>().ok()?);
         (part < parts).then(|| short_chains() * part / parts..short_chains() * (part + 1) / parts)
     };
+
     read().ok_or_else(|| format!("`{text}` is no part: write K/N with K below N, such as 0/4"))
 }
 
@@ -310,6 +314,7 @@ fn main() -> ExitCode {
             let load =
                 Load::measure(usize::from(*nodes), usize::from(*children), partition, Duration::from_micros(*micros));
             println!("{}", load.table());
+
             for violation in load.violations().iter() {
                 println!("VIOLATION {violation}");
             }
@@ -326,6 +331,7 @@ fn main() -> ExitCode {
         Command::View { history, html } => return write_history_page(history, html),
         Command::Replay { file, json, trace, view } => return replay_file(file, *json, *trace, view),
     };
+
     let options = match fixed.options(0) {
         Ok(options) => options,
         Err(problem) => Cli::command().error(clap::error::ErrorKind::InvalidValue, problem).exit(),
@@ -356,6 +362,7 @@ fn main() -> ExitCode {
         | Command::Replay { .. }
         | Command::View { .. } => (0, false),
     };
+
     print_verdict(violations, json)
 }
 
@@ -368,6 +375,7 @@ fn print_verdict(violations: u64, json: bool) -> ExitCode {
     } else {
         println!("{line}")
     }
+
     ExitCode::from(u8::from(violations > 0))
 }
 
@@ -403,12 +411,14 @@ fn replay_file(file: &Path, json: bool, trace: bool, view: &HistoryArgs) -> Exit
             print(&report, json);
             return Ok(report);
         }
+
         let line = format!("process-hub-sim replay {}", file.display());
         let (report, history) = replay_with_history(&decisions, &line, view.history_steps)?;
         print(&report, json);
         write_history(history, view, json, || decisions)?;
         Ok(report)
     });
+
     match report {
         Ok(report) => print_verdict(report.violations.len() as u64, json),
         Err(problem) => usage_error(problem),
@@ -441,6 +451,7 @@ fn write_history_page(history: &Path, html: &Path) -> ExitCode {
         .and_then(|text| History::read(&text).map_err(|error| format!("{}: {error}", history.display())))
         .and_then(|history| history.page().map_err(|error| error.to_string()))
         .and_then(|page| write(html, &page));
+
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => usage_error(problem),
@@ -468,6 +479,7 @@ fn write_history(
         }
         history.beside = other.map(Box::new);
     }
+
     if let Some(path) = &view.html {
         write(path, &history.page().map_err(|error| error.to_string())?)?;
     }
@@ -490,13 +502,16 @@ fn run_seed(
     } else {
         (run(options, trace), None)
     };
+
     if let Some(file) = file {
         write(file, &record(options).1.to_json())?;
     }
     print(&report, json);
+
     if let Some(history) = history {
         write_history(history, view, json, || record(options).1)?;
     }
+
     if let Some(violation) = report.violations.first().filter(|_| !json) {
         println!("what led to it:");
         for line in story(options, violation).iter() {
@@ -504,6 +519,7 @@ fn run_seed(
         }
         println!("repeat: {}", repeat(options));
     }
+
     Ok(report.violations.len() as u64)
 }
 
@@ -529,11 +545,13 @@ fn print_report(report: &Report) {
         report.simulated / 1_000_000,
         report.simulated / 100_000 % 10
     );
+
     let bound = report.bound / 1_000;
     match report.converged_after {
         Some(after) => println!("converged {} ms after the last fault, bound {bound} ms", after / 1_000),
         None => println!("not converged, bound {bound} ms"),
     }
+
     println!("checked: {}", pairs(&report.checked));
     println!("happened: {}", pairs(&report.faults));
     for violation in report.violations.iter() {
@@ -553,6 +571,7 @@ fn commit() -> Option<String> {
             .filter(|output| output.status.success())?;
         String::from_utf8(output.stdout).ok()
     };
+
     COMMIT.map(str::to_owned).or_else(of_tree)
 }
 
@@ -585,11 +604,13 @@ fn run_sweep(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bo
             println!("seed {}: VIOLATION {violation}\n  repeat: {}", report.seed, report.repeat);
         }
     });
+
     if json {
         print_json(&summary);
     } else {
         print_summary(&summary, commit.as_deref());
     }
+
     summary.violations
 }
 
@@ -603,6 +624,7 @@ fn print_summary(summary: &Summary, commit: Option<&str>) {
         summary.runs
     );
     print_commit(commit);
+
     let (ratio, seed) = summary.worst_convergence;
     println!("worst convergence: {ratio} % of its bound, seed {seed}");
     println!("each oracle had something to check: {}", pairs(&summary.checked));
@@ -611,6 +633,7 @@ fn print_summary(summary: &Summary, commit: Option<&str>) {
     println!("{}", summary.coverage());
     println!("each fault happened: {}", pairs(&summary.faults));
     println!("each rare branch was taken: {}", pairs(&summary.branches));
+
     if !summary.never.is_empty() {
         println!("VIOLATION never checked, or never happened: {}", summary.never.join(", "));
     }

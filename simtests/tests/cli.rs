@@ -28,6 +28,7 @@ fn manual_uses_existing_simulator_flags() {
     assert_eq!(sim("run --no-such-flag --help").0, 2, "--help does not hide a mistake before it");
     let uses = shell::uses("process-hub-sim");
     assert!(uses.len() > 5, "{uses:?}");
+
     // Skip the manual's commands that use `--sabotage`: the flag needs a build with that feature, and the manual gives
     // only a placeholder for its value.
     for (page, args) in uses.into_iter().filter(|(_, args)| !args.iter().any(|arg| arg == "--sabotage")) {
@@ -41,6 +42,7 @@ fn a_run_ends_with_its_violations() {
     let (status, stdout, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3");
     assert_eq!((status, last(&stdout), errors.as_str()), (0, "violations: 0", ""), "{stdout}");
     assert!(stdout.starts_with("seed 7: ") && stdout.contains("nodes 3 children 4 faults 3 s"), "{stdout}");
+
     let hash = stdout.lines().find_map(|line| line.strip_prefix("trace hash ")).unwrap();
     let (status, json_output, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3 --json");
     assert_eq!((status, errors.as_str()), (0, "violations: 0\n"), "stdout has only the JSON");
@@ -54,6 +56,7 @@ fn seed_ranges_exclude_their_end() {
     assert!(stdout.starts_with("3 seeds, 0 failed, "), "{stdout}");
     let (status, json_output, _) = sim("sweep --seeds 3..6 --seconds 2 --nodes 2 --json");
     assert_eq!((status, json(&json_output)["seeds"].as_u64()), (0, Some(3)));
+
     for (range, words) in [("6..6", "is empty"), ("7..6", "is empty"), ("5", "write A..B"), ("a..b", "write A..B")] {
         let (status, stdout, errors) = sim(&format!("sweep --seeds {range}"));
         assert!(status == 2 && stdout.is_empty() && errors.contains(words), "{range}: {errors}");
@@ -101,6 +104,7 @@ fn outdated_golden_file_is_reported() {
 fn printed_command_reproduces_the_failure() {
     let (status, stdout, _) = sim("sweep --seeds 0..30 --seconds 5 --with cold-swap --sabotage IgnoreClaims");
     assert!(status == 1 && last(&stdout) != "violations: 0", "{stdout}");
+
     let failed = stdout.lines().find(|line| line.contains(": VIOLATION ")).unwrap();
     let line = stdout
         .lines()
@@ -108,6 +112,7 @@ fn printed_command_reproduces_the_failure() {
         .unwrap();
     let (status, again, _) = sim(line);
     assert_eq!(status, 1);
+
     let violation = failed.split_once("VIOLATION ").unwrap().1;
     assert!(again.contains(&format!("VIOLATION {violation}")), "{failed}\n{again}");
     assert!(again.contains(&format!("repeat: process-hub-sim {line}")), "{again}");

@@ -46,17 +46,20 @@ fn caught(defect: Sabotage, strategy: &str, by: &CaughtBy) {
             _ => base = base.with(name).unwrap_or_else(|error| panic!("{error}")),
         }
     }
+
     let mut found = BTreeSet::new();
     for seed in 0..1_000 {
         let mut options = base;
         options.seed = seed;
         options.sabotage = Some(defect);
+
         let failed = sweep(seed..seed + 1, &options, 1, |_| {}).failed;
         for violation in failed.iter().flat_map(|report| &report.violations) {
             if found.insert(violation.oracle) {
                 println!("{defect:?}: {} by seed {seed}", violation.oracle);
             }
         }
+
         let done = match by {
             Each(oracles) => oracles.iter().all(|oracle| found.contains(oracle)),
             AnyOf(oracles) => oracles.iter().any(|oracle| found.contains(oracle)),
@@ -177,6 +180,7 @@ type Scenario = fn(&str) -> Script;
 const MAIL_DEFECTS: [(MailDefect, &str, Scenario, &str); 5] = {
     use MailDefect::*;
     use full_mailboxes::*;
+
     [
         (PourIntoLink, "a mailbox is poured into the link", large_casts, "MAILBOX"),
         (PourIntoMailbox, "a backlog is poured into the mailbox", casts_during_a_leave, "MAILBOX"),
@@ -200,12 +204,14 @@ fn a_failing_run_is_shrunk() {
     let named = |options: Options, name: &str| options.with(name).unwrap_or_else(|error| panic!("{error}"));
     let mut options = STRATEGIES.into_iter().fold(Options::default(), named);
     options.sabotage = Some(Sabotage::ForgetRemoval);
+
     let (mut report, mut decisions) = record(&options);
     while report.violations.is_empty() || decisions.len() <= 100 {
         options.seed += 1;
         assert!(options.seed < 100, "no seed fails after many events");
         (report, decisions) = record(&options);
     }
+
     let shrunk = shrink(&decisions).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(shrunk.violation.oracle, report.violations[0].oracle);
     assert!(decisions.len() > 100 && shrunk.events.1 <= 15, "{:?}: {}", shrunk.events, shrunk.decisions.prose());
@@ -225,6 +231,7 @@ fn table() -> String {
          USABLE, MIR, LOCKED, STATE and SURVIVES have none, because earlier checks find their defects. Nor have most checks of proof steps.\n\n\
          | defect | what is wrong | strategy | found by |\n|---|---|---|---|\n",
     );
+
     for (defect, words, strategy, by) in DEFECTS.iter() {
         let by = match by {
             Each(oracles) => oracles.join(", "),
@@ -233,9 +240,11 @@ fn table() -> String {
         let strategy = if strategy.is_empty() { "the usual" } else { strategy };
         let _ = writeln!(page, "| `{defect:?}` | {words} | {strategy} | {by} |");
     }
+
     for (defect, words, _, check) in MAIL_DEFECTS {
         let _ = writeln!(page, "| `MailDefect::{defect:?}` | {words} | hot-handover, in a written run | {check} |");
     }
+
     page
 }
 
@@ -243,6 +252,7 @@ fn table() -> String {
 fn table_covers_all_defects_and_oracles() {
     let defects: BTreeSet<Sabotage> = DEFECTS.iter().map(|(defect, ..)| *defect).collect();
     assert_eq!(defects, Sabotage::ALL.into_iter().collect());
+
     let certain = DEFECTS.iter().map(|(.., by)| match by {
         Each(oracles) => oracles.to_vec(),
         AnyOf(_) => Vec::new(),
@@ -254,6 +264,7 @@ fn table_covers_all_defects_and_oracles() {
             .contains(&oracle);
         shown.contains(oracle) || OF_RELEASE.contains(&oracle) || is_by_hand
     };
+
     let missing: Vec<_> = oracles().into_iter().filter(|oracle| !is_shown(oracle)).collect();
     assert!(missing.is_empty(), "no defect, and no reason: {missing:?}");
 }

@@ -42,10 +42,12 @@ async fn invoice(State(app): State<App>, Path(amount): Path<i64>) -> String {
         for value in message.parameters() {
             send = send.bind(value.map(str::to_owned));
         }
+
         send.execute(&mut *transaction).await?;
         sqlx::query("INSERT INTO invoices VALUES ($1)").bind(amount).execute(&mut *transaction).await?;
         transaction.commit().await
     };
+
     committed.await.map_or_else(|error| error.to_string(), |()| "committed".to_owned())
 }
 

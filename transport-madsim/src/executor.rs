@@ -20,6 +20,7 @@ pub(crate) fn with_runtime<T>(seed: u64, run: impl FnOnce(&Runtime) -> T) -> T {
         madsim::time::advance(gap);
         gap
     });
+
     // Without a limit, the nodes' timers would keep the run going forever if its scenario hangs.
     runtime.set_time_limit(skipped + LONGEST);
     runtime.set_allow_system_thread(std::env::var_os("MADSIM_ALLOW_SYSTEM_THREAD").is_some());
@@ -38,6 +39,7 @@ fn with_seeded_tokio<T>(seed: u64, run: impl FnOnce() -> T) -> T {
         .on_task_spawn(|_| panic!("there is no reactor running for a task of the real tokio"))
         .build()
         .unwrap_or_else(|error| unreachable!("a runtime without drivers needs no resources: {error}"));
+
     // The whole run is one poll, so tokio's budget would never be renewed.
     tokio.handle().block_on(real_tokio::task::unconstrained(async { run() }))
 }
@@ -58,6 +60,7 @@ pub(crate) fn run_past_panics(seed: u64, main: impl Future<Output = ()> + 'stati
                 end.closed().await;
             };
             let Err(panic) = catch_unwind(AssertUnwindSafe(|| runtime.block_on(wait))) else { return };
+
             let text = panic
                 .downcast_ref::<String>()
                 .map(String::as_str)

@@ -38,6 +38,7 @@ impl Machines {
             NetSim::current().add_dns_record(host, ip);
             ids.push(create(host, ip));
         }
+
         Arc::new(Self { ids, origin: Instant::now() })
     }
 }

@@ -31,6 +31,7 @@ fn a_move_during_partitions_loses_nothing() {
             .between(SECOND..5 * SECOND)
     };
     accounts().faults(faults()).seeds(1..3).run(busy_day);
+
     depots().faults(faults()).seeds(1..2).run(|cluster| async move {
         cluster.sleep(SECOND * 9 / 10).await;
         let former = store(&cluster);
@@ -44,6 +45,7 @@ async fn calls_beyond_a_partition(cluster: Arc<Cluster>) {
     cluster.sleep(SECOND).await;
     cluster.isolate(&[1]);
     cluster.sleep(14 * SECOND).await;
+
     let account = cluster.hub(1).durable_ref::<Account<false>>("a").unwrap().with_timeout(SECOND);
     for number in 0..60 {
         if account.call(Ask::Deposit(number)).await.is_err() {

@@ -86,6 +86,7 @@ mod simulated {
                 let anna = ChildId::new("anna").unwrap();
                 let spec = ChildSpec::of::<Account>("anna", ()).unwrap();
                 cluster.hub(0).start_child(spec).await.unwrap().unwrap();
+
                 let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
                 // Ignore the result: the move fails if the child is already on that node.
                 let _ = cluster.hub(0).operator().migrate(&anna, &second, Duration::from_secs(10)).await;
@@ -94,12 +95,14 @@ mod simulated {
                 madsim::task::spawn(
                     async move { hub.operator().migrate(&child, &third, Duration::from_secs(10)).await },
                 );
+
                 let nodes = cluster.clone();
                 let dies = thread_rng().gen_range(0..80);
                 madsim::task::spawn(async move {
                     sleep(Duration::from_millis(dies)).await;
                     nodes.kill(1);
                 });
+
                 let pay = async |payment| {
                     let hub = cluster.hub(0);
                     let timeout = Duration::from_millis(250);
@@ -115,6 +118,7 @@ mod simulated {
                         }
                     }
                 };
+
                 for payment in 0..30 {
                     pay(payment).await;
                 }

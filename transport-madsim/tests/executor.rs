@@ -34,6 +34,7 @@ fn work_outside_the_simulator_gets_advice() {
         (|| drop(real_tokio::spawn(async {})), "`madsim-tokio`"),
         (|| drop(real_tokio::time::sleep(Duration::ZERO)), "`madsim-tokio`"),
     ];
+
     for (escape, advice) in cases {
         let failure = one_node().may_panic().try_run(move |_| async move { escape() }).unwrap_err();
         assert!(failure.message.contains(advice), "{failure}");

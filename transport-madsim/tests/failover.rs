@@ -100,6 +100,7 @@ async fn story() -> Vec<String> {
                 .call(Ask::Add(1))
                 .await
                 .unwrap();
+
             assert_eq!(value % 1_000_000, n as i64 + index as i64 + 1);
             assert!(value >= 1_000_000, "its timer has run");
         }
@@ -132,6 +133,7 @@ fn failover_succeeds_and_is_deterministic() {
     let once = simulate(seed, story);
     let again = simulate(seed, story);
     assert!(once.len() > 4 * CHILDREN, "the trace was recorded");
+
     for (line, (once, again)) in once.iter().zip(&again).enumerate() {
         assert_eq!(once, again, "line {line}; MADSIM_TEST_SEED={seed}");
     }
@@ -146,19 +148,23 @@ fn isolated_node_rejoins_without_stopped_children() {
         let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
         cluster.hub(0).start_children(specs()).await.unwrap();
         until("all registries agree", || agree(&cluster, &[0, 1, 2])).await;
+
         let all = [(0, 2), (2, 0), (1, 2), (2, 1)];
         for (from, to) in all {
             cluster.cut(from, to);
         }
+
         until("each side runs all", || {
             running(&cluster, &[0, 1]) == CHILDREN && running(&cluster, &[2]) == CHILDREN
         })
         .await;
+
         let stopped = ChildId::new("c7").unwrap();
         cluster.hub(0).stop_child(stopped.clone()).await.unwrap().unwrap();
         for (from, to) in all {
             cluster.heal(from, to);
         }
+
         cluster.complete(3).await;
         until("one cluster again", || agree(&cluster, &[0, 1, 2]) && running(&cluster, &[0, 1, 2]) == CHILDREN - 1)
             .await;

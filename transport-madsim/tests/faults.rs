@@ -37,8 +37,10 @@ fn survives(fault: impl AsyncFn(&Cluster) + Copy + Send + 'static) {
             .map(|n| ChildSpec::of::<Idle>(format!("c{n}"), ()).unwrap())
             .collect();
         assert_eq!(cluster.hub(0).start_children(specs).await.unwrap().errors(), []);
+
         fault(&cluster).await;
         cluster.complete(MACHINES).await;
+
         let local = |index| cluster.hub(index).children().local().running().len();
         let dump = |index| cluster.hub(index).children().lookups();
         until("each child runs once, and all know where", || {
@@ -89,6 +91,7 @@ fn bridged_sides_stay_one_cluster() {
                 act(cluster, other, one);
             }
         };
+
         both(Cluster::cut);
         for _ in 0..20 {
             sleep(Duration::from_secs(1)).await;

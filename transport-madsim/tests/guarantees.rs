@@ -21,6 +21,7 @@ async fn stall_in_secret(cluster: Arc<Cluster>) {
     cluster.quiet().await;
     let job = cluster.hub(0).get_or_start::<Job>("job", ()).await.unwrap();
     job.ping().await.unwrap();
+
     let node = job.pid().unwrap().node;
     Handle::current().pause(node.as_str());
     cluster.sleep(Duration::from_secs(20)).await;
@@ -31,6 +32,7 @@ async fn stall_in_secret(cluster: Arc<Cluster>) {
 fn a_second_instance_fails_the_run_only_under_a_quorum() {
     let simulation = Simulation::of(|hub| hub.child::<Job>()).seeds(1..2);
     simulation.clone().run(stall_in_secret);
+
     let with_quorum = simulation.hub(|config| config.set("partition", "majority:3").unwrap());
     let failure = with_quorum.try_run(stall_in_secret).unwrap_err();
     assert!(

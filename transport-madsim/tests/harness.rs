@@ -57,6 +57,7 @@ mod simulated {
                 SAVED.with_borrow_mut(|saved| saved.insert(self.name.clone(), self.sum));
                 self.unsaved = 0;
             }
+
             self.sum
         }
     }
@@ -68,6 +69,7 @@ mod simulated {
             .iter()
             .map(|name| ChildSpec::of::<Till<EVERY>>(name, name.clone()).unwrap());
         cluster.hub(0).start_children(tills).await.unwrap().format().unwrap();
+
         let dies = thread_rng().gen_range(5..30);
         let victim = thread_rng().gen_range(1..3);
         let mut acknowledged = BTreeMap::<&str, u64>::new();
@@ -76,6 +78,7 @@ mod simulated {
                 cluster.kill(victim);
                 cluster.restart(victim);
             }
+
             let name = &names[thread_rng().gen_range(0..names.len())];
             // After an error, the payment may or may not have been applied.
             if cluster
@@ -91,6 +94,7 @@ mod simulated {
             sleep(Duration::from_millis(thread_rng().gen_range(0..200))).await;
         }
         assert!(!acknowledged.is_empty(), "no payment was acknowledged");
+
         for (name, acknowledged) in acknowledged {
             let saved = saved(name);
             assert!(saved >= acknowledged, "{name}: {acknowledged} payments were acknowledged, {saved} are saved");
@@ -125,6 +129,7 @@ mod simulated {
     #[test]
     fn child_panic_fails_the_run() {
         struct Fragile;
+
         impl Child for Fragile {
             const KIND: &'static str = "fragile";
             type Args = ();
@@ -137,6 +142,7 @@ mod simulated {
                 panic!("it broke");
             }
         }
+
         let simulation = Simulation::of(|hub| hub.child::<Fragile>()).seeds(0..1);
         let scenario = |cluster: Arc<Cluster>| async move {
             let child = ChildSpec::of::<Fragile>("c", ()).unwrap();
@@ -150,6 +156,7 @@ mod simulated {
                     .await
                     .is_err()
             );
+
             // Restart every node: panics of earlier incarnations must count too.
             for index in 0..cluster.size() {
                 cluster.kill(index);
@@ -159,6 +166,7 @@ mod simulated {
             cluster.complete(3).await;
         };
         assert_eq!(simulation.clone().may_panic().run(scenario).seeds, 1);
+
         let panic_text =
             panic_message(&*catch_unwind(AssertUnwindSafe(|| simulation.run(scenario))).expect_err("a child broke"));
         assert!(panic_text.starts_with("children or handlers panicked 1 times"), "{panic_text}");
@@ -167,6 +175,7 @@ mod simulated {
     #[test]
     fn nondeterministic_scenario_is_detected() {
         static RUNS: AtomicU64 = AtomicU64::new(0);
+
         let run = || {
             Simulation::of(|hub| hub).seeds(0..1).run(|_| async {
                 // Sleep for a different time in each run, to imitate the nondeterminism of a real clock or thread.

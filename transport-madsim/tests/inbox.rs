@@ -80,6 +80,7 @@ fn a_failing_message_delays_only_its_child_until_it_is_parked() {
         cluster.send_durable::<Account<false>>("healthy", None, Ask::Deposit(2)).await;
         cluster.sleep(SECOND).await;
         assert_eq!((deposits("poisoned").await, deposits("healthy").await), (vec![], vec![2]));
+
         cluster.sleep(75 * SECOND).await;
         assert_eq!(deposits("poisoned").await, [1]);
         let parked = cluster.hub(0).durables().inbox_messages("wakeful", true, 0).await.unwrap();

@@ -84,22 +84,26 @@ async fn orders(cluster: Arc<Cluster>) {
         .await
         .unwrap()
         .unwrap();
+
     let place = async |number| {
         cluster
             .call_durable::<Visits<1>>(&format!("v{}", number % 4), number)
             .await
             .unwrap();
+
         let id = format!("o{number}");
         let basket = Basket { item: "tea".into(), count: 1, card: id.clone() };
         cluster.call_durable::<Order>(&id, Step::Place(basket)).await.unwrap().unwrap();
         (id, Instant::now())
     };
+
     for (id, placed) in cluster.workload(ORDERS, place).await {
         let order = async || cluster.query_durable::<Order>(&id, ()).await.unwrap().unwrap();
         cluster
             .until_async(&format!("order {id} ends"), async || !order().await.is_open())
             .await;
         assert_eq!(order().await.status, Status::Paid, "{id}");
+
         let waits: Vec<_> = cluster.shared::<Steady>().0.lock().unwrap()[&id]
             .iter()
             .map(|at| *at - placed)

@@ -94,6 +94,7 @@ fn half_of_the_nodes_return_from_a_total_crash() {
             cluster.kill(index);
         }
         cluster.sleep(Duration::from_secs(1)).await;
+
         for index in 0..2 {
             cluster.restart(index);
         }

@@ -51,10 +51,12 @@ fn no_side_reindexes_while_the_other_has_another_release() {
             0 => hub.durable::<Card<1>>(),
             _ => hub.durable::<Card<2>>(),
         });
+
     simulation.run(|cluster| async move {
         cluster.sleep(5 * SECOND).await;
         cluster.isolate(&[1]);
         cluster.sleep(20 * SECOND).await;
+
         for (node, id) in [(0, "a"), (1, "b")] {
             cluster.hub(node).durable_ref::<Card<1>>(id).unwrap().call(()).await.unwrap();
         }
@@ -62,6 +64,7 @@ fn no_side_reindexes_while_the_other_has_another_release() {
             cluster.sleep(SECOND).await;
             assert_eq!(indexed_by_first(&cluster).await, 1);
         }
+
         cluster.kill(1);
         cluster.sleep(30 * SECOND).await;
         assert_eq!(indexed_by_first(&cluster).await, 2);

@@ -85,6 +85,7 @@ async fn a_node_loses_the_store_for_good(cluster: Arc<Cluster>) {
     for name in names(20) {
         remind::<true>(&cluster, &name, 0).await;
     }
+
     let shards = || cluster.hub(1).children().local().count();
     cluster.until("the node has no shards", || shards() == 0).await;
     cluster.heal_store(1);

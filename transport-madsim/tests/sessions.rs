@@ -35,9 +35,11 @@ async fn visits(cluster: Arc<Cluster>) {
         .start_children(ChildSpec::of::<Session<false>>("room", ()))
         .await
         .unwrap();
+
     let visit = async |number: u64| {
         let guest = cluster.pick(number, &["ann", "bob", "eve"]);
         cluster.call_or_start::<Session<true>>(guest, (), number).await;
+
         let hub = cluster.hub(cluster.pick(("node", number), &[0, 1, 2]));
         let watched = if number.is_multiple_of(4) {
             room.clone()
@@ -49,12 +51,14 @@ async fn visits(cluster: Arc<Cluster>) {
         let _ = timeout(SECOND, hub.child(&room).change_metadata(change)).await;
         monitor
     };
+
     let mut monitors = vec![cluster.hub(0).monitor(&room).await.ok()];
     monitors.extend(cluster.workload(30, visit).await);
     cluster.quiet().await;
     cluster
         .until("the idle guests are removed", || cluster.hub(0).children().count() == 1)
         .await;
+
     cluster
         .hub(1)
         .child(&room)
@@ -62,11 +66,13 @@ async fn visits(cluster: Arc<Cluster>) {
         .await
         .unwrap();
     cluster.quiet().await;
+
     let hubs = [0, 1, 2].map(|index| cluster.hub(index));
     for hub in &hubs {
         assert_eq!(hub.child(&room).metadata(), hubs[0].child(&room).metadata());
         assert_eq!(hub.children().with_metadata("ann", "gone").count(), 1);
     }
+
     for monitor in monitors.into_iter().flatten() {
         let pid = monitor.pid().clone();
         let runs = hubs[0].child(&room).pid().as_ref() == Some(&pid);

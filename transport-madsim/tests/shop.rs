@@ -32,6 +32,7 @@ impl Provider for Bank {
                 charge.card
             ));
             answer(key).await?;
+
             if is_accepted {
                 Ok(())
             } else {
@@ -64,12 +65,15 @@ async fn orders(cluster: Arc<Cluster>) {
         let card = if number % 5 == 4 { bank::DECLINED.into() } else { id.clone() };
         let basket = Basket { item: "tea".into(), count: 1, card };
         cluster.call_durable::<Order>(&id, Step::Place(basket)).await.unwrap().unwrap();
+
         if let Some(millis) = cluster.pick(number, &[None, None, None, Some(200), Some(2_000)]) {
             cluster.sleep(Duration::from_millis(millis)).await;
             cluster.call_durable::<Order>(&id, Step::Cancel).await.unwrap().unwrap();
         }
+
         id
     };
+
     let ids = cluster.workload(12, place).await;
     let mut paid = Vec::new();
     for id in &ids {
@@ -77,11 +81,13 @@ async fn orders(cluster: Arc<Cluster>) {
         cluster
             .until_async(&format!("order {id} ends"), async || !order().await.is_open())
             .await;
+
         let status = order().await.status;
         let taken = cluster.shared::<Bank>().taken(id);
         assert!(taken == if status == Status::Paid { 250 } else { 0 }, "{id} is {status:?}, and has paid {taken}");
         paid.extend((status == Status::Paid).then_some(id.as_str()));
     }
+
     cluster.quiet().await;
     let adds_up = async || {
         let stock = cluster.query_durable::<Item>("tea", ()).await.unwrap().unwrap().stock;
@@ -89,6 +95,7 @@ async fn orders(cluster: Arc<Cluster>) {
         stock + paid.len() as u64 == TEA.stock && cents == 250 * paid.len() as i64
     };
     cluster.until_async("the stock of \"tea\" and the ledger add up", adds_up).await;
+
     // A node that has restarted without its store opens it a moment after the last fault. Searches are not retried.
     let search = async || {
         cluster
@@ -97,9 +104,11 @@ async fn orders(cluster: Arc<Cluster>) {
             .search("order", &Search::equal("status", "paid"))
             .await
     };
+
     cluster
         .until_async("a search is answered", async || search().await.is_ok())
         .await;
+
     let found = search().await.unwrap();
     paid.sort_unstable();
     assert_eq!(found.hits.iter().map(|hit| hit.id.as_str()).collect::<Vec<_>>(), paid);

@@ -34,6 +34,7 @@ async fn lock_out(cluster: &Cluster, nodes: &[usize]) {
     for node in nodes.iter() {
         cluster.isolate(&[*node]);
     }
+
     cluster.sleep(12 * SECOND).await;
     assert!(
         nodes
@@ -81,14 +82,17 @@ fn a_locked_hub_serves_calls_messages_and_alarms() {
             .unwrap();
         lock_out(&cluster, &[0, 1, 2]).await;
         cluster.sleep(12 * SECOND).await;
+
         let sleepy = cluster.hub(0).durable_ref::<Account<true>>("b").unwrap();
         assert_eq!(sleepy.query(()).await.unwrap().1, 1);
+
         for node in 0..3 {
             call_all(&cluster, node).await;
         }
         ask(&cluster, 1, "a", Ask::Transfer(1, "b".to_owned())).await.unwrap();
         cluster.sleep(SECOND).await;
         assert_eq!(sleepy.query(()).await.unwrap().0, [1_001, 2_001]);
+
         for node in 0..3 {
             cluster.rejoin(&[node]);
         }
@@ -113,10 +117,12 @@ fn a_maintenance_waits_for_stand_ins_and_forbids_them() {
     assert_passes(under_quorum(accounts()), |cluster| async move {
         lock_out(&cluster, &[0, 1, 2]).await;
         call_all(&cluster, 2).await;
+
         let durables = cluster.hub(0).durables();
         let pause = durables.begin_maintenance(Maintenance::Backup).await.unwrap();
         assert_eq!(ask(&cluster, 2, "a", Ask::Withdraw).await.unwrap_err().kind(), ErrorKind::Maintenance);
         assert_eq!(cluster.hub(2).durables().readiness().unwrap_err().kind(), ErrorKind::Maintenance);
+
         durables.end_maintenance(Some(pause.token)).await.unwrap();
         call_all(&cluster, 2).await;
         for node in 0..3 {
@@ -131,10 +137,12 @@ fn a_stand_in_that_has_missed_a_maintenance_writes_nothing() {
         lock_out(&cluster, &[2]).await;
         call_all(&cluster, 2).await;
         cluster.cut_store(2);
+
         let durables = cluster.hub(0).durables();
         let pause = durables.begin_maintenance(Maintenance::Backup).await.unwrap();
         cluster.heal_store(2);
         assert!(!ask(&cluster, 2, "a", Ask::Withdraw).await.unwrap_err().may_have_taken_effect());
+
         durables.end_maintenance(Some(pause.token)).await.unwrap();
         cluster.rejoin(&[2]);
     });
@@ -184,9 +192,11 @@ fn a_stand_in_lets_the_alarm_of_another_node_finish() {
                     .await
                     .unwrap();
             }
+
             cluster.sleep(40 * SECOND).await;
             assert_eq!(BAKINGS.get(), bakings);
         }
+
         for node in 0..3 {
             cluster.rejoin(&[node]);
         }
@@ -205,6 +215,7 @@ fn subscriptions_follow_a_stand_in_and_return() {
                 Some(Update::Event(number, Arc::new((number, 0))))
             );
         };
+
         post(1).await;
         lock_out(&cluster, &[2]).await;
         post(2).await;

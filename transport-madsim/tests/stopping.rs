@@ -111,14 +111,17 @@ fn a_shard_that_stays_on_a_draining_node_works_and_delays_no_other() {
         for (id, seconds) in [(&busy, 60), (&staying, 0), (&moving, 0)] {
             run(&cluster, id, seconds).await;
         }
+
         // The two queued children would look again by themselves after 40 s.
         cluster.sleep(22 * SECOND).await;
         let hub = cluster.hub(0);
         assert!(hub.operator().drain(SECOND).await.unwrap() > 0);
+
         cluster.sleep(5 * SECOND).await;
         assert_eq!((is_done(&cluster, &moving).await, is_done(&cluster, &staying).await), (true, false));
         cluster.sleep(40 * SECOND).await;
         assert!(is_done(&cluster, &busy).await && is_done(&cluster, &staying).await);
+
         hub.operator().undrain().await.unwrap();
         let later = ids(false).nth(2).unwrap();
         cluster.sleep(5 * SECOND).await;
@@ -149,6 +152,7 @@ fn a_leave_that_a_quorum_refuses_is_never_reported_as_leaving() {
         cluster.sleep(10 * SECOND).await;
         run(&cluster, "a", 20).await;
         cluster.sleep(SECOND).await;
+
         let hubs = [0, 1].map(|index| cluster.hub(index));
         let shard = hubs[0].durables().shard(Worker::KIND, &"a".parse().unwrap()).unwrap();
         let host = usize::from(hubs[0].child(&shard).pid().unwrap().node.as_str() == "n2");

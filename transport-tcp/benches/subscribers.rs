@@ -66,6 +66,7 @@ impl Arrivals {
             self.1.notified().await;
             bursts += 1;
         }
+
         (bursts * burst * SUBSCRIBERS) as f64 / began.elapsed().as_secs_f64()
     }
 }
@@ -87,6 +88,7 @@ async fn of_broadcast(burst: usize) -> f64 {
             }
         });
     }
+
     let rate = arrivals
         .rate(burst, async || (0..burst).for_each(|_| _ = sender.send(Arc::new(line())).unwrap()))
         .await;
@@ -109,6 +111,7 @@ async fn of_rooms(rooms: &[ChildRef<Room>], burst: usize) -> f64 {
             }
         });
     }
+
     let rate = arrivals.rate(burst, async || rooms[0].call(burst).await.unwrap()).await;
     tasks.shutdown().await;
     rate
@@ -121,6 +124,7 @@ async fn stalled(rooms: &[ChildRef<Room>]) {
     for room in rooms {
         stalled.push(room.subscribe().await.unwrap());
     }
+
     for millions in 1..=4 {
         for _ in 0..1_000 {
             rooms[0].call(1_000).await.unwrap();
@@ -128,6 +132,7 @@ async fn stalled(rooms: &[ChildRef<Room>]) {
                 assert!(matches!(reader.next().await, Some(Update::Event(..))));
             }
         }
+
         let memory = memory_stats::memory_stats().unwrap().physical_mem >> 20;
         println!("{millions} million events past stalled subscribers: {memory} MiB");
     }
@@ -140,20 +145,24 @@ async fn main() {
     for n in 1..=3 {
         let node = Node::builder(format!("n{n}")).join(first.clone()).start().await.unwrap();
         first.get_or_insert_with(|| node.listens_at().to_string());
+
         let hub = node
             .hub(HubConfig::new(HubId::new("bench").unwrap()))
             .child::<Room>()
             .start()
             .await
             .unwrap();
+
         hub.ready().await.unwrap();
         hubs.push((node, hub));
     }
+
     let mut rooms = Vec::new();
     for (_, hub) in &hubs {
         rooms.push(hub.get_or_start::<Room>("room", ()).await.unwrap());
     }
     stalled(&rooms).await;
+
     for burst in [1, 100] {
         let mut pairs = Vec::new();
         for _ in 0..5 {
@@ -161,6 +170,7 @@ async fn main() {
             let theirs = of_broadcast(burst).await;
             pairs.push((ours / theirs, ours / 1e6, theirs / 1e6));
         }
+
         pairs.sort_by(|a, b| a.0.total_cmp(&b.0));
         let (ratio, ours, theirs) = pairs[2];
         let low = pairs[0].0;

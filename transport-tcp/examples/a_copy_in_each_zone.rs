@@ -53,6 +53,7 @@ impl Distribute for EachInAnotherZone {
         // Every node must compute the same order, so use a stable hash of the names only.
         let mut ranked: Vec<&Candidate> = members.iter().collect();
         ranked.sort_by_key(|member| stable_hash(format!("{}@{}", child.id, member.node).as_bytes()));
+
         let mut zones = BTreeSet::new();
         let (first, rest): (Vec<_>, Vec<_>) = ranked.into_iter().partition(|member| zones.insert(Self::zone(member)));
         first
@@ -82,15 +83,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .start()
             .await?;
         first.get_or_insert(node.listens_at().to_string());
+
         let mut config = HubConfig::new(HubId::new("demo")?);
         config.redundancy = Redundancy::Custom(Arc::new(ThreeCopies));
         config.distribution = Distribution::Custom(Arc::new(EachInAnotherZone));
         hubs.push(node.hub(config).child::<Counter>().start().await?);
         nodes.push(node);
     }
+
     for hub in &hubs {
         until(hub, |hub| hub.members().len() == 5).await;
     }
+
     let specs = (1..=6)
         .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
         .collect::<Result<Vec<_>, _>>()?;
@@ -99,8 +103,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{id} runs in zones {zones:?}");
         assert_eq!(zones.len(), 3, "{pids:?}");
     }
+
     for node in nodes {
         node.shutdown().await;
     }
+
     Ok(())
 }

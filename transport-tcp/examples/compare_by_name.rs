@@ -58,6 +58,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let there = zoe.hub(config(name, by_name())?).child::<Counter>().start().await?;
         until(&here, |hub| hub.members().len() == 2).await;
         until(&there, |hub| hub.members().len() == 2).await;
+
         let specs = (1..=5)
             .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
             .collect::<Result<Vec<_>, _>>()?;
@@ -65,6 +66,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         for (id, pids) in &started.started {
             println!("{name}: {id} runs on {}", pids[0].node);
         }
+
         let expected = if first { "anna" } else { "zoe" };
         assert!(started.nodes().all(|node| node.as_str() == expected));
     }

@@ -32,6 +32,7 @@ impl Synchronize for ByZone {
         for member in open {
             zones.entry(zone(member)).or_default().push(member);
         }
+
         let chosen = zones.into_iter().flat_map(|(name, members)| match name == zone(teller) {
             true => members,
             // Pick one node to forward the change within its zone. Rotate the choice to share the load.
@@ -60,18 +61,22 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .start()
             .await?;
         first.get_or_insert(node.listens_at().to_string());
+
         let mut config = HubConfig::new(HubId::new("demo")?);
         config.synchronization = Synchronization::Custom(Arc::new(ByZone));
         hubs.push(node.hub(config).child::<Counter>().start().await?);
         nodes.push(node);
     }
+
     for hub in &hubs {
         until(hub, |hub| hub.members().len() == 6).await;
     }
+
     let specs = (1..=60)
         .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
         .collect::<Result<Vec<_>, _>>()?;
     hubs[0].start_children(specs).await?;
+
     for hub in &hubs {
         until(hub, |hub| {
             hub.children().count() == 60 && hub.children().copies_by_node().values().sum::<usize>() == 60
@@ -79,8 +84,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await;
         println!("{} knows where all 60 run", hub.member().node);
     }
+
     for node in nodes {
         node.shutdown().await;
     }
+
     Ok(())
 }

@@ -57,13 +57,17 @@ impl Child for Blocker {
                 remote = Some(probe);
             }
         }
+
         let Some(remote) = remote else { return };
+
         // Repeated calls open a route that bypasses the driver.
         for _ in 0..32 {
             let _ = remote.call(()).await;
         }
+
         // Let the driver fall asleep.
         sleep(POLL).await;
+
         let wake = async {
             match woken {
                 0 => {}
@@ -71,6 +75,7 @@ impl Child for Blocker {
                 _ => drop(remote.call(()).await),
             }
         };
+
         tokio::join!(wake, async { std::thread::sleep(BLOCK) });
         HAS_BLOCKED.store(true, Ordering::SeqCst);
     }
@@ -85,6 +90,7 @@ async fn start(name: &str, seed: Option<&NodeHandle>) -> Result<(NodeHandle, Hub
         .child::<Probe>()
         .start()
         .await?;
+
     Ok((node, hub))
 }
 
@@ -101,18 +107,21 @@ fn blocking_handler_causes_no_takeover() -> Result<(), Box<dyn Error>> {
         let runtimes = [runtime()?, runtime()?, runtime()?];
         let (n1, first) = runtimes[0].block_on(start("n1", None))?;
         let (n2, second) = runtimes[1].block_on(start("n2", Some(&n1)))?;
+
         let (n3, third) = runtimes[2].block_on(start("n3", Some(&n1)))?;
         let is_whole = || [&first, &second, &third].iter().all(|hub| hub.members().len() == 3);
         while !is_whole() {
             std::thread::sleep(POLL);
         }
         std::thread::sleep(POLL * 10);
+
         let closed = [&n1, &n2, &n3].map(|node| node.stats().links_down);
         runtimes[0].block_on(async {
             first.start_children(vec![ChildSpec::of::<Blocker>("blocker", ())?]).await?;
             first.child_ref::<Blocker>("blocker")?.cast(attempt % 3).await?;
             Ok::<_, Box<dyn Error>>(())
         })?;
+
         for round in (0..).take_while(|_| !HAS_BLOCKED.swap(false, Ordering::SeqCst)) {
             assert!(round < 5_000, "the handler never blocks");
             std::thread::sleep(POLL);
@@ -120,6 +129,7 @@ fn blocking_handler_causes_no_takeover() -> Result<(), Box<dyn Error>> {
         }
         assert_eq!([&n1, &n2, &n3].map(|node| node.stats().links_down), closed, "{threads} threads, attempt {attempt}");
     }
+
     Ok(())
 }
 
@@ -148,6 +158,7 @@ async fn log_names_the_callback_that_has_blocked_the_only_thread() -> Result<(),
         .with_ansi(false)
         .with_writer(std::fs::File::create(&path)?);
     tracing::subscriber::set_global_default(log.finish())?;
+
     let node = Node::builder("n1").start().await?;
     let hub = node.hub(HubConfig::new(HubId::new("hub")?)).child::<Sleeper>().start().await?;
     hub.get_or_start::<Sleeper>("s1", ())
@@ -155,7 +166,9 @@ async fn log_names_the_callback_that_has_blocked_the_only_thread() -> Result<(),
         .with_timeout(BLOCK * 10)
         .call(())
         .await?;
+
     let log = std::fs::read_to_string(path)?;
     assert!(log.contains(r#"id=s1 kind="sleeper" callback=Handle"#), "{log}");
+
     Ok(())
 }

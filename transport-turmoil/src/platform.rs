@@ -40,11 +40,13 @@ impl Simulator for Turmoil {
             .tcp_capacity(TCP_CAPACITY)
             .enable_random_order()
             .build();
+
         let ips = (0..setup.machines)
             .map(ip)
             .chain(setup.hosts.iter().map(|name| sim.lookup(name.as_str())))
             .collect();
         let hosts = Arc::new(Hosts { ips, restarts: Mutex::default() });
+
         for (machine, ip) in hosts.ips.iter().enumerate() {
             let hosts = hosts.clone();
             sim.host(*ip, move || {
@@ -57,11 +59,13 @@ impl Simulator for Turmoil {
                 }
             });
         }
+
         let platform = hosts.clone();
         sim.client("test", async move {
             main(platform).await;
             Ok(())
         });
+
         while !sim
             .step()
             .unwrap_or_else(|error| panic!("the simulation cannot continue: {error}"))

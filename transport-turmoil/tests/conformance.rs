@@ -17,5 +17,6 @@ fn turmoil_conforms() -> turmoil::Result {
         });
         sim.run()?;
     }
+
     Ok(())
 }

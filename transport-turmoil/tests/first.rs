@@ -22,6 +22,7 @@ impl Show {
 async fn sell(cluster: Arc<Cluster>) {
     let shows = ["aida", "carmen", "tosca"];
     cluster.hub(0).start_children(shows.map(|show| ChildSpec::of::<Show>(show, ()).unwrap())).await.unwrap();
+
     let buy = async |order| {
         let show = cluster.pick(order, &shows);
         cluster.call::<Show>(show, ShowMessage::Book(order)).await;
@@ -29,6 +30,7 @@ async fn sell(cluster: Arc<Cluster>) {
     };
     let sold = cluster.workload(40, buy).await;
     cluster.quiet().await;
+
     for show in shows {
         let next_seat = cluster.call::<Show>(show, ShowMessage::Book(1_000)).await;
         assert_eq!(next_seat, sold.iter().filter(|it| **it == show).count(), "{show} sells a seat twice");

@@ -19,12 +19,14 @@ fn each_payment_is_booked_once() {
             let names = ["rent", "food", "fuel", "tax"];
             let specs = names.map(|name| ChildSpec::of::<Ledger>(name, None).unwrap());
             cluster.hub(0).start_children(specs).await.unwrap();
+
             let pay = async |id| {
                 cluster.call::<Ledger>(cluster.pick(id, &names), Ask::Pay { id }).await;
                 id
             };
             let acknowledged = cluster.workload(60, pay).await;
             cluster.quiet().await;
+
             let mut booked = Vec::new();
             for name in names {
                 booked.extend(cluster.database().get::<Book>(name).await.unwrap_or_default().payments);
@@ -59,6 +61,7 @@ fn guide_snippets_match_this_file() {
         .collect();
     assert_eq!(blocks.len(), 3);
     assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());
+
     for block in blocks[1..].iter() {
         assert!(code.contains(&bare(block)), "{block}");
     }

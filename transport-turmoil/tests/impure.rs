@@ -42,6 +42,7 @@ async fn toss(cluster: Arc<Cluster>, tosses: bool) {
         .await
         .unwrap()
         .unwrap();
+
     for _ in 0..64 {
         cluster.hub(0).child_ref::<Coin>("c").unwrap().call(tosses).await.unwrap();
     }
@@ -52,6 +53,7 @@ fn replies_that_differ_between_two_runs_are_shown() {
     let failure = coins().nodes(1).try_run(|cluster| toss(cluster, true)).unwrap_err();
     println!("{failure}");
     assert_eq!(failure.promise, Promise::Deterministic);
+
     for side in [0, 1] {
         assert!(
             failure
@@ -92,9 +94,11 @@ fn failure_with(settings: fn(&mut HubConfig)) -> Box<Failure> {
             cluster.hub(index).operator().explain(&"c".parse().unwrap()).await.unwrap();
         }
     };
+
     let failure = coins().hub(settings).try_run(scenario).unwrap_err();
     println!("{failure}");
     assert_eq!(failure.promise, Promise::PureStrategies);
+
     failure
 }
 

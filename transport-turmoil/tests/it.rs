@@ -43,6 +43,7 @@ impl Child for Fetcher {
                 seconds.fetch_add(1, Ordering::Relaxed);
             }
         });
+
         Ok(Self)
     }
 
@@ -66,6 +67,7 @@ fn tokio_tasks_end_with_their_machine() {
                 .unwrap()
                 .unwrap();
             assert_eq!(cluster.call::<Fetcher>("f", ()).await, 42);
+
             sleep(Duration::from_millis(3_500)).await;
             cluster.kill(0);
             sleep(Duration::from_secs(3)).await;
@@ -101,9 +103,11 @@ fn a_panic_in_a_spawned_task_fails_the_run() {
             .unwrap()
             .unwrap();
     };
+
     let failure = simulation().try_run(scenario).unwrap_err();
     assert_eq!(failure.promise, sim::Promise::NoPanic);
     assert!(failure.to_string().contains("in the background"), "{failure}");
+
     let tolerated = simulation()
         .may_panic()
         .try_run(scenario)
@@ -128,6 +132,7 @@ fn waiters_wake_in_a_fixed_order() {
                     woken.send(waiter).unwrap();
                 });
             }
+
             sleep(Duration::from_secs(1)).await;
             let _ = cluster.hub(0).leave(Duration::from_secs(1)).await;
             for waiter in 0..20 {
@@ -146,9 +151,11 @@ fn nodes_meet_in_a_plain_turmoil_simulation() {
             let mut options = NodeOptions::new(NodeId::new(name)?, format!("{name}:1"));
             options.join = vec![other.into()];
             options.cookies = vec![Cookie::new("only for simulations")?];
+
             let node = process_hub::start(options, runtime, TurmoilTcp).await?;
             sleep(Duration::from_secs(3)).await;
             assert_eq!(node.members().len(), 2);
+
             Ok(())
         });
     }

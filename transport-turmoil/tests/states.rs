@@ -52,6 +52,7 @@ fn planned_acts_keep_states_under_cold_swap_and_under_a_quorum() {
     planned()
         .hub(|config| config.migration = Migration::cold_swap().with_handover())
         .run(sell);
+
     let majority = |config: &mut HubConfig| {
         config.migration = Migration::hot_swap().with_handover();
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
@@ -101,6 +102,7 @@ fn the_story_names_a_state_that_no_node_takes() {
     };
     let failure = shows().try_run(scenario).unwrap_err();
     assert_eq!(failure.message, "the leave takes 10 s");
+
     let dropped: Vec<_> = failure
         .story
         .iter()
@@ -120,6 +122,7 @@ fn the_story_names_a_state_that_a_crash_drops_but_none_that_moves() {
         cluster.kill(one);
         assert_state_is_kept(&cluster).await;
     };
+
     let report = shows().try_run(scenario).unwrap_err().to_string();
     assert_eq!(report.matches("is dropped").count(), 1, "{report}");
     assert!(report.contains("is dropped: its node's process ends."), "{report}");
@@ -157,6 +160,7 @@ fn a_move_that_loses_its_target_goes_on_at_once() {
                     };
                     cluster.hub(target).operator().drain(LEAVE).await.unwrap();
                 };
+
                 let (took, ()) = tokio::join!(leave, drain);
                 assert!(took < Duration::from_millis(500), "a drain after {millis} ms makes the leave take {took:?}");
                 assert_state_is_kept(&cluster).await;

@@ -62,6 +62,7 @@ fn an_upgrade_and_its_rollback_lose_no_delivery() {
                         .map(|_| number)
                         .unwrap()
                 };
+
                 let acknowledged = cluster.workload(40, deliver).await;
                 cluster.quiet().await;
                 let delivered = cluster.query_durable::<deployed::Endpoint>("e1", ()).await.unwrap();

@@ -346,6 +346,7 @@ impl History {
             format: String,
             version: u32,
         }
+
         let head: Head = serde_json::from_str(json)?;
         if head.format != History::FORMAT {
             return Err(HistoryError::Format(head.format));
@@ -353,6 +354,7 @@ impl History {
         if head.version != History::VERSION {
             return Err(HistoryError::Version(head.version));
         }
+
         let history: History = serde_json::from_str(json)?;
         history.check()?;
         Ok(history)
@@ -404,6 +406,7 @@ impl History {
             }
             Err(HistoryError::Dangling { place: place(), what: kind, number })
         };
+
         let steps = self.steps.len();
         let messages = self.messages.len();
         let lanes = self.lanes.len();
@@ -413,10 +416,12 @@ impl History {
             if let Some(peer) = step.peer {
                 within(&place, "lane", peer.into(), 0, lanes)?;
             }
+
             if let Some(message) = step.message {
                 within(&place, "message", message, self.first_message, messages)?;
             }
         }
+
         for (index, message) in self.messages.iter().enumerate() {
             let place = || format!("message {}", self.first_message.saturating_add(index as u64));
             within(&place, "lane", message.from.into(), 0, lanes)?;
@@ -425,19 +430,23 @@ impl History {
                 within(&place, "step", step, self.first_step, steps)?;
             }
         }
+
         for (from, to) in &self.cuts {
             let place = || "a cut".to_owned();
             within(&place, "lane", (*from).into(), 0, lanes)?;
             within(&place, "lane", (*to).into(), 0, lanes)?;
         }
+
         for pin in &self.violations {
             within(&|| format!("violation {}", pin.rule), "step", pin.step, self.first_step, steps)?;
         }
+
         if let Some(Beside { parts, history, .. }) = self.beside.as_deref() {
             history.check()?;
             let after = |of: &History| of.first_step.saturating_add(of.steps.len() as u64);
             let first = self.first_step.min(history.first_step);
             let last = after(self).max(after(history));
+
             // The range includes `last`: if one run is a prefix of the other, they diverge just after the shorter run's
             // final step.
             if !(first..=last).contains(parts) {
@@ -448,6 +457,7 @@ impl History {
                 });
             }
         }
+
         Ok(())
     }
 }

@@ -58,6 +58,7 @@ fn fill(values: &[(&str, &str)]) -> String {
         page.push_str(values.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value));
         rest = after;
     }
+
     page.push_str(rest);
     page
 }

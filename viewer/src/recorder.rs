@@ -71,6 +71,7 @@ impl Recorder {
             lanes: about.lanes.into_iter().map(lane).collect(),
             ..History::default()
         };
+
         let values = vec![DisplayedValues::new(); history.lanes.len()];
         let first_hubs = vec![String::new(); history.lanes.len()];
         Self {
@@ -93,6 +94,7 @@ impl Recorder {
             self.first_hubs.push(String::new());
             lanes.len() - 1
         });
+
         u32::try_from(at).unwrap_or(u32::MAX)
     }
 
@@ -122,6 +124,7 @@ impl Recorder {
             let gone = std::mem::take(&mut self.values[lane as usize]);
             state.extend(gone.into_keys().map(|name| (name, None)));
         }
+
         let text = words::truncate(text.to_owned());
         let step = Step {
             t,
@@ -135,6 +138,7 @@ impl Recorder {
             acts: Vec::new(),
             state,
         };
+
         match self.open_step.as_mut().filter(|open| open.step.lane == lane) {
             Some(open) => open.deferred_steps.push(step),
             None => self.push(step),
@@ -151,6 +155,7 @@ impl Recorder {
         } else {
             format!("frames to {name} flow")
         };
+
         let peer = Some(to);
         let state = Changes::new();
         self.push(Step {
@@ -187,6 +192,7 @@ impl Recorder {
             text: words::describe_message(message),
             why: None,
         });
+
         self.history.first_message + self.history.messages.len() as u64 - 1
     }
 
@@ -216,12 +222,14 @@ impl Recorder {
             .arriving_message
             .take()
             .and_then(|number| self.record_arrival(t, number, lane, input));
+
         let first = &mut self.first_hubs[lane as usize];
         if let Input::Request { request: Request::OpenHub(config, _), .. } = input
             && first.is_empty()
         {
             config.id.as_str().clone_into(first);
         }
+
         let (hub, seq) = match input {
             Input::Child { hub, sequence, .. } => (hub_unless_first(first, hub.as_str().to_owned()), Some(*sequence)),
             _ => (String::new(), None),
@@ -239,6 +247,7 @@ impl Recorder {
             acts: Vec::new(),
             state,
         };
+
         self.open_step =
             Some(OpenStep { step, touched: TouchedState::default(), sent: false, deferred_steps: Vec::new() });
     }
@@ -258,6 +267,7 @@ impl Recorder {
             Some(sent) => sent.clone(),
             None => Self::duplicate_of_dropped(t, self.sender(input)?, lane, input)?,
         };
+
         let copy = Sent { fate: Fate::Copy, until: Some(t), handled: Some(step), ..copied };
         self.history.messages.push(copy);
         Some(self.history.first_message + self.history.messages.len() as u64 - 1)
@@ -316,6 +326,7 @@ impl Recorder {
         if let Some(node) = node {
             step.state = state::update(&mut self.values[step.lane as usize], node, touched);
         }
+
         if sent || step.what != What::Tick || !step.acts.is_empty() || !step.state.is_empty() {
             self.push(step);
         }
@@ -356,12 +367,15 @@ impl Recorder {
         if count == 0 {
             return;
         }
+
         let steps: Vec<Step> = self.history.steps.drain(..count).collect();
         for step in steps {
             self.fold_into_initial_state(step);
         }
+
         let first = self.history.first_step + count as u64;
         self.history.first_step = first;
+
         // Find the first message that is still in flight, or that a remaining step sent or handled. Keep it and all
         // later messages.
         let kept = |sent: &Sent| {
@@ -369,12 +383,14 @@ impl Recorder {
                 || sent.step.is_some_and(|step| step >= first)
                 || sent.fate == Fate::UnderWay
         };
+
         let gone = self
             .history
             .messages
             .iter()
             .position(kept)
             .unwrap_or(self.history.messages.len());
+
         self.history.messages.drain(..gone);
         self.history.first_message += gone as u64;
         for sent in &mut self.history.messages {
@@ -392,6 +408,7 @@ impl Recorder {
             }
             return;
         }
+
         let lane = &mut self.history.lanes[step.lane as usize];
         match (step.what, step.seq) {
             (What::Boot, _) => lane.up = true,
@@ -413,6 +430,7 @@ impl Recorder {
             }
             _ => {}
         }
+
         for act in step.acts {
             match act {
                 Act::Start { hub, child, seq, role, token } => {
@@ -430,6 +448,7 @@ impl Recorder {
                 _ => {}
             }
         }
+
         for (name, value) in step.state {
             match value {
                 Some(value) => lane.state.insert(name, value),

@@ -47,6 +47,7 @@ pub(crate) fn update(values: &mut DisplayedValues, node: &Node, touched: Touched
     if renamed {
         changes.extend(std::mem::take(values).into_keys().map(|name| (name, None)));
     }
+
     let mut set = |name: String, value: Option<String>| {
         if values.get(&name) != value.as_ref() {
             match &value {
@@ -56,6 +57,7 @@ pub(crate) fn update(values: &mut DisplayedValues, node: &Node, touched: Touched
             changes.insert(name, value);
         }
     };
+
     set("node".to_owned(), Some(node.member().to_string()));
     if touched.members || renamed {
         let members = node.members();
@@ -64,21 +66,25 @@ pub(crate) fn update(values: &mut DisplayedValues, node: &Node, touched: Touched
             .map(|info| format!("{} {:?}", info.member, info.state).to_lowercase());
         set("members".to_owned(), Some(members.collect::<Vec<_>>().join(", ")));
     }
+
     for hub in node.hubs() {
         let id = hub.config().id.as_str();
         let prefix = if several { format!("{id}: ") } else { String::new() };
         let viewed = renamed || touched.views.iter().any(|name| name == id);
         hub_values(hub, &prefix, &mut set);
+
         if viewed {
             for (id, lookup) in hub.registry().iter() {
                 set(format!("{prefix}child {id}"), Some(describe_placement(hub, id, &lookup)));
             }
         }
+
         for (_, id) in touched.rows.iter().filter(|(name, _)| name == hub.config().id.as_str()) {
             let lookup = hub.registry().lookup(id);
             set(format!("{prefix}child {id}"), lookup.map(|lookup| describe_placement(hub, id, &lookup)));
         }
     }
+
     changes
 }
 
@@ -89,9 +95,11 @@ fn hub_values(hub: &Hub, prefix: &str, set: &mut impl FnMut(String, Option<Strin
     set("view size", view.len().to_string());
     set("phase", format!("{:?}", hub.phase()).to_lowercase());
     set("quorum", if hub.is_locked() { "lost".to_owned() } else { "held".to_owned() });
+
     if let Some((lineage, ballot)) = hub.epoch() {
         set("epoch", format!("{lineage}.{ballot}"));
     }
+
     set("settled", hub.is_settled().to_string());
     set("declared", format!("{:016x}", hub.registry().declared_digest()));
     set("open requests", hub.open_requests().to_string());

@@ -56,6 +56,7 @@ fn describe_debug(value: &dyn std::fmt::Debug) -> String {
             after
         };
     }
+
     truncate(words)
 }
 
@@ -124,6 +125,7 @@ fn describe_link_event(event: &LinkEvent) -> String {
                 DialFailure::Myself => "that is this node",
                 DialFailure::Duplicate => "one is open already",
             };
+
             format!("opens no link to {addr}: {why}")
         }
         other => describe_debug(other),
@@ -195,6 +197,7 @@ fn describe_reply(reply: &Reply) -> String {
                 // Writing to a String cannot fail.
                 let _ = write!(text, "; {} not: {}", failure.id, failure.reason);
             }
+
             truncate(text)
         }
         Reply::Opened(Ok(())) | Reply::Restored(Ok(())) | Reply::Reset(Ok(())) => "done".to_owned(),
@@ -289,6 +292,7 @@ fn lowercase_name(debugged: &str) -> String {
         }
         words.extend(c.to_lowercase());
     }
+
     words
 }
 

@@ -39,6 +39,7 @@ impl Watched {
             most_steps,
             ..About::default()
         };
+
         let name = NodeId::new("n1").unwrap();
         let node = Node::new(NodeConfig::new(name, "n1:1"), Boot(7), 1).unwrap();
         let mut this = Self { node, recorder: Recorder::new(about), now: 0 };
@@ -52,6 +53,7 @@ impl Watched {
         self.recorder.begin_step(self.now, 0, &input);
         let mut effects = Effects::new();
         self.node.step(Time(self.now), input, &mut effects);
+
         for effect in &effects {
             self.recorder.add_effect(effect);
         }
@@ -87,6 +89,7 @@ fn last_state(history: &History, lane: u32) -> BTreeMap<String, String> {
             };
         }
     }
+
     state
 }
 
@@ -94,6 +97,7 @@ fn last_state(history: &History, lane: u32) -> BTreeMap<String, String> {
 fn example_history_round_trips() {
     let history = History::read(EXAMPLE).unwrap();
     assert_eq!(History::read(&history.json().unwrap()).unwrap(), history);
+
     let fates = history
         .messages
         .iter()
@@ -142,12 +146,14 @@ fn invalid_histories_give_clear_errors() {
     assert!(message("{\"format\": \"x\", \"version\": 1}").contains("this is a `x`"));
     let newer = EXAMPLE.replacen("\"version\": 1", "\"version\": 2", 1);
     assert!(message(&newer).contains("version 2, this program reads version 1"), "{}", message(&newer));
+
     let dangling = EXAMPLE.replacen("\"handled\": 8", "\"handled\": 8000", 1);
     assert!(
         matches!(History::read(&dangling), Err(HistoryError::Dangling { number: 8_000, .. })),
         "{}",
         message(&dangling)
     );
+
     let dangling = BESIDE.replacen("\"parts\": 16", "\"parts\": 34", 1);
     assert!(message(&dangling).contains("the run beside it names step 34"), "{}", message(&dangling));
     let dangling = BESIDE.replacen("\"handled\": 19", "\"handled\": 1900", 1);
@@ -159,13 +165,16 @@ fn page_is_self_contained_and_escaped() {
     let mut history = History::read(EXAMPLE).unwrap();
     history.title = "<b>&".to_owned();
     history.about = "</script><script>alert(1)</script> {{data}}".to_owned();
+
     let page = history.page().unwrap();
     assert!(page.contains("<title>&lt;b>&amp;"));
     assert!(!page.contains("</script><script>alert"));
     assert_eq!(page.matches("</script>").count(), 2, "only the template's two scripts");
+
     for outside in ["http://", "https://", "src=", "@import", "url("] {
         assert!(!page.contains(outside), "{outside}");
     }
+
     let data = page.split_once("id=\"history\">").unwrap().1.split_once("</script>").unwrap().0;
     assert_eq!(History::read(data).unwrap(), history, "the page embeds the history unchanged");
 }
@@ -174,6 +183,7 @@ fn page_is_self_contained_and_escaped() {
 fn steps_record_effects_and_state_changes() {
     let mut watched = Watched::new(100);
     watched.start(1);
+
     let history = watched.recorder.finish(9_000);
     let starts: Vec<_> = history
         .steps
@@ -181,8 +191,10 @@ fn steps_record_effects_and_state_changes() {
         .flat_map(|step| &step.acts)
         .filter(|act| matches!(act, Act::Start { .. }))
         .collect();
+
     let [Act::Start { child, role, .. }] = starts[..] else { panic!("{starts:?}") };
     assert_eq!((child.as_str(), role.as_str()), ("c1", "active"));
+
     let state = last_state(&history, 0);
     assert_eq!(state["phase"], "ready");
     assert!(state["child c1"].starts_with("runs n1/7/1 active"), "{state:?}");
@@ -202,15 +214,18 @@ fn two_hubs_are_recorded_separately() {
     watched.start(1);
     let second = HubId::new("second").unwrap();
     watched.hand(Input::Request { id: RequestId(90), request: Request::open_hub(HubConfig::new(second.clone())) });
+
     let child = ChildSpec::new("other".parse().unwrap(), "kind".parse().unwrap(), vec![]);
     let request = Request::Start { hub: second.clone(), children: vec![child], options: StartOptions::default() };
     watched.hand(Input::Request { id: RequestId(91), request });
     watched.hand(Input::Child { hub: second, sequence: 1, event: ChildEvent::Started });
+
     let history = watched.recorder.finish(watched.now);
     let state = last_state(&history, 0);
     let names: Vec<_> = state.keys().filter(|name| name.ends_with("quorum")).collect();
     assert_eq!(names, ["hub: quorum", "second: quorum"]);
     assert!(state.contains_key("hub: child c1") && !state.contains_key("child c1"));
+
     let begun = history.steps.iter().flat_map(|step| &step.acts).filter_map(|act| match act {
         Act::Start { hub, child, seq, .. } => Some((hub.as_str(), child.as_str(), *seq)),
         _ => None,
@@ -226,10 +241,12 @@ fn each_message_fate_is_recorded() {
     let recorder = &mut watched.recorder;
     let [quick, slow, lost] = [1_900, 0, 0].map(|t| recorder.add_packet(t, 1, 0, &Packet::KEEPALIVE));
     recorder.lost(300, lost, "no way");
+
     for number in [quick, slow, quick] {
         watched.recorder.arriving(number);
         watched.hand(Input::Message { from: other.clone(), message: Packet::KEEPALIVE });
     }
+
     let under_way = watched.recorder.add_packet(watched.now, 0, 1, &Packet::KEEPALIVE);
     let history = watched.recorder.finish(9_000);
     let fate = |number: u64| history.messages[usize::try_from(number).unwrap()].fate;
@@ -244,6 +261,7 @@ fn each_message_fate_is_recorded() {
             .iter()
             .all(|message| message.sort == "keepalive" && message.chatter)
     );
+
     History::read(&history.json().unwrap()).unwrap();
 }
 
@@ -258,6 +276,7 @@ fn dropped_steps_fold_into_initial_state() {
         }
         watched.recorder.violation(watched.now, Some(0), "S0", Some("c1"), "for a test");
     }
+
     let all = all.recorder.finish(99_000);
     let few = few.recorder.finish(99_000);
     assert_eq!(few.steps.len(), 7);

@@ -42,6 +42,7 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
         ErrorKind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
     };
+
     // `Invalid` and `Failed` errors end with text from a parser or a child, not with a hint, so add one.
     let answer = match error.kind() {
         ErrorKind::Invalid => ApiError::new(status, code, &error, "see the kind's manual for what it takes"),

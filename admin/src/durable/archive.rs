@@ -37,5 +37,6 @@ pub(crate) fn records(body: &RecordsRow) -> Result<Vec<(ChildId, Bytes)>, ApiErr
         };
         Ok((child_id(&row.id)?, row.bytes().ok_or_else(damaged)?.into()))
     };
+
     body.records.iter().map(decode).collect()
 }

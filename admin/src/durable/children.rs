@@ -74,6 +74,7 @@ async fn list(
     let Query(page) = page?;
     let durables = durables(&node, &name)?;
     let after = page.after.as_deref().map(child_id).transpose()?;
+
     if page.records && (page.states || !page.prefix.is_empty()) {
         return Err(ApiError::bad_request(
             "malformed_request",
@@ -81,6 +82,7 @@ async fn list(
             "ask for one form",
         ));
     }
+
     if page.records {
         let page = durables.export(&kind, after.as_ref()).await.map_err(failed)?;
         let records = page.records.iter().map(|(id, body)| RecordRow::new(id, body));
@@ -88,6 +90,7 @@ async fn list(
             Json(RecordsRow { records: records.collect(), next: page.next.map(|id| id.to_string()) }).into_response()
         );
     }
+
     let limit = page.limit.unwrap_or(DEFAULT_PAGE).min(LONGEST_PAGE);
     if page.states {
         let (lines, next) = durables
@@ -96,6 +99,7 @@ async fn list(
             .map_err(bad_prefix)?;
         return Ok(Json(LinesRow { lines, next: next.map(|id| id.to_string()) }).into_response());
     }
+
     let ids = ids_starting_with(&durables, &kind, &page.prefix, after, limit).await?;
     let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
     Ok(Json(IdsRow { next: ids.last().filter(|_| ids.len() == limit).cloned(), ids }).into_response())
@@ -128,6 +132,7 @@ async fn ids_starting_with(
     let invalid = |problem| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_id", &problem);
     let prefix_id = Selector::Prefix(prefix).first().map_err(invalid)?;
     let mut ids = Vec::new();
+
     // Look up the child whose id is exactly `prefix` separately, because `list` returns only the ids after a given id.
     if prefix_id > after {
         let exists = match durables.info(kind, prefix).await {
@@ -137,12 +142,14 @@ async fn ids_starting_with(
         };
         ids.extend(prefix_id.clone().filter(|_| exists));
     }
+
     ids.extend(
         durables
             .list(kind, prefix_id.max(after).as_ref(), limit)
             .await
             .map_err(failed)?,
     );
+
     Ok(ids
         .into_iter()
         .take_while(|id| id.as_str().starts_with(prefix))
@@ -185,6 +192,7 @@ async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredR
             "it has the default state until it is called",
         )
     };
+
     let durables = durables(&node, &name)?;
     let (info, state) = durables.show(&kind, &id).await.map_err(failed)?.ok_or_else(absent)?;
     // The state is shown even if the rows cannot be read.

@@ -43,6 +43,7 @@ async fn rows(
     let Path((name, kind, id)) = path?;
     let Query(choice) = choice?;
     child_id(&id)?;
+
     let invalid =
         |_| ApiError::bad_request("malformed_request", "`after` is invalid", "give the `next` of the previous page");
     let from = HEXLOWER.decode(choice.after.unwrap_or_default().as_bytes()).map_err(invalid)?;
@@ -50,6 +51,7 @@ async fn rows(
         .rows(&kind, &id, choice.name.as_deref(), &from)
         .await
         .map_err(failed)?;
+
     // Error `no_record` (404): the durable child was never stored
     let absent = || ApiError::not_found("no_record", format!("{kind} `{id}` has no record"), "correct the id");
     let (lines, next) = page.ok_or_else(absent)?;
@@ -97,6 +99,7 @@ async fn change_each(node: NodeHandle, path: KindPath, each: Each, message: Opti
         let message = format!("the request has {} ids, and the limit is {MOST_AT_ONCE}", ids.len());
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message, "send fewer; nothing was done"));
     }
+
     let timeout = timeout_ms.map(|asked| wait_of(Some(asked), Duration::ZERO));
     let lines = durables(&node, &name)?
         .change_each(&kind, &ids, &key, message.as_ref(), timeout)

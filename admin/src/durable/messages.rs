@@ -47,6 +47,7 @@ async fn senders(
             ApiError::bad_request("malformed_request", "`after` is no place in the list", "give a page's `next`")
         })
     };
+
     let page = durables(&node, &name)?
         .senders(&kind, page.after.map(due).transpose()?)
         .await
@@ -75,6 +76,7 @@ async fn messages(
         may_have_taken_effect: it.may_have_taken_effect,
         ask: it.is_ask,
     };
+
     Ok(Json(MessagesRow {
         next: messages.last().map(|it| it.number),
         messages: messages.into_iter().map(row).collect(),

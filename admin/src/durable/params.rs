@@ -21,5 +21,6 @@ pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiErr
         // Error `no_store` (404): the hub has no store or no durable kind on this node
         return Err(ApiError::not_found("no_store", message, "give the nodes a store, and register a durable kind"));
     }
+
     Ok(durables)
 }

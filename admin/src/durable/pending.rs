@@ -31,6 +31,7 @@ async fn end(State(node): State<NodeHandle>, path: RequestPath, fails: bool) -> 
     let Path((name, kind, id, request)) = path?;
     let durables = durables(&node, &name)?;
     child_id(&id)?;
+
     let is_found = match fails {
         true => durables.fail_request(&kind, &id, &request).await,
         false => durables.drop_request(&kind, &id, &request).await,
@@ -38,6 +39,7 @@ async fn end(State(node): State<NodeHandle>, path: RequestPath, fails: bool) -> 
     let problem = format!("{kind} `{id}` has no pending request {request}");
     // Error `no_request` (404): the durable child has no such activity or ask
     let absent = || ApiError::not_found("no_request", problem, "it may have ended meanwhile, so show the child again");
+
     // These errors end with their own remedies.
     let refused = |error: DurableError| match error.kind() {
         ErrorKind::Invalid => ApiError::from_text(StatusCode::BAD_REQUEST, "bad_message", &error).with_handled(false),

@@ -46,6 +46,7 @@ pub(crate) async fn snapshot(
         send_pages(snapshot, &events).await;
         drop(permit);
     });
+
     streams
         .serve_events(client, stream::poll_fn(move |context| received.poll_recv(context)))
         .await
@@ -63,11 +64,13 @@ async fn send_pages(snapshot: Snapshot, events: &mpsc::Sender<Event>) -> Option<
             let event = SnapshotEvent::Page { kind: kind.clone(), page: export_row(&page) };
             next = page.next;
             send(events, event).await?;
+
             if next.is_none() {
                 break;
             }
         }
     }
+
     drop(snapshot);
     send(events, SnapshotEvent::End).await
 }

@@ -30,15 +30,18 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
         // Finding `no_answer` (error): if a node or an address was asked for its report in vain
         cluster.add(Error, "no_answer", format!("{name} was not checked: {problem}"), remedy);
     }
+
     check_coverage(nodes, silent, without_admin, cluster);
     check_identities(nodes, cluster);
     check_versions(nodes, cluster);
     check_clocks(nodes, cluster);
     check_options(nodes, &mut findings);
+
     for node in nodes {
         let name = Some(node.health.node.as_str());
         let about = &mut findings.about(None, name);
         check_members(node, about);
+
         match &node.checkup {
             Some(checkup) => {
                 check_security(checkup, about);
@@ -52,15 +55,18 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
                 "upgrade the node, and check again",
             ),
         }
+
         if node.health.hubs.is_empty() {
             let remedy = "stop or restart a node that has left its hubs; in a program, start them before the admin API";
             // Finding `no_hub` (warning): while a node is in no hub
             about.add(Warning, "no_hub", "the node is in no hub, so it counts as ready but serves nothing", remedy);
         }
+
         for hub in &node.hubs {
             hub_checks::check(nodes, node, hub, &mut findings.about(Some(&hub.row.name), name));
         }
     }
+
     findings.sorted()
 }
 
@@ -84,6 +90,7 @@ fn check_coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String]
             "none is needed for a node inside another program: watch that program's log",
         );
     }
+
     if !unchecked.is_empty() {
         // Nodes can ask each other only through a hub that they share.
         let shares_hub = nodes
@@ -91,6 +98,7 @@ fn check_coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String]
             .flat_map(|node| &node.hubs)
             .flat_map(|hub| &hub.row.nodes)
             .any(|name| unchecked.contains(&name));
+
         // Finding `unchecked` (warning or note): if a member that is up was not asked; a note if the member shares no
         //   hub with the checked nodes
         about.add(
@@ -122,6 +130,7 @@ fn check_identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
         // Finding `other_cluster` (error): if the nodes have different cluster names
         about.add(Error, "other_cluster", message, "give all the same --cluster, or check each cluster by itself");
     }
+
     for (name, all) in grouped(nodes, |node| Some(&node.health.node))
         .into_iter()
         .filter(|(_, all)| all.len() > 1)
@@ -143,6 +152,7 @@ fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
         let checkups = || nodes.iter().filter_map(|node| node.checkup.as_ref());
         let protocols: BTreeSet<u16> = checkups().map(|it| it.protocol).collect();
         let has_durables = checkups().flat_map(|it| it.hubs.values()).any(|hub| hub.shards > 0);
+
         // The reports do not show whether the store already holds records of the newer protocol.
         let remedy = if protocols.len() > 1 && has_durables {
             "finish the upgrade node by node. Go back only if there was no time when all nodes spoke the newer \
@@ -150,9 +160,11 @@ fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
         } else {
             "finish the upgrade, or go back, node by node"
         };
+
         // Finding `mixed_versions` (warning): while the nodes run different versions
         about.add(Warning, "mixed_versions", message, remedy);
     }
+
     let Some(highest) = nodes.iter().filter_map(|node| Some(node.checkup.as_ref()?.protocol)).max() else { return };
     let members = nodes.iter().flat_map(|node| &node.members);
     let older: BTreeSet<&String> = members
@@ -222,6 +234,7 @@ fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
                 .map(|member| &member.name),
         )
     };
+
     let down = with(MemberState::Down);
     let suspect = with(MemberState::Suspect);
     if !down.is_empty() {
@@ -229,6 +242,7 @@ fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
         // Finding `node_down` (error): while a member is down
         about.add(Error, "node_down", format!("nodes are down: {down}"), remedy);
     }
+
     if !suspect.is_empty() {
         let remedy = "look for stalls in their logs; if nodes must stall, raise `suspicion`";
         // Finding `node_suspect` (warning): while a member does not answer probes
@@ -239,6 +253,7 @@ fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
 fn check_security(checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
     const RENEW_REMEDY: &str =
         "write a new one into the node's --tls directory (`process-hub certificate`); no restart is needed";
+
     let is_reachable = checkup.listen.parse::<SocketAddr>().is_ok_and(|listen| !is_loopback(&listen));
     match checkup.certificate {
         Some(CertificateRow { from_ms, until_ms }) => match until_ms.checked_sub(checkup.clock_ms) {
@@ -271,6 +286,7 @@ fn check_security(checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
         ),
         None => {}
     }
+
     if checkup.previous_cookie {
         // Finding `previous_cookie` (warning): while the previous cookie still admits nodes
         about.add(
@@ -292,6 +308,7 @@ fn check_process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings
             "give it --join with the addresses of other nodes",
         );
     }
+
     // A member that is down has a finding of its own.
     let is_alone = node
         .members
@@ -315,11 +332,13 @@ fn check_process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings
             "if a cluster runs, this node is outside it: make --join name the --listen address of a member",
         );
     }
+
     if checkup.timeout_factor > MAX_TIMEOUT_FACTOR {
         let message = format!("the node is so busy that it notices failures {} times later", checkup.timeout_factor);
         // Finding `overloaded` (warning): while a busy node stretches its timeouts by a factor above 2
         about.add(Warning, "overloaded", message, "give it more processor time, or fewer children");
     }
+
     if checkup.stalls > 0 {
         // Finding `stalls` (note): if a node has stalled since its start
         about.add(
@@ -332,6 +351,7 @@ fn check_process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings
             "look for CPU limits, swapping and paused machines; under a quorum, keep `pause_bound` above the longest",
         );
     }
+
     if checkup.blocked_children > 0 {
         // Finding `blocked_children` (warning): if an instance has blocked its thread beyond `stop_timeout`
         about.add(

@@ -24,20 +24,24 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         // Finding `unchecked_strategy` (note): if the partition strategy is not built in
         about.add(Note, "unchecked_strategy", message, "make sure that only one side of a partition can serve");
     }
+
     let own = node.checkup.as_ref().and_then(|it| Some((it, it.hubs.get(&row.name)?)));
     // Durable children lose nothing in a move, a partition or a stop of all nodes.
     let is_all_durable = own.is_some_and(|(_, own)| own.shards > 0 && row.children <= own.shards);
     view(all, node, row, about);
+
     // A node that backs off is locked by its own choice, which `check_health` reports.
     if why_not_ready(node, row) != Some("backing_off") {
         quorum(row, about);
     }
+
     if let Some(partition) = partition
         .as_ref()
         .filter(|it| !(is_all_durable && matches!(it, Partition::Divergence)))
     {
         partition_strategy(partition, node, row, about);
     }
+
     // Programs have no state to hand over, and cannot start under hot swap.
     let mut labels = steering
         .iter()
@@ -57,18 +61,22 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         // Finding `no_handover` (note): if ordinary children without replicas can move, and lose their state in a move
         about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");
     }
+
     for settings in settings.iter() {
         shared_settings(settings, about);
     }
+
     // Nodes announce a failing store with a label, even if they give no report.
     for (name, other) in steering.iter().flat_map(|steering| &steering.nodes) {
         if other.labels.iter().any(|label| label == "store-failing") && all.iter().all(|it| it.health.node != *name) {
             about.add(Error, "store_failing", format!("{name} cannot use its store"), "its log has the error");
         }
     }
+
     for steering in steering.iter() {
         check_steering(steering, about);
     }
+
     let Some((checkup, own)) = own else { return };
     if own.first_start && row.nodes.len() > 1 {
         // Finding `first_start` (warning): if a node has `first_start`, and the hub has several nodes
@@ -79,6 +87,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
             "remove it from the node's flags or file before the next restart",
         );
     }
+
     if !checkup.data_dir {
         let (level, message) = match partition {
             Some(partition) if partition.is_leased() => (
@@ -87,12 +96,14 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
             ),
             _ => (Note, "no data directory: if all nodes stop, the children and operators' decisions are lost"),
         };
+
         if level == Warning || !is_all_durable {
             // Finding `no_data_dir` (warning or note): if a node has no data directory; a warning under a quorum with
             //   leases
             about.add(level, "no_data_dir", message, "give each node a --data-dir");
         }
     }
+
     check_health(own, about);
     work_checks::check(all, own, about);
     check_history(own, about);
@@ -113,6 +124,7 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<
                 .as_ref()
                 .is_some_and(|quorum| quorum.waiting.contains(&node.health.node))
     };
+
     let names = in_hub
         .filter(|other| !is_passing(node) && !is_passing(other))
         .map(|other| &other.health.node);
@@ -129,6 +141,7 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<
             "unless they have just started, check the network, --join and --advertise, and read their logs",
         );
     }
+
     for (other, differs) in &row.other_settings {
         let message = format!("{other} does not share the hub: {}", differences(differs));
         // Finding `other_settings` (error): while a node's settings keep the node out of the hub
@@ -145,12 +158,14 @@ fn quorum(row: &HubRow, about: &mut ScopedFindings<'_>) {
         // Finding `locked` (error): while the hub is locked
         return about.add(Error, "locked", format!("the hub is locked: {message}"), remedy);
     }
+
     let Some(quorum) = &row.quorum else { return };
     if quorum.margin < 1 {
         let message = format!("the next failure locks the hub: it needs {} nodes, and has no more", quorum.needed);
         // Finding `no_margin` (warning): while the next failure would lock the hub
         about.add(Warning, "no_margin", message, "bring absent nodes back, or add nodes, before you restart any");
     }
+
     if !quorum.absent.is_empty() {
         // Finding `absent_nodes` (warning): while the quorum's size includes absent nodes
         about.add(
@@ -171,6 +186,7 @@ fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about:
         .iter()
         .filter(|member| member.state == MemberState::Down)
         .map(|member| &member.name);
+
     let absent = row.quorum.iter().flat_map(|quorum| &quorum.absent);
     let size = BTreeSet::from_iter(row.nodes.iter().chain(down).chain(absent)).len().max(3);
     let majority = format!("give all nodes --partition majority:{size}, and restart them node by node");
@@ -227,6 +243,7 @@ fn shared_settings(settings: &SettingsRow, about: &mut ScopedFindings<'_>) {
             "configure all nodes alike; `process-hub settings` on that node shows why the change waits",
         );
     }
+
     if !settings.overridden.is_empty() {
         let names = list(&settings.ordered);
         let nodes = list(settings.overridden.keys());
@@ -245,6 +262,7 @@ fn check_steering(steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
         // Finding `paused` (warning): while rebalancing is paused
         about.add(Warning, "paused", "rebalancing is paused", "process-hub resume");
     }
+
     let with = |is: fn(&NodeRow) -> bool| list(steering.nodes.iter().filter(|(_, row)| is(row)).map(|(name, _)| name));
     // Finding `cordoned`, `drained` (warning): while a node is cordoned or drained
     for (check, nodes, undo) in
@@ -269,10 +287,12 @@ fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
         } else {
             Error
         };
+
         // Finding `not_ready` (error or warning): while a node is not ready, unless `locked` or `other_settings` covers
         //   the reason; a warning while the node joins, compares, tries its first states or leaves
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);
     }
+
     // In maintenance, or without a store, no shard runs.
     if own.down_shards > 0 && own.maintenance.is_none() && own.store_failure.is_none() {
         let message = format!("shards, which host durable children, run nowhere: {}", own.down_shards);
@@ -281,6 +301,7 @@ fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
         // Finding `shards_down` (error): while shards run nowhere, unless maintenance or a failing store is the cause
         about.add(Error, "shards_down", message, remedy);
     }
+
     if own.down_children > own.down_shards {
         let id = own.down_child.as_deref().unwrap_or_default();
         // Finding `children_down` (error): while ordinary children run nowhere
@@ -291,11 +312,13 @@ fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
             "`process-hub ls --not-running` lists them, and `process-hub explain ID` shows the obstacle",
         );
     }
+
     if own.unsaved_ms > MAX_UNSAVED_MS {
         let message = format!("changes have not been saved for {} s", own.unsaved_ms / 1_000);
         // Finding `not_saved` (error): while changes have been unsaved for over 10 s
         about.add(Error, "not_saved", message, "free or repair the disk of the data directory; the log has the error");
     }
+
     if let Some(crowded) = &own.crowded {
         let (message, remedy) = crowded
             .split_once(": ")
@@ -313,6 +336,7 @@ fn check_history(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
         //   them all
         about.add(Note, "many_forgotten", message, remedy);
     }
+
     for (check, count, text, remedy) in [
         // Finding `past_locks`, `lost_states`, `duplicates` (note): if, since a node's start, the hub has lost its
         //   quorum, children have lost states, or children have run twice

@@ -19,12 +19,14 @@ pub(crate) fn as_metric(node: &str, report: Option<Report>) -> String {
         let labels = labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
         Some(format!("process_hub_finding{{{}}} 1\n", labels.join(",")))
     };
+
     let silence = report.is_none().then(|| Silence::of_member(node.to_owned()));
     // The other members export their own findings.
     let own = check(report.as_slice(), silence.as_slice(), &[])
         .into_iter()
         .filter(|it| it.check != "unchecked");
     let lines = BTreeSet::from_iter(own.filter_map(series));
+
     // Manual: The labels are `hub`, `level`, `check` and `cause`. Only at the admin API's `/metrics`
     let name = "process_hub_finding";
     let kind = "gauge";

@@ -119,6 +119,7 @@ impl ScopedFindings<'_> {
 /// Joins the first few names with commas, for use in a message. Any further names are only counted ("and 3 more").
 pub fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     const MAX_LISTED: usize = 8;
+
     let mut names = names.into_iter();
     let first = Vec::from_iter(names.by_ref().take(MAX_LISTED).map(|name| name.as_ref().to_owned())).join(", ");
     match names.count() {

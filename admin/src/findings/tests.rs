@@ -43,6 +43,7 @@ fn node(name: &str, changes: &Value) -> Report {
         });
         *place = value.clone();
     }
+
     let part = |name: &str| all[name].clone();
     let settings = from_value(part("settings")).unwrap();
     let steering = from_value(part("steering")).unwrap();
@@ -133,6 +134,7 @@ fn durable_children_limit_the_way_back_to_an_older_protocol() {
 #[test]
 fn an_unreadable_record_is_kept_while_a_member_has_an_older_protocol() {
     const PROTOCOL: u16 = process_hub_core::wire::DURABLE_RECORDS_SINCE;
+
     let remedy = |protocols: [u16; 3]| {
         let changes = json!({
             "members.0.protocol": protocols[0], "members.1.protocol": protocols[1], "members.2.protocol": protocols[2],
@@ -142,6 +144,7 @@ fn an_unreadable_record_is_kept_while_a_member_has_an_older_protocol() {
         findings.into_iter().find(|it| it.check == "record_unreadable").unwrap().remedy
     };
     assert_eq!(remedy([PROTOCOL; 3]), "delete");
+
     for (protocols, older) in [
         ([PROTOCOL - 1, PROTOCOL, PROTOCOL], "n1"),
         ([PROTOCOL, PROTOCOL - 1, PROTOCOL], "n2"),
@@ -208,6 +211,7 @@ fn hubs_are_checked() {
     let mut backing_off = not_ready("backing_off");
     backing_off["hub.locked"] = json!(true);
     backing_off["hub.nodes"] = json!(["n1"]);
+
     let differs = json!([{"setting": "distribution", "here": "guided", "there": "custom"}]);
     assert_rows(&[
         (json!({"hub.nodes": ["n1", "n2"]}), "error split"),
@@ -256,6 +260,7 @@ fn linked_nodes_that_wait_for_more_report_only_the_lock() {
                 "checkup.hubs.h.not_ready": {"code": "locked", "message": "m", "hint": "h"},
                 "checkup.hubs.h.rows_held_by": [other],
             });
+
             node(name, &changes)
         })
     };
@@ -299,6 +304,7 @@ fn background_work_is_checked() {
             json!({"kind": "cart", "sort": "attempts", "activity": "pay", "waiting_ms": waiting_ms, "paused": paused});
         json!({"checkup.hubs.h.work": [work]})
     };
+
     let calls = json!({"cart": {"calls": 100, "errors": 11}});
     let symptoms = json!([{"check": "alarms_failing", "cause": "cart", "message": "m", "remedy": "r"}]);
     assert_rows(&[
@@ -325,6 +331,7 @@ fn a_hub_without_ordinary_children_gets_no_notes_on_them() {
             "settings.effective.partition": partition, "settings.effective.migration": "cold",
         })
     };
+
     assert_rows(&[
         (hub(256, "divergence"), ""),
         (hub(257, "divergence"), "note no_data_dir, note no_handover, note no_quorum"),

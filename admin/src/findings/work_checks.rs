@@ -25,6 +25,7 @@ pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
     for work in own.work.iter() {
         failing_work(own, work, about);
     }
+
     for work in own.work.iter() {
         waiting_activities(work, about);
     }
@@ -37,6 +38,7 @@ fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>)
     if let Some(failure) = own.store_failure.as_ref().filter(|_| down.is_none()) {
         about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
     }
+
     for symptom in &own.symptoms {
         let level = match symptom.check.as_str() {
             "store_failing" if down.is_some_and(|down| down.cause == symptom.cause) => continue,
@@ -45,6 +47,7 @@ fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>)
             "reindexing" | "standby_asynchronous" | "sigterm_unhandled" => Note,
             _ => Warning,
         };
+
         let mut symptom = symptom.clone();
         if symptom.check == "record_unreadable" {
             symptom.remedy = upgrade_first(all).unwrap_or(symptom.remedy);
@@ -62,6 +65,7 @@ fn upgrade_first(all: &[Report]) -> Option<String> {
             .filter_map(|it| Some((&it.name, it.protocol?)))
     };
     let highest = protocols().map(|(_, protocol)| protocol).fold(DURABLE_RECORDS_SINCE, u16::max);
+
     let older: BTreeSet<_> = protocols()
         .filter(|(_, protocol)| *protocol < highest)
         .map(|(name, _)| name)
@@ -69,6 +73,7 @@ fn upgrade_first(all: &[Report]) -> Option<String> {
     if older.is_empty() {
         return None;
     }
+
     let older = list(older);
     Some(format!(
         "upgrade or stop {older} first, and keep the child: nodes below protocol {highest} can refuse sound records"
@@ -105,6 +110,7 @@ fn failing_work(
         "attempts" => ("attempts_failing", false),
         _ => return,
     };
+
     if is_failing(recent) && !is_covered {
         let RecentCalls { calls, errors, last_error } = recent;
         let name = activity.as_ref().unwrap_or(kind);
@@ -136,22 +142,26 @@ fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
         // Finding `store_rewound` (error): for an hour after a node noticed that the store has lost writes
         about.add(Error, "store_rewound", evidence, "check the recent calls; this finding ends after an hour");
     }
+
     if own.overdue_ms > OVERDUE_MS.max(own.oldest_unsent_ms) {
         let message = format!("an alarm of a durable child is {} s late", own.overdue_ms / 1_000);
         // Finding `alarms_overdue` (error): while an alarm is over two minutes late
         about.add(Error, "alarms_overdue", message, "look in the log for failed writes and unreadable records");
     }
+
     if own.oldest_unsent_ms > OVERDUE_MS {
         let message = format!("a message between durable children is unsent after {} s", own.oldest_unsent_ms / 1_000);
         // Finding `messages_unsent` (error): while a message is over two minutes late
         about.add(Error, "messages_unsent", message, "`process-hub durable messages KIND [ID]` shows the error");
     }
+
     if own.parked_messages > 0 {
         let message = format!("parked messages between durable children: {}", own.parked_messages);
         let remedy = "list them with `process-hub durable messages KIND`, then `redeliver` or `drop-message`";
         // Finding `messages_parked` (warning): until the parked messages are redelivered or dropped
         about.add(Warning, "messages_parked", message, remedy);
     }
+
     if let Some(reason) = own.maintenance {
         let (level, cause, remedy) = match reason {
             Reason::Backup => (Note, "a command reads them", "wait: this ends by itself"),
@@ -164,10 +174,12 @@ fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
             ),
             Reason::Held => (Warning, "a restore holds them", "release them: process-hub durable maintenance --end"),
         };
+
         // Finding `maintenance` (note to error): while durable children take no calls: a note for a backup, a warning
         //   while a restore holds them, and an error for an unfinished restore or a move
         about.add(level, "maintenance", format!("durable children take no calls, because {cause}"), remedy);
     }
+
     // A node that is not ready may not know the protocols of the others yet.
     if !own.rows_held_by.is_empty() && own.not_ready.is_none() {
         let nodes = list(&own.rows_held_by);
@@ -179,6 +191,7 @@ fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
         } else {
             "start or `forget` the nodes that are down"
         };
+
         // Finding `rows_held_back` (warning): while [rows have not begun](../operate/older-builds.md#protocol-4),
         //   because a node is down or runs an older build. A new cluster has this finding too if it loses a node in its
         //   first seconds

@@ -129,10 +129,12 @@ impl Grant {
 
     fn with(mut self, kind: &str, ids: Ids<&str>, verb: Verb, name: Option<&str>) -> Self {
         static WARNINGS: WarningThrottle = WarningThrottle::new();
+
         let (selector, ids) = match ids {
             Ids::Prefix(prefix) => (Selector::Prefix(prefix), Ids::Prefix(prefix.to_owned())),
             Ids::One(id) => (Selector::Id(id), Ids::One(id.to_owned())),
         };
+
         // Only a warning, because `order` is a correct prefix for ids such as `order17`.
         let problem = selector
             .first()
@@ -142,6 +144,7 @@ impl Grant {
         if let Some(problem) = problem.filter(|_| WARNINGS.is_due()) {
             tracing::warn!(principal = &*self.principal, kind, problem, "a grant may cover the wrong children");
         }
+
         self.allowed
             .push(Permission { kind: kind.to_owned(), ids, verb, name: name.map(str::to_owned) });
         self
@@ -177,6 +180,7 @@ impl Grant {
                 Ids::One(one) => singles.push(one),
             }
         }
+
         let hint = match (prefixes.is_empty(), singles.is_empty()) {
             (true, true) => "ask for a token that does".to_owned(),
             _ if verb == Verb::Search => format!("set `id_prefix` to one of {prefixes:?}"),
@@ -184,6 +188,7 @@ impl Grant {
             (true, false) => format!("use one of the ids {singles:?}"),
             (false, false) => format!("use one of the ids {singles:?}, or one that begins with one of {prefixes:?}"),
         };
+
         let route = name.map_or_else(|| verb.name().to_owned(), |name| format!("{}/{name}", verb.name()));
         let message = format!("the token does not allow `{route}` on {kind} {id:?}");
         // Error `forbidden` (403): the gateway's token does not cover this child or operation
@@ -212,6 +217,7 @@ fn checked_hash(token: &str, grant: &Grant) -> Result<[u8; 32], GatewayError> {
     if token.len() >= MIN_SECRET_BYTES && token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(hash(token));
     }
+
     Err(GatewayError(format!(
         "the token of {:?} is not {MIN_SECRET_BYTES} or more bytes of visible ASCII: make one with `openssl rand -hex 32`",
         grant.principal
@@ -249,11 +255,13 @@ impl Tokens {
                 return Err(GatewayError(format!("the token of {principal:?} occurs twice: list it once")));
             }
         }
+
         let mut table = self.table();
         table.retain(|hash, _| wanted.contains_key(hash));
         for (hash, grant) in wanted {
             put(&mut table, hash, grant);
         }
+
         Ok(())
     }
 
@@ -280,6 +288,7 @@ type Check = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Option<Grant>, BoxE
 
 async fn run_check(check: &Check, token: &str) -> Result<Option<Grant>, ApiError> {
     static WARNINGS: WarningThrottle = WarningThrottle::new();
+
     let checked = timeout(CHECK_TIMEOUT, check(token.to_owned())).await;
     checked.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
         if WARNINGS.is_due() {
@@ -312,6 +321,7 @@ impl Access {
             let grant = listed.borrow().clone();
             return Ok((grant, GrantSource::Listed(listed)));
         }
+
         let unknown = || refusal("the token is unknown, or was revoked");
         let check = self.check.clone().ok_or_else(unknown)?;
         let grant = run_check(&check, token).await?.ok_or_else(unknown)?;

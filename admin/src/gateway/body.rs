@@ -14,15 +14,18 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     } else {
         text::decode(body).map_err(|it| malformed(it.to_string()))?
     };
+
     if let Some(number) = exact::beyond_64_bits(text) {
         return Err(ApiError::bad_request("inexact_number", exact::problem(number), "send it as text"));
     }
+
     let respelt = || match String::from_iter(text.split_ascii_whitespace().take(3)).as_str() {
         // Only a type without content: for an `Option`, `{}` would hide a missing field.
         "{}" if size_of::<T>() == 0 => "null".to_owned(),
         _ if size_of::<T>() == 0 && text.trim_ascii() == "null" => "{}".to_owned(),
         _ => exact::without_zero_fractions(text),
     };
+
     serde_json::from_str(text)
         .or_else(|error| serde_json::from_str(&respelt()).or(Err(error)))
         .map_err(|error| match error.is_data() {

@@ -63,6 +63,7 @@ pub(super) fn refuse_stream(error: ApiError, headers: &HeaderMap) -> Result<Resp
     if !is_event_source || !is_passing {
         return Err(error);
     }
+
     // The delay is random, so that pages do not return together.
     let delay = Duration::from_millis(1_000 + RandomState::new().hash_one(()) % 2_000);
     let event = Event::default()

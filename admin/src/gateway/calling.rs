@@ -80,6 +80,7 @@ fn rejection(status: u16, detail: impl Serialize, has_effect: bool) -> Option<Re
 /// A principal that is too long stays unknown, since a part of it could name another user.
 fn with_principal<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableRef<D> {
     static WARNINGS: WarningThrottle = WarningThrottle::new();
+
     child.clone().on_behalf_of(principal).unwrap_or_else(|error| {
         if WARNINGS.is_due() {
             tracing::warn!(error = error.to_string(), "the gateway passes no principal to a handler");
@@ -91,6 +92,7 @@ fn with_principal<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableR
 /// The child's node reads the input again, after the check of the token. That node must get the same method and values.
 fn check_input_round_trip<D: Durable>(route: &str, input: &Input<D>) -> Result<(), ApiError> {
     static WARNINGS: WarningThrottle = WarningThrottle::new();
+
     let distortion = match input {
         Input::Message(message) => Distortion::of(message),
         Input::Query(query) => Distortion::of(query),
@@ -99,6 +101,7 @@ fn check_input_round_trip<D: Durable>(route: &str, input: &Input<D>) -> Result<(
     if WARNINGS.is_due() {
         tracing::warn!(kind = D::KIND, route, error = distortion.to_string(), "the gateway has refused a request");
     }
+
     Err(match distortion {
         Distortion::OtherMethod => {
             ApiError::bad_request("bad_message", "the route cannot take this body", "send another value")
@@ -126,15 +129,18 @@ impl Operation {
             if must_exist {
                 child = child.existing();
             }
+
             if is_call {
                 child = with_principal(child, principal);
             }
             if let Some(Ok(json)) = key.is_some().then(|| parse::<Value>(body)) {
                 child = child.for_request(&route, &json);
             }
+
             let input = build(principal, body)?;
             let split = Arc::clone(&split);
             check_input_round_trip(&route, &input)?;
+
             let bare_error = bare_error.clone();
             Ok(Box::pin(async move {
                 let reply = match (input, key) {
@@ -142,6 +148,7 @@ impl Operation {
                     (Input::Message(message), None) => child.call(message).await,
                     (Input::Query(query), _) => child.query(query).await,
                 };
+
                 let reply = reply.map_err(failed)?;
                 let has_effect = is_call && !D::rolls_back(&reply);
                 if let Some((warning, route)) = bare_error.as_deref().filter(|_| !has_effect) {
@@ -150,6 +157,7 @@ impl Operation {
                         tracing::warn!(kind = D::KIND, route, remedy, "a route sends an error with status 200")
                     });
                 }
+
                 let response = split(reply).and_then(|parts| match parts {
                     Ok(value) => answer(StatusCode::OK, value, part),
                     Err((status, detail)) => rejection(status, detail, has_effect),
@@ -161,6 +169,7 @@ impl Operation {
                 })
             }))
         });
+
         Self { signature, begin, unnamed_call_warnings: Once::new() }
     }
 }

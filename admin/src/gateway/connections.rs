@@ -33,12 +33,14 @@ impl Connections {
         if queue.len() / 2 > open {
             queue.retain(|visitor| visitor.strong_count() > 0);
         }
+
         if open >= self.max_open && close_one_idle(&mut queue) && self.warnings.is_due() {
             tracing::warn!(
                 most = self.max_open,
                 "the gateway closes idle connections early: raise `limits.connections`"
             );
         }
+
         visitor.hold_slot(self.quota.take(principal)?);
         queue.push_back(Arc::downgrade(visitor));
         Ok(())
@@ -54,5 +56,6 @@ fn close_one_idle(queue: &mut VecDeque<Weak<OpenConnection>>) -> bool {
         }
         queue.push_back(Arc::downgrade(&visitor));
     }
+
     false
 }

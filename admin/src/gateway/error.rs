@@ -19,6 +19,7 @@ pub struct GatewayError(pub(super) String);
 pub(super) fn failed(error: DurableError) -> ApiError {
     use ErrorKind::*;
     static WARNINGS: WarningThrottle = WarningThrottle::new();
+
     let (message, hint) = match error.kind() {
         KeyReused | NotFound => return answers::failed(error),
         Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
@@ -32,9 +33,11 @@ pub(super) fn failed(error: DurableError) -> ApiError {
         }
         _ => ("the service has failed", "report it to the operator"),
     };
+
     match WARNINGS.is_due() {
         true => tracing::warn!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
         false => tracing::debug!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
     }
+
     answers::failed(error).reworded(message, hint)
 }

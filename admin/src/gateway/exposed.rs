@@ -138,6 +138,7 @@ impl<D: Durable> Exposed<D> {
             signature.fields = Vec::new();
             signature.reply = Schema::given(reply);
         }
+
         self
     }
 
@@ -158,6 +159,7 @@ impl<D: Durable> Exposed<D> {
                     .map(StreamExt::boxed)
             })
         };
+
         self.with(Verb::Subscribe, Work::Events(follow))
     }
 

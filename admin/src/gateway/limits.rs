@@ -133,9 +133,11 @@ impl Quota {
             *used.by_principal.entry(principal.clone()).or_default() += 1;
             return Ok(Permit(self.used.clone(), principal.clone()));
         };
+
         if self.warnings.is_due() {
             tracing::warn!(principal = &**principal, error = refusal.to_string(), "the gateway refuses requests");
         }
+
         Err(refusal)
     }
 }

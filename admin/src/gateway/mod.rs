@@ -161,6 +161,7 @@ impl Gateway {
         if self.limits.idle.is_zero() {
             return Err(GatewayError("`Limits::idle` is zero, so no request could be read: raise it".to_owned()));
         }
+
         self.check_routes()?;
         let handshake = self.tls.take().map(Tls::handshake);
         let protocol = Protocol {
@@ -168,6 +169,7 @@ impl Gateway {
             max_head_bytes: Some(MAX_HEAD_BYTES),
             idle: self.limits.idle.min(MAX_IDLE_TIMEOUT),
         };
+
         let stop = self.stop.clone();
         let lobby = Lobby::new(self.limits.new_connections(), 0);
         let cors = browsers::cors(&self.origins)?;
@@ -202,8 +204,10 @@ impl Gateway {
             } else {
                 continue;
             };
+
             return Err(GatewayError(format!("the route {:?} cannot be served, as {problem}", route.path())));
         }
+
         Ok(())
     }
 }

@@ -59,11 +59,13 @@ fn body_schema(signature: &Signature, components: &mut Components) -> Value {
     if signature.fields.is_empty() {
         return signature.body.add_to(components);
     }
+
     let required = signature
         .fields
         .iter()
         .filter_map(|(name, is_required, _)| name.as_deref().filter(|_| *is_required));
     let mut body = object(&Vec::from_iter(required), json!({}));
+
     let mut flattened = Vec::new();
     for (name, _, schema) in &signature.fields {
         let schema = schema.add_to(components);
@@ -72,9 +74,11 @@ fn body_schema(signature: &Signature, components: &mut Components) -> Value {
             None => flattened.push(flatten(&schema, &mut components.clone(), &mut body)),
         }
     }
+
     if !flattened.is_empty() {
         body["allOf"] = flattened.into();
     }
+
     body
 }
 
@@ -84,21 +88,25 @@ fn flatten(schema: &Value, unvisited: &mut Components, body: &mut Value) -> Valu
         .as_str()
         .and_then(|it| unvisited.remove(it.strip_prefix(COMPONENTS)?));
     let Value::Object(mut schema) = target.unwrap_or_else(|| schema.clone()) else { return json!({}) };
+
     // Serde reads an `Option` as `None` if its members are absent.
     if schema.get("type").is_some_and(|it| it == "null") {
         return json!({});
     }
+
     for keyword in ["additionalProperties", "unevaluatedProperties"] {
         if let Some(values) = schema.remove(keyword).filter(Value::is_object) {
             body["unevaluatedProperties"] = values;
         }
     }
+
     for keyword in ["allOf", "anyOf", "oneOf"] {
         let choices = schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten();
         for choice in choices {
             *choice = flatten(choice, unvisited, body);
         }
     }
+
     schema.into()
 }
 
@@ -110,10 +118,12 @@ fn responses(success: Value, signature: Option<&Signature>, components: &mut Com
         "403": refusal("The token does not allow the request."),
         "default": refusal("An error."),
     });
+
     let Some(signature) = signature else { return responses };
     if signature.must_exist {
         responses["404"] = refusal("The child does not exist.");
     }
+
     if let Some(statuses) = signature.error_statuses {
         let description =
             "The child's own error, with the code `rejected` and a `detail`. Other codes have no `detail`.";
@@ -122,6 +132,7 @@ fn responses(success: Value, signature: Option<&Signature>, components: &mut Com
             responses[status.to_string()] = rejected.clone();
         }
     }
+
     responses
 }
 
@@ -144,6 +155,7 @@ fn operation(route: &Route, components: &mut Components) -> Value {
         "The child's id: 1 to 256 bytes, without control characters.",
         &short_text(1, CONTROLS),
     );
+
     let (parameters, body, success) = match &route.work {
         Work::Request(operation) => {
             let key = parameter(
@@ -152,6 +164,7 @@ fn operation(route: &Route, components: &mut Components) -> Value {
                 "A repeat under this key gets the first reply, and has no effect.",
                 &matching(r#"("[ !#-~]{1,254}"|[!#-~][ -~]{0,255})"#),
             );
+
             let signature = &operation.signature;
             let body = content("The request.", &body_schema(signature, components));
             let reply = content("The reply.", &signature.reply.add_to(components));
@@ -173,15 +186,18 @@ fn operation(route: &Route, components: &mut Components) -> Value {
             (vec![id, resume("Last-Event-ID", "header"), resume("after", "query")], None, stream)
         }
     };
+
     let mut operation = json!({
         "operationId": Vec::from_iter([route.kind, route.verb.name()].into_iter().chain(route.name())).join("_"),
         "tags": [route.kind],
         "parameters": parameters,
         "responses": responses(success, route.signature(), components),
     });
+
     if let Some(description) = route.signature().and_then(|signature| signature.description.as_deref()) {
         operation["description"] = description.into();
     }
+
     let Some((mut body, is_required)) = body else { return json!({"get": operation}) };
     body["required"] = is_required.into();
     operation["requestBody"] = body;
@@ -195,6 +211,7 @@ fn search() -> Value {
     let flag = json!({"type": "boolean"});
     let mut texts = conditions(text.clone());
     texts["prefix"] = text;
+
     let integers = conditions(json!({"type": "integer", "format": "int64", "minimum": i64::MIN, "maximum": i64::MAX}));
     let forms = [texts, integers].map(|mut members| {
         members["name"] = json!({"type": "string"});
@@ -205,6 +222,7 @@ fn search() -> Value {
         members["limit"] = json!({"type": "integer", "minimum": 1, "maximum": 1_000});
         json!({"type": "object", "required": ["name"], "properties": members, "additionalProperties": false})
     });
+
     json!({"anyOf": forms})
 }
 
@@ -222,6 +240,7 @@ pub(super) fn document(hub: &str, routes: &[Route]) -> Value {
         ("SearchPage", object(&["hits", "next", "partial"], page)),
         ("Failure", error_response(None)),
     ];
+
     let mut components = Components::from_iter(own.map(|(name, schema)| (name.to_owned(), schema)));
     let paths = Map::from_iter(routes.iter().map(|route| (route.path(), operation(route, &mut components))));
     json!({
@@ -246,6 +265,7 @@ pub(super) async fn as_mounted(document: &Value, parts: &mut Parts) -> Value {
     {
         url = url.replace(&format!("{{{name}}}"), &utf8_percent_encode(&value, RESERVED).to_string());
     }
+
     document["servers"] = json!([{"url": url}]);
     document
 }

@@ -22,5 +22,6 @@ pub(super) fn router(hub: Hub, probes: Arc<Probes>) -> Router {
         }
         hub.durables().readiness().map(ok).map_err(unserved)
     };
+
     Router::new().route(READY, axum::routing::get(ready).fallback(wrong_method))
 }

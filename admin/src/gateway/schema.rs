@@ -33,6 +33,7 @@ fn rename_references(value: &mut Value, old: &str, new: &str) {
             .replace("~1", "/")
             .replace("~0", "~")
     };
+
     match value {
         Value::Array(items) => {
             for item in items.iter_mut() {
@@ -47,6 +48,7 @@ fn rename_references(value: &mut Value, old: &str, new: &str) {
             if target.is_some_and(|name| decoded(name) == old) {
                 members.insert("$ref".to_owned(), format!("{COMPONENTS}{new}").into());
             }
+
             for member in members.values_mut() {
                 rename_references(member, old, new);
             }
@@ -78,6 +80,7 @@ fn bound_integer(schema: &mut schemars::Schema, is_body: bool) {
         Some("int128") if is_body => (i64::MIN, u64::MAX),
         _ => return,
     };
+
     schema.ensure_object().entry("minimum").or_insert(least.into());
     schema.ensure_object().entry("maximum").or_insert(most.into());
 }
@@ -125,6 +128,7 @@ impl Schema {
                 rename_references(value, &old, &new);
             }
         }
+
         components.extend(definitions);
         root
     }

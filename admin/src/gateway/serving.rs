@@ -75,6 +75,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
             .map(|route| route.kind)
             .collect(),
     });
+
     let mut router = Router::new();
     for route in routes {
         let path = route.path();
@@ -88,6 +89,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
         };
         router = router.route(&path, methods);
     }
+
     let describe = |mut parts: Parts| async move {
         service.admit(&parts, None).await?;
         Ok::<_, ApiError>(Json(openapi::as_mounted(&document, &mut parts).await))
@@ -145,12 +147,14 @@ impl Service {
                 stream.or_else(|error| browsers::refuse_stream(error, &parts.headers))
             }
         };
+
         let mut response = served.into_response();
         let is_busy = matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
         // A repeat under the same key would get the child's own error again.
         if is_busy && !response.headers().contains_key(REPLY_PART_HEADER) {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
         }
+
         response
     }
 
@@ -162,14 +166,17 @@ impl Service {
             .map(|(_, token)| token.trim());
         let granted = self.access.grant(token.or(in_url)).await;
         let visitor = parts.extensions.get::<Arc<OpenConnection>>();
+
         // A revoked token must not keep connections open. One request may lack a token, as a preflight does.
         for visitor in visitor {
             visitor.set_responses_left(if granted.is_ok() { 2 } else { 0 });
         }
+
         let (grant, source) = granted?;
         if let Some(visitor) = visitor.filter(|visitor| !visitor.has_slot()) {
             self.connections.admit(visitor, &grant.principal)?;
         }
+
         Ok((grant, source))
     }
 
@@ -198,6 +205,7 @@ impl Service {
         if body.size_hint().lower() > most as u64 {
             return Err(too_large());
         }
+
         // Error `unreadable_body` (400): the body is incomplete, or has arrived too slowly
         let slow = |_| ApiError::bad_request("unreadable_body", "the body has not arrived in time", "send it at once");
         tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, most))
@@ -217,6 +225,7 @@ impl Service {
             let (grant, _) = self.admit(&parts, None).await?;
             let id = allowed_child(route, &grant, &mut parts).await?;
             self.warn_of_unnamed_call(route, operation, &grant);
+
             let key = idempotency_key(&parts.headers)?.map(|key| key.scoped(|name| grant.scoped_key(name)));
             let permit = self.requests.take(&grant.principal)?;
             let body = self.read(body).await?;
@@ -242,12 +251,14 @@ impl Service {
         if let ([only], "") = (&Vec::from_iter(grant.prefixes(kind, Verb::Search, None))[..], search.scope().1) {
             search = search.id_prefix(*only);
         }
+
         let (name, id_prefix) = search.scope();
         grant.require(kind, Verb::Search, None, id_prefix)?;
         if !names.iter().any(|exposed| exposed == name) {
             let message = format!("{kind} cannot be searched by {name:?}");
             return Err(ApiError::bad_request("bad_search", message, format!("use one of {names:?}")));
         }
+
         let mut page = self
             .hub
             .durables()
@@ -257,9 +268,11 @@ impl Service {
                 ErrorKind::Invalid => crate::durable::search::refused(error),
                 _ => failed(error),
             })?;
+
         for hit in page.hits.iter_mut() {
             hit.values.retain(|name, _| names.contains(name));
         }
+
         Ok(Json(page).into_response())
     }
 

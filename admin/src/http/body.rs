@@ -46,6 +46,7 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
         .headers
         .get(CONTENT_LENGTH)
         .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+
     // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
     if let Some(length) = length.filter(|length| *length > most_bytes) {
         // Error `unreadable_body` (413): the body is over its limit
@@ -54,6 +55,7 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
             format!("the body has {length} bytes, and at most {most_bytes} are read"),
         ));
     }
+
     let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await;
     let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
     let text = text::decode(&bytes)
@@ -66,6 +68,7 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
         // Error `too_large` (413): the message or the body is over its limit
         return Err(too_large("too_large", message));
     }
+
     if let Some(number) = exact::beyond_64_bits(text) {
         // Error `inexact_number` (400): a number would lose digits; send it as text
         return Err(ApiError::bad_request(
@@ -74,8 +77,10 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
             "send it as text; nothing was done",
         ));
     }
+
     // Axum checks the content type only while it extracts a body, so give axum a trivial one.
     let Json(()) = Json::from_request(Request::from_parts(parts, Body::from("null")), &()).await?;
+
     // Skip the byte order mark, if there is one.
     Ok(bytes.slice(bytes.len() - text.len()..))
 }

@@ -116,12 +116,14 @@ impl IntoResponse for ApiError {
         if self.code == "locked" {
             response.extensions_mut().insert(Locked);
         }
+
         if self.status == StatusCode::UNAUTHORIZED {
             // Some clients send their token only after this challenge.
             response
                 .headers_mut()
                 .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"process-hub\""));
         }
+
         response
     }
 }
@@ -137,6 +139,7 @@ impl From<JsonRejection> for ApiError {
             JsonRejection::JsonDataError(_) => ("malformed_request", "see the admin API's page for the shape"),
             _ => ("unreadable_body", "send a smaller, complete body"),
         };
+
         let status = match &rejection {
             // Well-formed JSON of the wrong shape gets 400, like any other malformed request.
             JsonRejection::JsonDataError(_) => StatusCode::BAD_REQUEST,

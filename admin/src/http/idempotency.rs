@@ -40,6 +40,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Key>, ApiErr
         )
         .with_handled(false)
     };
+
     let mut values = headers.get_all("idempotency-key").iter();
     let Some(value) = values.next() else { return Ok(None) };
     let text = str::from_utf8(value.as_bytes())

@@ -37,6 +37,7 @@ pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     if !hub.as_ref().map_or(node.is_alive(), Hub::is_alive) {
         return Err(closed());
     }
+
     hub.ok_or_else(|| {
         let names: Vec<String> = node.hubs().iter().map(|hub| hub.id().to_string()).collect();
         let hint = format!("its hubs are: {}", names.join(", "));

@@ -28,6 +28,7 @@ pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
     if !hub.is_alive() {
         return closed();
     }
+
     let hint = if hub.is_locked() {
         "the hub is locked on this node, which may be out of date: ask a ready node; `process-hub hubs` names the cause"
     } else if !hub.operator().mismatches().is_empty() {
@@ -35,6 +36,7 @@ pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
     } else {
         "start it first"
     };
+
     // Error `unknown_child` (404): the hub has no child with this id
     ApiError::not_found("unknown_child", format!("hub `{}` has no child `{id}`", hub.id()), hint)
 }
@@ -46,6 +48,7 @@ pub(crate) fn closed() -> ApiError {
 
 pub(crate) fn call_failed(error: &CallError) -> ApiError {
     use request::CallError as Why;
+
     let why = match error {
         CallError::Refused(why) => why,
         CallError::Codec(codec) => return ApiError::from_text(StatusCode::BAD_REQUEST, "bad_message", codec),
@@ -66,6 +69,7 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
         // Error `failed` (500): any other failure
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
     };
+
     match why {
         // These errors' messages contain no hint, so add one.
         Why::Timeout(_) | Why::Gone(_) => {
@@ -116,6 +120,7 @@ impl From<SteerError> for ApiError {
             Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
             _ => (StatusCode::CONFLICT, "refused"),
         };
+
         Self::from_text(status, code, &why)
     }
 }
@@ -131,6 +136,7 @@ impl From<ResetError> for ApiError {
             NoReset::NoQuorum(_) => (StatusCode::CONFLICT, "no_quorum"),
             _ => (StatusCode::CONFLICT, "refused"),
         };
+
         Self::from_text(status, code, &why)
     }
 }

@@ -49,6 +49,7 @@ pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiErro
     for (hub, own) in checkup.hubs.into_iter().filter_map(|own| Some((node.get_hub(&own.id)?, own))) {
         hubs.insert(own.id.to_string(), with_down_shards(hub_row(&hub, own), hub).await?);
     }
+
     let certificate = checkup.certificate;
     Ok(CheckupRow {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -84,16 +85,19 @@ async fn with_down_shards(mut row: HubCheckupRow, hub: Hub) -> Result<HubCheckup
             });
             (shards, others)
         };
+
         // The hub's count is some seconds old, and the registry's includes children that are merely starting.
         let (shards, others) = scan(hub, count).await?;
         // A node without durable kinds may still know the shards of a kind that was never retired.
         if shards == 0 && !has_kinds {
             return Ok(row);
         }
+
         row.down_children = row.down_children.min(shards + others.total);
         row.down_shards = row.down_children.min(shards);
         row.down_child = others.children.first().map(|(id, _)| id.to_string()).or(row.down_child);
     }
+
     Ok(row)
 }
 
@@ -106,6 +110,7 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         hint: rows::hint(why).to_owned(),
     });
     let durables = hub.durables();
+
     // In this order, a message never looks more overdue than it is old.
     let overdue = durables.overdue();
     let backlog = durables.backlog();
@@ -114,12 +119,15 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         .filter(|_| durables.is_held_back())
         .map(ToString::to_string)
         .collect();
+
     let layer = Layer::of(hub);
     let store_failure = durables.store_failure();
     let mut symptoms = layer.vitals().symptoms(layer.now());
+
     // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
     symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
     symptoms.extend(durables.store_risks());
+
     // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../durable/postgres.md#vacuum), or
     //   in [SQLite's log](../durable/stores.md#sqlite)
     symptoms.extend(durables.store_bloat().map(|bloat| bloat.symptom("store_bloated")));

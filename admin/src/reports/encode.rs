@@ -35,6 +35,7 @@ pub(crate) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
         role: placement.role,
         token: placement.token.to_string(),
     });
+
     ChildRow {
         stale: lookup.stale,
         is_shard: spec.is_some_and(process_hub_durable::is_shard),
@@ -79,6 +80,7 @@ pub(crate) fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
             json.unwrap_or_else(|| Value::from(text.as_str()))
         }
     };
+
     metadata.iter().map(|(key, value)| (key.to_string(), entry(value))).collect()
 }
 

@@ -33,6 +33,7 @@ async fn handover_failed_elsewhere(hub: &Hub, why: &Explanation) -> Option<Obsta
             _ => {}
         }
     }
+
     let others = [from?, to?].into_iter().filter(|node| **node != hub.member().node);
     let answers = join_all(others.map(|node| peers::ask_about(hub, node, peers::HANDOVER, &why.id))).await;
     answers.into_iter().find_map(|answer| answer.ok().flatten())
@@ -55,6 +56,7 @@ fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
         role: copy.role,
         serves: copy.serves,
     });
+
     let avoided = if let Rule::Avoiding { avoided, .. } = &why.rule {
         &avoided[..]
     } else {
@@ -127,6 +129,7 @@ fn takeover_ms(hub: &Hub) -> Option<u64> {
         // Only a custom strategy has no text form, and this node's configuration has that strategy already.
         let _ = config.set(name, value);
     }
+
     config
         .partition
         .is_leased()

@@ -19,6 +19,7 @@ pub(crate) async fn add(hub: &Hub, why: &Explanation, row: &mut ExplanationRow) 
         }
         peers::ask_about(hub, node, peers::INSTANCE, &why.id).await
     }));
+
     let answers = answers.await;
     for (node, answer) in nodes.iter().zip(answers) {
         match answer {

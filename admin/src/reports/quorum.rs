@@ -33,10 +33,12 @@ pub(crate) fn check_size(hub: &Hub, size: u32) -> Result<(), ApiError> {
         .iter()
         .any(|(name, value)| name == "partition" && value.starts_with("majority"));
     let up = hub.members().len();
+
     // The core refuses a size beyond the limit.
     if hub.is_locked() || !is_majority || !(2 * up..=limits::MEMBERS).contains(&(size as usize)) {
         return Ok(());
     }
+
     let message = format!("a size of {size} would lock hub `{}`: its {up} nodes would be no majority", hub.id());
     let hint = "correct the size, or stop all children anyway: reset-cluster-size --force, or ?force=true";
     // Error `would_lock` (409): the new cluster size would lock the hub

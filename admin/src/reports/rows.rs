@@ -100,8 +100,10 @@ pub(crate) fn steering_row(hub: &Hub) -> SteeringRow {
             cordoned: steering.cordoned,
             draining: steering.draining,
         };
+
         (name.to_string(), row)
     });
+
     let concurrent_moves = hub.config().concurrent_moves;
     let guided = hub
         .operator()

@@ -23,6 +23,7 @@ pub fn answer_peers(node: &NodeHandle) {
                 responder.send(serde_json::to_vec(&failed).unwrap_or_default().into());
             });
         });
+
         layer.serve(INSTANCE, |layer, id, responder| {
             let hub = layer.hub().clone();
             layer.spawn(async move {
@@ -30,6 +31,7 @@ pub fn answer_peers(node: &NodeHandle) {
                 responder.send(serde_json::to_vec(&instance).unwrap_or_default().into());
             });
         });
+
         layer.serve(REPORT, |layer, _, responder| {
             let node = layer.node();
             layer.spawn(async move {
@@ -64,6 +66,7 @@ fn json_within_limit<T: Serialize>(mut reply: T, histories: fn(&mut T) -> Vec<&m
         if json.len() < limits::PAYLOAD || keep <= Traffic::RECENT {
             return json.into();
         }
+
         keep /= 2;
         for traffic in histories(&mut reply) {
             traffic.periods.truncate(keep);

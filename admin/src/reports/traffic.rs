@@ -19,6 +19,7 @@ pub(crate) fn add_up_work(workloads: Vec<Workload>) -> Vec<WorkTraffic> {
         *longest_ms = waiting_ms.max(*longest_ms);
         *paused = *paused || is_paused;
     }
+
     let rows = sorts.into_iter().map(|((sort, activity), (nodes, waiting_ms, paused))| {
         let KindTraffic { now, history, last_error, .. } = add_up("", true, &nodes);
         WorkTraffic { sort, activity, now, history, waiting_ms, paused, last_error }
@@ -35,8 +36,10 @@ pub(crate) fn add_up(kind: &str, durable: bool, nodes: &[Traffic]) -> KindTraffi
             .and_modify(|sum| *sum = sum.saturating_add(*calls))
             .or_insert(*calls);
     }
+
     let mut children = Vec::from_iter(children);
     children.sort_by_key(|(_, calls)| Reverse(*calls));
+
     let busiest = children
         .iter()
         .map(|(id, calls)| BusyChild { id: id.to_string(), calls: rate(*calls, Traffic::RECENT) });
@@ -76,6 +79,7 @@ impl<'a> FromIterator<&'a Period> for Sum {
                 *sum.durations.entry(micros).or_default() += u64::from(calls);
             }
         }
+
         sum
     }
 }
@@ -89,6 +93,7 @@ impl Sum {
                 (slower <= self.calls / one_in).then(|| f64::from(*micros) / 1e3)
             })
         });
+
         Point {
             calls: rate(self.calls, periods),
             errors: rate(self.errors, periods),
@@ -128,6 +133,7 @@ mod tests {
                 "is_paused": false,
             })
         };
+
         let nodes = json!([workload("pay", 700), workload("mail", 0), workload("pay", 9)]);
         let sums = add_up_work(serde_json::from_value(nodes).unwrap());
         let figures = Vec::from_iter(sums.iter().map(|it| (it.now.calls, it.now.errors, it.waiting_ms)));

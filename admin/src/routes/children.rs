@@ -43,6 +43,7 @@ pub(crate) async fn start(
     if let Some(nodes) = &body.child_mapping {
         start = start.child_mapping(mapping(nodes)?);
     }
+
     let start = start
         .on_failure(body.on_failure)
         .check_existing(body.check_existing)
@@ -52,6 +53,7 @@ pub(crate) async fn start(
         start.initiate().await.map_err(|error| start_refused(&error))?;
         return Ok(initiated());
     }
+
     let result = start.await.map_err(|error| start_refused(&error))?;
     Ok(Json(encode::start_result(&result)).into_response())
 }
@@ -64,6 +66,7 @@ pub(crate) async fn stop(
     let Path(name) = path?;
     let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
+
     let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.with_context(format_args!("ids[{at}]")));
     let ids = body.ids.iter().enumerate().map(id).collect::<Result<Vec<_>, _>>()?;
     if let Some(id) = first_repeated(&ids) {
@@ -74,6 +77,7 @@ pub(crate) async fn stop(
             "name each child once",
         ));
     }
+
     wait_until_registered(&hub, &ids).await;
     match stop_ids(&hub, ids, body.wait, body.timeout_ms).await? {
         None => Ok(initiated()),
@@ -91,6 +95,7 @@ pub(crate) async fn stop_one(
     let hub = hub(&node, &name)?;
     let id = child_id(&id)?;
     wait_until_registered(&hub, std::slice::from_ref(&id)).await;
+
     match stop_ids(&hub, vec![id.clone()], wait.wait.unwrap_or(true), wait.timeout_ms).await? {
         None => Ok(initiated()),
         Some(result) if result.errors.iter().any(|error| error.reason == ChildFailure::NotFound) => {
@@ -114,6 +119,7 @@ pub(crate) async fn call(
         let id = child_id(&id)?;
         let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
         let kind = kind_of(&hub, &id, timeout).await?;
+
         // Error `bad_message` (400): the value is too large, or does not fit the kind's type on the node that you ask
         let payload = hub
             .json()
@@ -121,6 +127,7 @@ pub(crate) async fn call(
             .map_err(|error| json_refused("bad_message", &error))?;
         Ok::<_, ApiError>((hub.child(&id).raw().with_timeout(timeout), hub, kind, payload))
     };
+
     let (child, hub, kind, payload) = prepared.await.map_err(|error| error.with_handled(false))?;
     let reply = child
         .call(payload)
@@ -154,6 +161,7 @@ pub(crate) async fn wait_until_registered(hub: &Hub, ids: &[ChildId]) {
             }
         }
     };
+
     // A node without peers has no updates to wait for.
     if hub.members().iter().any(|member| member.node != hub.member().node) {
         let _ = tokio::time::timeout(REPLICATION_WAIT, come).await;
@@ -208,13 +216,16 @@ fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
             } else {
                 "args"
             };
+
             // Error `bad_args` (400): the value is too large, or does not fit the kind's type on the node that you ask
             json_refused("bad_args", &error).with_context(field)
         });
     };
+
     if !child.args.is_null() {
         return Err(ApiError::bad_request("bad_args", "it has both args and args_hex", "give one of them"));
     }
+
     let bad = |error| {
         ApiError::bad_request("bad_args", error, "give two hexadecimal digits for each byte").with_context("args_hex")
     };
@@ -246,6 +257,7 @@ fn initiated() -> Response {
 
 fn start_refused(error: &StartError) -> ApiError {
     use request::StartError as Why;
+
     let why = match error {
         StartError::Refused(why) => why,
         // Error `refused` (409): any other refusal, such as by a
@@ -253,6 +265,7 @@ fn start_refused(error: &StartError) -> ApiError {
         StartError::Distribution(_) => return ApiError::from_text(http_status_of("refused"), "refused", error),
         _ => return closed(),
     };
+
     let code = match why {
         // Error `no_children` (400): a batch is empty
         Why::NoChildren => "no_children",
@@ -276,11 +289,13 @@ fn start_refused(error: &StartError) -> ApiError {
         Why::TimedOut => "timeout",
         _ => "refused",
     };
+
     ApiError::from_text(http_status_of(code), code, why)
 }
 
 fn stop_refused(error: &StopError) -> ApiError {
     use request::StopError as Why;
+
     let StopError::Refused(why) = error else { return closed() };
     let code = match why {
         Why::NoChildren => "no_children",
@@ -292,6 +307,7 @@ fn stop_refused(error: &StopError) -> ApiError {
         Why::TimedOut => "timeout",
         _ => "refused",
     };
+
     ApiError::from_text(http_status_of(code), code, why)
 }
 

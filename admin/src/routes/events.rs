@@ -40,12 +40,14 @@ fn to_json(event: &HubEvent) -> Value {
         HubEvent::Lagged(missed) => ("lagged", json!({"missed": missed})),
         other => ("other", json!({"details": format!("{other:?}")})),
     };
+
     object["event"] = name.into();
     object
 }
 
 fn fields(event: &HookEvent) -> Value {
     use HookEvent as E;
+
     match event {
         E::PreNodeJoin { node } | E::PostNodeJoin { node } | E::PreNodeLeave { node } | E::PostNodeLeave { node } => {
             json!({"node": node.node, "boot": node.boot.to_string()})

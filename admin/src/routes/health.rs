@@ -24,6 +24,7 @@ pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<Check
 /// The reports of this node, and of all that share a hub with it.
 pub(crate) async fn reports(State(node): State<NodeHandle>) -> Result<Json<Reports>, ApiError> {
     answer_peers(&node);
+
     // A hub's view would lack the nodes that wait for its first quorum.
     let members = node.members();
     let alive = members
@@ -34,6 +35,7 @@ pub(crate) async fn reports(State(node): State<NodeHandle>) -> Result<Json<Repor
             .map(|info| info.member.node.clone())
             .filter(|name| *name != node.member().node),
     );
+
     let answers = join_all(others.iter().map(|name| report_of(&node, name))).await;
     let mut all = Reports { reports: vec![checkup::report(&node).await?], ..Reports::default() };
     for (name, answer) in others.iter().zip(answers) {
@@ -44,6 +46,7 @@ pub(crate) async fn reports(State(node): State<NodeHandle>) -> Result<Json<Repor
             Err(NoAnswer::Unable) => {}
         }
     }
+
     Ok(Json(all))
 }
 
@@ -62,6 +65,7 @@ async fn report_of(node: &NodeHandle, other: &NodeId) -> Result<Report, NoAnswer
         };
         return Ok(Report { ahead_ms: report.checkup.as_ref().map(|it| it.ahead_ms(asked)), ..report });
     }
+
     Err(failure)
 }
 

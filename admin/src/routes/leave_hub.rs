@@ -27,11 +27,13 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
     if is_needed() && running() == 0 {
         return Ok(hub.try_leave(limit).await?);
     }
+
     let refusal = || needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id()));
     // A leave that the quorum would refuse moves no child.
     if !poll_until(deadline, || !is_needed()).await {
         return Err(refusal());
     }
+
     let time_left = || deadline.saturating_duration_since(Instant::now());
     let (unmoved, has_drained) = loop {
         let drained = operator().drain(time_left()).await;
@@ -43,6 +45,7 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
             sleep(POLL_INTERVAL).await;
             continue;
         }
+
         break match drained {
             Ok(unmoved) => (unmoved, true),
             Err(SteerError::Refused(why @ (Why::Draining | Why::NotSaved))) => {
@@ -54,12 +57,14 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
             Err(error) => return Err(error.into()),
         };
     };
+
     // The disk would keep the drain beyond the node's restart. An undrain takes effect even if its save fails.
     let undrain = async {
         if has_drained {
             let _ = operator().undrain().await;
         }
     };
+
     if unmoved == 0 {
         // Another node may have left meanwhile. During this wait, the drain keeps the children away.
         if !poll_until(deadline, || !is_needed()).await {
@@ -69,6 +74,7 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
         // The leave does not wait for the undrain's save, since children would move back meanwhile.
         return Ok(join(undrain, hub.try_leave(time_left().max(LAST_STEP_OF_LEAVE))).await.1?);
     }
+
     undrain.await;
     let message =
         format!("{name} stays in hub `{}`: {unmoved} children or activities remain after {limit:?}", hub.id());
@@ -101,6 +107,7 @@ async fn poll_until(deadline: Instant, condition: impl Fn() -> bool) -> bool {
         }
         sleep(POLL_INTERVAL).await;
     }
+
     true
 }
 

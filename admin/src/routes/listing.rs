@@ -75,6 +75,7 @@ pub(crate) async fn children(
     let after = search.after.as_deref().map(child_id).transpose()?;
     let limit = search.limit.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
     let Some(kind) = &search.durable else { return registered(hub, search, after, limit).await.map(Json) };
+
     if search.node.is_some() || search.running.is_some() || search.shards.is_some() {
         let message = "a store cannot select durable children by `node`, `running` or `shards`";
         return Err(ApiError::bad_request(
@@ -83,9 +84,11 @@ pub(crate) async fn children(
             "leave these out, or list the shards with `shards=true`",
         ));
     }
+
     let mut found = starting_with(&node, &name, kind, &search.search, after, limit + 1).await?;
     let next = found.get(limit - 1).filter(|_| found.len() > limit).map(|(id, _)| id.clone());
     found.truncate(limit);
+
     let brief = |(id, shard): (ChildId, ChildId)| {
         let copies = hub.child(&shard).lookup().as_ref().map(copies).unwrap_or_default();
         Brief { id, kind: Some(kind.clone()), copies, shard: Some(shard) }
@@ -108,6 +111,7 @@ async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usi
             lowered.make_ascii_lowercase();
             lowered.contains(&text)
         };
+
         node.as_ref().is_none_or(|node| row.nodes().any(|on| on == node))
             && search.running.is_none_or(|wanted| row.nodes().next().is_some() == wanted)
             && search.shards.is_none_or(|wanted| row.spec().is_some_and(is_shard) == wanted)
@@ -115,6 +119,7 @@ async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usi
                 || has_text(row.id().as_str())
                 || row.spec().is_some_and(|spec| has_text(spec.kind.as_str())))
     };
+
     let RegistryPage { children, before, total, .. } =
         scan(hub, move |layer| layer.page(after.as_ref(), limit, filter)).await?;
     let next = children
@@ -155,14 +160,18 @@ pub(crate) async fn counts(
             };
             count.total += 1;
             count.running += usize::from(row.nodes().next().is_some());
+
             let nodes = count.nodes.get_or_insert_default();
             for node in row.nodes() {
                 *nodes.entry(node.clone()).or_default() += 1;
             }
+
             false
         });
+
         counts.children.nodes.take_if(|_| counts.shards.total == 0);
         Json(counts)
     };
+
     scan(hub(&node, &path?.0)?, count).await
 }

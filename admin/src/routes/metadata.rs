@@ -23,6 +23,7 @@ pub(crate) async fn change(
     let LimitedJson(body) = body?;
     let hub = hub(&node, &name)?;
     let id = child_id(&id)?;
+
     if let Some(key) = body.remove.iter().find(|key| body.set.contains_key(*key)) {
         return Err(ApiError::bad_request(
             "malformed_request",
@@ -30,10 +31,12 @@ pub(crate) async fn change(
             "name the key once",
         ));
     }
+
     let mut change = body.remove.iter().fold(MetadataChange::new(), |change, key| change.remove(key));
     for (key, value) in encode::metadata_in(&body.set).iter() {
         change = change.set_value(key, value.clone());
     }
+
     wait_until_registered(&hub, std::slice::from_ref(&id)).await;
     hub.child(&id).change_metadata(change).await.map_err(refusal)?;
     let lookup = hub.child(&id).lookup().ok_or_else(|| unknown_child(&hub, &id))?;
@@ -53,5 +56,6 @@ fn refusal(error: MetadataError) -> ApiError {
         Why::Unconfirmed(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
         _ => (StatusCode::CONFLICT, "refused"),
     };
+
     ApiError::from_text(status, code, &why)
 }

@@ -33,6 +33,7 @@ pub(crate) async fn metrics(
     if text.contains("process_hub_") {
         text.insert_str(0, &as_metric(node.member().node.as_str(), report.ok().and_then(Result::ok)));
     }
+
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }
 

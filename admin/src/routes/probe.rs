@@ -96,6 +96,7 @@ async fn ready(
     if let Some(error) = crate::reports::quorum::not_ready(&node, why == NotReady::Leaving, is_trusted) {
         return Err(error);
     }
+
     let place = if marks.get::<Unauthenticated>().is_some() {
         String::new()
     } else {
@@ -107,6 +108,7 @@ async fn ready(
     {
         return Err(error);
     }
+
     // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#is-it-ready)
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
 }
@@ -135,6 +137,7 @@ async fn durable(
     if let Some((_, NotReady::Leaving)) = probes.why_not_ready(&node) {
         return Err(leaving());
     }
+
     let Err(error) = node.hubs().iter().try_for_each(|hub| hub.durables().readiness()) else {
         return Ok(ok_response(&node, &marks));
     };

@@ -70,6 +70,7 @@ pub(crate) async fn registry(
         let hint = "wait for it with `process-hub ready --wait`, or ask another node";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), why, hint));
     }
+
     let after = page.after.as_deref().map(child_id).transpose()?;
     let limit = page.limit.unwrap_or(usize::MAX);
     let exact = page.exact;
@@ -95,10 +96,12 @@ fn json_body(hub: Hub, rows: Vec<(ChildId, ChildLookup)>, exact: bool) -> Respon
                     return Some((Err(error), None));
                 }
             }
+
             if rows.len() > 0 {
                 tokio::task::yield_now().await;
                 return Some((Ok(text), Some((rows, opening))));
             }
+
             if opening == b'{' {
                 text.push(opening);
             }
@@ -106,6 +109,7 @@ fn json_body(hub: Hub, rows: Vec<(ChildId, ChildLookup)>, exact: bool) -> Respon
             Some((Ok(text), None))
         }
     });
+
     ([(CONTENT_TYPE, "application/json")], Body::from_stream(pieces)).into_response()
 }
 

@@ -52,6 +52,7 @@ pub(crate) async fn check_boot(
         // Error `other_node` (409): the request was meant for another node or incarnation
         return Err(ApiError::new(StatusCode::CONFLICT, "other_node", message, hint));
     }
+
     Ok(next.run(request).await)
 }
 
@@ -90,6 +91,7 @@ pub(crate) async fn change_setting(
         check.0(&hub, &body.name, &body.value)
             .map_err(|why| ApiError::from_text(StatusCode::CONFLICT, "refused", &why))?;
     }
+
     hub.operator().change_setting(&body.name, &body.value).await?;
     settings(State(node), Ok(Path(name))).await
 }
@@ -153,6 +155,7 @@ pub(crate) async fn cluster_size(
     if !query.force {
         crate::reports::quorum::check_size(&hub(&node, &name)?, body.size)?;
     }
+
     apply_to_hub(&node, Ok(Path(name)), async |hub| hub.operator().reset_cluster_size(body.size).await).await
 }
 
@@ -185,6 +188,7 @@ pub(crate) async fn leave(
             .await
             .map_err(|_| closed())??
     };
+
     Ok(drained(&hub, left))
 }
 
@@ -204,6 +208,7 @@ pub(crate) async fn migrate(
     let id = child_id(&id)?;
     let to = node_id(&body.to)?;
     wait_until_registered(&hub, std::slice::from_ref(&id)).await;
+
     let pid = hub
         .operator()
         .migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT))
@@ -237,12 +242,14 @@ pub(crate) async fn plan(
         PlanBody::Leave { node } => Change::Leave(node_id(&node)?),
         PlanBody::Weight { node, weight } => Change::Weight { node: node_id(&node)?, weight },
     };
+
     let (margin, quorum) = match (&change, hub.operator().margin()) {
         (Change::Leave(node), Some(now)) => {
             (Some(now.spare_without(node)), Some(crate::reports::quorum::quorum_row(&now)))
         }
         _ => (None, None),
     };
+
     Ok(Json(PlanRow { plan: hub.operator().plan(change).await?, margin, quorum }))
 }
 

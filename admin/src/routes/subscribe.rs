@@ -42,6 +42,7 @@ async fn subscribe_to_child(
     let id = child_id(&id)?;
     // Check that the child exists, because a mistyped id would otherwise give a stream that stays empty.
     kind_of(&hub, &id, DEFAULT_CALL_TIMEOUT).await?;
+
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
     streams
         .serve(client, stream::iter([Update::Gap]).chain(subscription).map(as_json::<AnyJson>))
@@ -97,6 +98,7 @@ pub(crate) async fn durable_events<E: Serialize + DeserializeOwned + Send + Sync
             .into_iter()
             .fold(event, |event, id| event.id(id.to_string()))
     };
+
     let first = after.is_none().then(|| event(Update::Gap, &subscription));
     let later = stream::unfold(subscription, move |mut subscription| async move {
         Some((event(subscription.next().await?, &subscription), subscription))

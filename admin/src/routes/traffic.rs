@@ -31,6 +31,7 @@ pub(crate) async fn traffic(
             .map(|it| it.node.clone())
             .filter(|it| *it != hub.member().node),
     );
+
     let answers = join_all(
         others
             .iter()
@@ -44,6 +45,7 @@ pub(crate) async fn traffic(
         .filter(|(_, it)| it.is_err())
         .map(|(name, _)| name.to_string())
         .collect();
+
     let mut kinds = BTreeMap::from_iter(durables.kinds().iter().map(|kind| (kind.to_string(), Vec::new())));
     for (kind, traffic) in answers
         .into_iter()
@@ -53,11 +55,13 @@ pub(crate) async fn traffic(
     {
         kinds.entry(kind).or_default().push(traffic);
     }
+
     let mut work = BTreeMap::<String, Vec<Workload>>::new();
     for workload in workloads.into_iter().flatten().chain([durables.workloads()]).flatten() {
         kinds.entry(workload.kind.clone()).or_default();
         work.entry(workload.kind.clone()).or_default().push(workload);
     }
+
     let kinds = kinds.iter().map(|(kind, nodes)| {
         let work = add_up_work(work.remove(kind).unwrap_or_default());
         let durable = durables.kinds().contains(&kind.as_str()) || !work.is_empty();

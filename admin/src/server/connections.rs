@@ -86,6 +86,7 @@ pub(crate) async fn serve(
             }
         });
     }
+
     drop(listener);
     visits.shutdown().await;
 }
@@ -103,22 +104,26 @@ async fn serve_connection(
     socket.set_write_timeout(Some(CLIENT_TIMEOUT));
     let mut socket: Io = Box::pin(socket);
     let is_plain = protocol.handshake.is_none();
+
     if let Some(handshake) = protocol.handshake {
         let Ok(Ok(encrypted)) = timeout(CLIENT_TIMEOUT, handshake(socket, visitor.address())).await else {
             return tracing::debug!(target: LOG, "a client's TLS handshake has not been completed");
         };
         socket = encrypted;
     }
+
     if SystemTime::now() < SystemTime::UNIX_EPOCH {
         let _ = timeout(CLIENT_TIMEOUT, Box::pin(reject_for_unset_clock(socket))).await;
         return;
     }
+
     let router = TowerToHyperService::new(router);
     let has_asked = AtomicBool::new(false);
     let service = service_fn(|mut request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(visitor.clone());
         request.extensions_mut().insert(client.clone());
+
         let handler = router.call(request);
         let client = client.clone();
         let visitor = visitor.clone();
@@ -133,15 +138,18 @@ async fn serve_connection(
             })
         }
     });
+
     let mut http = http1::Builder::new();
     // Allow half-closed connections: a client may close its sending side after its request and still wait for the
     // answer.
     http.timer(TokioTimer::new())
         .header_read_timeout(protocol.idle)
         .half_close(true);
+
     if let Some(bytes) = protocol.max_head_bytes {
         http.max_buf_size(bytes);
     }
+
     let mut served = pin!(shutdown.watch(http.serve_connection(TokioIo::new(socket), service)));
     let served = async {
         match timeout(CLIENT_TIMEOUT, &mut served).await {
@@ -150,6 +158,7 @@ async fn serve_connection(
             Ok(ended) => ended,
         }
     };
+
     tokio::select! {
         biased;
         ended = served => if let Err(error) = ended {
@@ -170,6 +179,7 @@ async fn reject_for_unset_clock(mut client: impl AsyncRead + AsyncWrite + Unpin)
         child: None,
         may_have_been_handled: None,
     };
+
     let body = serde_json::to_string(&ErrorBody { error })?;
     let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-type: application/json";
     let _ = client.read(&mut [0; 16 << 10]).await?;
@@ -232,6 +242,7 @@ mod tests {
             Protocol::default(),
             std::future::pending(),
         ));
+
         addr
     }
 
@@ -259,10 +270,12 @@ mod tests {
         let addr = start_server(Router::new()).await;
         let mut first = send_request(addr, "/hi").await;
         first.read_u8().await.unwrap();
+
         let mut next = tokio::spawn(async move { exchange(addr, REQUEST).await });
         assert!(timeout(CLIENT_TIMEOUT / 2, &mut next).await.is_err());
         let probed = exchange(addr, &REQUEST.replace("GET /hi", "GET /v1/health")).await;
         assert!(probed.contains("connection: close") && probed.ends_with("ok") && !next.is_finished(), "{probed}");
+
         drop(first);
         assert!(next.await.unwrap().ends_with("hi"));
     }
@@ -294,6 +307,7 @@ mod tests {
                 assert_ne!(read, 0, "the connection was closed");
                 length += read;
             }
+
             // Go's HTTP client keeps an idle connection for this long.
             tokio::time::sleep(Duration::from_secs(90)).await;
         }
@@ -313,8 +327,10 @@ mod tests {
                 .await
                 .unwrap();
             client.shutdown().await.unwrap();
+
             let mut response = String::new();
             client.read_to_string(&mut response).await.unwrap();
+
             let answers = Vec::from_iter(response.split_terminator("done"));
             assert!(
                 answers.len() == 2 && answers.iter().all(|it| it.starts_with("HTTP/1.1 200 OK\r\n")),
@@ -340,6 +356,7 @@ mod tests {
         reject_for_unset_clock(server).await.unwrap();
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
+
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 503 ") && head.ends_with(&format!("content-length: {}", body.len())));
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"]["code"], "no_clock");
@@ -352,6 +369,7 @@ mod tests {
         let addr = start_server(Router::new().route("/all", get(|| async { vec![7; 64 << 20] }))).await;
         let mut idle = send_request(addr, "/all").await;
         idle.read_u8().await.unwrap();
+
         let once = REQUEST.replace("here", "here\r\nconnection: close");
         assert!(
             timeout(3 * CLIENT_TIMEOUT, exchange(addr, &once))
@@ -359,6 +377,7 @@ mod tests {
                 .unwrap()
                 .ends_with("hi")
         );
+
         drop(idle);
     }
 

@@ -81,6 +81,7 @@ impl Client {
             sleep(CLIENT_CLOSE_POLL_INTERVAL).await;
         }
         self.input_ended.notify_one();
+
         // Send one byte at a time, over several rounds: the client may disconnect later, and a TCP proxy notices a
         // disconnected client only when it writes to that client.
         for round in 0..RESPONSE_PREFIX.len() {
@@ -90,10 +91,12 @@ impl Client {
             {
                 return;
             }
+
             if self.send_early().is_err_and(|error| error.kind() != ErrorKind::WouldBlock) {
                 return;
             }
         }
+
         let _ = self.input.ready(Interest::ERROR).await;
     }
 
@@ -105,6 +108,7 @@ impl Client {
         {
             answer.bytes_sent_early += self.input.as_ref().try_write(&[*byte])?;
         }
+
         Ok(())
     }
 
@@ -142,6 +146,7 @@ impl AsyncWrite for Socket {
         if answer.bytes_sent_early == 0 {
             return Pin::new(output).poll_write_vectored(cx, parts);
         }
+
         let skipped = answer.bytes_sent_early.min(parts.iter().map(|part| part.len()).sum());
         answer.bytes_sent_early -= skipped;
         Poll::Ready(Ok(skipped))

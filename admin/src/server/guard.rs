@@ -73,6 +73,7 @@ impl Guard {
             // Error `missing_host` (400): the `Host` header is missing
             ApiError::bad_request("missing_host", "the request has no Host header", "send HTTP/1.1 with a Host header")
         })?;
+
         // Prevents DNS rebinding: a site that points its own name at this machine sends that name as `Host`. IP
         // addresses cannot be rebound, so they are accepted.
         if !self.accepts_host(host) {
@@ -85,6 +86,7 @@ impl Guard {
                 hint,
             ));
         }
+
         if let Some(origin) = single_header(headers, ORIGIN.as_str())? {
             let site = origin.split_once("://").map_or("", |(_, authority)| authority);
             // A plain proxy replaces `Host`. Another port of its name may be another site, but that lacks the token.
@@ -98,6 +100,7 @@ impl Guard {
                 return Err(forbidden("foreign_origin", &message, hint));
             }
         }
+
         Ok(())
     }
 
@@ -114,6 +117,7 @@ impl Guard {
         if scheme.eq_ignore_ascii_case("bearer") && equal && is_usable {
             return Ok(());
         }
+
         Err(unauthorized("the token is not this node's"))
     }
 
@@ -174,6 +178,7 @@ pub(crate) async fn guard(
     {
         request.headers_mut().insert(HOST, host);
     }
+
     let headers = request.headers();
     let checked = if page::is_requested(&request) {
         guard.check_site(headers)
@@ -183,6 +188,7 @@ pub(crate) async fn guard(
     if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
         probe_requests::admit(&mut request, refused)?;
     }
+
     let shown = single_header(request.headers(), AUTHORIZATION.as_str())
         .ok()
         .flatten()
@@ -191,6 +197,7 @@ pub(crate) async fn guard(
     if guard.token_source.is_none() || response.headers().get(CONTENT_TYPE).is_none_or(|it| it != "text/event-stream") {
         return Ok(response);
     }
+
     // A stream ends with the token that has opened it, before its next event or keep-alive.
     let is_allowed = move |_: &_| std::future::ready(guard.check_token(shown.as_deref()).is_ok());
     Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_while(is_allowed))))

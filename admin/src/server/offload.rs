@@ -21,6 +21,7 @@ pub(crate) async fn offload_large_requests(request: Request, next: Next) -> Resp
         .size_hint()
         .upper()
         .is_some_and(|bytes| bytes <= MAX_INLINE_BYTES);
+
     if is_small {
         next.run(request).await
     } else {

@@ -77,5 +77,6 @@ fn file(media_type: &'static str, content: &'static str) -> impl IntoResponse {
         // Make browsers revalidate every file, so that they do not mix the files of two releases after an upgrade.
         (CACHE_CONTROL, "no-cache"),
     ];
+
     (headers, content)
 }

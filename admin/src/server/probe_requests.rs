@@ -29,6 +29,7 @@ pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiE
     if !is_probe(request) || !is_harmless {
         return Err(refused);
     }
+
     request.extensions_mut().insert(Unauthenticated);
     Ok(())
 }

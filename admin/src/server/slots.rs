@@ -82,6 +82,7 @@ impl Lobby {
             queue: Semaphore::new(seats * 3 / 4),
             remote,
         };
+
         Self {
             lobby_slots: Arc::new(Semaphore::new(seats)),
             unauthenticated: Vec::new(),
@@ -94,15 +95,18 @@ impl Lobby {
     pub(crate) async fn enter(&mut self, from: SocketAddr) -> Arc<OpenConnection> {
         self.unauthenticated
             .retain(|connection| connection.upgrade().is_some_and(|connection| connection.is_unauthenticated()));
+
         let lobby_slot = loop {
             if self.lobby_slots.available_permits() == 0 {
                 self.evict_one();
             }
+
             // `acquire_owned` cannot fail: the semaphore is never closed.
             if let Ok(lobby_slot) = timeout(EVICTION_GRACE / 10, self.lobby_slots.clone().acquire_owned()).await {
                 break lobby_slot.ok();
             }
         };
+
         let state = Mutex::new(SlotState::Unauthenticated(lobby_slot));
         let places = self.slots.clone();
         let connection = Arc::new(OpenConnection {
@@ -115,6 +119,7 @@ impl Lobby {
             evicted: Notify::new(),
             slots: places,
         });
+
         self.unauthenticated.push(Arc::downgrade(&connection));
         connection
     }
@@ -128,10 +133,12 @@ impl Lobby {
                 .filter_map(Weak::upgrade)
                 .filter(|it| it.is_unauthenticated()),
         );
+
         let mut crowds = HashMap::<_, usize>::new();
         for connection in strangers.iter() {
             *crowds.entry(Peer::network(connection.from.ip())).or_default() += 1;
         }
+
         let crowd =
             |connection: &OpenConnection| crowds.get(&Peer::network(connection.from.ip())).copied().unwrap_or(0);
         let is_due = |it: &&Arc<OpenConnection>| {
@@ -216,6 +223,7 @@ impl OpenConnection {
             *state = SlotState::Waiting { _lobby_slot: lobby_slot.take() };
             admitted
         };
+
         let slot = self.slots.free.clone().acquire_owned().await.ok();
         self.hold_slot((slot, network));
         Some(())
@@ -235,6 +243,7 @@ pub(crate) async fn acquire_slot(
         let message = "this node's admin API has too many connections, from this address or in all";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, hint));
     }
+
     Ok(next.run(request).await)
 }
 
@@ -256,6 +265,7 @@ impl RemoteClients {
         if is_loopback(from) {
             return Some(Arc::default());
         }
+
         self.by_network.retain(|_, here| Arc::strong_count(here) > 1);
         let all: usize = self.by_network.values().map(|here| Arc::strong_count(here) - 1).sum();
         let here = self.by_network.entry(Peer::network(from.ip())).or_default();
@@ -304,6 +314,7 @@ mod tests {
         let here: Vec<_> = (0..5).filter_map(|host| admit(&format!("10.0.0.{host}"))).collect();
         assert_eq!(here.len(), 3);
         assert!(admit("127.0.0.1").is_some());
+
         drop(here);
         assert!(admit("10.0.0.9").is_some());
     }
@@ -317,6 +328,7 @@ mod tests {
         let local: Vec<_> = (0..40).filter_map(|_| admit("::1")).collect();
         assert_eq!((here.len(), local.len()), (MAX_PER_NETWORK, 40));
         assert!(admit("2001:db8:0:1::").is_some() && admit("10.0.0.1").is_some());
+
         drop(here);
         assert!(admit("2001:db8::").is_some());
     }

@@ -65,6 +65,7 @@ impl Streams {
                 let message = format!("this node already serves {MAX_STREAMS} event streams");
                 ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
             })?;
+
         let state = (Box::pin(values), self.stop, permit, client);
         let events = stream::unfold(state, |(mut values, stop, permit, client)| async move {
             let event = tokio::select! {
@@ -79,8 +80,10 @@ impl Streams {
                     Event::default().comment("")
                 }
             };
+
             Some((Ok::<_, Infallible>(event), (values, stop, permit, client)))
         });
+
         let events = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
         // Without the header, nginx holds events back until its buffer is full.
         Ok(([("x-accel-buffering", "no")], events).into_response())

@@ -17,6 +17,7 @@ pub fn without_zero_fractions(json: &str) -> String {
             copied = at + number.len();
         }
     }
+
     plain + json.get(copied..).unwrap_or_default()
 }
 
@@ -29,6 +30,7 @@ fn numbers(json: &str) -> impl Iterator<Item = (usize, &str)> {
             let Some(text) = rest.strip_prefix('"') else { break };
             rest = skip_string(text)?;
         }
+
         let end = rest
             .find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c))
             .unwrap_or(rest.len());

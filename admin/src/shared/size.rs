@@ -29,6 +29,7 @@ pub fn in_memory(json: &str) -> usize {
         };
         bytes = bytes.saturating_add(more);
     }
+
     bytes
 }
 

@@ -22,6 +22,7 @@ pub fn decode(bytes: &[u8]) -> Result<&str, NotText> {
     if is_wide && !bytes.starts_with(b"\0GITCRYPT") {
         return Err(NotText::Wide);
     }
+
     std::str::from_utf8(bytes).map_err(|error| {
         if let Some(words) = foreign(bytes) {
             return NotText::Foreign(words);

@@ -33,6 +33,7 @@ pub async fn local() -> Result<()> {
         kameo.push(<Echo as Spawn>::spawn(Echo));
         ractor.push(<Echo as ractor::Actor>::spawn(None, Echo, ()).await?.0);
     }
+
     for callers in [1, 64] {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
@@ -42,6 +43,7 @@ pub async fn local() -> Result<()> {
             report(&format!("{name}-{callers}"), median(rounds.iter().map(|round| round[at])));
         }
     }
+
     Ok(())
 }
 
@@ -65,6 +67,7 @@ pub async fn remote() -> Result<()> {
                 child.echo(payload.clone()).await;
                 calls += 1;
             }
+
             calls
         });
     }
@@ -132,6 +135,7 @@ async fn rate(actors: &[impl Address], callers: usize) -> f64 {
             calls
         });
     }
+
     f64::from(tasks.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64() / 1e3
 }
 
@@ -144,5 +148,6 @@ async fn latency(actor: impl Address) -> f64 {
         actor.echo(vec![7; SMALL].into()).await;
         times.push(began.elapsed().as_secs_f64() * 1e6);
     }
+
     median(times)
 }

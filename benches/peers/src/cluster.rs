@@ -103,9 +103,11 @@ pub fn rest(size: usize) -> Result<()> {
     report(&format!("agree-{size}"), began.elapsed().as_secs_f64());
     cluster.start_children(100 * size)?;
     std::thread::sleep(REST);
+
     let began = Instant::now();
     let before = ask(&mut cluster.nodes, "processor")?;
     std::thread::sleep(REST);
+
     let span = began.elapsed();
     let after = ask(&mut cluster.nodes, "processor")?;
     let used = after.iter().sum::<f64>() - before.iter().sum::<f64>();
@@ -124,9 +126,11 @@ pub async fn visible() -> Result<()> {
         hubs.push(open(&node).await?);
         nodes.push(node);
     }
+
     for hub in &hubs {
         members(hub, 3).await?;
     }
+
     let mut times = Vec::new();
     for n in 0..300 {
         let id: ChildId = format!("c{n}").parse()?;
@@ -136,16 +140,19 @@ pub async fn visible() -> Result<()> {
             .start_children([ChildSpec::of::<Echo>(id.clone(), ())?])
             .initiate()
             .await?;
+
         while let Some(event) = events.next().await {
             if matches!(event, HubEvent::Hook(HookEvent::ChildRegistered { id: of, .. }) if of == id) {
                 break;
             }
         }
+
         times.push(began.elapsed().as_secs_f64() * 1e6);
         hubs[2].get_pid(&id).ok_or("the child was not visible at its event")?;
         // Let the cluster become idle, because changes in quick succession are sent as one batch.
         tokio::time::sleep(IDLE).await;
     }
+
     times.sort_by(f64::total_cmp);
     report("visible-p99", times[times.len() * 99 / 100]);
     report("visible", median(times));

@@ -16,6 +16,7 @@ pub async fn client() -> Result<()> {
     let addr = server.line()?;
     report("floor", median(times(addr.clone(), 1, SMALL).await?));
     report("floor-64", times(addr.clone(), 64, SMALL).await?.len() as f64 / SPAN.as_secs_f64() / 1e3);
+
     let (small, large) = tokio::try_join!(times(addr.clone(), 1, SMALL), times(addr, LARGE_CALLERS, LARGE))?;
     report("floor-beside-large", median(small));
     report("floor-large", large.len() as f64 / SPAN.as_secs_f64());
@@ -39,6 +40,7 @@ pub async fn server() -> Result<()> {
             tokio::spawn(echo(stream));
         }
     });
+
     std::io::stdin().lines().for_each(drop);
     Ok(())
 }
@@ -48,9 +50,11 @@ async fn times(addr: String, callers: usize, len: usize) -> Result<Vec<f64>> {
     let mut streams = Vec::new();
     let mut tasks = JoinSet::new();
     let mut times = Vec::new();
+
     for _ in 0..callers {
         streams.push(TcpStream::connect(addr.as_str()).await?);
     }
+
     let end = Instant::now() + SPAN;
     for stream in streams {
         tasks.spawn(call(stream, len, None, end));
@@ -58,6 +62,7 @@ async fn times(addr: String, callers: usize, len: usize) -> Result<Vec<f64>> {
     for its in tasks.join_all().await {
         times.extend(its?);
     }
+
     Ok(times)
 }
 
@@ -65,17 +70,20 @@ async fn call(mut stream: TcpStream, len: usize, pause: Option<Duration>, end: I
     stream.set_nodelay(true)?;
     let mut message = vec![7; len];
     message[..4].copy_from_slice(&u32::try_from(len)?.to_le_bytes());
+
     let mut buffer = vec![0; LARGE + 1];
     let mut times = Vec::new();
     while Instant::now() < end {
         let began = Instant::now();
         stream.write_all(&message).await?;
         assert_eq!(read(&mut stream, &mut buffer).await?, len);
+
         times.push(began.elapsed().as_secs_f64() * 1e6);
         if let Some(pause) = pause {
             tokio::time::sleep(pause).await;
         }
     }
+
     Ok(times)
 }
 
@@ -98,5 +106,6 @@ async fn read(stream: &mut TcpStream, buffer: &mut [u8]) -> Result<usize> {
             more => len += more,
         }
     }
+
     Ok(len)
 }

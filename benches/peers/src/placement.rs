@@ -28,8 +28,10 @@ impl Placement {
             if let Some(old) = self.pids.get(n).filter(needlessly) {
                 return Err(format!("c{n} has moved from {old} to {pid} without need").into());
             }
+
             pids.push(pid.clone());
         }
+
         let mut digest = DefaultHasher::new();
         pids.hash(&mut digest);
         *self = Self { members, pids };

@@ -35,6 +35,7 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
+
         let answers = BufReader::new(child.stdout.take().ok_or("no pipe")?);
         Ok(Self { child, answers })
     }
@@ -109,6 +110,7 @@ pub async fn serve(node: NodeHandle) -> Result<()> {
         };
         println!("{answer}");
     }
+
     // Exit directly, because returning would first drop every child.
     std::process::exit(0)
 }
@@ -122,6 +124,7 @@ pub async fn members(hub: &Hub, count: usize) -> Result<f64> {
         }
         tokio::time::sleep(POLL * 25).await;
     }
+
     Ok(now())
 }
 
@@ -133,6 +136,7 @@ async fn start(hub: Hub, count: usize) -> Result<f64> {
             return Err(format!("starts have failed: {:?}", result.errors).into());
         }
     }
+
     Ok(now())
 }
 
@@ -145,6 +149,7 @@ fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
         if began.elapsed() > LIMIT {
             return Err(format!("after {LIMIT:?} the placement is {counts:?}").into());
         }
+
         std::thread::sleep(POLL);
         let latest = hub.copies_by_node();
         if latest != counts {
@@ -152,5 +157,6 @@ fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
             changed = now();
         }
     }
+
     Ok(changed)
 }

@@ -75,6 +75,7 @@ pub async fn node(name: &str, join: Option<&str>) -> Result<NodeHandle> {
         Some(addr) => options.join = vec![addr.into()],
         None => options.weight = 0,
     }
+
     Ok(process_hub::start(options, Timed(Tokio::current()), Tcp).await?)
 }
 
@@ -87,6 +88,7 @@ pub async fn remote_calls() -> Result<()> {
     let (host, children) = pair(node("caller", None).await?, "timed-node").await?;
     let mut host = [host];
     let mut used = [[0.0; 2]; 3];
+
     // The first round only warms up.
     for calls in [CALLS / 10, CALLS] {
         make(&children, CALLERS, calls).await;
@@ -94,15 +96,18 @@ pub async fn remote_calls() -> Result<()> {
             *sides = [take_used(task), ask(&mut host, &format!("used {task}"))?[0]];
         }
     }
+
     for (at, side) in ["caller", "host"].into_iter().enumerate() {
         let [driver, writer, reader] = used.map(|sides| sides[at] / CALLS as f64);
         if driver == 0.0 || reader == 0.0 {
             return Err("no task has the type name of a driver or a reader: update `TASKS` in serial.rs".into());
         }
+
         report(&format!("{side}-driver"), driver);
         report(&format!("{side}-link"), reader.max(writer));
         report(&format!("{side}-ceiling"), 1e3 / driver);
         report(&format!("{side}-link-ceiling"), 1e3 / driver.max(reader).max(writer));
     }
+
     Ok(())
 }

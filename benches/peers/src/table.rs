@@ -107,13 +107,16 @@ pub fn rows(figures: &Figures, before: &str) -> Vec<Row> {
                 !matches!(beside, Beside::Figure(of, _) if of.starts_with("starts") || of.starts_with("rest"));
             Comparison { label: other.to_owned(), value: baseline, ratios, is_peer }
         });
+
         Some(Row { label, unit, value, comparison })
     };
+
     ROWS.iter().filter_map(row).collect()
 }
 
 pub fn print(rows: &[Row]) {
     println!("| what | figure | beside | ratio | spread |\n|---|---|---|---|---|");
+
     // A figure that has a comparison needs no row without one.
     let is_compared = |label: &str| rows.iter().any(|row| row.label == label && row.comparison.is_some());
     let shown = rows.iter().filter(|row| row.comparison.is_some() || !is_compared(row.label));

@@ -44,6 +44,7 @@ pub fn run(mut options: &[&str]) -> Result<()> {
     let mut before = None;
     let mut pairs = 5;
     let mut picture = None;
+
     let mut chosen = Vec::new();
     loop {
         options = match options {
@@ -55,6 +56,7 @@ pub fn run(mut options: &[&str]) -> Result<()> {
             _ => return Err(usage().into()),
         };
     }
+
     let now = std::env::current_exe()?;
     let mut figures = Figures::new();
     for turn in 0..pairs {
@@ -73,6 +75,7 @@ pub fn run(mut options: &[&str]) -> Result<()> {
         }
         eprintln!("turn {} of {pairs} is done", turn + 1);
     }
+
     let rows = table::rows(&figures, before.map_or("", |(commit, _)| commit));
     table::print(&rows);
     picture.map_or(Ok(()), |file| plot::draw(&rows, file))
@@ -84,9 +87,11 @@ fn measure(program: &Path, measurement: &str) -> Result<Vec<(String, f64)>> {
         .args(measurement.split(' '))
         .stderr(Stdio::inherit())
         .output()?;
+
     if !output.status.success() {
         return Err(format!("`{} measure {measurement}` has failed", program.display()).into());
     }
+
     let figure = |line: &str| {
         line.split_once(' ')
             .and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)))

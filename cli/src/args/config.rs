@@ -50,11 +50,13 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
     else {
         return Ok(File::default());
     };
+
     // A required flag may be in the file. The caller's own parse reports mistakes on the command line.
     let command = super::command().find_subcommand(name).cloned().unwrap_or_default();
     let command = command.mut_args(|arg| arg.required(false));
     let Ok(given) = command.clone().try_get_matches_from(&line[1..]) else { return Ok(File::default()) };
     let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(File::default()) };
+
     let refused = |problem: String| Failure::usage(format!("--config: {problem}")).hint(LAYOUT_HINT);
     let name = input::display_name(path);
     let text = input::read(path).map_err(|problem| refused(format!("cannot read {name}: {problem}")))?;
@@ -70,6 +72,7 @@ pub(crate) fn log_warnings(args: &NodeArgs) {
     for warning in args.file.warnings.iter() {
         tracing::warn!("{warning}");
     }
+
     let has_store =
         args.store.is_some() || args.store_file.is_some() || std::env::var_os(store::URL_VARIABLE).is_some();
     for (flags, is_used, lack) in [
@@ -111,27 +114,32 @@ impl Source<'_> {
             if !file.flags.insert(key.replace('_', "-")) {
                 return Err(wrong("it is set twice: remove one"));
             }
+
             let path = match self.role_of(arg) {
                 Some(Role::Path | Role::DataDir) => value.as_str(),
                 Some(Role::Store) => value.as_str().and_then(written::sqlite_file),
                 _ => None,
             };
+
             match path.map(|path| values.check_relative_path(&key, path, self.path)) {
                 // A node creates this directory, so earlier builds have started with such a file.
                 Some(Err(problem)) if arg.get_long() == Some("record") => values.warn(problem),
                 Some(Err(problem)) => return Err(format!("{name}: {problem}")),
                 _ => {}
             }
+
             line.splice(
                 2..2,
                 file.flag_arguments(arg, value, self.given_args)
                     .map_err(|problem| wrong(&problem))?,
             );
+
             self.command
                 .clone()
                 .try_get_matches_from(&line[1..])
                 .map_err(|error| wrong(&super::split_message_and_hint(&error).0))?;
         }
+
         file.warnings.extend(values.warnings(&name));
         Ok(file)
     }
@@ -143,6 +151,7 @@ impl Source<'_> {
             let line = error
                 .span()
                 .map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
+
             // The usual description quotes the line.
             if text.lines().nth(line - 1).is_some_and(secret::may_have_password) {
                 return format!(
@@ -151,12 +160,15 @@ impl Source<'_> {
                     input::lookalike_hint(text, line)
                 );
             }
+
             format!("{name} is invalid: {}", input::toml_problem(text, &error))
         };
+
         let as_written: Table = toml::from_str(text).map_err(invalid)?;
         let mut document = DeTable::parse(text).map_err(invalid)?;
         let resolved = values.resolve_document(text, document.get_mut(), &|keys| self.role(keys, &as_written));
         resolved.map_err(|problem| format!("{name}: {problem}"))?;
+
         let (mut file, flags) = File::parse(document).map_err(invalid)?;
         let File { hub, hubs, membership, programs, warnings, .. } = &mut file;
         if flags.is_empty() && hub.is_empty() && hubs.is_empty() && membership.is_empty() && programs.is_empty() {
@@ -169,6 +181,7 @@ impl Source<'_> {
         {
             warnings.extend(secret::exposed(self.path));
         }
+
         Ok((file, flags))
     }
 
@@ -194,6 +207,7 @@ impl Source<'_> {
             .unwrap_or_default()
             .iter()
             .any(|name| name == "FILE" || name == "DIR");
+
         match arg.get_long().unwrap_or_default() {
             "env" => Some(Role::Data),
             flag if ["set", "sync"].contains(&flag) || HubConfig::SETTINGS.contains(&flag) => Some(Role::Setting),
@@ -233,6 +247,7 @@ impl File {
                 (_, value) => _ = flags.insert(key, value),
             }
         }
+
         Ok((file, flags))
     }
 
@@ -263,6 +278,7 @@ impl File {
                 return Ok(Vec::from_iter(is_on.then(|| format!("--{flag}").into())));
             }
         }
+
         Ok(Vec::new())
     }
 

@@ -40,6 +40,7 @@ pub(super) fn grouped(command: Command, groups: Groups) -> Command {
                 .cloned()
                 .unwrap_or_default()
         };
+
         // Let clap style and wrap the group, as the help of a command that has nothing else.
         let mut group = Command::new("group")
             .subcommands(names.iter().map(|name| Command::new(name).about(about(name))))
@@ -49,6 +50,7 @@ pub(super) fn grouped(command: Command, groups: Groups) -> Command {
             .help_template("{all-args}");
         template += &format!("{}\n", group.render_help().ansi());
     }
+
     let style = *command.get_styles().get_header();
     command.help_template(format!("{template}{style}Options:{style:#}\n{{options}}{{after-help}}"))
 }

@@ -11,6 +11,7 @@ use super::{Cli, command};
 fn every_command_in_the_manual_parses() {
     let uses = shell::uses("process-hub");
     assert!(uses.len() > 30, "{uses:?}");
+
     for (page, mut args) in uses {
         // Drop `$FLAGS`, which is not a real argument: the manual uses it as a placeholder for a node's usual flags.
         args.retain(|arg| arg != "$FLAGS");

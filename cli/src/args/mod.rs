@@ -88,6 +88,7 @@ fn accept_negatives_and_tilde(command: clap::Command) -> clap::Command {
         };
         if takes_value { arg.allow_negative_numbers(true) } else { arg }
     });
+
     command.mut_subcommands(accept_negatives_and_tilde)
 }
 

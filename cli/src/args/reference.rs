@@ -17,6 +17,7 @@ fn row(arg: &Arg) -> String {
         [value] if takes_value && !value.is_empty() => format!("`{}`", value.display()),
         _ => described.trim_end_matches(']').to_owned(),
     };
+
     let choices: Vec<_> = arg
         .get_possible_values()
         .iter()
@@ -40,11 +41,13 @@ fn tables(command: &Command, shown: &str) -> String {
         if matches!(arg.get_long(), Some("help" | "version")) || shown.contains(&row) {
             continue;
         }
+
         match tables.iter_mut().find(|table| table.0 == heading) {
             Some(table) => table.1 += &row,
             None => tables.push((heading, row)),
         }
     }
+
     tables
         .iter()
         .map(|(heading, rows)| format!("\n| {heading} | Default | Meaning |\n|---|---|---|\n{rows}"))
@@ -63,6 +66,7 @@ fn section(name: &str, command: &Command, shown: &str) -> String {
 fn the_reference_is_current() {
     let mut program = super::command().disable_help_subcommand(true);
     program.build();
+
     let find = |name: &str| program.find_subcommand(name).unwrap();
     let common = tables(find("pause"), "");
     let of_node = tables(find("node"), "");
@@ -74,6 +78,7 @@ fn the_reference_is_current() {
             page += &section(name, find(name), if *name == "run" { &of_node } else { &common });
         }
     }
+
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(PAGE, page).unwrap();
     } else {

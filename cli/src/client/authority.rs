@@ -38,6 +38,7 @@ fn from_file(path: &Path) -> Outcome<Vec<Certificate<'static>>> {
             found.push(certificate);
         }
     }
+
     if found.is_empty() {
         Err(unusable(&"it holds no certificate"))
     } else {
@@ -54,6 +55,7 @@ fn from_system() -> Outcome<Vec<Certificate<'static>>> {
         )
         .hint("name one with --admin-ca FILE"));
     }
+
     Ok(found
         .certs
         .iter()

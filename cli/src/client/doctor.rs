@@ -30,9 +30,11 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
     let mut nodes = Vec::new();
     let mut failures = Vec::new();
     fetch_all_reports(&named, &mut nodes, &mut failures);
+
     if nodes.is_empty() {
         return Err(failures.swap_remove(0).1);
     }
+
     let alive = named
         .iter()
         .find(|client| failures.iter().all(|(address, _)| address != client.base_url()));
@@ -44,10 +46,12 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
             &mut failures,
         );
     }
+
     nodes.sort_by(|a, b| (&a.health.node, &a.health.boot).cmp(&(&b.health.node, &b.health.boot)));
     nodes.dedup_by(|a, b| (&a.health.node, &a.health.boot) == (&b.health.node, &b.health.boot));
     let asked: Vec<&str> = nodes.iter().map(|node| node.health.node.as_str()).collect();
     silent.retain(|name| !asked.contains(&name.as_str()));
+
     let unanswered = failures.into_iter().map(|(name, failure)| {
         let remedy = failure
             .remedy()
@@ -78,6 +82,7 @@ fn add_peer_reports(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<St
             .map(|(own, by)| [0, 1].map(|at| own[at].saturating_add(by[at])));
         Report { ahead_ms, ..report }
     }));
+
     Ok((silent, without_admin))
 }
 
@@ -112,6 +117,7 @@ fn fetch_report(client: &Client) -> Outcome<Report> {
             steering: none_if_unknown_route(client.get(&format!("{path}/steering")))?,
         })
     };
+
     let hubs = client
         .get::<Vec<HubRow>>("/v1/hubs")?
         .into_iter()
@@ -144,6 +150,7 @@ fn unanswered_member_clients(
         if is_tls {
             return first.for_peer(&format!("https://{host}:{port}"));
         }
+
         // Resolve the host here: a node accepts any IP address, but a host name only with `--admin-host`.
         let found = format!("{host}:{port}")
             .to_socket_addrs()
@@ -152,6 +159,7 @@ fn unanswered_member_clients(
         let found = found.ok_or_else(|| Failure::unreachable(format!("the host {host} cannot be looked up")))?;
         first.for_peer(&found.to_string())
     };
+
     let mut clients = Vec::new();
     for address in wanted.into_values() {
         match client(address) {
@@ -159,6 +167,7 @@ fn unanswered_member_clients(
             Err(failure) => failures.push((address.clone(), failure)),
         }
     }
+
     clients
 }
 
@@ -182,6 +191,7 @@ fn report(asked: &[&str], findings: &[Finding], is_json: bool) -> Outcome {
         }
         line(format_args!("checked {}; errors: {errors}, warnings: {warnings}, notes: {notes}", list(asked)));
     }
+
     if is_well {
         Ok(())
     } else {

@@ -56,6 +56,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
                 Some(span) => line(format_args!("{kind} keeps keys for {} s", span.as_secs())),
                 None => line(format_args!("{kind} keeps keys for the kind's own time")),
             }
+
             Ok(())
         }
         DurableCommand::Backup { file, force, at: args } => durable_export::backup(args, file, *force),
@@ -69,12 +70,14 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
             if !force {
                 durable_export::refuse_empty_store(&resolve_hub(args)?)?;
             }
+
             let adopted: AdoptedRow = resolve_hub(args)?.post("/adopt-store", &json!({}), WAIT)?;
             match adopted.shards {
                 _ if args.client.json => print_json(&adopted)?,
                 0 => line("the hub uses this node's store already"),
                 shards => line(format_args!("{shards} shards now use this node's store")),
             }
+
             Ok(())
         }
     }
@@ -101,6 +104,7 @@ fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
     key.map_or(Ok(()), check_key)?;
     let mut hub = resolve_hub(&request.child.at)?;
     hub.client = hub.client.with_idempotency_key(key);
+
     let path = format!("{}/{verb}?timeout_ms={}", path(&request.child), request.timeout);
     line(hub.post::<Value>(&path, &message, Duration::from_millis(request.timeout))?);
     Ok(())
@@ -123,6 +127,7 @@ fn delete(child: &DurableId) -> Outcome {
             (answer, format!("{kind} {id} is deleted"))
         }
     };
+
     line(if child.at.client.json { answer.to_string() } else { text });
     Ok(())
 }
@@ -139,6 +144,7 @@ fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) ->
     } else {
         format!("request {request} {verb}")
     });
+
     Ok(())
 }
 
@@ -150,11 +156,13 @@ fn show(child: &DurableId) -> Outcome {
     if child.at.client.json {
         return print_json(&row).and(outcome);
     }
+
     match row.state_version {
         Some(version) if outcome.is_err() => line(format_args!("state     not shown (version {version})")),
         Some(version) => line(format_args!("state     {} (version {version})", row.state)),
         None => line("state     deleted"),
     }
+
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     for alarm in &row.alarms {
         let at = Duration::from_millis(alarm.at_ms);
@@ -170,9 +178,11 @@ fn show(child: &DurableId) -> Outcome {
         };
         line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
     }
+
     for count in row.unlisted_alarms.iter() {
         line(format_args!("alarm     and {count} later ones"));
     }
+
     for PendingRow { id, name, key, asked, stage, attempts, since_ms, error, cancelled } in &row.pending {
         let request = match asked {
             Some(id) => format!("ask       {name} {id}"),
@@ -181,6 +191,7 @@ fn show(child: &DurableId) -> Outcome {
         let age = now.saturating_sub(Duration::from_millis(*since_ms)).as_secs();
         let cancelled = if *cancelled { ", cancelled" } else { "" };
         line(format_args!("{request}: {stage}{cancelled}; requested {age} s ago; attempts: {attempts}"));
+
         for error in error.iter() {
             line(format_args!("  error: {error}"));
         }
@@ -188,18 +199,22 @@ fn show(child: &DurableId) -> Outcome {
             line(format_args!("  id: {id}"));
         }
     }
+
     for count in row.unlisted_pending.iter() {
         line(format_args!("request   and {count} more"));
     }
+
     if row.unsent > 0 || row.parked > 0 {
         let page = none_if_unknown_route::<MessagesRow>(hub.get(&format!("{}/messages", path(child))))?;
         for row in page.iter().flat_map(|page| &page.messages).take(SHOWN) {
             durable_messages::print("message   ", row);
         }
     }
+
     for it in row.events.iter() {
         line(format_args!("event     {} {}", it.number, it.event));
     }
+
     let StoredRow { bytes, keys, unsent, parked, .. } = row;
     line(format_args!("record    {bytes} bytes; keys: {keys}; unsent messages: {unsent}; parked: {parked}"));
     outcome
@@ -214,6 +229,7 @@ fn list(args: &DurableList) -> Outcome {
     if args.state {
         return durable_data::states(&hub, kind, args);
     }
+
     let prefix = durable_data::parameter("prefix", args.prefix.as_deref());
     let mut after = args.after.clone();
     let mut left = args.limit.unwrap_or(usize::MAX);
@@ -225,6 +241,7 @@ fn list(args: &DurableList) -> Outcome {
             selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
             return Ok(());
         }
+
         page.ids.iter().for_each(print);
         left = if page.next.is_some() {
             left.saturating_sub(page.ids.len())
@@ -233,5 +250,6 @@ fn list(args: &DurableList) -> Outcome {
         };
         after = page.next;
     }
+
     Ok(())
 }

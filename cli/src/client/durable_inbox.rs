@@ -28,6 +28,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
         line(schema.sql.as_deref().unwrap_or("-- The inbox needs no repair."));
         return Ok(());
     }
+
     let Some(kind) = &args.kind else { return backlog(&hub, is_json) };
     let mut after = args.number.unwrap_or(0).saturating_sub(1);
     let mut found = 0;
@@ -40,9 +41,11 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
             .iter()
             .filter(|it| args.number.is_none_or(|n| it.number == n))
             .collect();
+
         let Some(last) = chosen.last() else { break };
         after = last.number;
         found = found + chosen.len();
+
         let body = NumbersBody { numbers: chosen.iter().map(|it| it.number).collect() };
         match (args.retry, args.drop) {
             (true, _) => changed += hub.post::<InboxChangedRow>("/inbox", &body, WAIT)?.changed,
@@ -50,6 +53,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
             _ => chosen.iter().try_for_each(|message| print(message, is_json))?,
         }
     }
+
     match (args.number, args.retry || args.drop) {
         (Some(number), _) if found == 0 => {
             let failure = Failure::failed(format!("the inbox has no message {number} for {kind}"));
@@ -60,6 +64,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
         _ if found == 0 && !is_json => line(format_args!("the inbox has no such messages for {kind}")),
         _ => {}
     }
+
     Ok(())
 }
 
@@ -69,20 +74,24 @@ fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     for flaw in flaw.iter() {
         warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy"));
     }
+
     let all = hub.get::<InboxRow>("/inbox")?;
     let mut rows = table::borderless(["KIND", "WAITING", "OLDEST", "PARKED"]);
     if is_json {
         return print_json(&all);
     }
+
     for it in &all.kinds {
         let oldest = it.oldest_ms.map_or("-".to_owned(), age);
         rows.add_row([it.kind.clone(), it.waiting.to_string(), oldest, it.parked.to_string()]);
     }
+
     if all.kinds.is_empty() && flaw.is_none() {
         line("the inbox is empty")
     } else {
         table::print(&rows)
     }
+
     Ok(())
 }
 
@@ -90,12 +99,15 @@ fn print(row: &InboxMessage, is_json: bool) -> Outcome {
     if is_json {
         return print_json(row);
     }
+
     let InboxMessage { number, id, message, attempts, .. } = row;
     let fate = if row.parked { "parked" } else { "waiting" };
     let message = message.replace(['\n', '\r'], " ");
     line(format_args!("{number} to {id} ({fate}, sent {} ago): {message}", age(row.sent_ms)));
+
     for error in row.error.iter() {
         line(format_args!("  attempt {attempts} has failed: {error}"));
     }
+
     Ok(())
 }

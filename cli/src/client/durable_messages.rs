@@ -28,9 +28,11 @@ pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
         }
         query = page.next.map(|next| format!("?after={}", encode_segment(&next)));
     }
+
     if is_empty && !args.client.json {
         line(format_args!("no {kind} has unsent or parked messages"));
     }
+
     Ok(())
 }
 
@@ -44,9 +46,11 @@ pub(super) fn messages(args: &HubArgs, kind: &str, id: &str) -> Outcome {
         print("", &row);
         Ok(())
     })?;
+
     if is_empty && !args.client.json {
         line(format_args!("{kind} {id} has no unsent or parked messages"));
     }
+
     Ok(())
 }
 
@@ -63,6 +67,7 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
         .map(|ms| format!(", sent {} s ago", now.saturating_sub(Duration::from_millis(ms)).as_secs()));
     let sort = if row.ask { "an ask, " } else { "" };
     line(format_args!("{prefix}{number} to {kind} {id} ({sort}{fate}{}): {message}", age.unwrap_or_default()));
+
     for error in row.error.iter() {
         line(format_args!("  error: {error}"));
     }
@@ -73,6 +78,7 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
     let hub = resolve_hub(&choice.child.at)?;
     let path = path(&choice.child.kind, &choice.child.id);
     let mut numbers = Vec::from_iter(choice.number);
+
     let mut doubtful = None;
     each(&hub, &path, |row| {
         // The node refuses to redeliver an ask, and gives the reason if the operator has named one.
@@ -82,11 +88,13 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
             }
             return Ok(());
         }
+
         numbers.extend((choice.all && row.parked).then_some(row.number));
         let is_chosen = choice.all && row.parked || choice.number == Some(row.number) && (row.parked || !redelivers);
         doubtful = doubtful.or((is_chosen && row.may_have_taken_effect).then_some(row.number));
         Ok(())
     })?;
+
     if let Some(number) = doubtful.filter(|_| !choice.force) {
         let risk = if redelivers {
             "a redelivery could apply it twice"
@@ -96,6 +104,7 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
         return Err(Failure::failed(format!("message {number} may have taken effect, and {risk}"))
             .hint("check its receiver, then add --force; nothing was changed"));
     }
+
     let verb = if redelivers { "redelivered" } else { "dropped" };
     for (done, number) in numbers.iter().enumerate() {
         let answer = match redelivers {
@@ -110,11 +119,13 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
             }
         })?;
     }
+
     line(if choice.child.at.client.json {
         json!({ verb: numbers }).to_string()
     } else {
         format!("{} {verb}", numbers.len())
     });
+
     Ok(())
 }
 
@@ -129,5 +140,6 @@ fn each(hub: &HubClient, path: &str, mut take: impl FnMut(MessageRow) -> Outcome
         page.messages.into_iter().try_for_each(&mut take)?;
         query = page.next.map(|next| format!("?after={next}"));
     }
+
     Ok(())
 }

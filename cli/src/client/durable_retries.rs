@@ -21,11 +21,13 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
         paused,
         reset: args.reset,
     };
+
     let changed = args.activity.as_ref().filter(|_| body != LimitsBody::default());
     let mut all: ActivitiesRow = match changed {
         Some(name) => hub.post(&format!("/activities/{}", encode_segment(name)), &body, WAIT)?,
         None => hub.get("/activities")?,
     };
+
     if let Some(name) = &args.activity {
         all.activities.retain(|row| row.name == *name);
         if all.activities.is_empty() {
@@ -33,12 +35,14 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
             return Err(failure.hint("`process-hub durable limit` lists its activities"));
         }
     }
+
     if args.concurrency == Some(1) {
         warn("a concurrency of 1 is no lock: each node runs one attempt");
     }
     if args.at.client.json {
         return print_json(&all);
     }
+
     let mut rows = table::borderless(["ACTIVITY", "RATE", "CONCURRENCY", "SET BY", "STATE"]);
     for ActivityRow { name, per_hour, concurrency, paused, overridden } in all.activities {
         let rate = per_hour.map_or("-".to_owned(), |attempts| Rate::per_hour(attempts).to_string());
@@ -47,10 +51,12 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
         let state = if paused { "paused" } else { "on" };
         rows.add_row([name.as_str(), rate.as_str(), concurrency.as_str(), source, state]);
     }
+
     table::print(&rows);
     if changed.is_some() {
         line("the other nodes follow within about 5 s");
     }
+
     Ok(())
 }
 
@@ -62,6 +68,7 @@ pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
     } else {
         format!("alarm {alarm} fires now")
     });
+
     Ok(())
 }
 
@@ -88,6 +95,7 @@ pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
             failed.filter_map(|it| it.id).collect()
         }
     };
+
     for request in requests {
         match hub.post::<Value>(&format!("{path}/requests/{}/retry", encode_segment(&request)), &json!({}), WAIT) {
             Ok(_) => retried.push(request),
@@ -95,12 +103,14 @@ pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
             Err(failure) => return Err(failure),
         }
     }
+
     let text = format!("{} retried", retried.len());
     line(if child.at.client.json {
         json!({ "retried": retried }).to_string()
     } else {
         text
     });
+
     Ok(())
 }
 

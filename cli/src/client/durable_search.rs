@@ -29,6 +29,7 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
             "id_prefix": args.id_prefix.as_deref().unwrap_or_default(), "descending": args.descending,
             "partial": args.partial, "limit": left.min(PAGE), "after": after,
         });
+
         let page: SearchPage = hub.post(&path, &search, WAIT)?;
         if page.is_partial && after.is_none() {
             warn("some children need a reindex, and may be missing");
@@ -36,12 +37,14 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
         if page.hits.is_empty() && after.is_none() {
             return explain_no_hit(&hub, &path, args);
         }
+
         for hit in &page.hits {
             match args.at.client.json {
                 true => line(json!(hit)),
                 false => line(format_args!("{}  {}", hit.id, json!(hit.values))),
             }
         }
+
         left = if page.next.is_some() {
             left.saturating_sub(page.hits.len())
         } else {
@@ -49,6 +52,7 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
         };
         after = page.next;
     }
+
     Ok(())
 }
 
@@ -74,6 +78,7 @@ fn explain_no_hit(hub: &HubClient, path: &str, args: &DurableSearch) -> Outcome 
     } else {
         warn(format_args!("no {kind} has an indexed value `{name}`: check the name"));
     }
+
     Ok(())
 }
 
@@ -93,18 +98,22 @@ pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
                 false => line(format_args!("{id}: {error}")),
             }
         }
+
         written = written + step.written;
         failed = failed + step.failed.len();
         next = step.next.map(|after| json!({"after": after}));
     }
+
     line(if args.client.json {
         json!({"written": written}).to_string()
     } else {
         format!("{written} indexed")
     });
+
     if failed > 0 {
         return Err(Failure::failed(format!("{failed} could not be indexed"))
             .hint("mend the cause that is listed for each child, then run this command again"));
     }
+
     Ok(())
 }

@@ -31,49 +31,58 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
             why => (why?, None),
         },
     };
+
     if args.at.client.json {
         return print_json(&why);
     }
+
     if let Some(kind) = kind {
         line(format_args!("{} is a durable {kind}, hosted by the shard {}", args.id, why.id));
     }
     if let Some(node) = &why.served_by {
         line(format_args!("for now {node} takes its calls, in place of the shard"));
     }
+
     let owners = if why.owners.is_empty() {
         "no node".to_owned()
     } else {
         why.owners.join(", ")
     };
     line(format_args!("{} belongs to {owners}: {}", why.id, describe_rule(&why.rule)));
+
     if !why.requires.is_empty() {
         line(format_args!("it requires a node with these labels: {}", why.requires.join(", ")));
     }
     for avoided in &why.avoided {
         line(format_args!("it avoids {}, which could not run it: {}", avoided.node, avoided.reason));
     }
+
     let mut rows = table::borderless(["COPY ON", "PID", "ROLE", "SERVES"]);
     for copy in &why.copies {
         let serves = if copy.serves { "yes" } else { "no" };
         rows.add_row([&copy.node, &copy.pid, &table::variant_name(&copy.role), serves]);
     }
+
     if why.copies.is_empty() {
         line("it runs nowhere");
     } else {
         table::print(&rows);
     }
+
     for (node, it) in why.instances.iter() {
         line(format_args!("on {node}, {}", describe_instance(it)));
     }
     for node in &why.unchecked {
         line(format_args!("{node} has not reported on the child's callback and mailbox"));
     }
+
     for obstacle in &why.obstacles {
         line(format_args!("in the way: {}", describe_obstacle(&why, obstacle)));
     }
     if why.obstacles.is_empty() && why.instances.values().all(|it| !it.hangs) {
         line("it is where it belongs");
     }
+
     Ok(())
 }
 
@@ -89,6 +98,7 @@ pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &
             .iter()
             .find(|it| it.check == programs::MISSING && it.cause == program)
     };
+
     let explained = |error: &FailureRow| {
         let child = children.iter().find(|child| child.id == error.id)?;
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", encode_segment(&child.id))).ok()?;
@@ -106,8 +116,10 @@ pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &
                 text += &format!(". A node allows the program with [programs.{name}] in its --config");
             }
         }
+
         Some(escaped(&text).into_owned())
     };
+
     errors
         .iter()
         .filter(|error| error.reason == "timeout")
@@ -120,6 +132,7 @@ pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &
 /// The durable kind that has a record with this id.
 fn durable_kind(hub: &HubClient, id: &str) -> Outcome<Option<String>> {
     const HINT: &str = "name the child's kind with --kind";
+
     let mut found = Vec::new();
     for kind in durable::kinds(hub).unwrap_or_default() {
         match hub.get::<Value>(&format!("/durable/{}/{}", encode_segment(&kind), encode_segment(id))) {
@@ -128,11 +141,13 @@ fn durable_kind(hub: &HubClient, id: &str) -> Outcome<Option<String>> {
             _ => found.push(kind),
         }
     }
+
     if found.len() > 1 {
         return Err(
             Failure::usage(format!("several durable kinds have a child `{id}`: {}", found.join(", "))).hint(HINT)
         );
     }
+
     Ok(found.pop())
 }
 
@@ -163,6 +178,7 @@ fn describe_obstacle(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
             .get(node)
             .is_some_and(|it| it.starting && it.callback_seconds.is_some())
     };
+
     match obstacle {
         ObstacleRow::NoOwner => "no eligible node is up and has its required labels".to_owned(),
         ObstacleRow::ViewIncomplete { nodes, takeover_ms } => {
@@ -171,6 +187,7 @@ fn describe_obstacle(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
             } else {
                 nodes.join(", ")
             };
+
             let lease = takeover_ms.map(|ms| {
                 let seconds = ms.div_ceil(1_000);
                 format!(

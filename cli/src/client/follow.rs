@@ -49,6 +49,7 @@ impl Stream {
                 Err(why) => return Ok(why == RecvTimeoutError::Timeout),
             }
         }
+
         Ok(true)
     }
 }
@@ -69,11 +70,13 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
         let mut fields: Map<String, Value> = serde_json::from_str(data).map_err(stream_lost_error)?;
         let name = fields.remove("event").unwrap_or_default();
         let name = name.as_str().unwrap_or_default();
+
         // Always show a `lagged` event, which reports that the node has dropped events: those may have matched the
         // filter.
         if !args.only.is_empty() && name != "lagged" && !args.only.iter().any(|only| only == name) {
             continue;
         }
+
         if args.at.client.json {
             line(data);
         } else {
@@ -81,6 +84,7 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
         }
         left -= 1;
     }
+
     Ok(())
 }
 
@@ -107,6 +111,7 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, afte
         }
         left -= u64::from(update.get("number").is_some());
     }
+
     Ok(())
 }
 
@@ -127,6 +132,7 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
             // The event stream has ended too, so the node has left and the failed read is not an error.
             Err(_) => break,
         };
+
         // Pause nine times as long as the read took, so the node spends at most a tenth of its time sending the
         // registry.
         pause = MIN_REFRESH_INTERVAL.max(began.elapsed() * 9);
@@ -138,6 +144,7 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
             }
             is_selected
         });
+
         rows.retain(|_, row| !row.is_shard || args.at.client.json);
         for (id, row) in &rows {
             let before = shown.get(id);
@@ -150,6 +157,7 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
             if before.is_none_or(|before| before.stale != row.stale || before.placements != *places) {
                 show(args, id, state, places);
             }
+
             if before.is_some_and(|before| before.metadata != row.metadata) {
                 if args.at.client.json {
                     line(json!({"id": id, "state": state, "placements": places, "metadata": row.metadata}));
@@ -158,11 +166,13 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
                 }
             }
         }
+
         for id in shown.keys().filter(|id| !rows.contains_key(*id)) {
             show(args, id, "stopped", &[]);
         }
         shown = rows;
     }
+
     Ok(())
 }
 
@@ -170,6 +180,7 @@ fn show(args: &WatchArgs, id: &str, state: &str, places: &[PlacementRow]) {
     if args.at.client.json {
         return line(json!({"id": id, "state": state, "placements": places}));
     }
+
     let places: String = places
         .iter()
         .map(|place| format!(" {} ({})", place.pid, table::variant_name(&place.role)))

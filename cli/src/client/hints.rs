@@ -19,6 +19,7 @@ pub(super) fn for_command_line(mut error: ErrorRow) -> ErrorRow {
         "timeout" if error.hint.contains("allow more time") => "look them up, and allow more time with --timeout",
         _ => return error,
     };
+
     hint.clone_into(&mut error.hint);
     error
 }

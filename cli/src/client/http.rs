@@ -58,11 +58,13 @@ impl Client {
             None => from_outside().map_err(|_| Failure::usage("PROCESS_HUB_ADMIN is not UTF-8"))?,
         };
         let target = address::parse_target(admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
+
         let token_file = args
             .token_file
             .clone()
             .or_else(|| env_value("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
         let token = token_file.as_deref().map(secret::token).transpose()?;
+
         if target.port_is_guessed {
             let text = format!("--admin {} names no port, which stands for port 80", admin.unwrap_or_default());
             let hint = format!("a node serves its admin API at port 7501: {}:7501; port 80 is {0}", target.url);
@@ -71,6 +73,7 @@ impl Client {
             }
             warn(format_args!("{text}; {hint}"));
         }
+
         let tls = match (target.is_tls, &args.admin_ca) {
             (true, file) => Some(authority::client_tls_config(file.as_deref())?),
             (false, None) => None,
@@ -79,6 +82,7 @@ impl Client {
                     .hint("give --admin https://HOST:PORT where a proxy speaks TLS, or leave --admin-ca out"));
             }
         };
+
         Ok(Client::with(target.url, token, tls))
     }
 
@@ -94,6 +98,7 @@ impl Client {
             // Ignore web proxies set in the environment: admin traffic goes directly to the node.
             .proxy(None)
             .timeout_connect(Some(Duration::from_secs(3)));
+
         let config = match tls {
             Some(tls) => config.tls_config(tls),
             None => config,
@@ -149,6 +154,7 @@ impl Client {
             // route to get an error that explains the problem.
             self.get::<Value>("/v1/members")?;
         }
+
         serde_json::from_value(health).map_err(|error| self.not_an_admin_api(&error))
     }
 
@@ -166,10 +172,12 @@ impl Client {
                     .build(),
             )
         });
+
         let answer = answer.map_err(|error| self.transport_failure(&error, 0))?;
         if answer.status().is_success() && answer.body().mime_type() == Some("text/event-stream") {
             return Ok(answer.into_body().into_reader());
         }
+
         self.read::<Value>(answer)?;
         Err(self.not_an_admin_api(&"it sends no event stream"))
     }
@@ -180,6 +188,7 @@ impl Client {
         if let Some(key) = &self.idempotency_key {
             request = request.header("idempotency-key", key);
         }
+
         match &self.token {
             Some(token) => request.header("authorization", format!("Bearer {}", token.expose())),
             None => request,
@@ -206,12 +215,14 @@ impl Client {
                 if size > EXPECT_CONTINUE_BYTES {
                     request = request.header("expect", "100-continue");
                 }
+
                 request
                     .body(body)
                     .map_err(ureq::Error::Http)
                     .and_then(|request| self.run(request, wait))
             }
         };
+
         let answer = sent.map_err(|error| self.transport_failure(&error, size))?;
         self.read(answer)
     }
@@ -237,9 +248,11 @@ impl Client {
             .limit(MAX_RESPONSE_BYTES)
             .read_to_vec()
             .map_err(|error| self.transport_failure(&error, 0))?;
+
         if status.is_success() {
             return serde_json::from_slice(&bytes).map_err(|error| self.not_an_admin_api(&error));
         }
+
         match serde_json::from_slice::<ErrorBody>(&bytes) {
             Ok(ErrorBody { error }) => Err(Failure::from_node(hints::for_command_line(error))),
             Err(_) => Err(self.not_an_admin_api(&status)),
@@ -251,6 +264,7 @@ impl Client {
         if let ureq::Error::BadUri(_) | ureq::Error::Http(_) = error {
             return Failure::usage(format!("--admin {}: {error}", self.base_url)).hint("give http://HOST:PORT");
         }
+
         let failure =
             Failure::unreachable(format!("no answer from the node's admin API at {}: {error}", self.base_url));
         if let Some(problem) = tls_problem(error) {
@@ -261,6 +275,7 @@ impl Client {
                 _ => "nodes speak http://, and a proxy before them may speak https://",
             });
         }
+
         match error {
             ureq::Error::Io(error)
                 if size > EXPECT_CONTINUE_BYTES

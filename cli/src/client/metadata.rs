@@ -20,17 +20,20 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
         warn_of_spaces(key, value);
         body.set.insert(key.to_owned(), value.into());
     }
+
     for (key, value) in args.remove.iter().filter_map(|key| key.split_once('=')) {
         warn(format_args!(
             "--remove takes all of `{key}={value}` as the key: to remove `{key}`, write --remove {key}"
         ));
     }
+
     let path = format!("/children/{}/metadata", encode_segment(&args.id));
     let row: ChildRow = none_if_unknown_route(resolve_hub(&args.at)?.post(&path, &body, WAIT))?
         .ok_or_else(|| Failure::failed("this node's release cannot change metadata").hint("upgrade all nodes first"))?;
     if args.at.client.json {
         return print_json(&row);
     }
+
     line(format_args!("metadata  {}", table::format_metadata(&row.metadata)));
     Ok(())
 }

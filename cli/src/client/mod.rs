@@ -113,6 +113,7 @@ pub(crate) fn members(args: &ClientArgs) -> Outcome {
     if args.json {
         return print_json(&rows);
     }
+
     table::print(&table::members(&rows));
     for row in &rows {
         for (hub, differs) in &row.other_settings {
@@ -123,6 +124,7 @@ pub(crate) fn members(args: &ClientArgs) -> Outcome {
             ));
         }
     }
+
     Ok(())
 }
 
@@ -136,10 +138,12 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
             .flat_map(|row| &row.spec)
             .map(|it| it.kind.clone()),
     );
+
     let shows_shards = args.shards || args.kind.as_ref().is_some_and(|kind| durable.contains(kind));
     rows.retain(|_, row| row.is_shard == shows_shards || args.at.client.json && !args.shards);
     let total = rows.len();
     let stale = rows.values().any(|row| row.stale);
+
     let wanted = |row: &ChildRow| {
         args.tag.as_ref().is_none_or(|tag| has_tag(row, tag))
             && args
@@ -152,6 +156,7 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
                 .as_ref()
                 .is_none_or(|node| row.placements.iter().any(|place| place.node == *node))
     };
+
     let rows = rows
         .into_iter()
         .filter(|(_, row)| wanted(row))
@@ -160,25 +165,30 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
     if args.at.client.json {
         return print_json(&rows);
     }
+
     let children = match (shows_shards, durable.is_empty()) {
         (true, _) => "shards",
         (false, true) => "children",
         (false, false) => "ordinary children",
     };
+
     if total == 0 {
         line(format_args!("no {children} in hub {}", hub.name));
     } else {
         table::print(&table::children(&rows));
         line(format_args!("{} of {total} {children} of hub {}", rows.len(), hub.name));
     }
+
     for kind in &durable {
         line(format_args!("{kind} is durable: `process-hub durable list {kind}` lists its children"));
     }
+
     // Each row has a `stale` flag for data that may be out of date. An empty registry has no rows, so in that case ask
     // whether the hub is locked.
     if stale || (total == 0 && hub.is_locked()?) {
         hub.print_stale_note();
     }
+
     Ok(())
 }
 
@@ -193,6 +203,7 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
     if args.at.client.json {
         return print_json(&row);
     }
+
     line(format_args!("id        {}", args.id));
     match &row.spec {
         Some(spec) => {
@@ -204,16 +215,19 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
             line(format_args!("kind      {}{shard}", spec.kind));
             line(format_args!("args      {}", spec.args));
             line(format_args!("restart   {}", table::variant_name(&spec.restart)));
+
             if !spec.requires.is_empty() {
                 line(format_args!("requires  {}", spec.requires.join(" ")));
             }
         }
         None => line("stopped; a copy of it is still ending"),
     }
+
     line(format_args!("metadata  {}", table::format_metadata(&row.metadata)));
     if row.placements.is_empty() {
         line("runs nowhere at the moment");
     }
+
     for place in &row.placements {
         line(format_args!(
             "runs on   {} as {} ({}, token {})",
@@ -223,9 +237,11 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
             place.token
         ));
     }
+
     if row.stale {
         hub.print_stale_note();
     }
+
     Ok(())
 }
 
@@ -242,9 +258,11 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
         let body = json!({ "ids": ids, "await": !args.wait.no_wait, "timeout_ms": args.wait.timeout });
         hub.delete("/children", &body, Duration::from_millis(args.wait.timeout))?
     };
+
     if args.at.client.json {
         print_json(&answer)?;
     }
+
     if let (Some(tag), []) = (&args.tag, ids.as_slice()) {
         print_unless_json(
             args.at.client.json,
@@ -252,10 +270,12 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
         );
         return Ok(());
     }
+
     if args.wait.no_wait {
         print_unless_json(args.at.client.json, &format!("{} children are no longer declared; they end", ids.len()));
         return Ok(());
     }
+
     let result: StopResultRow = from_json(answer)?;
     for child in &result.stopped {
         let nodes = if child.nodes.is_empty() {
@@ -265,6 +285,7 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
         };
         print_unless_json(args.at.client.json, &format!("{} stopped (it ran on {nodes})", child.id));
     }
+
     batch_outcome(result.status, &result.errors, "stop")
 }
 
@@ -290,6 +311,7 @@ fn read_message(argument: &str) -> Outcome<Value> {
     if argument != "-" {
         return parse_json_argument("the message", argument);
     }
+
     let text = input::read(argument.as_ref())
         .map_err(|problem| Failure::usage(format!("cannot read standard input: {problem}")))?;
     parse_json_argument("standard input", &text)
@@ -315,6 +337,7 @@ fn batch_outcome(status: Status, errors: &[FailureRow], verb: &str) -> Outcome {
         let place = error.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         print_error(format_args!("{}{place}: {}", error.id, error.reason));
     }
+
     match status {
         Status::Ok => Ok(()),
         Status::Error => {

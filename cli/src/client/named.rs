@@ -28,6 +28,7 @@ pub(super) fn resolve_hub_on_node(args: &HubArgs, named: Option<&str>, act: &str
             client.base_url()
         )),
     }
+
     let hub = args.hub.clone().map_or_else(|| default_hub(&health), Ok)?;
     Ok(HubClient::new(client, hub))
 }
@@ -38,6 +39,7 @@ fn wrong_node_error(client: &Client, asked: &str, name: &str, act: &str) -> Fail
         return Failure::usage(format!("{asked} knows no node `{name}`"))
             .hint(format!("the nodes are {}", members.join(", ")));
     }
+
     if client
         .get::<Reports>("/v1/checkup/all")
         .is_ok_and(|all| all.without_admin.iter().any(|node| node == name))
@@ -51,6 +53,7 @@ fn wrong_node_error(client: &Client, asked: &str, name: &str, act: &str) -> Fail
             core_request_name(act)
         ));
     }
+
     Failure::usage(format!("{asked} answers at {}, and not {name}: nothing was done", client.base_url())).hint(format!(
         "ask {name} itself: give --admin with the address that it printed as admin=... when it was ready"
     ))
@@ -75,6 +78,7 @@ fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
     if user_confirms(asked) {
         return Ok(());
     }
+
     Err(Failure::usage(format!("{act} needs the name of a node: nothing was done")).hint(format!(
         "process-hub {act} NODE, with --admin where that node answers; the nodes are {}",
         known_node_names(client).join(", ")
@@ -87,6 +91,7 @@ pub(super) fn confirm_risk(risk: &str) -> Outcome {
     if !io::stdin().is_terminal() {
         return Ok(());
     }
+
     prompt(format_args!("Type yes to go on: "));
     if user_confirms("yes") {
         Ok(())

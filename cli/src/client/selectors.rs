@@ -59,12 +59,14 @@ fn check_kind(args: &HubArgs, kind: &str) -> Outcome {
             kinds.join(", ")
         ));
     }
+
     Ok(())
 }
 
 /// Checks the selector of a command that would succeed for any id or kind.
 pub(super) fn check(command: &DurableCommand) -> Outcome {
     use DurableCommand::{Call, DropMessage, Inbox, Messages, Query, Redeliver, Retire, Subscribe};
+
     let child = match command {
         Messages { kind, id: Some(id), at, .. } => return check_id(at, kind, id),
         Redeliver(MessageChoice { child, .. }) | DropMessage(MessageChoice { child, .. }) => {
@@ -77,11 +79,13 @@ pub(super) fn check(command: &DurableCommand) -> Outcome {
         Subscribe { child, .. } => child,
         _ => return Ok(()),
     };
+
     // These commands also serve a new child, which may have any id.
     if let Some(slip) = Selector::Id(&child.id).slip()
         && lacks_record(&resolve_hub(&child.at)?, &child.kind, &child.id)
     {
         warn(format_args!("this is a new child, and {slip}"));
     }
+
     Ok(())
 }

@@ -32,19 +32,23 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
         }
         (None, None) => hub.get("/settings")?,
     };
+
     if args.at.client.json {
         print_json(&settings)?;
     } else {
         print(&settings);
     }
+
     if args.set.is_none() && unset.is_none() {
         return Ok(());
     }
+
     if args.set.is_some() && !settings.saved && !settings.overridden.is_empty() {
         warn(
             "this node has no data directory. Unless another has one, the change is lost when all nodes are down at once: change their flags too",
         );
     }
+
     if !settings.behind.is_empty() {
         let text = format!("the setting has changed, but not yet on {}", settings.behind.join(", "));
         return Err(Failure::failed(text).hint("each follows as soon as it is reached; see process-hub members"));
@@ -53,6 +57,7 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
         return Err(Failure::failed("the order is withdrawn, but the flags are not in effect yet")
             .hint("process-hub settings shows why they wait"));
     }
+
     if !args.at.client.json {
         line(if unset.is_some() {
             "all nodes follow their flags"
@@ -60,6 +65,7 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
             "changed on all nodes"
         });
     }
+
     Ok(())
 }
 
@@ -74,6 +80,7 @@ fn set(hub: &HubClient, change: &str) -> Outcome<SettingsRow> {
             confirm_risk("this value turns `handover` off, so children will lose their states whenever they move")?;
         }
     }
+
     hub.post(
         "/settings",
         &SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() },
@@ -115,6 +122,7 @@ fn print(settings: &SettingsRow) {
         rows.add_row([name.as_str(), effective, &describe_node_values(&settings.waiting, name, "by")]);
     }
     table::print(&rows);
+
     for name in settings.overridden.values().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
         let flags = describe_node_values(&settings.overridden, name, "on");
         line(format_args!("an order overrides the flags for {name} ({flags}); to withdraw it: --unset {name}"));
@@ -130,6 +138,7 @@ fn describe_node_values(of_nodes: &BTreeMap<String, BTreeMap<String, String>>, n
     for (node, value) in of_nodes.iter().filter_map(|(node, values)| Some((node, values.get(name)?))) {
         nodes.entry(value).or_default().push(node);
     }
+
     nodes
         .iter()
         .map(|(value, nodes)| format!("{value} {word} {}", nodes.join(", ")))

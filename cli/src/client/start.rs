@@ -31,16 +31,19 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
         (None, Some(id), Some(kind)) => one_child(args, id, kind)?,
         _ => return Err(Failure::usage("nothing to start").hint("start ID --kind KIND, or start --file children.toml")),
     };
+
     let hub = resolve_hub(&args.at)?;
     let count = manifest.children.len();
     let answer = start_all(args, &hub, &manifest)?;
     if args.at.client.json {
         print_json(&answer)?;
     }
+
     if args.wait.no_wait {
         print_unless_json(args.at.client.json, &format!("{count} children are declared; they start"));
         return Ok(());
     }
+
     let result: StartResultRow = from_json(answer)?;
     if !args.at.client.json {
         let mut table = table::borderless(["ID", "NODE", "PID"]);
@@ -51,6 +54,7 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
         }
         table::print(&table);
     }
+
     let outcome_text = if result.rollback {
         "started and stopped again: the batch was rolled back"
     } else {
@@ -71,6 +75,7 @@ fn start_all(args: &StartArgs, hub: &HubClient, manifest: &Manifest) -> Outcome<
         ))
         .hint("start fewer at a time, or leave --rollback out"));
     }
+
     let mut whole: Option<StartResultRow> = None;
     let mut declared = 0;
     for children in &batches {
@@ -82,6 +87,7 @@ fn start_all(args: &StartArgs, hub: &HubClient, manifest: &Manifest) -> Outcome<
                 failure.with_context(format_args!("the first {declared} were started; then"))
             }
         })?;
+
         declared += children.len();
         if batches.len() == 1 || args.wait.no_wait {
             if declared == manifest.children.len() {
@@ -89,6 +95,7 @@ fn start_all(args: &StartArgs, hub: &HubClient, manifest: &Manifest) -> Outcome<
             }
             continue;
         }
+
         let part: StartResultRow = from_json(answer)?;
         match &mut whole {
             None => whole = Some(part),
@@ -101,6 +108,7 @@ fn start_all(args: &StartArgs, hub: &HubClient, manifest: &Manifest) -> Outcome<
             }
         }
     }
+
     to_json(&whole)
 }
 
@@ -114,6 +122,7 @@ fn start_batch(args: &StartArgs, hub: &HubClient, children: &[NewChild], mapping
         wait: !args.wait.no_wait,
         ..StartBody::of(children.to_vec())
     };
+
     hub.post("/children", &body, Duration::from_millis(args.wait.timeout))
 }
 
@@ -139,6 +148,7 @@ pub(super) fn batches<'a>(
         if let Some(entry) = mapping.and_then(|mapping| mapping.get_key_value(&child.id)) {
             json += &serde_json::to_string(&entry).map_err(Failure::failed)?;
         }
+
         let own = [json.len(), size::in_memory(&json)];
         if (used[0] + own[0] > room[0] || used[1] + own[1] > room[1]) && count > 0 {
             let (batch, after) = rest.split_at(count);
@@ -147,9 +157,11 @@ pub(super) fn batches<'a>(
             used = [0; 2];
             count = 0;
         }
+
         used = [used[0] + own[0], used[1] + own[1]];
         count += 1;
     }
+
     batches.push(rest);
     Ok(batches)
 }
@@ -161,6 +173,7 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
             Failure::usage(format!("--restart {word}: no such rule")).hint("permanent, transient or temporary")
         })?,
     };
+
     let mut metadata = Map::new();
     for pair in &args.metadata {
         let (key, value) = pair
@@ -169,6 +182,7 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
         warn_of_spaces(key, value);
         metadata.insert(key.to_owned(), Value::from(value));
     }
+
     let given = args
         .args
         .as_deref()
@@ -206,6 +220,7 @@ mod tests {
                 .map(|batch| batch.len())
                 .collect::<Vec<_>>()
         };
+
         assert_eq!(sizes(100_000), [10]);
         assert_eq!(sizes(5_000), [4, 4, 2]);
         assert_eq!(sizes(10), [1; 10], "an oversized child is sent alone, for the node to reject");
@@ -219,6 +234,7 @@ mod tests {
         for room in [[10_000, usize::MAX], [usize::MAX, 20_000]] {
             let batches = batches(&children, Some(&mapping), room).unwrap();
             assert_eq!(batches.concat(), children);
+
             for batch in batches {
                 let body = StartBody {
                     child_mapping: Some(mapping_of(batch, &mapping)),

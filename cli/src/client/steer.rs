@@ -34,6 +34,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
         let steering: SteeringRow = client.get(&format!("/v1/hubs/{}/steering", encode_segment(&hub.name)))?;
         rows.push((hub, steering));
     }
+
     if args.json {
         let with = |(hub, steering): &(HubRow, SteeringRow)| {
             let mut row = to_json(hub)?;
@@ -42,6 +43,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
         };
         return print_json(&rows.iter().map(with).collect::<Outcome<Vec<Value>>>()?);
     }
+
     for (hub, steering) in &rows {
         let locked = if hub.locked { "; locked" } else { "" };
         let paused = if steering.paused { "; paused: nothing is moved" } else { "" };
@@ -51,15 +53,18 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
             None => format!("{} children", hub.children),
         };
         line(format_args!("hub {}: {children}{locked}{paused}", hub.name));
+
         if let Some(lock) = &hub.lock {
             line(format_args!("locked because {}", lock.message));
             line(format_args!("remedy: {}", lock.hint));
         }
+
         if let Some(quorum) = &hub.quorum {
             line(describe_quorum(quorum));
         }
         line(format_args!("at most {} at a time move away from a node", steering.concurrent_moves));
         table::print(&nodes(hub, steering, counts.as_ref()));
+
         if hub.locked {
             line(format_args!("the table omits nodes that wait to join: `process-hub members` lists them"));
         }
@@ -67,6 +72,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
             line(format_args!("{node} has other settings and does not share it: {}", table::differences(differs)));
         }
     }
+
     Ok(())
 }
 
@@ -80,6 +86,7 @@ fn describe_quorum(quorum: &QuorumRow) -> String {
     for (state, nodes) in others.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
         parts.push(format!("{state}: {}", nodes.join(", ")));
     }
+
     parts.join("; ")
 }
 
@@ -94,12 +101,14 @@ fn nodes(hub: &HubRow, steering: &SteeringRow, counts: Option<&Counts>) -> comfy
                 .find(|(on, _)| on.as_str() == name)
                 .map_or(0, |it| *it.1)
         };
+
         let runs = match counts {
             Some(counts) => format!("{} + {} shards", here(&counts.children), here(&counts.shards)),
             None => hub.running.get(name).copied().unwrap_or(0).to_string(),
         };
         rows.add_row([name, &runs, &node.weight.to_string(), describe_intake(node), &node.labels.join(" ")]);
     }
+
     rows
 }
 
@@ -124,17 +133,20 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
             (at, body, format!("{node} had weight {weight}"))
         }
     };
+
     let hub = resolve_hub(hub_args)?;
     let row: PlanRow = hub.post("/plan", &to_json(&body)?, NO_EXTRA_WAIT)?;
     if hub_args.client.json {
         return print_json(&row);
     }
+
     let PlanRow { plan, margin, quorum } = row;
     let children = children_noun(&hub);
     let mut ways: BTreeMap<[String; 2], usize> = BTreeMap::new();
     for planned in &plan.moves {
         *ways.entry([&planned.from, &planned.to].map(|nodes| joined(nodes))).or_default() += 1;
     }
+
     if !ways.is_empty() {
         let mut rows = table::borderless(["FROM", "TO", &children.to_uppercase()]);
         for ([from, to], count) in &ways {
@@ -142,6 +154,7 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
         }
         table::print(&rows);
     }
+
     let listed = plan.moves.len() as u64;
     let part = if listed < plan.total {
         format!("; the table counts the first {listed}")
@@ -149,6 +162,7 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
         String::new()
     };
     line(format_args!("if {description}, {} {children} would belong elsewhere{part}", plan.total));
+
     if let Some((margin, quorum)) = margin.zip(quorum) {
         line(describe_quorum(&quorum));
         match margin {
@@ -156,6 +170,7 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
             spare => line(format_args!("if {description}, {spare} more could fail")),
         }
     }
+
     Ok(())
 }
 
@@ -184,6 +199,7 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
     if args.at.client.json {
         return print_json(&moved);
     }
+
     line(format_args!("{} runs on {} as {}", moved.id, moved.node, moved.pid));
     Ok(())
 }
@@ -197,6 +213,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
         print_json(&drained)?;
     }
     print_unless_json(args.at.client.json, &format!("{} gets no children until it is undrained", drained.node));
+
     match drained.status {
         Status::Ok => {
             print_unless_json(args.at.client.json, "none runs there any more");
@@ -226,12 +243,14 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
             hub.name, row.children
         ))?;
     }
+
     let path = format!("/leave?timeout_ms={}&force={force}", args.timeout);
     let gone: DrainedRow = hub.post(&path, &json!({}), Duration::from_millis(args.timeout) + LAST_STEP_OF_LEAVE)?;
     if args.at.client.json {
         print_json(&gone)?;
     }
     print_unless_json(args.at.client.json, &format!("{} has left hub {}", gone.node, hub.name));
+
     match gone.status {
         Status::Ok => Ok(()),
         Status::Error => {
@@ -284,6 +303,7 @@ pub(crate) fn set_weight(args: &WeightArgs) -> Outcome {
 pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
     let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "set-labels")?;
     confirm_lost_labels(&hub, &args.labels)?;
+
     let body = to_json(&LabelsBody { labels: args.labels.clone() })?;
     let has = if args.labels.is_empty() {
         "no labels".to_owned()
@@ -300,11 +320,13 @@ fn confirm_lost_labels(hub: &HubClient, kept: &[String]) -> Outcome {
         .remove(&hub.client.health()?.node)
         .map(|row| row.labels)
         .unwrap_or_default();
+
     // The node offers these labels by itself, and keeps them.
     lost.retain(|label| !kept.contains(label) && !label.starts_with("store:") && !label.starts_with("program:"));
     if lost.is_empty() {
         return Ok(());
     }
+
     let specs = hub.get::<RegistryRows>("/registry")?.into_values().filter_map(|row| row.spec);
     let mut stranded = specs.filter(|spec| {
         spec.requires.iter().any(|label| lost.contains(label))
@@ -312,6 +334,7 @@ fn confirm_lost_labels(hub: &HubClient, kept: &[String]) -> Outcome {
                 .values()
                 .any(|node| spec.requires.iter().all(|label| node.labels.contains(label)))
     });
+
     let Some(first) = stranded.next() else { return Ok(()) };
     let count = 1 + stranded.count();
     let lost = lost.join(" ");
@@ -326,6 +349,7 @@ pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
     let body = to_json(&ForgetBody { node: args.node.clone() })?;
     let hub = resolve_hub(&args.at)?;
     post_and_print(&args.at, &hub, "forget", &body, |_| format!("{} is forgotten", args.node))?;
+
     let members: Vec<MemberRow> = hub.client.get("/v1/members")?;
     if members.iter().any(|member| member.name == args.node) {
         print_unless_json(
@@ -333,6 +357,7 @@ pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
             "it stays among the members until the node's other hubs forget it too: use --hub",
         );
     }
+
     Ok(())
 }
 
@@ -347,6 +372,7 @@ pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
         let absent = absent.as_deref().unwrap_or("the other nodes");
         confirm_risk(&format!("if {absent} still serve out of this node's reach, a reset runs every child twice"))?;
     }
+
     let path = format!("cluster-size?force={}", args.force);
     post_and_print(&args.at, &hub, &path, &body, |_| format!("the cluster's size is now {}", args.size))
 }

@@ -25,6 +25,7 @@ pub(crate) fn lines(table: &Table) -> Vec<String> {
         .load_style(NOTHING)
         .set_header(table.header().map(cells).unwrap_or_default());
     escaped.add_rows(table.row_iter().map(cells));
+
     escaped
         .lines()
         .map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned())
@@ -56,6 +57,7 @@ pub(crate) fn children<'a>(rows: impl IntoIterator<Item = (&'a String, &'a Child
         let pids = joined(&row.placements, |place| &place.pid);
         table.add_row([id, &kind, &restart, &nodes, &pids, &format_metadata(&row.metadata)]);
     }
+
     table
 }
 

@@ -33,6 +33,7 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
     let hub = resolve_hub(args)?;
     let children = fetch_declared_children(&hub)?;
     let mapping = fetch_guided_mapping(&hub, &children)?;
+
     let hubs: Vec<HubRow> = hub.client.get("/v1/hubs")?;
     match hubs.iter().find(|row| row.name == hub.name) {
         Some(row) if row.locked => {
@@ -45,15 +46,18 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
         )),
         _ => {}
     }
+
     if let Ok(kinds) = super::durable::kinds(&hub) {
         let kinds = kinds.join(", ");
         warn(format_args!(
             "this export omits the durable children ({kinds}): use `process-hub durable backup` for them"
         ));
     }
+
     for child in &children {
         line(serde_json::to_string(&Line { child, nodes: mapping.get(&child.id) }).map_err(Failure::failed)?);
     }
+
     Ok(())
 }
 
@@ -73,6 +77,7 @@ fn fetch_declared_children(hub: &HubClient) -> Outcome<Vec<NewChild>> {
             requires,
         })
     };
+
     Ok(hub
         .get::<RegistryRows>("/registry?exact=true")?
         .into_values()
@@ -93,6 +98,7 @@ fn fetch_guided_mapping(hub: &HubClient, children: &[NewChild]) -> Outcome<Mappi
                         .with_context("nothing was exported")
                         .hint("run the export again; a child may have been stopped meanwhile")
                 })?;
+
         // Older nodes do not report `guided`; a `Mapping` rule is their only sign of a guided hub.
         is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
         match why.rule {
@@ -103,6 +109,7 @@ fn fetch_guided_mapping(hub: &HubClient, children: &[NewChild]) -> Outcome<Mappi
             _ => break,
         }
     }
+
     Ok(if is_guided { mapping } else { Mapping::new() })
 }
 
@@ -122,6 +129,7 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
             Err(_) => missing.push(child.clone()),
         }
     }
+
     let mut imported = 0;
     let mut errors = Vec::new();
     for children in batches(&missing, manifest.mapping.as_ref(), MAX_BATCH_BYTES)?
@@ -134,6 +142,7 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
             timeout_ms: Some(args.timeout),
             ..StartBody::of(children.to_vec())
         };
+
         let result: StartResultRow =
             hub.post("/children", &body, Duration::from_millis(args.timeout))
                 .map_err(|failure| {
@@ -141,15 +150,18 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
                         .locate_failure(failure)
                         .with_context(format_args!("the import stopped after {imported} children"))
                 })?;
+
         imported += result.started.len();
         errors.extend(result.errors);
     }
+
     let existed = manifest.children.len() - missing.len();
     if args.at.client.json {
         line(json!({"imported": imported, "existed": existed, "errors": errors}));
     } else {
         line(format_args!("{imported} imported, {existed} existed"));
     }
+
     let hint =
         "children that timed out stay declared and start when they can; fix the others, and import the file again";
     batch_outcome(if errors.is_empty() { Status::Ok } else { Status::Error }, &errors, "start")

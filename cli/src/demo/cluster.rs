@@ -28,6 +28,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut watched = calls(&mut story, &nodes, &before)?;
     let after = a_node_joins(&mut story, crew, &mut nodes, &before)?;
     check_counts(&mut story, &nodes, &mut watched, &before, &after)?;
+
     let healed = a_node_dies(&mut story, crew, &mut nodes, &after)?;
     check_counts(&mut story, &nodes, &mut watched, &after, &healed)?;
     everything_stops(&mut story, crew, &nodes, &healed)?;
@@ -44,6 +45,7 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Placements> {
     let children = manifest::parse(MANIFEST).map_err(Failure::failed)?.children;
     let count = children.len();
     story.step(&format!("{count} children of a manifest are started, by a request to n1"));
+
     let began = Instant::now();
     let result = start(&nodes[0], children)?;
     let answered = began.elapsed();
@@ -53,8 +55,10 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Placements> {
         .iter()
         .map(|node| [node.name.clone(), count_on(&places, &node.name).to_string(), share(&node.name)]);
     story.table(&node_count_table(["NODE", "CHILDREN", "SHARE"], rows));
+
     let all = all_run(&result, count);
     story.check(all, &format!("all {count} run; the answer took {}", format_duration(answered)))?;
+
     let spread = nodes.iter().all(|node| count_on(&places, &node.name) * 6 > count);
     story.check(spread, "each node has its part of them")?;
     story.check(true, "the three registries are equal, and hold each child once")?;
@@ -78,8 +82,10 @@ fn calls(story: &mut Story, nodes: &[Node], places: &Placements) -> Outcome<Expe
         right &= answer == wanted;
         rows.add_row([&id, at, &asked.name, &message.to_string(), &answer.to_string()]);
     }
+
     story.table(&rows);
     story.check(right, "every answer is right")?;
+
     let began = Instant::now();
     let mut watched = ExpectedCounts::new();
     for turn in 1..=CHECKED_COUNTERS {
@@ -87,6 +93,7 @@ fn calls(story: &mut Story, nodes: &[Node], places: &Placements) -> Outcome<Expe
         call(&nodes[turn % nodes.len()], &id, &json!({"add": 1_000 + turn}))?;
         watched.insert(id.clone(), read_counter(&nodes[(turn + 1) % nodes.len()], &id)?);
     }
+
     let took = format_duration(began.elapsed());
     let sure = (1..=CHECKED_COUNTERS).all(|turn| usize::try_from(watched[&order_id(turn)]) == Ok(1_000 + turn));
     story.check(
@@ -107,6 +114,7 @@ fn a_node_joins(
     let old = nodes.clone();
     let node = crew.start("n4", &[old[0].advertised_addr.clone()])?;
     nodes.push(node);
+
     let count = before.len();
     let (after, _) = until("four nodes share the children", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
@@ -118,6 +126,7 @@ fn a_node_joins(
             Err(format!("n4 has {owned} children"))
         }
     })?;
+
     let took = format_duration(began.elapsed());
     let moved = |id: &&String| after[*id].0 != before[*id].0;
     let rows = nodes.iter().map(|node| {
@@ -127,12 +136,14 @@ fn a_node_joins(
         let [had, gave, got, has] = counts.map(|count| count.to_string());
         [node.name.clone(), had, gave, got, has]
     });
+
     story.table(&node_count_table(["NODE", "BEFORE", "GAVE", "GOT", "AFTER"], rows));
     let movers = before.keys().filter(moved).count();
     story.check(
         after.len() == count,
         &format!("all {count} run, each once; the four registries are equal, after {took}"),
     )?;
+
     let only = before.keys().filter(moved).all(|id| after[id].0 == "n4");
     story.check(only, &format!("{movers} children moved, all of them to n4: what need not move stays"))?;
     Ok(after)
@@ -148,12 +159,14 @@ fn a_node_dies(
     let began = Instant::now();
     crew.kill("n2")?;
     nodes.retain(|node| node.name != "n2");
+
     let count = before.len();
     let (after, _) = until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
         agreed_placements(nodes, count)
     })?;
     let took = format_duration(began.elapsed());
+
     let orphan = |id: &&String| before[*id].0 == "n2";
     let rows = nodes.iter().map(|node| {
         let got = before.keys().filter(orphan).filter(|id| after[*id].0 == node.name).count();
@@ -161,10 +174,12 @@ fn a_node_dies(
         let [had, got, has] = counts.map(|count| count.to_string());
         [node.name.clone(), had, got, has]
     });
+
     story.table(&node_count_table(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
     let orphans = before.keys().filter(orphan).count();
     let text = format!("all {orphans} children of n2 run again, {took} after the kill; the three registries are equal");
     story.check(after.len() == count, &text)?;
+
     let still = before.keys().filter(|id| !orphan(id)).all(|id| before[id] == after[id]);
     story.check(still, &format!("the other {} were not touched: same node, same pid", count - orphans))?;
     Ok(after)
@@ -199,14 +214,17 @@ fn check_counts(
         } else {
             *count = 0;
         }
+
         let found = read_counter(&nodes[turn % nodes.len()], id)?;
         if found != *count {
             wrong.push(format!("{id} holds {found}, not {count}"));
         }
     }
+
     for line in &wrong {
         story.print(line);
     }
+
     let restarted = watched.len() - stayed;
     let text = format!("of {} counters, {stayed} stayed and kept their counts, {restarted} restarted", watched.len());
     story.check(wrong.is_empty(), &text)

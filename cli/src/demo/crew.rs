@@ -57,6 +57,7 @@ impl NodeProcesses {
             let why = runtime.block_on(async { process_hub_admin::Signals::new().next().await });
             interrupt_flag.store(true, Ordering::SeqCst);
             kill_all(&theirs);
+
             // Exit with 128 plus the signal number, following the shell convention.
             let number = match why {
                 "SIGHUP" => 1,
@@ -65,6 +66,7 @@ impl NodeProcesses {
             };
             std::process::exit(128 + number);
         });
+
         Ok(NodeProcesses { running, node_flags: Vec::new(), logs: BTreeMap::new(), verbose, interrupted })
     }
 
@@ -92,6 +94,7 @@ impl NodeProcesses {
         command.args(["node", "--name", name, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--hub", "demo"]);
         command.args(["--cluster", "process-hub-demo", "--leave-timeout", "60", "--until-stdin-closes"]);
         command.args(&self.node_flags).env_remove(crate::store::URL_VARIABLE);
+
         for addr in join {
             command.args(["--join", addr]);
         }
@@ -99,6 +102,7 @@ impl NodeProcesses {
             command.args(["--advertise", addr]);
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
         let mut child = command
             .spawn()
             .map_err(|error| Failure::failed(format!("cannot start a process: {error}")))?;
@@ -106,12 +110,14 @@ impl NodeProcesses {
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
         locked(&self.running).insert(name.to_owned(), child);
+
         if let Some(stderr) = stderr {
             let log = Log::default();
             self.logs.insert(name.to_owned(), log.clone());
             let echo = self.verbose.then(|| name.to_owned());
             thread::spawn(move || keep_log(stderr, &log, echo.as_deref()));
         }
+
         let ready = stdout
             .and_then(ready_line)
             .ok_or_else(|| Failure::failed(format!("{name} did not start")))?;
@@ -149,6 +155,7 @@ impl NodeProcesses {
         if let Some(child) = locked(&self.running).get_mut(name) {
             drop(child.stdin.take());
         }
+
         let status = self.wait_for(name, Instant::now() + WAIT_LIMIT)?;
         locked(&self.running).remove(name);
         if status.success() {
@@ -163,6 +170,7 @@ impl NodeProcesses {
         for child in locked(&self.running).values_mut() {
             drop(child.stdin.take());
         }
+
         let until = Instant::now() + WAIT_LIMIT;
         let mut ended = Vec::new();
         let names: Vec<String> = locked(&self.running).keys().cloned().collect();
@@ -171,6 +179,7 @@ impl NodeProcesses {
             locked(&self.running).remove(&name);
             ended.push((name, status));
         }
+
         Ok(ended)
     }
 
@@ -193,6 +202,7 @@ impl NodeProcesses {
                 text.push_str(&format!("  {name} | {line}\n"));
             }
         }
+
         text
     }
 }
@@ -221,6 +231,7 @@ fn keep_log(stderr: impl Read, log: &Log, echo: Option<&str>) {
         if let Some(name) = echo {
             crate::output::print_error(format_args!("  {name} | {line}"));
         }
+
         let mut log = locked(log);
         if log.len() == LOG_TAIL_LINES {
             log.pop_front();
@@ -238,6 +249,7 @@ fn ready_line(stdout: impl Read + Send + 'static) -> Option<String> {
             let _ = sender.send(line);
         }
     });
+
     receiver.recv_timeout(WAIT_LIMIT).ok().filter(|line| line.starts_with("ready "))
 }
 

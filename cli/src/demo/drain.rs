@@ -20,10 +20,12 @@ const HUB: &str = "/v1/hubs/demo";
 pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: a node is emptied for maintenance, and filled again");
     story.step("Three nodes start, and 90 counters");
+
     let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let started = start_counters(&nodes[0], "order", CHILD_COUNT)?;
     let (before, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(&nodes, CHILD_COUNT))?;
     story.check(all_run(&started, CHILD_COUNT), &format!("all {CHILD_COUNT} run"))?;
+
     let plan = a_plan(&mut story, &nodes, &before)?;
     let drained = a_drain(&mut story, &nodes, &before, &plan)?;
     new_children_stay_away(&mut story, &nodes)?;
@@ -46,10 +48,12 @@ fn a_plan(story: &mut Story, nodes: &[Node], before: &Placements) -> Outcome<Pla
             .entry(planned.to.first().map_or("no node", |node| node.as_str()))
             .or_default() += 1;
     }
+
     let rows = ways
         .iter()
         .map(|(to, count)| ["n3".to_owned(), (*to).to_owned(), count.to_string()]);
     story.table(&node_count_table(["FROM", "TO", "CHILDREN"], rows));
+
     let all = usize::try_from(plan.total) == Ok(count_on(before, "n3"));
     story.check(all, &format!("the {} children of n3, and no others", plan.total))?;
     let same = agreed_placements(nodes, CHILD_COUNT).is_ok_and(|now| now == *before);
@@ -67,8 +71,10 @@ fn a_drain(story: &mut Story, nodes: &[Node], before: &Placements, plan: &Plan) 
         agreed_placements(nodes, CHILD_COUNT)
     })?;
     story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], two_counts(nodes, before, &after)));
+
     let empty = drained.status == Status::Ok && count_on(&after, "n3") == 0;
     story.check(empty, &format!("none runs on n3 any more, {took} after it was asked for"))?;
+
     let as_planned = plan.moves.iter().all(|planned| {
         planned
             .to
@@ -76,11 +82,13 @@ fn a_drain(story: &mut Story, nodes: &[Node], before: &Placements, plan: &Plan) 
             .is_some_and(|to| after.get(planned.id.as_str()).is_some_and(|(at, _)| at == to.as_str()))
     });
     story.check(as_planned, "each went where the plan had said")?;
+
     let others = before
         .iter()
         .filter(|(_, (at, _))| at != "n3")
         .all(|(id, place)| after[id] == *place);
     story.check(others, "the others were not touched: same node, same pid")?;
+
     let answers = read_counter(&nodes[2], "order-1").is_ok();
     story.check(answers, "n3 is a member as before, and takes requests")?;
     Ok(after)
@@ -98,6 +106,7 @@ fn new_children_stay_away(story: &mut Story, nodes: &[Node]) -> Outcome {
             Err(format!("known to {sees_drain:?}"))
         }
     })?;
+
     let started = start_counters(&nodes[2], "late", 20)?;
     let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, CHILD_COUNT + 20))?;
     let on_n1 = places
@@ -106,6 +115,7 @@ fn new_children_stay_away(story: &mut Story, nodes: &[Node]) -> Outcome {
         .all(|(_, (at, _))| at == "n1");
     let text = "all 20 run on n1: a drained node is given none, and a cordoned one none that are new";
     story.check(done.status == Status::Ok && all_run(&started, 20) && on_n1, text)?;
+
     let ids: Vec<String> = (1..=20).map(|n| format!("late-{n}")).collect();
     let _: Value = nodes[0].client.delete(CHILDREN_PATH, &json!({ "ids": ids }), WAIT_LIMIT)?;
     let undone: Done = nodes[1].client.post(&format!("{HUB}/uncordon"), &json!({}), WAIT_LIMIT)?;
@@ -127,12 +137,14 @@ fn a_pause(story: &mut Story, nodes: &[Node], before: &Placements, drained: &Pla
             Err(format!("known to {paused:?}"))
         }
     })?;
+
     let _: Done = nodes[2].client.post(&format!("{HUB}/undrain"), &json!({}), WAIT_LIMIT)?;
     let waiting = before
         .iter()
         .find(|(_, (at, _))| at == "n3")
         .map(|(id, _)| id.clone())
         .unwrap_or_default();
+
     let (why, _) = until("the pause is what keeps a child", WAIT_LIMIT, || {
         let why = explain(&nodes[0], &waiting)?;
         let paused = why.obstacles.iter().any(|obstacle| matches!(obstacle, ObstacleRow::Paused));
@@ -142,14 +154,17 @@ fn a_pause(story: &mut Story, nodes: &[Node], before: &Placements, drained: &Pla
             Err(format!("{waiting}: {why:?}"))
         }
     })?;
+
     let runs_on: Vec<&str> = why.copies.iter().map(|copy| copy.node.as_str()).collect();
     story.print(&format!(
         "{waiting} belongs to {}, runs on {}: rebalancing is paused",
         why.owners.join(", "),
         runs_on.join(", ")
     ));
+
     let still = agreed_placements(nodes, CHILD_COUNT).is_ok_and(|now| now == *drained);
     story.check(still, "nothing moves, and `explain` says why")?;
+
     let _: Done = nodes[1].client.post(&format!("{HUB}/resume"), &json!({}), WAIT_LIMIT)?;
     let (after, took) = until("n3 has its children again", WAIT_LIMIT, || {
         let now = agreed_placements(nodes, CHILD_COUNT)?;
@@ -160,8 +175,10 @@ fn a_pause(story: &mut Story, nodes: &[Node], before: &Placements, drained: &Pla
             Err(format!("{moved} are not where they were"))
         }
     })?;
+
     story.table(&node_count_table(["NODE", "DRAINED", "RESUMED"], two_counts(nodes, drained, &after)));
     story.check(true, &format!("resumed, each runs where it ran in the beginning, after {}", format_duration(took)))?;
+
     let touched = after
         .iter()
         .filter(|(id, (at, _))| at != "n3" && after[*id] != drained[*id])
@@ -181,6 +198,7 @@ fn a_migration(story: &mut Story, nodes: &[Node], before: &Placements) -> Outcom
     let (after, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, CHILD_COUNT))?;
     let there = moved.node == "n2" && after[&busy] == ("n2".to_owned(), moved.pid.clone());
     story.check(there, &format!("{busy} went from n1 to n2, where it runs as {}", moved.pid))?;
+
     let (why, _) = until("it can be explained", WAIT_LIMIT, || explain(&nodes[0], &busy))?;
     let assigned = matches!(&why.rule, RuleRow::Assigned { nodes, .. } if *nodes == ["n2"]);
     story.check(assigned && why.obstacles.is_empty(), "every node can explain it: it was given to n2, through n3")

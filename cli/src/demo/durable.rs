@@ -52,9 +52,11 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
             })?;
             NAMES.iter().try_for_each(|name| crew.kill(name))?;
             story.step(&format!("All three nodes are killed after {} answers, and start again", count()));
+
             let restarted = start_cluster(&mut story, crew, &NAMES, None)?;
             *nodes.lock().unwrap_or_else(PoisonError::into_inner) = restarted;
         }
+
         callers
             .into_iter()
             .try_for_each(|caller| caller.join().unwrap_or_else(|_| Err(Failure::failed("a caller has panicked"))))

@@ -23,10 +23,12 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     crew.set_node_flags(&NODE_FLAGS);
     story.step("Three nodes start");
     story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+
     let mut nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     invalid_mappings_are_rejected(&mut story, &nodes)?;
     let before = children_start(&mut story, &nodes)?;
     a_node_joins(&mut story, crew, &mut nodes, &before)?;
+
     let (survivors, waiting) = assigned_node_dies(&mut story, crew, &nodes, &before)?;
     let nodes = assigned_node_returns(&mut story, crew, &survivors, &waiting)?;
     story.step("All nodes leave");
@@ -69,6 +71,7 @@ fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
         ("two nodes for one copy", Some(both(&["n1", "n2"])), "mapped to 2 nodes"),
         ("no nodes", Some(both(&[])), "mapped to 0 nodes"),
     ];
+
     let mut rows = table::borderless(["THE MAPPING", "THE ANSWER"]);
     let mut right = true;
     for (description, child_mapping, words) in cases {
@@ -77,6 +80,7 @@ fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
         right &= error_text.contains(words);
         rows.add_row([description, error_text.lines().next().unwrap_or_default()]);
     }
+
     story.table(&rows);
     let nothing = until("nothing was started", WAIT_LIMIT, || copies(&nodes[1]))?.0.is_empty();
     story.check(right && nothing, "each error names the problem, and nothing is started")
@@ -91,6 +95,7 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     let result = start_with(&nodes[0], &body)?;
     let (places, _) = until("each runs where it hangs", WAIT_LIMIT, || lamps_placed(nodes, &["n1", "n2", "n3"]))?;
     story.table(&counts(nodes, &places));
+
     let ok = result.status == Status::Ok && all_run(&result, LAMP_COUNT);
     story.check(ok, &format!("all {LAMP_COUNT} run, each on the node that was named for it"))?;
     Ok(places)
@@ -101,6 +106,7 @@ fn a_node_joins(story: &mut Story, crew: &mut NodeProcesses, nodes: &mut Vec<Nod
     let node = crew.start("n4", &[nodes[0].advertised_addr.clone()])?;
     nodes.push(node);
     until("n4 is known", WAIT_LIMIT, || all_see_each_other(nodes))?;
+
     let (after, _) = until("each runs where it hangs", WAIT_LIMIT, || lamps_placed(nodes, &["n1", "n2", "n3"]))?;
     story.check(after == *before, "nothing moves: no start named n4")?;
     let (why, _) = until("n4 knows the mapping", WAIT_LIMIT, || explain(&nodes[3], "lamp-2"))?;
@@ -117,6 +123,7 @@ fn assigned_node_dies(
     story.step("n2 is killed with SIGKILL");
     let began = Instant::now();
     crew.kill("n2")?;
+
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n2").cloned().collect();
     let (after, _) = until("the others know", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
@@ -124,16 +131,19 @@ fn assigned_node_dies(
     })?;
     let took = format_duration(began.elapsed());
     story.table(&counts(nodes, &after));
+
     let waiting = after.values().filter(|places| places.is_empty()).count();
     story.check(
         waiting == LAMP_COUNT / 3,
         &format!("its {waiting} lamps are declared and run nowhere, {took} after the kill"),
     )?;
+
     let still = before
         .iter()
         .filter(|(_, places)| places[0].node != "n2")
         .all(|(id, places)| after[id] == *places);
     story.check(still, "the others were not touched: same node, same pid")?;
+
     let (why, _) = until("it can be explained", WAIT_LIMIT, || explain(&survivors[0], "lamp-2"))?;
     let no_owner = why.obstacles.iter().any(|obstacle| matches!(obstacle, ObstacleRow::NoOwner));
     story.check(no_owner && why.owners.is_empty(), "`explain lamp-2` says: no eligible node is up")?;
@@ -151,6 +161,7 @@ fn assigned_node_returns(
     let returned = crew.start("n2", &[survivors[2].advertised_addr.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
+
     let (after, _) = until("its lamps are back", WAIT_LIMIT, || {
         all_see_each_other(&nodes)?;
         lamps_placed(&nodes, &["n1", "n2", "n3"])
@@ -158,11 +169,13 @@ fn assigned_node_returns(
     let took = format_duration(began.elapsed());
     story.table(&counts(&nodes, &after));
     story.check(true, &format!("its {} lamps are back with it, {took} after it was started", LAMP_COUNT / 3))?;
+
     let still = before
         .iter()
         .filter(|(_, places)| !places.is_empty())
         .all(|(id, places)| after[id] == *places);
     story.check(still, "the others were not touched")?;
+
     let burns = read_counter(&nodes[0], "lamp-2")? == 2;
     story.check(burns, "lamp-2 answers, with the argument of its start")?;
     Ok(nodes)
@@ -183,12 +196,14 @@ fn lamps_placed(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
                 return Err(format!("{} has {id} on {places:?}, not on {wanted:?}", node.name));
             }
         }
+
         match &first {
             None => first = Some(seen),
             Some(first) if *first == seen => {}
             Some(_) => return Err(format!("{} and {} differ", nodes[0].name, node.name)),
         }
     }
+
     first.ok_or_else(|| "no node was asked".to_owned())
 }
 

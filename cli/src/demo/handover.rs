@@ -44,6 +44,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
         if drained.left > 0 {
             return Err(Failure::failed(format!("{} children are left on n2", drained.left)));
         }
+
         let places = until("n2 runs none", WAIT_LIMIT, || placements_with_share(&nodes, "n2", 0))?.0;
         Ok((nodes, places))
     })?;
@@ -76,6 +77,7 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Placements, Exp
         let holds = add_to_counter(&nodes[turn % nodes.len()], &id, 1_000 + turn)?;
         ledger.insert(id, holds);
     }
+
     story.check(
         all_run(&started, CHILD_COUNT),
         &format!("all {CHILD_COUNT} run, and hold from 1001 to {}", 1_000 + CHILD_COUNT),
@@ -98,6 +100,7 @@ fn move_under_load(
     let took = format_duration(began.elapsed());
     let tallies = callers.end()?;
     let (nodes, after) = acted?;
+
     let names: Vec<&String> = before.values().chain(after.values()).map(|(node, _)| node).collect();
     let names: std::collections::BTreeSet<&String> = names.into_iter().collect();
     let rows = names.into_iter().map(|name| {
@@ -105,11 +108,13 @@ fn move_under_load(
         [name.clone(), had, has]
     });
     story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], rows));
+
     let movers = before.iter().filter(|(id, (at, _))| after[*id].0 != *at).count();
     story.check(movers > 0, &format!("{movers} children moved, after {took} all registries agree"))?;
     let mut attempted = 0;
     let mut acknowledged = 0;
     let mut longest = Duration::ZERO;
+
     let mut wrong = Vec::new();
     for (turn, (id, held)) in ledger.iter_mut().enumerate() {
         let tally = tallies.get(id).copied().unwrap_or_default();
@@ -117,14 +122,17 @@ fn move_under_load(
         if holds < *held + tally.acknowledged || holds > *held + tally.attempted {
             wrong.push(format!("{id} held {held}, was raised {tally:?}, and holds {holds}"));
         }
+
         *held = holds;
         attempted += tally.attempted;
         acknowledged += tally.acknowledged;
         longest = longest.max(tally.longest_call);
     }
+
     for line in wrong.iter() {
         story.print(line);
     }
+
     let text = format!(
         "of {attempted} raises meanwhile {acknowledged} were acknowledged, each counted once: no value was lost; the longest took {}",
         format_duration(longest)
@@ -145,11 +153,13 @@ fn a_crash(
     let (before, _) =
         until("n2 has its share again", WAIT_LIMIT, || placements_with_share(nodes, "n2", before.len() / 8))?;
     crew.kill("n4")?;
+
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n4").cloned().collect();
     until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
         agreed_placements(&survivors, CHILD_COUNT)
     })?;
+
     let mut kept = 0;
     let mut restarted = 0;
     let mut right = true;
@@ -159,6 +169,7 @@ fn a_crash(
         right &= holds == if lost { 0 } else { *held };
         (kept, restarted) = if lost { (kept, restarted + 1) } else { (kept + 1, restarted) };
     }
+
     story.check(right, &format!("{kept} counters keep their values; the {restarted} that ran on n4 restart"))
 }
 
@@ -199,6 +210,7 @@ impl Callers {
             let through = through.clone();
             thread::spawn(move || call_all(&through, &ids, &stop))
         });
+
         Callers { workers: workers.collect(), stop }
     }
 
@@ -218,11 +230,13 @@ fn call_all(through: &Node, ids: &[String], stop: &AtomicBool) -> BTreeMap<Strin
         if stop.load(Ordering::SeqCst) && !tallies.is_empty() {
             break;
         }
+
         let tally = tallies.entry(id.clone()).or_default();
         let began = Instant::now();
         tally.attempted += 1;
         tally.acknowledged += i64::from(add_to_counter(through, id, 1).is_ok());
         tally.longest_call = tally.longest_call.max(began.elapsed());
     }
+
     tallies
 }

@@ -35,11 +35,13 @@ pub(crate) fn run(args: &DemoArgs) -> Outcome {
         Scenario::Handover => handover::run(&mut crew),
         Scenario::Durable => durable::run(&mut crew),
     };
+
     crew.block_if_interrupted();
     if outcome.is_err() && !args.verbose {
         format!("\nthe last lines of each node's log:\n{}", crew.log_tails())
             .lines()
             .for_each(crate::output::print_error);
     }
+
     outcome
 }

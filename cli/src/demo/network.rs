@@ -63,6 +63,7 @@ impl Network {
             state.cut_links.insert((a.to_owned(), b.to_owned()));
             state.cut_links.insert((b.to_owned(), a.to_owned()));
         }
+
         let State { open_links: open, cut_links: cut, .. } = &mut *state;
         open.retain(|(pair, near, far)| {
             let keep = !cut.contains(pair);
@@ -83,13 +84,16 @@ impl Network {
         let read = near.read(&mut bytes)?;
         let first = &bytes[..read];
         let Some(from) = self.identify_dialler(first, to) else { return Ok(()) };
+
         let mut far = TcpStream::connect(target)?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
+
         let pair = (from, to.to_owned());
         if !self.register_link(pair, &near, &far)? {
             return Ok(());
         }
+
         far.write_all(first)?;
         let back_from = far.try_clone()?;
         let back_to = near.try_clone()?;
@@ -104,6 +108,7 @@ impl Network {
         if state.cut_links.contains(&pair) {
             return Ok(false);
         }
+
         // Forget links that have closed, which no longer have a peer address.
         state.open_links.retain(|(_, near, _)| near.peer_addr().is_ok());
         state.open_links.push((pair, near.try_clone()?, far.try_clone()?));

@@ -43,6 +43,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let network = Network::default();
     story.step("Five nodes start, behind a network that can be cut");
     story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+
     let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3", "n4", "n5"], Some(&network))?;
     let before = children_start(&mut story, &nodes)?;
     let (majority, minority) = nodes.split_at(MAJORITY.len());
@@ -50,6 +51,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let after = majority_takes_over(&mut story, majority, minority, &before, cut_at)?;
     majority_keeps_serving(&mut story, majority)?;
     the_heal(&mut story, &network, &nodes, &after)?;
+
     story.step("All nodes leave");
     all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
@@ -62,9 +64,11 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     ));
     let result = start_counters(&nodes[0], "order", CHILD_COUNT)?;
     let (copies, _) = until("the registries agree", WAIT_LIMIT, || agreed_copies(nodes, CHILD_COUNT, 1))?;
+
     for turn in 1..=CHECKED_COUNTERS {
         add_to_counter(&nodes[turn % nodes.len()], &order_id(turn), 100 + turn)?;
     }
+
     let rows = nodes
         .iter()
         .map(|node| [node.name.clone(), count_on(&copies, &node.name).to_string()]);
@@ -82,6 +86,7 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
     let cut_at = Instant::now();
     let (_, took) = until("the minority is locked", WAIT_LIMIT, || minority.iter().try_for_each(is_locked))?;
     story.check(true, &format!("n4 and n5 have no quorum, and are locked, {} after the cut", format_duration(took)))?;
+
     let runs = |node: &Node| copies(node).map(|copies| count_on(&copies, &node.name));
     let (_, took) = until("the minority runs nothing", WAIT_LIMIT, || {
         let still = minority.iter().map(runs).sum::<Result<usize, String>>()?;
@@ -91,6 +96,7 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
             Err(format!("{still} children run on n4 and n5"))
         }
     })?;
+
     story.check(true, &format!("not one child runs there any more, {} later", format_duration(took)))?;
     let refused = start_counters(&minority[0], "minority", 1)
         .err()
@@ -100,6 +106,7 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
         refused.as_deref().unwrap_or("it starts").replace("\n  ", "; ")
     ));
     story.check(refused.is_some_and(|words| words.contains("locked")), "a start is refused there, with a reason")?;
+
     let row: ChildRow = minority[1].client.get(&format!("{CHILDREN_PATH}/order-1"))?;
     story.check(row.spec.is_some() && row.stale, "what n5 knew can still be read there, marked as stale")?;
     Ok(cut_at)
@@ -119,6 +126,7 @@ fn majority_takes_over(
         all_see_each_other(majority)?;
         agreed_copies(majority, CHILD_COUNT, 1)
     })?;
+
     let took = format_duration(cut_at.elapsed());
     let orphan = |id: &&String| before[*id].iter().any(|place| MINORITY.contains(&place.node.as_str()));
     let rows = majority.iter().map(|node| {
@@ -131,19 +139,23 @@ fn majority_takes_over(
         let [had, got, has] = counts;
         [node.name.clone(), had, got, has]
     });
+
     story.table(&node_count_table(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
     let orphans = before.keys().filter(orphan).count();
     story.check(true, &format!("the {orphans} children of n4 and n5 run here, {took} after the cut"))?;
     for id in &watch.duplicates {
         story.print(&format!("{id} ran on both sides"));
     }
+
     let text = format!("in {} looks at both sides, no child ran on both", watch.samples);
     story.check(watch.duplicates.is_empty(), &text)?;
+
     let newer = before
         .keys()
         .filter(orphan)
         .all(|id| token_rank(&after[id][0].token) > token_rank(&before[id][0].token));
     story.check(newer, "each has a newer token than before: a resource that checks it is safe from the old one")?;
+
     let still = before
         .keys()
         .filter(|id| !orphan(id))
@@ -162,6 +174,7 @@ fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
         stopped.errors.is_empty() && stopped.stopped.len() == 1,
         &format!("{} is stopped", order_id(CHILD_COUNT)),
     )?;
+
     let started = start_counters(&majority[2], "late", 1)?;
     story.check(all_run(&started, 1), "late-1 is started")?;
     let raised = add_to_counter(&majority[0], "late-1", 7)?;
@@ -172,9 +185,11 @@ fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
 fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copies) -> Outcome {
     story.step("The network heals");
     network.heal();
+
     let (after, took) = until("all five agree", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
         balanced_placements(nodes, CHILD_COUNT)?;
+
         let copies = agreed_copies(nodes, CHILD_COUNT, 1)?;
         let own = MINORITY.map(|name| count_on(&copies, name));
         if own.iter().all(|own| own * 12 > CHILD_COUNT) {
@@ -183,10 +198,12 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
             Err(format!("n4 and n5 have {own:?} children"))
         }
     })?;
+
     let rows = nodes.iter().map(|node| {
         [node.name.clone(), count_on(before, &node.name).to_string(), count_on(&after, &node.name).to_string()]
     });
     story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], rows));
+
     let unlocked = nodes
         .iter()
         .map(|node| hub(node).map(|hub| !hub.locked))
@@ -195,15 +212,18 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
         unlocked.is_ok_and(|all| all.iter().all(|open| *open)),
         &format!("all five serve, {} after the heal", format_duration(took)),
     )?;
+
     story.check(
         !after.contains_key(&order_id(CHILD_COUNT)),
         &format!("{} was stopped, and does not come back", order_id(CHILD_COUNT)),
     )?;
     story.check(after.contains_key("late-1"), "late-1, which n4 and n5 had never seen, is known everywhere")?;
+
     let back = before.iter().filter(|(id, _)| after.contains_key(*id));
     let strays = back
         .filter(|(id, places)| places[0].pid != after[*id][0].pid && !MINORITY.contains(&after[*id][0].node.as_str()));
     story.check(strays.count() == 0, "children moved to n4 and n5 alone: what need not move stays")?;
+
     let mut kept = 0;
     let mut right = true;
     for turn in (1..=CHECKED_COUNTERS).filter(|turn| before[&order_id(*turn)][0].pid == after[&order_id(*turn)][0].pid)
@@ -213,6 +233,7 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
         right &= counter_value == 0 || usize::try_from(counter_value) == Ok(100 + turn);
         kept += usize::from(counter_value != 0);
     }
+
     story.check(
         right && kept > 0,
         &format!("{kept} raised counters that never moved still hold their values, as n5 reports"),
@@ -243,6 +264,7 @@ impl DuplicateDetector {
             };
             self.duplicates.extend(own.map(|(id, _)| id).filter(taken).cloned());
         }
+
         self.samples += 1;
         Ok(())
     }

@@ -24,9 +24,11 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     crew.set_node_flags(&NODE_FLAGS);
     story.step("Three nodes start");
     story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+
     let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let before = copies_start(&mut story, &nodes)?;
     calls(&mut story, &nodes, &before)?;
+
     let (survivors, after) = active_copies_die(&mut story, crew, &nodes, &before)?;
     let nodes = the_node_returns(&mut story, crew, &survivors, &after)?;
     story.step("All nodes leave");
@@ -59,6 +61,7 @@ fn calls(story: &mut Story, nodes: &[Node], copies: &Copies) -> Outcome {
         let counter_value = add_to_counter(asked, &id, 100 + turn)?;
         right &= is_expected_count(counter_value, turn)
             && is_expected_count(read_counter(&nodes[(turn + 1) % nodes.len()], &id)?, turn);
+
         if turn <= 5 {
             let [active, passive] =
                 [Role::Active, Role::Passive].map(|role| place(&copies[&id], role).map_or("", |place| &place.node));
@@ -66,6 +69,7 @@ fn calls(story: &mut Story, nodes: &[Node], copies: &Copies) -> Outcome {
             rows.add_row([&id, active, passive, &asked.name, &message, &counter_value.to_string()]);
         }
     }
+
     story.table(&rows);
     story.check(right, &format!("{CHECKED_COUNTERS} counters were raised through one node and read through another"))
 }
@@ -79,12 +83,14 @@ fn active_copies_die(
     story.step("n2 is killed with SIGKILL");
     let began = Instant::now();
     crew.kill("n2")?;
+
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n2").cloned().collect();
     let orphans: Vec<&String> = before
         .iter()
         .filter(|(_, places)| is_on(places, Role::Active, "n2"))
         .map(|(id, _)| id)
         .collect();
+
     let (_, promoted_after) =
         until("each child is served again", WAIT_LIMIT, || check_all_served(&survivors, &orphans))?;
     let (after, _) = until("each has two copies again", WAIT_LIMIT, || {
@@ -92,6 +98,7 @@ fn active_copies_die(
         settled_copies(&survivors)
     })?;
     let took = format_duration(began.elapsed());
+
     let rows = survivors.iter().map(|node| {
         let promoted = orphans
             .iter()
@@ -103,9 +110,11 @@ fn active_copies_die(
             count(&after, &node.name, Role::Active),
             count(&after, &node.name, Role::Passive),
         ];
+
         let [had, promoted, active, passive] = counts.map(|count| count.to_string());
         [node.name.clone(), had, promoted, active, passive]
     });
+
     story.table(&node_count_table(["NODE", "WAS ACTIVE", "PROMOTED", "ACTIVE", "PASSIVE"], rows));
     let promoted = orphans.iter().all(|id| {
         let stood_by = place(&before[*id], Role::Passive);
@@ -118,6 +127,7 @@ fn active_copies_die(
         format_duration(promoted_after)
     );
     story.check(promoted && !orphans.is_empty(), &text)?;
+
     let untouched = before.iter().filter(|(id, _)| !orphans.contains(id)).all(|(id, places)| {
         place(places, Role::Active).map(|place| &place.pid) == place(&after[id], Role::Active).map(|place| &place.pid)
     });
@@ -143,6 +153,7 @@ fn counts_after_the_kill(story: &mut Story, survivors: &[Node], orphans: &[&Stri
             right &= is_expected_count(counter_value, turn);
         }
     }
+
     let text = format!(
         "of {CHECKED_COUNTERS} raised counters, {kept} kept their values; {restarted} are served by copies that received no message, and start at 0"
     );
@@ -160,6 +171,7 @@ fn the_node_returns(
     let returned = crew.start("n2", &[survivors[0].advertised_addr.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
+
     let (after, _) = until("copies move to n2", WAIT_LIMIT, || {
         all_see_each_other(&nodes)?;
         let copies = settled_copies(&nodes)?;
@@ -170,12 +182,14 @@ fn the_node_returns(
             Err(format!("n2 has {own} copies"))
         }
     })?;
+
     let took = format_duration(began.elapsed());
     let rows = nodes.iter().map(|node| {
         let [active, passive] = [Role::Active, Role::Passive].map(|role| count(&after, &node.name, role).to_string());
         [node.name.clone(), active, passive]
     });
     story.table(&node_count_table(["NODE", "ACTIVE", "PASSIVE"], rows));
+
     let sticky = before.iter().all(|(id, places)| {
         place(places, Role::Active).map(|place| &place.pid) == place(&after[id], Role::Active).map(|place| &place.pid)
     });
@@ -205,6 +219,7 @@ fn check_all_served(nodes: &[Node], ids: &[&String]) -> Result<(), String> {
             return Err(format!("{} knows of no copy that serves {id}", node.name));
         }
     }
+
     Ok(())
 }
 

@@ -42,6 +42,7 @@ pub(crate) fn all_see_each_other(nodes: &[Node]) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -70,6 +71,7 @@ pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result
         if seen.len() != count {
             return Err(format!("{} has {} children, not {count}", node.name, seen.len()));
         }
+
         for (id, places) in &seen {
             if places.len() != each || places.windows(2).any(|pair| pair[0].node == pair[1].node) {
                 return Err(format!("{} has {id} placed {} times, not {each}", node.name, places.len()));
@@ -78,12 +80,14 @@ pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result
                 return Err(format!("{} has {id} on {}", node.name, stranger.node));
             }
         }
+
         match &first {
             None => first = Some(seen),
             Some(first) if *first == seen => {}
             Some(_) => return Err(format!("{} and {} differ", nodes[0].name, node.name)),
         }
     }
+
     first.ok_or_else(|| "no node was asked".to_owned())
 }
 
@@ -109,6 +113,7 @@ pub(crate) fn balanced_placements(nodes: &[Node], count: usize) -> Result<Placem
             return Err(format!("{id} has yet to move from {at}"));
         }
     }
+
     Ok(places)
 }
 
@@ -126,5 +131,6 @@ pub(crate) fn node_count_table<const N: usize>(head: [&str; N], rows: impl IntoI
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }
+
     table
 }

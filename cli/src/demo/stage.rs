@@ -34,12 +34,14 @@ pub(super) fn start_cluster(
             Some(network) => crew.start_behind_proxy(network, name, &join)?,
         });
     }
+
     until("the nodes find each other", WAIT_LIMIT, || all_see_each_other(&nodes))?;
     let mut rows = table::borderless(["NODE", "PROCESS", "LISTENS AT", "ADMIN API"]);
     for node in &nodes {
         rows.add_row([&node.name, &node.os_pid.to_string(), &node.listen, &node.admin]);
     }
     story.table(&rows);
+
     let count = number_in_words(nodes.len());
     story.check(
         true,
@@ -59,6 +61,7 @@ pub(super) fn start_counters(node: &Node, prefix: &str, count: usize) -> Outcome
         metadata: Map::new(),
         requires: Vec::new(),
     };
+
     start(node, (1..=count).map(child).collect())
 }
 

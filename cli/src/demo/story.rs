@@ -59,6 +59,7 @@ impl Story {
         self.check_count += 1;
         let (style, word) = if holds { (GREEN, "ok") } else { (RED, "FAILED") };
         self.paint(style, &format!("     {word}"), &format!("  {text}"));
+
         if holds {
             Ok(())
         } else {

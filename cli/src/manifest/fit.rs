@@ -29,6 +29,7 @@ impl Manifest {
                 return Err(Failure::usage(text).hint("nothing was started"));
             }
         }
+
         Ok(())
     }
 }
@@ -41,6 +42,7 @@ fn check_spec(child: &NewChild) -> Result<(), String> {
     if !hex.len().is_multiple_of(2) || !hex.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err("`args_hex` is malformed: give two hexadecimal digits for each byte".to_owned());
     }
+
     let id = ChildId::new(&child.id).map_err(|error| error.to_string())?;
     let kind = Kind::new(&child.kind).map_err(|error| error.to_string())?;
     // Zeros stand in for the arguments, because only their length matters for the size checks below.
@@ -65,12 +67,14 @@ fn check_nodes(nodes: Option<&[String]>, hub: &HubConfig) -> Result<(), String> 
         }
         (Some(nodes), true) => nodes,
     };
+
     let mut seen = BTreeSet::new();
     for node in nodes {
         if !seen.insert(NodeId::new(node).map_err(|error| format!("in `nodes`, {error}"))?) {
             return Err(format!("it names node `{node}` twice: name each once"));
         }
     }
+
     let copies = hub.redundancy.copies(nodes.len());
     if copies < nodes.len() {
         return Err(format!(
@@ -78,6 +82,7 @@ fn check_nodes(nodes: Option<&[String]>, hub: &HubConfig) -> Result<(), String> 
             nodes.len()
         ));
     }
+
     Ok(())
 }
 
@@ -91,6 +96,7 @@ pub(crate) fn warn_of_differing_specs(hub: &Hub, wanted: &[ChildSpec]) {
             (!fields.is_empty()).then(|| format!("{} ({})", spec.id, fields.join(", ")))
         })
         .collect();
+
     if !changed.is_empty() {
         tracing::warn!(
             hub = %hub.id(),
@@ -114,6 +120,7 @@ fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'
         ("metadata", declared.metadata == wanted.metadata),
         ("requires", declared.requires == wanted.requires),
     ];
+
     fields
         .into_iter()
         .filter(|(_, is_same)| !is_same)
@@ -140,6 +147,7 @@ pub(crate) async fn warn_of_edits(hub: Hub, mut file: WatchedFile) {
             }
             Err(failure) => tracing::error!(problem = failure.message(), "this node would not start again"),
         };
+
         // Use a blocking thread, because a large manifest takes seconds to parse.
         let _ = tokio::task::spawn_blocking(check).await;
     }

@@ -53,6 +53,7 @@ pub(super) fn skip_comments(text: &str) -> &str {
     {
         text = rest.trim_start();
     }
+
     text
 }
 
@@ -74,11 +75,13 @@ fn entry(text: &str, line: usize) -> Result<Entry, String> {
     if let Some(number) = exact::beyond_64_bits(text) {
         return Err(format!("line {line}: {}: write it as text", exact::problem(number)));
     }
+
     let written: Written = serde_json::from_str(text).map_err(|error| {
         let error_text = error.to_string();
         let (problem, _) = error_text.rsplit_once(" at line ").unwrap_or((&error_text, ""));
         format!("line {}: {}", line + error.line().saturating_sub(1), shortened(problem, 2_000))
     })?;
+
     Ok(Entry {
         id: Located { line, value: written.id },
         kind: Located { line, value: written.kind },

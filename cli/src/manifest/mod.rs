@@ -112,6 +112,7 @@ pub(crate) fn read_for_node(path: &Path) -> Outcome<Manifest> {
             )
         })?;
     }
+
     Ok(manifest)
 }
 
@@ -128,6 +129,7 @@ fn check(child: &NewChild) -> Result<(), String> {
         read.map(drop)
             .map_err(|error| format!("kind `{}` does not take these args: {error}", C::KIND))
     }
+
     match child.kind.as_str() {
         Counter::KIND => check_args_for::<Counter>(&child.args),
         Echo::KIND => check_args_for::<Echo>(&child.args),
@@ -180,10 +182,12 @@ fn parse_export(text: &str) -> Result<Manifest, String> {
             parse(text)
         };
     }
+
     let mut values = ValueResolver::default();
     if text.contains("${") {
         values.warn("`${…}` is imported as written: if the file is no export, use `process-hub start --file`");
     }
+
     of_entries(from_json::entries(text)?, values)
 }
 
@@ -191,6 +195,7 @@ fn of_entries(entries: Vec<Entry>, mut values: ValueResolver) -> Result<Manifest
     if entries.is_empty() {
         return Err("it has no entries".to_owned());
     }
+
     check_counts(&entries)?;
     let mut children = Vec::new();
     let mut lines = Vec::new();
@@ -201,11 +206,13 @@ fn of_entries(entries: Vec<Entry>, mut values: ValueResolver) -> Result<Manifest
         if entry.metadata.get("tag").is_some_and(|tag| !tag.is_string()) {
             values.warn(format_args!("line {line}: the tag is not text, so --tag misses it: give one tag, in quotes"));
         }
+
         let nodes = entry.nodes.clone();
         for child in expand(entry)? {
             if !seen.insert(child.id.clone()) {
                 return Err(format!("line {line}: the id `{}` appears twice: give each child its own", child.id));
             }
+
             if !nodes.is_empty() {
                 mapping.insert(child.id.clone(), nodes.clone());
             }
@@ -213,6 +220,7 @@ fn of_entries(entries: Vec<Entry>, mut values: ValueResolver) -> Result<Manifest
             lines.push(line);
         }
     }
+
     Ok(Manifest {
         children,
         mapping: (!mapping.is_empty()).then_some(mapping),
@@ -235,6 +243,7 @@ fn check_counts(entries: &[Entry]) -> Result<(), String> {
         if count == 0 || count > MAX_COUNT {
             return Err(format!("line {line}: a count is 1 to {MAX_COUNT}, this one is {count}"));
         }
+
         children = children.saturating_add(count);
         added = added.saturating_add(estimated_bytes(entry).saturating_mul(count - 1));
         if added > MAX_EXPANSION_BYTES {
@@ -245,6 +254,7 @@ fn check_counts(entries: &[Entry]) -> Result<(), String> {
             ));
         }
     }
+
     Ok(())
 }
 
@@ -268,12 +278,14 @@ fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
     let id_at = entry.id.line;
     let kind_at = entry.kind.line;
     Kind::new(&entry.kind.value).map_err(|error| format!("line {kind_at}: {error}"))?;
+
     let id = |n: usize| {
         entry
             .count
             .as_ref()
             .map_or_else(|| entry.id.value.clone(), |_| entry.id.value.replace("{n}", &n.to_string()))
     };
+
     (1..=entry.count.as_ref().map_or(1, |count| count.value))
         .map(id)
         .map(|id| {
@@ -350,6 +362,7 @@ mod tests {
             let problem = parse(text).unwrap_err();
             assert!(problem.contains(words), "{text:?} said {problem:?}, which lacks {words:?}");
         }
+
         let long = format!("[[child]]\nid = \"{}\"\nkind = \"echo\"\n", "x".repeat(257));
         assert!(parse(&long).unwrap_err().contains("at most 256 bytes"));
     }
@@ -373,6 +386,7 @@ mod tests {
             let problem = parse(&text).unwrap_err();
             assert!(problem.starts_with(words), "{problem}");
         }
+
         let usual = entry("a", r#","args":7,"metadata":{"tag":"blue"},"nodes":["n1","n2"]"#);
         assert_eq!(super::check_counts(&super::from_json::entries(&usual).unwrap()), Ok(()));
     }

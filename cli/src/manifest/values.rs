@@ -15,14 +15,17 @@ pub(super) fn resolve(entry: &mut Entry, values: &mut ValueResolver) -> Result<(
         let meaning = values.resolve(format_args!("line {line}: {field}"), text, Role::Setting)?;
         *text = meaning;
     }
+
     if count.is_none() && !is_literal && id.value.contains("{n}") {
         values.warn(format_args!(
             "line {line}: the id keeps its {{n}}: add a count, or begin the id with `{LITERAL_PREFIX}`"
         ));
     }
+
     for value in metadata.values_mut().chain([args]) {
         data(value, line, count.is_some(), values)?;
     }
+
     Ok(())
 }
 

@@ -136,6 +136,7 @@ impl Allowed {
         if self.command.first().is_none_or(String::is_empty) {
             return Err("the command is empty: name the program's file first, then its arguments".to_owned());
         }
+
         let values = self.env.values().map(|Scalar(value)| value);
         if self
             .command
@@ -146,6 +147,7 @@ impl Allowed {
         {
             return Err("the command, the directory or a variable has a NUL character: remove it".to_owned());
         }
+
         for variable in self.env.keys().chain(&self.inherit) {
             if variable.is_empty() || variable.contains(['=', '\0']) {
                 return Err(format!("`{variable}` is not a variable's name: use letters, digits and `_`"));
@@ -154,9 +156,11 @@ impl Allowed {
                 return Err(format!("the node sets {variable} itself: remove it"));
             }
         }
+
         if let Some(variable) = self.inherit.iter().find(|variable| std::env::var_os(variable).is_none()) {
             return Err(format!("the node has no variable {variable} to pass on: set it, or give its value"));
         }
+
         let misfits: Option<Vec<String>> = hubs.iter().map(|hub| self.check_hub(hub).err()).collect();
         misfits.map_or(Ok(()), |misfits| Err(misfits.join("; ")))
     }
@@ -236,6 +240,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     if is_plain && (1..=MAX_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }
+
     Err(format!(
         "`{name}` is not a program's name: use 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`"
     ))
@@ -327,6 +332,7 @@ mod tests {
         let text = page.split_once("```toml\n").unwrap().1.split_once("```").unwrap().0;
         let file: BTreeMap<String, AllowList> = toml::from_str(text).unwrap();
         assert_eq!(file["programs"]["billing"].messages, Messages::Lines);
+
         let unknown = entry("other = 1").unwrap_err();
         for field in unknown.split_once("expected one of").unwrap().1.split('`').skip(1).step_by(2) {
             assert!(text.contains(&format!("\n{field} = ")), "the guide lacks {field}");

@@ -40,19 +40,24 @@ pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
         messages,
         mut node,
     } = args;
+
     super::check_system(std::env::consts::OS)
         .and_then(|()| allowed::check_name(&name))
         .map_err(Failure::usage)?;
+
     if node.name.is_empty() {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
         let unknown = |error| Failure::usage(format!("cannot read the host's name: {error}")).hint("give --name NAME");
         node.name = host.map_err(unknown)?.trim().to_owned();
     }
+
     if node.advertise.is_none() {
         check_reachable(&node.listen, &node.join)?;
     }
+
     let majority = Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
     node.strategies.partition.get_or_insert(majority);
+
     let inherit = env.iter().filter(|variable| !variable.contains('=')).cloned().collect();
     let pairs = env.iter().filter_map(|pair| pair.split_once('='));
     let env = pairs.map(|(name, value)| (name.into(), Scalar(value.into()))).collect();
@@ -74,6 +79,7 @@ fn check_reachable(listen: &str, join: &[String]) -> Outcome {
              --advertise",
         ));
     }
+
     Ok(())
 }
 
@@ -92,10 +98,12 @@ impl Job {
         if hub.distribution == Distribution::Guided {
             return Err(refused("a guided child waits for its lost node: leave that distribution out".to_owned()));
         }
+
         program.check(id.as_str(), &hubs[..1]).map_err(refused)?;
         if *nodes < 3 {
             tracing::warn!(nodes, "the program stops if any node is lost: it takes three nodes to survive a loss");
         }
+
         Ok(())
     }
 
@@ -121,6 +129,7 @@ impl Job {
                 }
                 logged.clone_from(&status);
             }
+
             seen = status;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -146,6 +155,7 @@ impl Job {
             (Err(NotReady::Locked), Some(lock)) => return Err(format!("the hub is locked: {lock}")),
             (Err(why), _) => return Err(why.to_string()),
         }
+
         if finished::has_marker(hub, &self.id) {
             if hub
                 .child(&self.id)
@@ -158,6 +168,7 @@ impl Job {
             }
             return Err(format!("it has finished; `process-hub stop {}` runs it again", finished::marker(&self.id)));
         }
+
         self.program.check_shared_settings(&config)?;
         let explained = hub.operator().explain(&self.id).await.ok();
         let (copies, obstacles) = explained.map(|it| (it.copies, it.obstacles)).unwrap_or_default();
@@ -170,12 +181,14 @@ impl Job {
             declare().await?;
             return Err("it is starting".to_owned());
         };
+
         if spec.kind.as_str() != super::KIND {
             return Err(format!("a child of kind `{}` has its name: stop that child", spec.kind));
         }
         if let Some(placement) = placements.first() {
             return Ok(placement.pid.node.to_string());
         }
+
         let reason = |obstacle: &Obstacle| match obstacle {
             Obstacle::Failed { node, reason, .. } => Some(format!("it failed on {node}, where {reason}")),
             Obstacle::ViewIncomplete(_) => Some(format!("a lost node may still run it, for up to {takeover} s")),
@@ -186,6 +199,7 @@ impl Job {
             Obstacle::NoOwner => Some("no node that takes children allows it".to_owned()),
             _ => None,
         };
+
         Err(obstacles
             .iter()
             .find_map(reason)
@@ -206,6 +220,7 @@ mod tests {
             check(listen, "127.0.0.2:7401").unwrap();
             check(listen, "no port").unwrap();
         }
+
         check("192.0.2.1:7401", "192.0.2.2:7401").unwrap();
         check("0.0.0.0:7401", "192.0.2.2:7401").unwrap();
     }

@@ -45,6 +45,7 @@ impl ValueResolver {
             Role::Store => sqlite_file(text),
             _ => None,
         };
+
         // Earlier builds took every path as written, and a node must not lose the data that they left there.
         let is_same = meaning.as_ref().is_ok_and(|meaning| meaning.text == text);
         if !is_same && path.is_some_and(|path| Path::new(path).exists()) {
@@ -54,6 +55,7 @@ impl ValueResolver {
             ));
             meaning = value::resolve(&format!("{LITERAL_PREFIX}{text}"), role, &variable);
         }
+
         // Those builds took all other values as written too, and their files must keep working. But a wrong secret or
         // store does harm at once, and a pattern has never granted what its author meant.
         let is_strict =
@@ -62,6 +64,7 @@ impl ValueResolver {
             self.warn(format_args!("{place} is taken as written: {problem}"));
             meaning = value::resolve(&format!("{LITERAL_PREFIX}{text}"), role, &variable);
         }
+
         let meaning = meaning.map_err(|problem| format!("{place}: {problem}"))?;
         if meaning.has_suspect_placeholder {
             let escape = format!(", or begin it with `{LITERAL_PREFIX}` if it is meant as written");
@@ -70,6 +73,7 @@ impl ValueResolver {
                 "{place}: a part looks like a placeholder, but is not expanded here: write the value itself{escape}"
             ));
         }
+
         Ok(meaning.text)
     }
 
@@ -90,6 +94,7 @@ impl ValueResolver {
         if ["", "-"].contains(&path) || Path::new(path).has_root() || Path::new(path).exists() || !file.is_file() {
             return Ok(());
         }
+
         let beside = std::path::absolute(file)
             .ok()
             .and_then(|file| file.parent()?.canonicalize().ok());
@@ -99,6 +104,7 @@ impl ValueResolver {
         if beside.join(path).exists() {
             return Err(format!("{problem}, but `{path}` exists only beside this file: write the whole path"));
         }
+
         self.warn(format_args!("{problem}, and not beside this file: write the whole path to be sure"));
         Ok(())
     }
@@ -136,10 +142,12 @@ impl Walk<'_, '_> {
                 .values
                 .resolve(format_args!("line {line}: a key"), key.get_ref(), Role::Setting)?;
             self.value(keys, &name, &mut value)?;
+
             if table.insert(Spanned::new(key.span(), name.into()), value).is_some() {
                 return Err(format!("line {line}: this key stands for the same name as another: remove one"));
             }
         }
+
         Ok(())
     }
 
@@ -147,6 +155,7 @@ impl Walk<'_, '_> {
         let mut keys = outer.to_vec();
         let line = self.lines.line_number_at(value.span().start);
         keys.push(key);
+
         match value.get_mut() {
             DeValue::Table(table) => self.table(&keys, table)?,
             DeValue::Array(items) => {
@@ -163,6 +172,7 @@ impl Walk<'_, '_> {
             }
             _ => {}
         }
+
         Ok(())
     }
 }

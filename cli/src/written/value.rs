@@ -56,6 +56,7 @@ pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Resul
             text.to_owned()
         }
     };
+
     Ok(ResolvedValue { text, has_suspect_placeholder: reader.has_suspect_placeholder })
 }
 
@@ -96,6 +97,7 @@ impl Reader<'_> {
                     .is_some_and(|rest| !leading_variable_name(rest).is_empty());
             }
         }
+
         expanded.push_str(&text[copied..]);
         Ok(expanded)
     }
@@ -104,6 +106,7 @@ impl Reader<'_> {
         if let Some(form) = bracketed_form(text) {
             return Err(not_expanded(form));
         }
+
         let text = self.expand(text)?;
         if text.contains(char::is_control) {
             Err(refusal("it has a control character, such as a tab: remove it, put a Windows path in single quotes"))
@@ -138,12 +141,14 @@ impl Reader<'_> {
         if let Some(scheme) = ["sqlite://", "sqlite:"].into_iter().find(|scheme| text.starts_with(scheme)) {
             return Ok(format!("{scheme}{}", self.path(&text[scheme.len()..])?));
         }
+
         let is_url = text.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('='));
         let Some(at) = locate_password(text, is_url) else { return self.expand(text) };
         let mut secret = self.secret(&text[at.clone()])?;
         if secret != text[at.clone()] {
             secret = quote_password(&secret, is_url);
         }
+
         Ok([self.expand(&text[..at.start])?, secret, self.expand(&text[at.end..])?].concat())
     }
 }
@@ -190,10 +195,12 @@ fn leading_placeholder(text: &str) -> Option<(&'static str, bool)> {
         ("{%", "%}", "the template `{%…%}`"),
         ("<%", "%>", "the template `<%…%>`"),
     ];
+
     // In the id of a manifest, `{{n}}` is a number in braces.
     if let Some((_, close, form)) = PAIRS.iter().find(|pair| text.starts_with(pair.0) && !text.starts_with("{{n}")) {
         return Some((*form, text.ends_with(close)));
     }
+
     let rest = text.strip_prefix(['$', '%'])?;
     let name = leading_variable_name(rest);
     let after = &rest[name.len()..];
@@ -201,6 +208,7 @@ fn leading_placeholder(text: &str) -> Option<(&'static str, bool)> {
     if text.starts_with('$') {
         return is_capitals.then_some(("`$NAME` without braces", after.is_empty()));
     }
+
     let after = after.strip_prefix('%')?;
     // A URL has bytes such as `%C3%A9`.
     let is_byte = |text: &str| {
@@ -233,6 +241,7 @@ fn locate_password(text: &str, is_url: bool) -> Option<Range<usize>> {
         let start = scheme.len() + "://".len();
         return Some(start + user.len() + 1..start + login.len());
     }
+
     let mut keys = text.match_indices("password");
     let rest = keys
         .find_map(|(at, key)| text[at + key.len()..].trim_start().strip_prefix('='))?
@@ -242,6 +251,7 @@ fn locate_password(text: &str, is_url: bool) -> Option<Range<usize>> {
         Some(rest) => (rest, "'"),
         None => (rest, " \t\r\n"),
     };
+
     let mut is_escaped = false;
     let len = rest.find(|c: char| {
         let is_end = !is_escaped && ends.contains(c);

@@ -73,11 +73,13 @@ fn every_error_is_json_with_a_code() {
     is(&node.get(&format!("{CHILDREN}?sort=id")), 400, "malformed_query");
     is(&node.get(&format!("{CHILDREN}?durable=tally&node=n1")), 400, "malformed_query");
     is(&node.get(&format!("{CHILDREN}?durable=tally")), 404, "no_store");
+
     is(
         &raw("POST", &format!("{}/v1/hubs/demo/drain", node.admin), &[("process-hub-boot", "1")], None),
         409,
         "other_node",
     );
+
     is(&node.get("/v1/hubs/demo/nothing"), 404, "unknown_route");
     is(&node.get("/v1/hubs/other/registry"), 404, "unknown_hub");
     is(&node.get(&format!("{CHILDREN}/nobody")), 404, "unknown_child");
@@ -86,6 +88,7 @@ fn every_error_is_json_with_a_code() {
     is(&node.get(&format!("{CHILDREN}/%ff")), 400, "malformed_path");
     is(&node.get(&format!("{CHILDREN}/{}", "x".repeat(257))), 400, "bad_id");
     is(&node.get("/v1/hubs/demo/registry?limit=many"), 400, "malformed_query");
+
     is(&node.post("/v1/health", &json!({})), 405, "wrong_method");
     is(&node.delete("/v1/members", &none), 405, "wrong_method");
     is(&node.post(CHILDREN, &json!({"children": []})), 400, "no_children");
@@ -93,6 +96,7 @@ fn every_error_is_json_with_a_code() {
     is(&node.post(CHILDREN, &json!([1, 2])), 400, "malformed_request");
     is(&node.delete(CHILDREN, &json!({"ids": []})), 400, "no_children");
     is(&node.get("/v1/hubs/other/steering"), 404, "unknown_hub");
+
     is(&node.post("/v1/hubs/other/drain", &json!({})), 404, "unknown_hub");
     is(&node.post("/v1/hubs/demo/drain?timeout_ms=soon", &json!({})), 400, "malformed_query");
     is(&node.get("/v1/hubs/demo/cordon"), 405, "wrong_method");
@@ -100,6 +104,7 @@ fn every_error_is_json_with_a_code() {
     is(&node.post("/v1/hubs/demo/plan", &json!({"explode": {}})), 400, "malformed_request");
     is(&node.post("/v1/hubs/demo/plan", &json!({"leave": {"node": "n9"}})), 409, "not_a_member");
     is(&node.delete(CHILDREN, &json!({"ids": ["a", "a"]})), 400, "duplicate_id");
+
     let url = format!("{}{CHILDREN}", node.admin);
     let as_json = [("content-type", "application/json")];
     is(&raw("POST", &url, &as_json, Some("{")), 400, "malformed_json");
@@ -112,6 +117,7 @@ fn every_error_is_json_with_a_code() {
 fn invalid_messages_are_rejected_before_sending() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 1);
+
     let path = format!("{CHILDREN}/c0/call");
     for message in
         [json!({"subtract": 1}), json!("add"), json!({"add": "one"}), json!(7), json!({"add": 1, "get": null})]
@@ -140,9 +146,11 @@ fn configured_token_is_required() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "a token is 32 visible characters\n").unwrap();
+
     let path = file.to_str().unwrap();
     let output = run(&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", ":0", "--admin-token-file", path]);
     assert_eq!(output.status.code(), Some(2), "a token with spaces cannot be sent");
+
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
     let node = Node::start("n1", &["--admin-token-file", path]);
     is(&raw("GET", &format!("{}/v1/members", node.admin), &[], None), 401, "unauthorized");
@@ -152,10 +160,12 @@ fn configured_token_is_required() {
         401,
         "unauthorized",
     );
+
     let url = format!("{}/v1/members", node.admin);
     let right = "Bearer 0123456789abcdef0123456789abcdef";
     assert_eq!(raw("GET", &url, &[("authorization", right)], None).0, 200);
     assert!(run(&["members", "--admin", &node.admin, "--token-file", path]).status.success());
+
     let refused = run(&["members", "--admin", &node.admin]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--token-file"));
@@ -177,6 +187,7 @@ fn missing_token_gets_a_bearer_challenge() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
+
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     let response = answer(&node, "GET /v1/members HTTP/1.1\r\nhost: localhost\r\n\r\n");
     assert!(
@@ -190,6 +201,7 @@ fn the_page_needs_no_token_but_passes_the_other_checks() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
+
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     let local = Node::start("n2", &[]);
     // Expect `connection: close` for the page: it needs no token, so its requests must not keep connections open and
@@ -220,10 +232,12 @@ fn children_are_searched_and_counted() {
     let row = |id| json!({"id": id, "kind": "counter", "copies": [{"node": "n1", "role": "active"}]});
     let page = json!({"children": [row("c10")], "next": "c10", "before": 1, "total": 3});
     assert_eq!(node.get(&format!("{CHILDREN}?search=C1&after=c1&limit=1")), (200, page));
+
     for (query, total) in [("search=count&node=n1", 12), ("node=n2", 0), ("running=false", 0), ("shards=true", 0)] {
         let (_, page) = node.get(&format!("{CHILDREN}?{query}"));
         assert_eq!((&page["total"], &page["next"]), (&json!(total), &Value::Null), "{query}");
     }
+
     let counts = json!({"children": {"total": 12, "running": 12}, "shards": {"total": 0, "running": 0}});
     assert_eq!(node.get("/v1/hubs/demo/counts"), (200, counts));
 }
@@ -251,6 +265,7 @@ fn large_registry_lists_whole_or_paged() {
     let (status, whole) = node.get("/v1/hubs/demo/registry");
     let whole: BTreeSet<String> = whole.as_object().unwrap().keys().cloned().collect();
     assert_eq!((status, whole.len()), (200, 5_000));
+
     let mut paged = BTreeSet::new();
     let mut after = String::new();
     loop {

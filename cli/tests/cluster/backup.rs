@@ -170,15 +170,18 @@ fn a_damaged_record_does_not_keep_the_others_from_a_backup() {
     let node = alone(dir.path());
     let file = dir.path().join("backup").display().to_string();
     assert_prints(&node, &["durable", "import", FIXTURE], "3 imported");
+
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     database
         .execute("UPDATE process_hub_children SET body = x'00', version = zeroblob(16) WHERE id = 's'", [])
         .unwrap();
+
     for command in [&["backup", &file][..], &["export"], &["move", "--store", &url(dir.path(), "new.db")]] {
         fails(&node, command, 1, "1 children cannot be read: tally `s`");
     }
     assert!(!Path::new(&file).exists());
     assert_prints(&node, &["durable", "maintenance"], "no maintenance");
+
     std::fs::rename(format!("{file}.incomplete"), &file).unwrap();
     fails(&node, &["restore", &file, "--replace"], 1, "the backup is incomplete");
     assert_prints(&node, &["durable", "restore", &file, "--replace", "--force"], "2 restored, 1 erased");
@@ -190,6 +193,7 @@ fn an_unfinished_restore_lasts_until_it_is_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
     let copy = dir.path().join("copy").display().to_string();
+
     let fixture = std::fs::read_to_string(FIXTURE).unwrap();
     for (text, status, words) in [
         (
@@ -207,15 +211,18 @@ fn an_unfinished_restore_lasts_until_it_is_repeated() {
         std::fs::write(&copy, text).unwrap();
         fails(&node, &["restore", &copy], status, words);
     }
+
     let token = node.post(&format!("{HUB}/maintenance"), &json!({"purpose": "restore"})).1["token"].take();
     assert_eq!(
         node.post(&format!("{HUB}/maintenance/hold"), &json!({"token": token, "reason": "restore"}))
             .0,
         200
     );
+
     node.kill();
     let node = alone(dir.path());
     assert_prints(&node, &["durable", "maintenance"], "until a restore has finished");
+
     fails(&node, &["backup", &copy], 1, "repeat a restore");
     std::fs::write(&copy, format!("\u{feff}{}\r\n", fixture.replace('\n', "\r\n"))).unwrap();
     assert_prints(&node, &["durable", "restore", &copy], "3 restored, 0 erased");
@@ -231,10 +238,12 @@ fn parked_messages_are_listed_redelivered_and_dropped() {
     assert_prints(&node, &["durable", "show", "tally", "s"], "parked: 2");
     assert_prints(&node, &["durable", "show", "tally", "s"], "message   0 to tally z (parked");
     assert_prints(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked, has not taken effect");
+
     call(&node, "s", &json!({"add": 0}));
     assert!(client(&node, &["doctor"]).1.contains("warning messages_parked"));
     fails(&node, &["redeliver", "tally", "s", "--all"], 1, "message 1 may have taken effect");
     assert_prints(&node, &["durable", "redeliver", "tally", "s", "0"], "1 redelivered");
+
     reaches(&node, "z", 13);
     fails(&node, &["redeliver", "tally", "s", "0"], 1, "no parked message 0");
     assert_prints(&node, &["durable", "drop-message", "tally", "s", "--all", "--force"], "1 dropped");

@@ -14,6 +14,7 @@ fn fails(args: &[&str], status: i32, words: &[&str]) {
     let output = run(args);
     let printed = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(status), "{args:?} said {printed}");
+
     for word in words {
         assert!(printed.contains(word), "{args:?} said {printed:?}, which lacks {word:?}");
     }
@@ -33,6 +34,7 @@ fn refused(node: &Node, children: Value, status: u16, code: &str, words: &[&str]
 fn a_batch_with_something_wrong_starts_nothing() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 3);
+
     let good = json!({"id": "good", "kind": "counter"});
     let with = |bad: Value| json!([good, bad]);
     refused(
@@ -42,6 +44,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "unknown_kind",
         &["child `x`", "`zebra`", "counter"],
     );
+
     refused(&node, with(json!({"id": "good", "kind": "echo"})), 400, "duplicate_id", &["`good` occurs twice"]);
     refused(&node, with(json!({"id": "y".repeat(257), "kind": "echo"})), 400, "bad_id", &["at most 256 bytes"]);
     refused(
@@ -51,6 +54,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "bad_id",
         &["children[1].id", "must not be empty"],
     );
+
     refused(&node, with(json!({"id": "a\nb", "kind": "echo"})), 400, "bad_id", &["control characters"]);
     refused(
         &node,
@@ -59,6 +63,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "bad_kind",
         &["child `x`: kind: ", "must not be empty"],
     );
+
     refused(
         &node,
         with(json!({"id": "x", "kind": "counter", "args": "ten"})),
@@ -66,6 +71,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "bad_args",
         &["child `x`: args: ", "counter", "ten", "\"child\":\"x\""],
     );
+
     refused(&node, with(json!({"id": "x", "kind": "echo", "args": {"a": 1}})), 400, "bad_args", &["echo"]);
     refused(
         &node,
@@ -74,6 +80,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "malformed_request",
         &["never"],
     );
+
     let large = json!({"text": "m".repeat(20_000)});
     refused(
         &node,
@@ -82,6 +89,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "too_large",
         &["metadata", "16384"],
     );
+
     refused(
         &node,
         with(json!({"id": "c1", "kind": "echo"})),
@@ -89,9 +97,11 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "already_started",
         &["`c1`", "check_existing"],
     );
+
     let (status, body) = node.post("/v1/hubs/other/children", &json!({"children": [good]}));
     assert_eq!((status, &body["error"]["code"]), (404, &json!("unknown_hub")), "{body}");
     assert!(body["error"]["hint"].as_str().unwrap().contains("demo"), "{body}");
+
     agreed(&[&node], 3);
     assert_eq!(add(&node, "c1", 1), 1);
 }
@@ -107,6 +117,7 @@ fn port_in_use_is_reported() {
         1,
         &[listen, "in use", "another port"],
     );
+
     fails(&["node", "--name", "n2", "--listen", free, "--admin", admin], 1, &[admin, "in use", "--admin off"]);
     assert_eq!(node.get("/v1/health").0, 200);
 }
@@ -120,10 +131,12 @@ fn invalid_addresses_prevent_startup() {
         let output = run(&args);
         let printed = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{args:?}");
+
         for word in words {
             assert!(printed.contains(word), "{args:?} said {printed:?}, which lacks {word:?}");
         }
     };
+
     node(&["--join", "nowhere"], &["`nowhere`", "HOST:PORT"]);
     node(&["--join", "127.0.0.1:99999"], &["65535"]);
     node(
@@ -131,10 +144,12 @@ fn invalid_addresses_prevent_startup() {
         &["`127.0.0.1` is not a valid address", "it has no port", "HOST:PORT"],
     );
     node(&["--join", ""], &["it is empty", "HOST:PORT"]);
+
     node(&["--join", "127.0.0.1:7401, 127.0.0.1:7402"], &["` 127.0.0.1:7402`", "blank", "HOST:PORT"]);
     node(&["--join", "http://127.0.0.1:7401"], &["it is a URL", "HOST:PORT"]);
     node(&["--advertise", "127.0.0.1:0"], &["port 0"]);
     node(&["--hub", ""], &["hub name must not be empty"]);
+
     let args = ["node", "--name", "n1", "--admin", "off", "--listen"];
     let listen = |addr| args.iter().copied().chain([addr]).collect::<Vec<&str>>();
     fails(&listen("0.0.0.0:0"), 2, &["other machines", "plaintext", "--tls DIR"]);
@@ -144,8 +159,10 @@ fn invalid_addresses_prevent_startup() {
         2,
         &["no cookie", "secret", "--cookie-file"],
     );
+
     fails(&["node", "--name", "", "--admin", "off", "--listen", "127.0.0.1:0"], 2, &["must not be empty"]);
     fails(&["node", "--name", "n1", "--admin", "banana"], 2, &["--admin banana", "HOST:PORT"]);
+
     let admin = ["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "0.0.0.0:0"];
     fails(&admin, 2, &["not a loopback address", "--admin-token-file"]);
     node(&["--cookie-file", "/does/not/exist"], &["/does/not/exist", "openssl rand"]);
@@ -163,6 +180,7 @@ fn dns_failure_is_not_a_usage_error() {
         1,
         &[&unresolvable, "name server"],
     );
+
     fails(
         &["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", &unresolvable],
         1,
@@ -215,6 +233,7 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
         );
         fails(&["start", "--file", file, "--admin", &running.admin], 2, &words);
     }
+
     // Only a node knows the registered kinds, so the client cannot detect these errors by itself.
     for (bad, words) in [("kind = \"zebra\"", "`zebra`"), ("kind = \"counter\"\nargs = \"ten\"", "ten")] {
         std::fs::write(&path, format!("{good}[[child]]\nid = \"x\"\n{bad}\n")).unwrap();
@@ -253,6 +272,7 @@ fn invalid_strategies_prevent_startup() {
     ] {
         fails(&node(args), 2, words);
     }
+
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.toml");
     let path = path.to_str().unwrap();
@@ -278,12 +298,14 @@ fn nodes_are_configured_by_a_file() {
     let text = "[hub]\nsynchronization = { strategy = \"pubsub\", sync_interval = \"2s\" }\n\
                 [hubs.demo]\nmax_restarts = 7\n[hubs.orders]\n[membership]\nsuspicion = \"1s\"\n";
     std::fs::write(&path, text).unwrap();
+
     let path = path.to_str().unwrap();
     let n1 = Node::start("n1", &["--config", path, "--distribution", "consistent-hashing"]);
     let n2 = Node::start("n2", &["--config", path, "--join", &n1.listen, "--partition", "divergence"]);
     meet(&[&n1, &n2]);
     start_counters(&n1, "c", 10);
     agreed(&[&n1, &n2], 10);
+
     let (_, health) = n2.get("/v1/health");
     assert_eq!(health["hubs"], json!(["demo", "orders"]), "{health}");
 }
@@ -292,6 +314,7 @@ fn nodes_are_configured_by_a_file() {
 fn garbage_on_the_node_port_is_harmless() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 20);
+
     let before = agreed(&[&n1, &n2], 20);
     let mut shapes: Vec<Vec<u8>> = vec![
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(),
@@ -301,12 +324,14 @@ fn garbage_on_the_node_port_is_harmless() {
         vec![0x7f, 0xff, 0xff, 0xff],
         Vec::new(),
     ];
+
     // Add pseudo-random bytes that are the same on every run.
     shapes.push((0..100_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect());
     for bytes in &shapes {
         for node in [&n1, &n2] {
             let mut stream = TcpStream::connect(&node.listen).unwrap();
             stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
             // Ignore errors: the node may close the connection at any point.
             let _ = stream.write_all(bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);
@@ -315,8 +340,10 @@ fn garbage_on_the_node_port_is_harmless() {
             assert!(answer.len() < 8_192, "a stranger got {} bytes", answer.len());
         }
     }
+
     meet(&[&n1, &n2]);
     assert_eq!(agreed(&[&n1, &n2], 20), before);
+
     for node in [&n1, &n2] {
         assert!(node.log().iter().all(|line| !line.contains("panicked")), "{:#?}", node.log());
     }
@@ -331,6 +358,7 @@ fn node_survives_joining_a_web_server() {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
         }
     });
+
     let mut node = Node::start("n1", &["--join", &addr, "--join-timeout", "1"]);
     until("the node reports the failed handshake", || {
         let answer = node.get("/v1/ready");

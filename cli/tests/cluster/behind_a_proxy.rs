@@ -24,6 +24,7 @@ fn proxy(node: &Node) -> (String, String) {
         .with_no_client_auth()
         .with_single_cert(vec![own.cert.der().clone()], key)
         .unwrap();
+
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let behind = node.admin.replace("http://", "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -39,6 +40,7 @@ fn proxy(node: &Node) -> (String, String) {
             }
         });
     });
+
     (format!("https://{addr}"), own.cert.pem())
 }
 
@@ -61,6 +63,7 @@ fn commands_verify_the_proxy_certificate() {
         });
         (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
+
     for (admin, args, system, status, words) in [
         (&url, &["--admin-ca", &right][..], &wrong, 0, "n1"),
         (&url, &[], &plain, 0, "n1"),

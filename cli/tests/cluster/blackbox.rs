@@ -100,6 +100,7 @@ impl Callers {
                 .values()
                 .filter(|all| all.iter().any(is_new))
                 .count();
+
             when(count == COUNTERS as usize, count)
         });
         until("starts succeed", || when(self.known() > known + 2, ()));
@@ -130,6 +131,7 @@ impl Callers {
             let value = if status == 200 { answer["value"].as_i64() } else { None };
             let addition = Addition { amount, asked, done: self.began.elapsed(), value };
             self.additions.lock().unwrap().entry(counter).or_default().push(addition);
+
             // A dead node refuses connections immediately, so back off after a failure.
             thread::sleep(if status == 200 { pause } else { Duration::from_millis(20) });
         }
@@ -144,6 +146,7 @@ impl Callers {
             if !self.is_running() {
                 return;
             }
+
             let id = ChildId::new(format!("s{number}")).unwrap();
             let record = |event| self.history.lock().unwrap().record(&id, event).unwrap();
             let mut ask = |method, body| {
@@ -155,14 +158,17 @@ impl Callers {
                     Outcome::Unknown
                 }
             };
+
             record(Event::Start { start: 0 });
             let mut outcome = ask("POST", json!({"children": [{"id": id, "kind": "echo"}], "timeout_ms": 1500}));
             record(Event::Started { node, start: 0, outcome });
+
             if outcome == Outcome::Succeeded && number % 2 == 0 {
                 record(Event::Stop { node, request: number });
                 outcome = ask("DELETE", json!({"ids": [id], "timeout_ms": 1500}));
                 record(Event::Stopped { node, request: number, outcome });
             }
+
             self.known
                 .fetch_add(usize::from(outcome == Outcome::Succeeded), Ordering::Relaxed);
             thread::sleep(Duration::from_millis(50));
@@ -208,8 +214,10 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
     let mut faults = Faults::default();
     let wait =
         |dice: &mut ChaCha8Rng, millis: Range<u64>| thread::sleep(Duration::from_millis(dice.random_range(millis)));
+
     // The callers must know the first instances to notice their successors.
     callers.await_progress();
+
     let [answered_before, known_before, _] = callers.seen();
     for round in 0.. {
         if round >= 4 && Instant::now() > end {
@@ -221,8 +229,10 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
             }
             assert!(end.elapsed() < 3 * WAIT_TIMEOUT, "the callers have seen too little: {seen:?}");
         }
+
         let one = dice.random_range(0..NAMES.len());
         let other = (one + dice.random_range(1..NAMES.len())) % NAMES.len();
+
         // The first four rounds inject one basic fault each, so a short run covers them all.
         match if round < 4 { round } else { dice.random_range(0..6) } {
             0 => {
@@ -259,6 +269,7 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
             4 => {
                 faults.paused += 1;
                 faults.cut_off += 1;
+
                 let there: Vec<&str> = NAMES.into_iter().filter(|name| *name != NAMES[other]).collect();
                 *faults.ways.entry(cluster.cut(&[NAMES[other]], &there, dice)).or_default() += 1;
                 cluster.signal(one, Signal::STOP);
@@ -272,6 +283,7 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
                 for at in [one, other] {
                     cluster.signal(at, Signal::STOP);
                 }
+
                 wait(dice, 100..3_000);
                 for at in [one, other] {
                     cluster.signal(at, Signal::CONT);
@@ -280,6 +292,7 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
         }
         wait(dice, 0..2_500);
     }
+
     faults
 }
 
@@ -288,11 +301,13 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
 fn judge(counter: u64, additions: &[Addition], now: i64) -> Vec<Chain> {
     let found = chains(additions).unwrap_or_else(|problem| panic!("c{counter}: {problem}"));
     one_at_a_time(&found).unwrap_or_else(|problem| panic!("c{counter}: {problem}"));
+
     let last = Addition { amount: 0, asked: Duration::MAX, done: Duration::MAX, value: Some(now) };
     if now != 0 && additions.iter().all(|addition| addition.value != Some(now)) {
         let all = [additions, &[last]].concat();
         chains(&all).unwrap_or_else(|problem| panic!("c{counter} has {now} now: {problem}"));
     }
+
     found
 }
 
@@ -332,6 +347,7 @@ fn run(between: &str, links: impl Links) {
             scope.spawn(move || callers.add(caller, pause));
         }
         scope.spawn(|| callers.start_and_stop());
+
         let _ends = Ends(&callers.over);
         let end = Instant::now() + Duration::from_secs(seconds);
         break_things(&mut cluster, &callers, &mut ChaCha8Rng::seed_from_u64(seed), end)
@@ -364,6 +380,7 @@ fn run(between: &str, links: impl Links) {
             })
             .collect();
         assert_eq!(values.len(), 1, "{id} answers differently from different nodes: {values:?}");
+
         let additions = additions.get(&counter).map_or(&[][..], Vec::as_slice);
         asked += additions.len();
         answered += additions.iter().filter(|addition| addition.value.is_some()).count();
@@ -394,9 +411,11 @@ mod cuts {
         let listener = network.hosts[1].within(|| TcpListener::bind((host(0, 1), 0)).unwrap());
         let addr = listener.local_addr().unwrap();
         let dial = || network.hosts[0].within(|| TcpStream::connect_timeout(&addr, Duration::from_millis(100)));
+
         for way in [Way::Pulled, Way::Dropped, Way::Muted, Way::Deaf, Way::Reset] {
             until("a link", dial);
             network.cut_by(way, &["left"], &["right"]);
+
             // On a busy machine, a dial may time out before it reads the reset.
             until(&format!("a dial fails as {way:?} should"), || {
                 let kind = dial().unwrap_err().kind();
@@ -404,6 +423,7 @@ mod cuts {
             });
             network.heal();
         }
+
         until("a link", dial);
         network.cut_by(Way::Lossy(20), &["left"], &["right"]);
         let came = (0..50).filter(|_| dial().is_ok()).count();

@@ -40,6 +40,7 @@ impl Cluster {
                     .args(["-c", command])
                     .current_dir(&self.dir)
                     .env("PATH", Path::new(PROGRAM).parent().unwrap());
+
                 let admin = self.named(name).map_or("off", |node| &node.admin);
                 let output = shell
                     .envs([("NAME", name), ("OLD_NAME", "n3"), ("PROCESS_HUB_ADMIN", admin)])

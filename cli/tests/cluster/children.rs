@@ -11,11 +11,13 @@ fn children_are_reachable_from_every_node() {
     let nodes = cluster(["n1", "n2", "n3"]);
     let all: Vec<&Node> = nodes.iter().collect();
     start_counters(&nodes[1], "c", 60);
+
     let places = agreed(&all, 60);
     for node in &all {
         let share = places.values().filter(|(at, _)| *at == node.name).count();
         assert!(share >= 5, "{} runs {share} of 60", node.name);
     }
+
     for (turn, id) in places.keys().enumerate() {
         let through = |step: usize| &nodes[(turn + step) % 3];
         assert_eq!(add(through(0), id, 2), 2);
@@ -42,10 +44,12 @@ fn awaited_start_is_visible_locally() {
 fn stop_reports_the_confirming_nodes() {
     let nodes = cluster(["n1", "n2"]);
     start_counters(&nodes[0], "c", 10);
+
     let places = agreed(&[&nodes[0], &nodes[1]], 10);
     let (status, result) = nodes[1].delete(&format!("{CHILDREN}/c3"), &json!(null));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
     assert_eq!(result["stopped"], json!([{"id": "c3", "nodes": [places["c3"].0]}]));
+
     let (status, result) = nodes[0].delete(CHILDREN, &json!({"ids": ["c1", "c2", "nobody"], "await": true}));
     assert_eq!((status, &result["status"]), (200, &json!("error")), "{result}");
     assert_eq!(result["stopped"].as_array().unwrap().len(), 2);
@@ -61,6 +65,7 @@ fn unawaited_starts_and_stops_complete() {
     let body = json!({"children": [{"id": "later", "kind": "echo"}], "await": false});
     let (status, answer) = nodes[0].post(CHILDREN, &body);
     assert_eq!((status, answer), (200, json!({"status": "initiated"})));
+
     agreed(&[&nodes[0], &nodes[1]], 1);
     assert_eq!(call(&nodes[1], "later", &json!([1, {"a": null}])), (200, json!([1, {"a": null}])));
     let (status, answer) = nodes[1].delete(&format!("{CHILDREN}/later?await=false"), &json!(null));
@@ -73,6 +78,7 @@ fn a_batch_can_be_rolled_back() {
     let nodes = cluster(["n1", "n2"]);
     start_counters(&nodes[0], "old", 1);
     agreed(&[&nodes[0], &nodes[1]], 1);
+
     let body = json!({
         "children": [{"id": "new", "kind": "counter"}, {"id": "old0", "kind": "counter"}],
         "check_existing": false,
@@ -81,6 +87,7 @@ fn a_batch_can_be_rolled_back() {
     let (status, result) = nodes[1].post(CHILDREN, &body);
     assert_eq!((status, &result["status"], &result["rollback"]), (200, &json!("error"), &json!(true)), "{result}");
     assert_eq!(result["errors"][0]["reason"], json!("already_started"));
+
     let left = agreed(&[&nodes[0], &nodes[1]], 1);
     assert!(left.contains_key("old0"), "a rollback must not stop what ran before");
 }
@@ -90,11 +97,13 @@ fn shared_manifest_runs_each_child_once() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("children.toml");
     std::fs::write(&file, "[[child]]\nid = \"m{n}\"\ncount = 20\nkind = \"counter\"\nargs = 7\n").unwrap();
+
     let file = file.to_str().unwrap();
     let n1 = Node::start("n1", &["--children", file]);
     let n2 = Node::start("n2", &["--children", file, "--join", &n1.listen]);
     meet(&[&n1, &n2]);
     agreed(&[&n1, &n2], 20);
+
     until("n2 has dealt with its manifest", || {
         let is_logged = n2.log().iter().any(|line| line.contains("manifest's children were started"));
         when(is_logged, ()).map_err(|()| n2.log())
@@ -110,6 +119,7 @@ fn names_may_contain_special_characters() {
     let path = "/v1/hubs/Zweiter%2FHub/children";
     let (status, result) = node.post(path, &json!({"children": [{"id": id, "kind": "counter", "args": 5}]}));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
+
     let one = format!("{path}/a%2Fb%20c%252Fd%3F%C3%BC%23.json");
     let (status, row) = node.get(&one);
     assert_eq!((status, &row["spec"]["id"]), (200, &json!(id)), "{row}");

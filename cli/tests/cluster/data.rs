@@ -73,10 +73,12 @@ fn a_closed_pipe_ends_a_listing_quietly_and_lets_a_job_finish() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
     let list = dir.path().join("ids");
+
     for id in ["a", "b"] {
         call(&node, id, &json!({"add": 1}));
     }
     fs::write(&list, "a\nb\n").unwrap();
+
     let job = ["call-each", "tally", ADD, "--key", "k", "--at-once", "1", "--ids-from", list.to_str().unwrap()];
     for args in [&["list", "tally", "--state"][..], &job[..]] {
         let (_, writer) = std::io::pipe().unwrap();
@@ -147,22 +149,26 @@ fn measure(node: &Node, args: &[&str], output: &Path) -> Cost {
     let mut command = program();
     let began = Instant::now();
     let mut peak = 0;
+
     command
         .arg("durable")
         .args(args)
         .args(["--admin", &node.admin])
         .stdin(Stdio::null());
+
     let errors = output.with_extension("errors");
     let mut child = command
         .stdout(File::create(output).unwrap())
         .stderr(File::create(&errors).unwrap())
         .spawn()
         .unwrap();
+
     while child.try_wait().unwrap().is_none() {
         peak = peak_mb(child.id()).unwrap_or(peak);
         std::thread::sleep(Duration::from_millis(10));
     }
     assert!(child.wait().unwrap().success(), "{args:?}: {}", fs::read_to_string(errors).unwrap());
+
     Cost { took: began.elapsed(), peaks: [peak, peak_mb(node.os_pid()).unwrap_or(0)] }
 }
 
@@ -224,6 +230,7 @@ fn many_children_take_flat_memory() {
             println!("{name} of {count} children: {took:.1?}; peak of the command {command} MB, of the node {node} MB");
         }
     }
+
     // The node's allowance is for SQLite's cache and log, which fill up to fixed sizes.
     for (name, (few, many)) in rows {
         assert!(many.peaks[0] <= few.peaks[0] + 16 && many.peaks[1] <= few.peaks[1] + 64, "{name} grows");

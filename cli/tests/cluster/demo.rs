@@ -37,14 +37,17 @@ fn interrupted_demo_leaves_no_processes() {
         .unwrap();
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
     lines.find(|line| line.contains("PROCESS")).unwrap();
+
     let pids: Vec<Pid> = lines
         .by_ref()
         .take_while(|line| line.contains("127.0.0.1"))
         .map(|line| Pid::from_raw(line.split_whitespace().nth(1).unwrap().parse().unwrap()).unwrap())
         .collect();
     assert_eq!(pids.len(), 3);
+
     kill_process(Pid::from_child(&demo), Signal::TERM).unwrap();
     assert_eq!(demo.wait().unwrap().code(), Some(128 + Signal::TERM.as_raw()));
+
     for pid in pids {
         until("the node is gone", || test_kill_process(pid).map_or(Ok(()), |()| Err(pid)));
     }

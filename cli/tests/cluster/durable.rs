@@ -29,14 +29,17 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
             .collect();
         http::raw("POST", &format!("{}{TALLY}/a%2Fb/call", node.admin), &headers, Some(body))
     };
+
     let node = on(dir.path());
     assert_eq!(call(&node, &["k"], r#"{"add":3}"#), (200, json!({"value": 3})));
     assert_eq!(call(&node, &[], r#"{"add":4}"#), (200, json!({"value": 7})));
+
     node.kill();
     let node = on(dir.path());
     assert_eq!(call(&node, &["\"k\""], r#"{"add":3}"#), (200, json!({"value": 3})));
     assert_prints(&node, &["durable", "call", "tally", "a/b", r#"{"add":3}"#, "--key", "k"], r#"{"value":3}"#);
     assert_prints(&node, &["durable", "query", "tally", "a/b", r#"{"get":null}"#], r#"{"value":7}"#);
+
     refused(&call(&node, &["k"], r#"{"add":500}"#), 422, "key_reused");
     assert_prints(&node, &["durable", "keep-keys", "tally", "10m"], "tally keeps keys for 600 s");
     assert!(
@@ -45,10 +48,12 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
             .contains("cannot be kept")
     );
     assert_prints(&node, &["export"], "omits the durable children (tally)");
+
     refused(&call(&node, &["k", "l"], r#"{"add":3}"#), 400, "bad_key");
     refused(&call(&node, &[], r#"{"subtract":3}"#), 400, "bad_message");
     refused(&node.post("/v1/hubs/demo/durable/cart/a/call", &json!(1)), 404, "unknown_kind");
     refused(&node.get(&format!("{TALLY}/never")), 404, "no_record");
+
     until("the metrics show the child", || {
         let metrics = http::text(&format!("{}/metrics", node.admin));
         let has = |name: &str, value: &str| {
@@ -65,6 +70,7 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
         )
     });
     assert!(!client(&node, &["export"]).1.contains("shard"), "nodes declare shards themselves");
+
     node.signal(rustix::process::Signal::TERM);
     let (_, log) = node.ended();
     assert!(!log.iter().any(|line| line.contains("have ended with this node")), "nothing was lost: {log:#?}");
@@ -79,6 +85,7 @@ fn a_key_with_escapes_is_found_after_the_upgrade_to_protocol_6() {
         let url = format!("{}{TALLY}/a/call?timeout_ms=60000", node.admin);
         http::raw("POST", &url, &headers, Some(r#"{"add":1}"#)).1["value"].clone()
     };
+
     let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let old = Node::start("n1", &["--store", &store, "--set", "first_start=true", "--max-protocol", "5"]);
     // The first keys move to rows.
@@ -86,12 +93,15 @@ fn a_key_with_escapes_is_found_after_the_upgrade_to_protocol_6() {
     for (key, value) in keys.iter().zip(1..) {
         assert_eq!(add(&old, key), value);
     }
+
     old.kill();
     let node = on(dir.path());
     assert_eq!(add(&node, "first"), 31);
+
     for (key, value) in keys.iter().zip(1..) {
         assert_eq!(add(&node, key), value, "{key}");
     }
+
     // The older name of the second key is today's name of the first.
     assert_eq!([r"b\\c", r#""b\\c""#, r"b\c"].map(|key| add(&node, key)), [32, 33, 33]);
 }
@@ -106,6 +116,7 @@ fn an_export_of_format_1_is_imported_whole() {
         std::fs::write(&copy, text).unwrap();
         client(&node, &["durable", "import", copy.to_str().unwrap()])
     };
+
     let cut = fixture.trim_end().rsplit_once('\n').unwrap().0;
     let utf_16: Vec<u8> = fixture.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (text, words) in [
@@ -117,20 +128,24 @@ fn an_export_of_format_1_is_imported_whole() {
         let (status, printed) = import(text);
         assert!(status == 2 && printed.contains(words) && printed.contains("nothing was imported"), "{printed}");
     }
+
     assert_eq!(
         import(format!("\u{feff}{}\r\n", fixture.replace('\n', "\r\n")).as_bytes()),
         (0, "2 imported, 0 existed\n".to_owned())
     );
     assert_prints(&node, &["durable", "import", FIXTURE], "0 imported, 2 existed");
+
     let (status, mut exported) = client(&node, &["durable", "export"]);
     // A seal takes 16 characters before its record.
     while let Some(at) = exported.find(r#":"UEhQ"#) {
         exported.replace_range(at + 2..at + 18, "");
     }
+
     assert_eq!((status, exported), (0, fixture.replace("export\":1", "export\":2")));
     assert_eq!(client(&node, &["durable", "list", "tally"]), (0, "a\nb\n".to_owned()));
     assert_eq!(client(&node, &["durable", "list", "tally", "--after", "a", "--json"]), (0, "\"b\"\n".to_owned()));
     assert_prints(&node, &["durable", "show", "tally", "b"], "alarm     later-1: in ");
+
     let shown: Value = serde_json::from_str(&client(&node, &["durable", "show", "tally", "a", "--json"]).1).unwrap();
     assert_eq!(shown["state"], json!({"value": 3}));
     assert_prints(&node, &["durable", "delete", "tally", "a"], "tally a is deleted");
@@ -166,14 +181,17 @@ fn unreachable_postgres_is_explained_without_its_password() {
     let dir = tempfile::tempdir().unwrap();
     let closed = crate::support::ports::closed();
     std::fs::write(dir.path().join("url"), format!("\u{feff}postgres://u:secret@{closed}/d\r\n")).unwrap();
+
     let node = Node::start("n1", &["--store-file", dir.path().join("url").to_str().unwrap()]);
     let answer = until("the node has tried its store", || {
         let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));
         when(answer.1["error"]["code"] == "store_failed", answer)
     });
     refused(&answer, 503, "store_failed");
+
     let printed = format!("{answer:?} {:?}", node.log());
     assert!(printed.contains(&format!("PostgreSQL at {closed}")) && !printed.contains("u:secret"), "{printed}");
+
     std::fs::write(dir.path().join("url"), format!("postgres://u:secret@{closed}/rotated")).unwrap();
     until("the node has read the file again", || {
         let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));

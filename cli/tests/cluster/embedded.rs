@@ -56,6 +56,7 @@ async fn shop() -> (NodeHandle, TcpListener, String) {
         .start()
         .await
         .unwrap();
+
     let spec = ChildSpec::of::<Cart>("endless", Cart { limit: Some(f64::INFINITY) }).unwrap();
     hub.start_child(spec).await.unwrap().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -194,13 +195,16 @@ async fn commands_name_a_failing_activity_a_nearly_full_child_and_abandoned_call
         .state_store(Sqlite::open(dir.path().join("db")));
     let hub = hub.durable::<Invoice>().start().await.unwrap();
     Admin::new(node).serve(listener).unwrap();
+
     let at = ["--admin", &url, "--hub", "bills"];
     for call in ["large 600000", "small 0"] {
         assert_prints(&format!("durable call invoice {call} --timeout 120000"), &at, "");
     }
+
     let stuck = hub.durable_ref::<Invoice>("stuck").unwrap();
     let give_up = || tokio::time::timeout(Duration::from_secs(2), async { stuck.call(HANG).await });
     let _ = tokio::join!(give_up(), give_up(), give_up());
+
     until("doctor names all three", || {
         let printed = String::from_utf8(run(&["doctor", "--admin", &url]).stdout).unwrap();
         let parts = [

@@ -23,6 +23,7 @@ impl Follower {
             .args(["--admin", &node.admin])
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
+
         let mut this = Self(command.spawn().unwrap(), Arc::default());
         keep(this.0.stdout.take().unwrap(), this.1.clone());
         this
@@ -93,12 +94,15 @@ fn event_commands_stream_until_node_exits() {
 fn watch_distinguishes_a_lost_tag_from_a_stop() {
     let node = Node::start("n1", &[]);
     assert_prints(&node, &["start", "c", "--kind", "counter", "--metadata", "tag=blue"], "1 started");
+
     let watch = Follower::start(&node, &["watch", "--tag", "blue"]);
     watch.prints("c running n1/");
     assert_prints(&node, &["set-metadata", "c", "room=1"], "room=1");
+
     watch.prints("c metadata room=1 tag=blue");
     assert_prints(&node, &["set-metadata", "c", "tag=green"], "tag=green");
     assert_prints(&node, &["start", "d", "--kind", "counter", "--metadata", "tag=blue"], "1 started");
+
     watch.prints("c untagged n1/");
     assert!(watch.prints("d running").iter().all(|line| !line.contains("stopped")));
 }
@@ -109,6 +113,7 @@ fn streams_leave_room_for_other_requests() {
     assert_eq!(client(&node, &["events", "--only", "lunch"]).0, 2);
     let (status, printed) = client(&node, &["events", "--hub", "other"]);
     assert!(status == 1 && printed.contains("hub `other`"), "{printed}");
+
     let open = |_| {
         let mut stream = TcpStream::connect(node.admin.trim_start_matches("http://")).unwrap();
         stream
@@ -117,10 +122,12 @@ fn streams_leave_room_for_other_requests() {
         assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
         stream
     };
+
     let streams: Vec<_> = (0..64).map(open).collect();
     refused(&node.get("/v1/hubs/demo/events"), 503, "overloaded");
     drop(streams);
     assert_prints(&node, &["start", "c", "--kind", "counter"], "1 started");
+
     until("closed streams make room", || {
         let printed = client(&node, &["events", "--limit", "1"]);
         when(printed == (0, "view nodes=[\"n1\"]\n".to_owned()), printed)

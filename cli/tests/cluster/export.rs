@@ -40,6 +40,7 @@ fn export_round_trips_even_unplaceable_children() {
     until("all are exported", || when(export(&node) == lines, export(&node)));
     feed(&node, &["import", "--json"], lines, 0, r#""existed":2"#);
     feed(&node, &["import"], &lines.replace("-5", "6"), 0, "`a/{n}` exists with another spec");
+
     for (fields, words) in [
         (r#""args_hex":"0""#, "line 3: child `d`: args_hex"),
         (r#""args_hex":"00","args":1"#, "both args and args_hex"),
@@ -47,6 +48,7 @@ fn export_round_trips_even_unplaceable_children() {
     ] {
         feed(&node, &["import"], &format!(r#"{lines}{{"id":"d","kind":"counter",{fields}}}"#), 1, words);
     }
+
     feed(&node, &["import"], r#"{"id":"e","kind":"foreign","args_hex":"00"}"#, 1, "unknown kind `foreign`");
     until("nothing else was imported", || when(export(&node) == lines, export(&node)));
 }

@@ -39,6 +39,7 @@ fn bom_and_crlf_are_accepted() {
     for (path, cookie) in [&marked, &plain].into_iter().zip(cookies) {
         std::fs::write(path, cookie).unwrap();
     }
+
     let node = |name, cookie, join: &[&str]| {
         let args =
             ["--config", &config, "--children", &manifest, "--cookie-file", cookie, "--admin-token-file", &token];
@@ -59,10 +60,12 @@ fn certificates_may_start_with_a_bom() {
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("{MARK}{}", text.replace('\n', "\r\n"))).unwrap();
     }
+
     let [n1] = cluster_with(["n1"], &["--tls", &dir]);
     agreed(&[&n1], 0);
     let wide: Vec<u8> = "-----BEGIN".encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(Path::new(&dir).join("node.pem"), wide).unwrap();
+
     let args = ["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--tls", &dir];
     fails(&args, &["node.pem", "UTF-16", "save it as UTF-8"]);
 }
@@ -125,6 +128,7 @@ fn flags_come_from_the_file_and_the_command_line_overrides_them() {
     let config = write(dir.path(), "config.toml", format!("{MARK}{}", text.replace('\n', "\r\n")));
     let node = Node::start("n1", &["--config", &config, "--weight", "2", "--migration", "hot"]);
     node.ready();
+
     let own = &node.get("/v1/hubs/orders/steering").1["nodes"]["n1"];
     assert_eq!((&own["weight"], &own["labels"]), (&json!(2), &json!(["7", "ssd"])));
     let settings = &node.get("/v1/hubs/orders/settings").1["effective"];

@@ -53,6 +53,7 @@ fn supports_private_hosts() -> bool {
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
         Err(error) => format!("unshare: {error}"),
     };
+
     // Avoid `eprintln!`: the test harness hides its output when the test passes.
     let _ = writeln!(stderr(), "SKIPPED: no mounts of a process's own here: {lacks}");
     false
@@ -68,10 +69,12 @@ fn cluster(count: usize, behind: impl Fn(usize) -> Vec<usize>) -> Vec<(Hosts, No
         hosts.name(&behind(number));
         let mut command = hosts.within();
         command.arg(PROGRAM);
+
         let listen = format!("{}:{port}", address(number));
         let node = Node::start_by(command, &format!("n{number}"), &["--listen", &listen, "--join", &join]);
         (hosts, node)
     };
+
     (1..=count).map(start).collect()
 }
 
@@ -82,6 +85,7 @@ fn shared_dns_name_forms_one_cluster() {
     if !supports_private_hosts() {
         return;
     }
+
     for count in [3, 5] {
         let nodes = cluster(count, |own| [own].into_iter().chain((1..=count).filter(|other| *other != own)).collect());
         let nodes: Vec<&Node> = nodes.iter().map(|(_, node)| node).collect();
@@ -96,6 +100,7 @@ fn records_that_come_late_are_found() {
     if !supports_private_hosts() {
         return;
     }
+
     let nodes = cluster(3, |own| if own == 1 { Vec::new() } else { vec![own] });
     let alone = |node: &Node| {
         until(&format!("{} has looked in vain", node.name), || {
@@ -107,6 +112,7 @@ fn records_that_come_late_are_found() {
         });
         assert_eq!(with_state(node, "up"), [node.name.as_str()]);
     };
+
     for (_, node) in nodes.iter() {
         alone(node);
     }

@@ -16,11 +16,13 @@ fn shells_complete_commands_and_flags() {
     for shell in ["zsh", "fish", "powershell", "elvish"] {
         assert!(printed(&["completions", shell]).contains("data-dir"), "{shell}");
     }
+
     let script = r#"eval "$("$0" completions bash)"
         function=$(complete -p process-hub | sed -E 's/.*-F ([^ ]+).*/\1/')
         COMP_WORDS=(process-hub "$@") COMP_CWORD=$#
         $function process-hub "${COMP_WORDS[$#]}" "${COMP_WORDS[$# - 1]}"
         echo "${COMPREPLY[@]}""#;
+
     for (typed, offered) in [("expo", "export"), ("node --data", "--data-dir"), ("leave-hub --for", "--force")] {
         let output = Command::new("bash")
             .args(["-c", script, PROGRAM])
@@ -37,6 +39,7 @@ fn commands_have_man_pages() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("man1");
     printed(&["man", "--out", out.to_str().unwrap()]);
+
     let page = out.join("process-hub-node.1");
     assert!(fs::read_to_string(&page).unwrap().contains(r"\-\-data\-dir"));
     assert!(out.join("process-hub-plan-join.1").exists());

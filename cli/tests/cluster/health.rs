@@ -54,16 +54,20 @@ fn a_node_without_the_peers_on_its_disk_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let wrong = ports::closed().to_string();
     let start = |name, join: &str| with_disk(dir.path(), name, join, &[]);
+
     // n3 has once been the last node, which must not excuse it later.
     let n3 = start("n3", &wrong);
     stop(start("n1", &n3.listen));
     sees(&n3, &["n3"]);
+
     let [n1, n2] = ["n1", "n2"].map(|name| start(name, &n3.listen));
     start_counters(&n1, "c", 60);
     agreed(&[&n1, &n2, &n3], 60);
     stop(n3);
+
     let n3 = start("n3", &wrong);
     assert!(faults(&n3).contains("peers_missing"));
+
     n3.logs(&["WARN", "peers_missing", "n1, n2"]);
     until("the metric agrees", || when(metrics(&n3).contains("check=\"peers_missing\""), ()));
     for name in ["n1", "n2"] {
@@ -78,6 +82,7 @@ fn the_last_node_expects_its_peers_at_a_new_address() {
     let unused = ports::closed().to_string();
     let n1 = with_disk(dir.path(), "n1", &unused, &[]);
     let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
+
     start_counters(&n1, "c", 12);
     agreed(&[&n1, &n2], 12);
     stop(n1);
@@ -131,13 +136,16 @@ fn a_roll_a_cold_start_and_a_scale_down_raise_no_false_alarm() {
 fn unused_handover_callbacks_are_reported_and_their_losses_counted() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 20);
+
     let on_n2 = settled(&[&n1, &n2], 20).values().filter(|(at, _)| at == "n2").count();
     doctor_reports(&n1, &["warning handover_unused", "`prepare_handover` of counter"]);
     n2.logs(&["WARN", "never calls", "kind=counter"]);
     assert_prints(&n2, &["drain", "n2"], "");
+
     let counts = |line: &str| line.starts_with("process_hub_lost_states_total") && line.ends_with(&format!(" {on_n2}"));
     until("the metric counts each move", || when(metrics(&n2).lines().any(counts), on_n2));
     assert_prints(&n2, &["undrain", "n2"], "");
+
     settled(&[&n1, &n2], 20);
     let before = n2.log().len();
     assert!(stop(n2)[before..].iter().any(|line| line.contains("lost their states")), "a leave loses states too");
@@ -149,6 +157,7 @@ fn an_old_node_past_the_point_of_no_return_is_reported() {
     let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let n1 = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
     n1.ready();
+
     let _n2 = Node::start("n2", &["--store", &store, "--join", &n1.listen, "--max-protocol", "5"]);
     doctor_reports(&n1, &["warning node_too_old", "speak an older one: n2"]);
     n1.logs(&["WARN", "node_too_old"]);
@@ -198,6 +207,7 @@ async fn serve(flags: &str) {
             .takeover_delay::<Hanging>(Duration::from_secs(9))
             .child::<process_hub_tcp::kinds::Counter>();
     }
+
     hub.start().await.unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let admin = listener.local_addr().unwrap();
@@ -227,6 +237,7 @@ fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
     if let Ok(flags) = std::env::var("NODE_FLAGS") {
         tokio::runtime::Runtime::new().unwrap().block_on(serve(&flags));
     }
+
     let start = |name, args: &[&str]| {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"NODE_FLAGS="$*" exec "$0" --exact "$TEST" --nocapture"#]);
@@ -235,12 +246,15 @@ fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
             .env("TEST", std::thread::current().name().unwrap());
         Node::start_by(shell, name, args)
     };
+
     let n1 = start("n1", &[]);
     let n2 = start("n2", &["--join", &n1.listen]);
     meet(&[&n1, &n2]);
     eventually_prints(&n2, &["ready"], "");
+
     let child = |id, hangs, ms| json!({"children": [{"id": id, "kind": "hanging", "args": hangs}], "timeout_ms": ms});
     n1.post(CHILDREN, &child("stuck", false, 90_000));
+
     let host = if settled(&[&n1, &n2], 1)["stuck"].0 == "n1" { &n1 } else { &n2 };
     host.post(&format!("{CHILDREN}/stuck/call?timeout_ms=2000"), &json!(0));
     n1.post(CHILDREN, &child("unborn", true, 2_000));
@@ -249,11 +263,13 @@ fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
     host.logs(&["WARN", "callback_hanging", "a callback of stuck"]);
     doctor_reports(&n1, &["warning callback_hanging", "warning start_hanging", "the start of unborn"]);
     assert!(!faults(&n1).contains("handover_unused"), "no running kind has handover callbacks");
+
     for node in [&n1, &n2] {
         eventually_prints(node, &["explain", "stuck"], "a callback hangs: it has run for ");
         eventually_prints(node, &["explain", "stuck"], "messages in the mailbox: 1024");
         eventually_prints(node, &["explain", "unborn"], "has not returned");
     }
+
     client(&n1, &["stop", "stuck", "unborn"]);
     until("the findings end", || when(faults(&n1).iter().all(|check| !check.ends_with("hanging")), ()));
 }
@@ -272,11 +288,13 @@ fn the_marker_of_a_last_node_keeps_its_format() {
     let unused = ports::closed().to_string();
     let n1 = with_disk(dir.path(), "n1", &unused, &[]);
     let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
+
     start_counters(&n1, "c", 12);
     agreed(&[&n1, &n2], 12);
     stop(n1);
     n2.kill();
     std::fs::write(dir.path().join("n1/demo-07f72fb3af456330.phlast"), format!("seed:7000\n{unused}")).unwrap();
+
     let [n1, n2] = ["n1", "n2"].map(|name| with_disk(dir.path(), name, &unused, &[]));
     doctor_reports(&n2, &["peers_missing"]);
     assert!(!faults(&n1).contains("peers_missing"));

@@ -24,6 +24,7 @@ fn session(page: &str, intro: &str) -> String {
         assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         printed += &String::from_utf8_lossy(&output.stdout);
     }
+
     printed
 }
 

@@ -40,6 +40,7 @@ impl Metrics {
                 let (name, value) = line.rsplit_once(' ').unwrap();
                 let value = value.parse().unwrap_or_else(|_| panic!("{line} has no number"));
                 assert!(series.insert(name.to_owned(), value).is_none(), "{name} appears twice");
+
                 let metric = name.split('{').next().unwrap();
                 let is_of = |kind: &String| kind == "histogram";
                 let parts = ["_bucket", "_sum", "_count"]
@@ -51,6 +52,7 @@ impl Metrics {
                 );
             }
         }
+
         Self { series, kinds }
     }
 
@@ -62,6 +64,7 @@ impl Metrics {
         };
         let found: Vec<_> = self.series.iter().filter(|(name, _)| its(name)).collect();
         assert_eq!(found.len(), 1, "{metric} {labels:?}: {found:?}");
+
         *found[0].1
     }
 }
@@ -90,6 +93,7 @@ fn manual_lists_exactly_the_exported_metrics() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start("n1", &["--data-dir", dir.path().to_str().unwrap()]);
     start_counters(&node, "c", 3);
+
     let exported = Metrics::of(&node).kinds;
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let rows = rows.filter(|(name, _)| name.starts_with("process_") && !name.contains([' ', '{']));
@@ -190,6 +194,7 @@ fn metrics_route_requires_the_token() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     fs::write(&file, http::BEARER.trim_start_matches("Bearer ")).unwrap();
+
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     let answer = http::raw("GET", &format!("{}/metrics", node.admin), &[], None);
     http::refused(&answer, 401, "unauthorized");
@@ -203,24 +208,29 @@ fn save_failure_and_recovery_log_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start("n1", &["--data-dir", dir.path().to_str().unwrap()]);
     start_counters(&node, "c", 1);
+
     let file = until("it is saved", || {
         let mut entries = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
         entries
             .find(|path| path.extension().is_some_and(|extension| extension == "phsaved"))
             .ok_or("nothing is there")
     });
+
     // Make saves fail by creating a directory at the path of the temporary file.
     let in_the_way = file.with_added_extension("new");
     let began = Instant::now();
     until("it is in the way", || fs::create_dir(&in_the_way));
     start_counters(&node, "d", 1);
+
     let failures = |node: &Node| Metrics::of(node).get("process_hub_save_failures_total", &[]);
     until("it has failed some times", || when(failures(&node) >= 4.0, failures(&node)));
     let unsaved = Metrics::of(&node).get("process_hub_unsaved_seconds", &[]);
     assert!(unsaved > 2.0, "{unsaved}");
     assert_logged_once(&node, &["ERROR", "is not saved"], began);
+
     fs::remove_dir(&in_the_way).unwrap();
     node.logs(&[" INFO ", "is saved again", "hub=demo"]);
+
     let metrics = until("all is saved", || {
         let metrics = Metrics::of(&node);
         when(is(metrics.get("process_hub_unsaved_seconds", &[]), 0), metrics)
@@ -255,16 +265,19 @@ async fn start_failure_is_logged_and_explained() {
         .start()
         .await
         .unwrap();
+
     let hub = own
         .hub(HubConfig::new(HubId::new("demo").unwrap()))
         .child::<Foreign>()
         .start()
         .await
         .unwrap();
+
     let children: Vec<_> = (0..20)
         .map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap())
         .collect();
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
+
     // Consistent hashing assigns some of the children to n1, which cannot run them. They move to n1 only when no other
     // node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
@@ -273,6 +286,7 @@ async fn start_failure_is_logged_and_explained() {
     let cause = cause.as_str();
     n1.logs(&[" WARN ", "cannot read a child's spec", cause]);
     n1.ready();
+
     let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == cause);
     let mut is_explained = false;
     let began = Instant::now();
@@ -284,18 +298,22 @@ async fn start_failure_is_logged_and_explained() {
             is_explained |= why.obstacles.iter().any(failed);
         }
     }
+
     own.shutdown().await;
     n1.logs(&[" WARN ", "a child cannot be started", "hub=demo", "kind=\"foreign\"", cause]);
     let line = lines(&n1, &["a child cannot be started"]).remove(0);
     let id = line.split(" id=").nth(1).unwrap().split(' ').next().unwrap();
     eventually_prints(&n1, &["explain", id], &format!("it failed on n1: {cause}"));
+
     let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
     assert!(failures >= 1.0, "{failures}");
+
     // Repeated start failures must not flood the log.
     until("it is tried again and again", || {
         let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
         when(failures > 60.0, failures)
     });
+
     let about = lines(&n1, &["a child cannot be started", &format!(" id={id} ")]);
     assert!(about.len() <= 4, "{about:#?}");
 }

@@ -40,6 +40,7 @@ fn move_once(old: &str, new: &str, flags: &[&str]) {
                 });
             });
         }
+
         until("calls succeed", || when(acknowledged.iter().all(|last| last.load(SeqCst) > 0), ()));
         let moved = client(&n1, &["durable", "move", "--store", new]);
         has_moved.store(true, SeqCst);

@@ -37,6 +37,7 @@ fn duplicate_node_name_exits_with_error() {
         let second = run(&[&own[..], &["--children", manifest.path().to_str().unwrap()]].concat());
         let log = String::from_utf8(second.stderr).unwrap();
         assert_eq!(second.status.code(), Some(1), "{log}");
+
         let is_logged = |words: &[&str]| log.lines().any(|line| words.iter().all(|word| line.contains(word)));
         assert!(is_logged(&["ERROR", "`host` belongs to another process", &first.listen]), "{log}");
         assert!(is_logged(&["hint", "another name"]), "{log}");
@@ -61,6 +62,7 @@ fn killed_node_can_rejoin_immediately() {
     let mut host = Node::start("host", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &host]);
     start_counters(&n1, "c", 20);
+
     for another in [true, false, true] {
         agreed(&[&n1, &n2, &host], 20);
         let listen = if another { "127.0.0.1:0".into() } else { host.listen.clone() };

@@ -10,6 +10,7 @@ use crate::support::process::{Node, assert_prints, run};
 fn numbers_come_back_as_they_were_sent() {
     let node = Node::start("n1", &[]);
     assert_prints(&node, &["start", "e", "--kind", "echo", "--metadata", "tag=x"], "1 started");
+
     for number in [
         "31.245270191439438",
         "449.49106478873813",
@@ -22,6 +23,7 @@ fn numbers_come_back_as_they_were_sent() {
         let output = run(&["call", "e", number, "--admin", &node.admin]);
         assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{number}\n"), "{output:?}");
     }
+
     let price = "{\"children\":[{\"id\":\"p\",\"kind\":\"echo\",\"metadata\":{\"price\":449.49106478873813}}]}";
     let headers = [("content-type", "application/json")];
     assert_eq!(raw("POST", &format!("{}{CHILDREN}", node.admin), &headers, Some(price)).0, 200);
@@ -33,12 +35,14 @@ fn numbers_come_back_as_they_were_sent() {
 fn oversized_integers_are_rejected() {
     let node = Node::start("n1", &[]);
     assert_prints(&node, &["start", "e", "--kind", "echo"], "1 started");
+
     let output = run(&["call", "e", "12345678901234567890123", "--admin", &node.admin]);
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.code() == Some(2) && printed.contains("12345678901234567890123 has more than 64 bits"),
         "{printed}"
     );
+
     let headers = [("content-type", "application/json")];
     let send = |path: &str, body: &str| raw("POST", &format!("{}{CHILDREN}{path}", node.admin), &headers, Some(body));
     let metadata = "{\"children\":[{\"id\":\"p\",\"kind\":\"echo\",\"metadata\":{\"n\":18446744073709551616}}]}";
@@ -54,6 +58,7 @@ fn negative_numbers_parse_as_values() {
     let node = Node::start("n1", &[]);
     assert_prints(&node, &["start", "c", "--kind", "counter", "--args", "-10"], "1 started");
     assert_prints(&node, &["call", "c", "{\"get\":null}"], "{\"value\":-10}");
+
     for args in [&["set-weight", "-1"][..], &["ls", "--limit", "-1"], &["stop", "c", "--timeout", "-1"]] {
         let output = run(&[args, &["--admin", &node.admin]].concat());
         let printed = String::from_utf8_lossy(&output.stderr);

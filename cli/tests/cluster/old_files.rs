@@ -31,6 +31,7 @@ fn fixtures(case: &str) -> Vec<PathBuf> {
         .filter(|path| path.is_dir())
         .collect();
     assert!(!found.is_empty());
+
     found
 }
 
@@ -40,6 +41,7 @@ fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
     for file in entries(&fixture.join("data")) {
         fs::copy(&file, dir.path().join(file.file_name().unwrap())).unwrap();
     }
+
     let own = ["--data-dir", dir.path().to_str().unwrap(), "--label", "ssd", "--set", "recovery_grace=0s"];
     let n1 = Node::start("n1", &[&own, flags].concat());
     let n2 = Node::start("n2", &[&["--join", &n1.listen], flags].concat());
@@ -52,6 +54,7 @@ fn old_files_restore_complete_specs() {
     for fixture in fixtures("plain") {
         let (_dir, n1, n2) = restore(&fixture, &[]);
         agreed(&[&n1, &n2], 2);
+
         let (_, rows) = n2.get("/v1/hubs/demo/registry");
         let spec = json!({"id": "count", "kind": "counter", "args": -300, "restart": "transient", "requires": ["ssd"]});
         assert_eq!((&rows["count"]["spec"], &rows["count"]["metadata"]), (&spec, &json!({"tag": "blue"})));
@@ -76,6 +79,7 @@ fn old_files_restore_operator_moves() {
     for fixture in fixtures("moved") {
         let (_dir, n1, n2) = restore(&fixture, &[]);
         assert_eq!(agreed(&[&n1, &n2], 1)["c1"].0, "n1");
+
         until("n2 knows that c1 is not its own, as it would be by its hash", || {
             let (_, why) = n2.get(&format!("{CHILDREN}/c1/explain"));
             when(why["rule"]["by"] == "assigned" && why["owners"] == json!(["n1"]), why)
@@ -116,6 +120,7 @@ fn old_stores_keep_states_alarms_and_rows() {
         let dir = tempfile::tempdir().unwrap();
         let store = dir.path().join("store.db");
         fs::copy(fixture.join("store.db"), &store).unwrap();
+
         let node = Node::start("n1", &["--store", &format!("sqlite:{}", store.display()), "--set", "first_start=true"]);
         node.ready();
         for (id, value) in [("keyed", 41), ("payer", -4), ("payee", 6), ("a", 4)] {
@@ -137,14 +142,17 @@ fn old_stores_and_backups_keep_long_queues_and_the_inbox() {
         if !is_backup {
             fs::copy(fixture.join("store.db"), dir.path().join("store.db")).unwrap();
         }
+
         let node = alone(dir.path());
         if is_backup {
             assert_prints(&node, &["durable", "restore", fixture.join("backup.jsonl").to_str().unwrap()], "restored");
         }
+
         let (_, busy) = node.get("/v1/hubs/demo/durable/tally/busy");
         let busy: process_hub_admin::shared::api::durable::StoredRow = serde_json::from_value(busy).unwrap();
         assert_eq!(busy.alarms.len() as u64 + busy.unlisted_alarms.unwrap_or(0), 800);
         assert_prints(&node, &["durable", "fire", "tally", "busy", "later-800"], "later-800");
+
         reaches(&node, "busy", 1);
         assert_prints(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
         assert_prints(&node, &["durable", "inbox", "tally", "--retry", "--parked"], "1 retried");
@@ -165,11 +173,13 @@ fn newest_state_fixture_has_every_section() {
         .1
         .lines()
         .filter_map(|line| line.strip_prefix("        "));
+
     let names: Vec<_> = fields
         .filter_map(|line| line.split_once(':'))
         .filter(|it| !it.0.starts_with(' '))
         .collect();
     assert!(names.len() >= 7, "{state}");
+
     for (name, _) in names {
         assert!(String::from_utf8_lossy(&bytes).contains(name), "give `{name}` a value in write.sh, and run it");
     }
@@ -187,6 +197,7 @@ fn data_files_match_the_newest_fixture() {
         if file.extension().unwrap() == "phlast" {
             continue;
         }
+
         let bytes = fs::read(&file).unwrap();
         let mut written = Vec::new();
         if file.extension().unwrap() == "phstate" {

@@ -25,8 +25,10 @@ fn rules_and_dashboard_name_only_metrics_that_exist() {
     let node =
         Node::start("n1", &["--data-dir", data.to_str().unwrap(), "--store", &store, "--set", "first_start=true"]);
     start_counters(&node, "c", 1);
+
     let used = &metric_names(RULES) | &metric_names(DASHBOARD);
     assert!(used.len() > 30 && serde_json::from_str::<Value>(DASHBOARD).is_ok(), "{used:?}");
+
     until("the node exports them all", || {
         let exported = http::text(&format!("{}/metrics", node.admin));
         let missing = Vec::from_iter(used.difference(&metric_names(&exported)).map(ToString::to_string));
@@ -86,12 +88,14 @@ fn one_node_reports_the_store_of_another_while_the_hub_is_locked() {
         "n2",
         &["--partition", "majority:5", "--join", &n1.listen, "--store", &format!("sqlite:{}", file.display())],
     );
+
     std::fs::remove_file(file).unwrap();
     until("doctor names both", || {
         let (_, printed) = client(&n1, &["doctor"]);
         let parts = ["error locked", "error store_down (hub demo; n2)", "moved or deleted", "checked n1, n2;"];
         when(parts.iter().all(|part| printed.contains(part)), printed)
     });
+
     until("the metric agrees", || {
         let metrics = http::text(&format!("{}/metrics", n2.admin));
         when(
@@ -114,6 +118,7 @@ fn doctor_warns_of_a_bloated_store() {
             .unwrap()
             .set_len(300_000_000)
             .unwrap();
+
         let (_, printed) = client(&node, &["doctor"]);
         when(printed.contains("warning store_bloated") && printed.contains("its -wal file has 300 MB"), printed)
     });
@@ -129,9 +134,11 @@ fn commands_show_durable_children_apart_from_their_shards() {
         let (_, printed) = client(n1, &["top", "tally"]);
         when(printed.contains("\nhot ") && printed.contains('█') && !printed.contains("shard"), printed)
     });
+
     assert_prints(n1, &["explain", "hot"], "hot is a durable tally, hosted by the shard tally.shard.");
     assert_prints(n1, &["explain", "unused", "--kind", "tally"], "unused is a durable tally");
     assert_eq!(client(n1, &["explain", "unused"]).0, 1);
+
     eventually_prints(n1, &["hubs"], "1 ordinary children, 256 shards");
     assert_prints(n1, &["ls"], "1 of 1 ordinary children");
     assert_prints(n1, &["ls", "--shards"], "256 of 256 shards");

@@ -19,6 +19,7 @@ fn probes_need_no_token_or_known_host() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
+
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     node.ready();
     for path in ["/v1/health", "/v1/ready"] {
@@ -26,12 +27,14 @@ fn probes_need_no_token_or_known_host() {
         let brief = (200, json!({"status": "ok"}));
         assert_eq!(get(&[]), brief);
         assert_eq!(get(&[("host", "n1.pods.example:7501")]), brief);
+
         refused(&get(&[("authorization", "Bearer wrong")]), 401, "unauthorized");
         refused(&get(&[("origin", "http://evil.example")]), 403, "foreign_origin");
         let (status, whole) = get(&[("authorization", "Bearer 0123456789abcdef0123456789abcdef")]);
         assert_eq!((status, &whole["node"], &whole["hubs"]), (200, &json!("n1"), &json!(["demo"])));
         refused(&raw("POST", &format!("{}{path}", node.admin), &[], None), 401, "unauthorized");
     }
+
     let refused = run(&["ls", "--admin", &node.admin]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--token-file"), "{refused:?}");
 }
@@ -51,9 +54,11 @@ fn readiness_waits_for_possible_peers() {
         if status == 0 && began.elapsed() >= SEARCH {
             return Err(text);
         }
+
         refused(&ready, 503, "joining");
         assert_eq!(health.0, 200, "it is alive");
         assert!(status == 1 && text.contains("the node looks for the others"), "{status}: {text}");
+
         Ok((node, began))
     });
     // This request blocks until the node has finished looking for peers, and so knows that no other node runs these
@@ -72,6 +77,7 @@ fn ready_wait_retries_an_unreachable_node() {
     let free = Node::start("n0", &[]);
     let admin = free.admin.clone();
     free.kill();
+
     let args = ["ready", "--admin", &admin, "--wait", "--timeout", "300"];
     let began = Instant::now();
     assert_eq!(run(&args).status.code(), Some(3));
@@ -85,10 +91,12 @@ fn quorum_nodes_can_start_sequentially() {
     let flags = ["--partition", "static:2:startup-confirm", "--set", "first_start=true"];
     let n1 = Node::start("n1", &flags);
     assert!(n1.ready().ends_with(" locked=demo"), "{}", n1.ready());
+
     refused(&n1.get("/v1/ready"), 503, "locked");
     let began = Instant::now();
     let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     assert!(!n2.ready().contains("locked") || began.elapsed() >= SEARCH, "{}", n2.ready());
+
     until("n1 is ready", || when(n1.get("/v1/ready").0 == 200, n1.get("/v1/ready")));
     n2.kill();
     until("n1 is locked", || {
@@ -109,10 +117,12 @@ fn leaving_node_serves_while_not_ready() {
         let answer = n2.get("/v1/ready");
         when(answer.1["error"]["code"] == "leaving", answer)
     });
+
     let began = Instant::now();
     while began.elapsed() < Duration::from_millis(1_000) {
         add(&n2, "c7", 1);
     }
+
     // A second signal ends the delay.
     n2.signal(Signal::TERM);
     let (status, log) = n2.ended();
@@ -125,15 +135,18 @@ fn systemd_receives_ready_and_stopping() {
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
     let receive = || {
         let mut bytes = [0; 1_024];
         let len = socket.recv(&mut bytes).unwrap();
         String::from_utf8(bytes[..len].to_vec()).unwrap()
     };
+
     let node = Node::start_in("n1", &[], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
     let notification = receive();
     assert!(notification.lines().any(|line| line == "READY=1"), "{notification}");
     assert_eq!(node.get("/v1/ready"), (200, node.get("/v1/health").1));
+
     node.signal(Signal::TERM);
     assert!(receive().lines().any(|line| line == "STOPPING=1"));
     assert!(node.ended().0.success());

@@ -16,17 +16,21 @@ fn program_answers_in_lines_and_ends_on_stop() {
         setsid sleep 600 &
         while read -r line; do echo 'not a reply'; echo "$line" | sed s/message/reply/; done"#,
     );
+
     let config = script.config("messages = 'lines'");
     let node = Node::start_in(&script.node_name(), &["--config", &config], &[("SECRET", "s")]);
     node.ready();
     assert_prints(&node, &START, "1 started");
+
     for message in [json!({"a": [1, "b c"]}), json!([null])] {
         assert_eq!(call(&node, "w", &message), (200, message));
     }
     assert_eq!(script.await_lines(1), [r#"w {"n":1} hidden hidden"#]);
+
     let is_output = |line: &String| line.contains("not a reply") && line.contains("id=w");
     until("the other line is logged", || when(node.log().iter().any(is_output), ()));
     assert_prints(&node, &["stop", "w"], "w stopped");
+
     let left = script.processes();
     assert!(left.iter().all(|process| process.is_keeper), "{left:?}");
     script.await_gone();
@@ -37,6 +41,7 @@ fn specs_name_only_allowed_programs() {
     let script = Script::new(r#"echo ran >>"$LOG""#);
     let node = Node::start("n1", &["--config", &script.config(""), "--label", "program:other"]);
     node.ready();
+
     for (args, requires, words) in [
         (json!({"program": "worker", "command": ["true"]}), "program:worker", "unknown field `command`"),
         (json!({"program": "other"}), "program:other", "add [programs.other]"),
@@ -75,10 +80,12 @@ fn start_names_why_a_program_cannot_run() {
     let more =
         "[programs.typo]\ncommand = ['no-such-worker']\n[programs.lost]\ncommand = ['true']\ndirectory = '/no/such'";
     std::fs::write(&script.path, "#!/bin/sh\r\n").unwrap();
+
     let node = Node::start(&script.node_name(), &["--config", &script.config(more)]);
     node.ready();
     let asked = Node::start("asked", &["--join", &node.listen]);
     meet(&[&node, &asked]);
+
     for (name, words) in [
         ("typo", "`no-such-worker` is missing"),
         ("lost", "directory `/no/such` is missing"),
@@ -107,6 +114,7 @@ fn entry_sets_directory_signal_and_variables() {
     ));
     let variables = [("DATABASE_URL", "the-value"), ("PROCESS_HUB_ADMIN", "0")];
     let node = Node::start_in(&script.node_name(), &["--config", &config, "--set", "stop_timeout=60s"], &variables);
+
     node.ready();
     assert!(
         !node
@@ -114,6 +122,7 @@ fn entry_sets_directory_signal_and_variables() {
             .contains("the-value")
     );
     assert_prints(&node, &["start", "w", "--kind", "program", "--args", r#"{"program":"web"}"#], "1 started");
+
     script.await_lines(1);
     assert_prints(&node, &["stop", "w"], "w stopped");
     assert_eq!(script.log(), ["8080 true the-value hidden", "hup"]);

@@ -67,6 +67,7 @@ fn serves_all(nodes: &[&Node], count: usize) {
     for node in nodes.iter() {
         serves(node);
     }
+
     let places = agreed(nodes, count);
     for (id, node) in places.keys().zip(nodes.iter().cycle()) {
         let answer = until(&format!("{id} answers {}", node.name), || {
@@ -75,6 +76,7 @@ fn serves_all(nodes: &[&Node], count: usize) {
         });
         assert_eq!(answer.1, json!({"value": 0}), "{id} restarted");
     }
+
     for node in nodes {
         let (_, row) = node.get(&format!("{CHILDREN}/c1"));
         assert!(row.get("stale").is_none(), "{row}");
@@ -95,18 +97,21 @@ fn wait_for_first_quorum(node: &Node) -> usize {
         if status != 200 {
             return Err(result);
         }
+
         started += round.len();
         let (_, rows) = node.get("/v1/hubs/demo/registry");
         let tokens = round
             .iter()
             .map(|id| &rows[id]["placements"][0])
             .filter(|place| place["node"] == node.name);
+
         // A fencing token is printed as LINEAGE.COUNTER.NODE.BOOT. The upper 32 bits of COUNTER hold a number that the
         // quorum agrees on (its ballot), which is zero before the first quorum.
         let counter = |place: &Value| place["token"].as_str()?.split('.').nth(1)?.parse::<u64>().ok();
         let counters: Vec<u64> = tokens.filter_map(counter).collect();
         when(counters.iter().any(|counter| counter >> 32 > 0), json!(counters))
     });
+
     started
 }
 
@@ -115,13 +120,16 @@ fn static_quorum_locks_the_last_node() {
     let flags = quorum_flags("static:2");
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     start_counters(&n1, "c", 30);
+
     let count = 30 + wait_for_first_quorum(&n1);
     for id in agreed(&[&n1, &n2, &n3], count).keys() {
         add(&n1, id, 7);
     }
+
     n2.kill();
     n3.kill();
     assert_locked(&n1, count);
+
     let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], count);
@@ -143,6 +151,7 @@ fn startup_nodes_lock_a_new_hub() {
     eventually_prints(&n1, &["hubs"], "locked because it needs 2 nodes to begin (`startup_nodes`) and reaches 1");
     let findings = client(&n1, &["doctor"]).1;
     assert!(findings.contains("error locked") && findings.contains("a lower `startup_nodes`"), "{findings}");
+
     let n2 = Node::start("n2", &["--startup-nodes", "2", "--join", &n1.listen]);
     meet(&[&n1, &n2]);
     [&n1, &n2].into_iter().for_each(serves);
@@ -159,18 +168,22 @@ fn startup_confirm_locks_until_first_quorum() {
     refused(&n1.post(CHILDREN, &json!({"children": [{"id": "c0", "kind": "counter"}]})), 503, "locked");
     assert_prints(&n1, &["ls"], "no children in hub demo");
     assert_prints(&n1, &["ls"], STALE);
+
     let unknown = n1.get(&format!("{CHILDREN}/c0"));
     refused(&unknown, 404, "unknown_child");
     assert!(unknown.1["error"]["hint"].as_str().unwrap().contains("locked"), "{}", unknown.1);
+
     let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     [&n1, &n2].into_iter().for_each(serves);
     start_counters(&n1, "c", 10);
     agreed(&[&n1, &n2], 10);
     assert_prints(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
+
     n2.signal(Signal::TERM);
     let (status, log) = n2.ended();
     assert!(status.success(), "{status}: {log:#?}");
+
     sees(&n1, &["n1"]);
     assert_locked(&n1, 10);
 }
@@ -188,6 +201,7 @@ fn dynamic_quorum_needs_two_of_three() {
     serves_all(&[&n1, &n2], 30);
     n2.kill();
     assert_locked(&n1, 30);
+
     let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], 30);
@@ -200,6 +214,7 @@ fn explain_names_the_lease_of_a_lost_node() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     [&n1, &n2, &n3].into_iter().for_each(serves);
     start_counters(&n1, "c", 30);
+
     let (id, _) = settled(&[&n1, &n2, &n3], 30)
         .into_iter()
         .find(|(_, place)| place.0 == "n3")

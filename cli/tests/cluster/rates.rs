@@ -47,6 +47,7 @@ impl Activity for Post {
                 .send_empty()
                 .map(|answer| answer.headers().get(RETRY_AFTER).cloned())
         };
+
         let Some(seconds) = tokio::task::spawn_blocking(send).await?? else { return Ok(()) };
         let seconds: u64 = seconds.to_str()?.parse()?;
         Err(ActivityError::unavailable("too many requests").retry_after(Duration::from_secs(seconds)))
@@ -82,6 +83,7 @@ async fn receive(State(requests): State<Requests>, Path(key): Path<String>) -> (
     let mut requests = requests.lock().unwrap();
     let is_deferred = key.ends_with(['0', '1']) && requests.iter().all(|(_, earlier)| *earlier != key);
     requests.push((Instant::now(), key));
+
     match is_deferred {
         true => (StatusCode::TOO_MANY_REQUESTS, HeaderMap::from_iter([(RETRY_AFTER, HeaderValue::from_static("2"))])),
         false => (StatusCode::OK, HeaderMap::new()),
@@ -104,6 +106,7 @@ async fn start(name: &str, join: Option<&str>, store: impl StateStore) -> (NodeH
         .unwrap();
     let mut config = HubConfig::new("demo".parse().unwrap());
     config.first_start = join.is_none();
+
     let hub = without_audit(node.hub(config).state_store(store).durable::<Sender>())
         .start()
         .await
@@ -212,6 +215,7 @@ async fn an_operator_changes_the_limits() {
         .query(())
         .await
         .unwrap();
+
     for (flags, expected) in [
         ("", "post 50/s - program on"),
         (" post --rate 90/m --concurrency 5", "post 90/m 5 operator on"),
@@ -239,10 +243,12 @@ async fn top_and_doctor_show_the_failing_attempts_of_another_node() {
         .call("no address".into())
         .await
         .unwrap();
+
     hub.durables()
         .change_limits("post", |limits| limits.rate = Some(Rate::per_second(5)))
         .await
         .unwrap();
+
     // This node has no store, so it runs none of the work.
     let n2 = process_hub_tcp::Node::builder("n2")
         .listen("127.0.0.1:0")
@@ -251,18 +257,22 @@ async fn top_and_doctor_show_the_failing_attempts_of_another_node() {
     let (listener, admin) = listen().await;
     let _hub = n2.hub(HubConfig::new("demo".parse().unwrap())).start().await.unwrap();
     Admin::new(n2.clone()).serve(listener).unwrap();
+
     let shows = |command: &str, parts: &[&str]| {
         until(&format!("{command} shows {parts:?}"), || {
             let text = output(&admin, command);
             when(parts.iter().all(|part| text.contains(part)), text)
         })
     };
+
     shows(
         "top",
         &["sender attempts:post ", "sender turns ", "a recent failure in the attempts:post of sender: "],
     );
+
     let findings = shows("doctor", &["warning attempts_failing (hub demo; n1)", "recent attempts of post"]);
     assert!(!findings.contains("activities_failing"), "{findings}");
+
     hub.durables()
         .change_limits("post", |limits| limits.is_paused = true)
         .await

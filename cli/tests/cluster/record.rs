@@ -29,6 +29,7 @@ fn files(dir: &Path) -> Vec<(String, u64)> {
             (entry.path().display().to_string(), entry.metadata().unwrap().len())
         })
         .collect();
+
     files.sort();
     files
 }
@@ -94,6 +95,7 @@ fn records_are_bounded_and_report_gaps() {
     let dir = tempfile::tempdir().unwrap();
     let records = dir.path().to_str().unwrap();
     let node = Node::start("n1", &["--record", records, "--record-mb", "1"]);
+
     // Pad the children so that the recorded request and reply of each batch together fill a quarter of the record's
     // size limit.
     let pad = "x".repeat(12_000);
@@ -104,6 +106,7 @@ fn records_are_bounded_and_report_gaps() {
         let (status, response) = node.post("/v1/hubs/demo/children", &json!({"children": children}));
         assert_eq!(status, 200, "{response}");
     }
+
     node.kill();
     let kept = files(dir.path());
     let sum: u64 = kept.iter().map(|(_, size)| size).sum();
@@ -111,9 +114,11 @@ fn records_are_bounded_and_report_gaps() {
     // The kill may come during a rotation, after one file is deleted and before the next is created. As few as four
     // files are left then.
     assert!(kept.len() >= 4 && kept[0].0.ends_with("000000.phrec"), "the beginning is kept: {kept:?}");
+
     let done = outcome(records);
     assert!(done["replayed"].as_u64().unwrap() > 0 && done["missing"].as_u64().unwrap() > 0, "{done}");
     assert!(done["not_replayed"].as_u64().unwrap() > 0 && done["equal"] == true, "{done}");
+
     // The kill may also leave the last file without its head.
     let (status, _, errors) = replay(&[&kept[kept.len() - 2].0]);
     assert!(status == 2 && errors.contains("the record's first file is missing"), "{errors}");
@@ -124,6 +129,7 @@ fn bad_record_paths_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "no record at all").unwrap();
+
     let dir = dir.path().to_str().unwrap();
     let file = file.to_str().unwrap();
     for (args, words) in [
@@ -134,6 +140,7 @@ fn bad_record_paths_are_rejected() {
         let (status, _, errors) = replay(args);
         assert!(status == 2 && errors.contains(words), "{args:?}: {errors}");
     }
+
     let output = run(&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "off", "--record", file]);
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(

@@ -52,6 +52,7 @@ impl Disks {
                     let args: Vec<&str> = ["--listen", addrs[at].as_str()].into_iter().chain(joins).collect();
                     self.start(NAMES[at], &args)
                 };
+
                 [node(0), node(1), node(2)]
             }
             None => {
@@ -61,6 +62,7 @@ impl Disks {
                 [n1, n2, n3]
             }
         };
+
         meet(&nodes.each_ref());
         nodes
     }
@@ -114,17 +116,20 @@ fn a_cluster_that_was_switched_off_comes_back() {
     agreed(&nodes.each_ref(), 30);
     disks.all_keep(30);
     let listen = listens(&nodes);
+
     // A child started just before the shutdown must be saved too.
     start_counters(&nodes[1], "late", 1);
     agreed(&nodes.each_ref(), 31);
     for node in nodes.iter() {
         node.signal(Signal::TERM);
     }
+
     for node in nodes {
         let (status, log) = node.ended();
         assert!(status.success(), "{log:#?}");
     }
     assert_eq!(NAMES.map(|name| kept(&disks.dir(name))), [31; 3]);
+
     let nodes = disks.cluster(Some(listen));
     agreed(&nodes.each_ref(), 31);
 }
@@ -137,12 +142,15 @@ fn stale_disk_revives_no_stopped_child() {
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2, &n3], 30);
     disks.all_keep(30);
+
     let listen = n3.listen.clone();
     n3.kill();
     meet(&[&n1, &n2]);
+
     let (status, _) = n1.delete(CHILDREN, &json!({"ids": ["c1", "c2"]}));
     assert_eq!(status, 200);
     assert_eq!(kept(&disks.dir("n3")), 30);
+
     let n3 = disks.start("n3", &["--listen", &listen, "--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
     n3.logs(&["restored what was saved", "children=30"]);
@@ -161,22 +169,26 @@ fn unusable_data_directory_is_rejected() {
         let output = run(&[&node, args].concat());
         let printed = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{printed}");
+
         for word in words.iter() {
             assert!(printed.contains(word), "{word:?} is not in {printed}");
         }
     };
+
     let n1 = disks.start("n1", &[]);
     start_counters(&n1, "c", 3);
     until("it is kept", || when(kept(&dir) == 3, kept(&dir)));
     fails(&[], &["is in use by another process", "a directory of its own"]);
     n1.kill();
     fails(&["--cluster", "other"], &["belongs to cluster `default`, and the node to `other`"]);
+
     let path = file(&dir).unwrap();
     let mut bytes = fs::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&path, &bytes).unwrap();
     fails(&[], &["cannot be restored", "its checksum does not match", "move it away"]);
     assert_eq!(fs::read(&path).unwrap(), bytes, "it is left as it is");
+
     // Raise the format version, which is the tenth byte. For an unknown version, the error must not suggest moving the
     // file away: doing that on every node would lose the children.
     bytes[9] += 1;

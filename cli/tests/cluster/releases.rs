@@ -77,6 +77,7 @@ async fn start<M: Default + Serialize + DeserializeOwned + Send + 'static>(
     let mut config = HubConfig::new("shop".parse().unwrap());
     let tokens = Tokens::default();
     config.first_start = true;
+
     let hub = node
         .hub(config)
         .state_store(store.clone())
@@ -84,18 +85,22 @@ async fn start<M: Default + Serialize + DeserializeOwned + Send + 'static>(
         .start()
         .await
         .unwrap();
+
     tokens
         .replace([(TOKEN.to_owned(), Grant::new("ann").allow("till", "", Verb::ALL))])
         .unwrap();
+
     let admin = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let gateway = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let urls = [&admin, &gateway].map(|listener| format!("http://{}", listener.local_addr().unwrap()));
+
     Admin::new(node.clone()).serve(admin).unwrap();
     Gateway::new(hub)
         .expose(Exposed::<Till<M>>::new().call::<M>("pay", Some))
         .tokens(tokens)
         .serve(gateway)
         .unwrap();
+
     (node, urls)
 }
 

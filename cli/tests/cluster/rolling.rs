@@ -28,6 +28,7 @@ fn roll<const N: usize>(nodes: [Node; N], first: First, args: &[&str]) -> [Node;
         let node = node.restart(&[args, &joins].concat());
         let ready = node.ready();
         assert!(!ready.contains("locked"), "{ready}");
+
         node
     })
 }
@@ -36,10 +37,12 @@ fn roll<const N: usize>(nodes: [Node; N], first: First, args: &[&str]) -> [Node;
 fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
     let nodes = cluster_with(names, &HANDOVER);
     start_counters(&nodes[0], "c", 50);
+
     let ids = |n: usize| format!("c{n}");
     for n in 0..50 {
         assert_eq!(add(&nodes[0], &ids(n), 5), 5);
     }
+
     let mut nodes = nodes;
     for round in 1..=2 {
         nodes = roll(nodes, first, &HANDOVER);
@@ -101,19 +104,23 @@ fn shared_manifest_restarts_no_running_child() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("children.toml");
     std::fs::write(&file, "[[child]]\nid = \"m{n}\"\ncount = 40\nkind = \"counter\"\n").unwrap();
+
     let flags = [&HANDOVER[..], &["--children", file.to_str().unwrap()]].concat();
     let [n1, n2] = cluster_with(["n1", "n2"], &flags);
     agreed(&[&n1, &n2], 40);
+
     let ids: Vec<String> = (1..=40).map(|n| format!("m{n}")).collect();
     for id in ids.iter() {
         assert_eq!(add(&n1, id, 7), 7);
     }
+
     let n1 = n1.restart(&flags);
     until("n1 has dealt with its manifest", || {
         let log = n1.log();
         when(log.iter().any(|line| line.contains("manifest's children were started")), log)
     });
     agreed(&[&n1, &n2], 40);
+
     for id in ids.iter() {
         assert_eq!(add(&n2, id, 1), 8, "{id} was restarted");
     }
@@ -125,6 +132,7 @@ fn shared_manifest_restarts_no_running_child() {
 fn mismatched_shared_setting_blocks_readiness() {
     let [n1, n2] = cluster_with(["n1", "n2"], &[]);
     start_counters(&n1, "c", 20);
+
     let n1 = n1.restart(&["--redundancy", "replication:2", "--max-protocol", "2", "--join", &n2.listen]);
     until("n1 says why it is not ready", || {
         let answer = n1.get("/v1/ready");

@@ -66,6 +66,7 @@ impl<const IS_USER: bool> Durable for Book<IS_USER> {
             _ if self.lines.values().any(|known| *known == line) => return Err("twice".to_owned()),
             _ => drop(self.lines.insert(self.lines.len() as u64, line)),
         }
+
         Ok(())
     }
 
@@ -82,6 +83,7 @@ async fn serve(dir: &Path) {
         .unwrap();
     let mut config = HubConfig::new("demo".parse().unwrap());
     config.first_start = true;
+
     let hub = node.hub(config).state_store(Sqlite::open(dir.join("store.db")));
     hub.durable::<Book<true>>()
         .durable::<Book<false>>()
@@ -91,6 +93,7 @@ async fn serve(dir: &Path) {
         .ready()
         .await
         .unwrap();
+
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let leave = process_hub_admin::leave_on_signal(&node);
     eprintln!("the node runs listen={} admin=http://{}", node.listens_at(), listener.local_addr().unwrap());
@@ -104,8 +107,10 @@ fn start(dir: Option<TempDir>) -> (Node, TempDir) {
         tokio::runtime::Runtime::new().unwrap().block_on(serve(dir.as_ref()));
         std::process::exit(0);
     }
+
     let mut shell = Command::new("sh");
     let dir = dir.unwrap_or_else(|| TempDir::new().unwrap());
+
     shell
         .args(["-c", "exec \"$0\" --exact \"$TEST\" --nocapture"])
         .arg(std::env::current_exe().unwrap());
@@ -134,6 +139,7 @@ fn a_selector_that_matches_nothing_or_too_much_is_named() {
             write(&node, kind, id, "tea");
         }
     }
+
     let commands = [
         ("erase --prefix acme:* --yes", 1, "is no pattern"),
         ("erase --prefix acme:%", 1, "is no pattern"),
@@ -158,6 +164,7 @@ fn a_selector_that_matches_nothing_or_too_much_is_named() {
         ("call user busy \"charge\"", 0, "Ok"),
         ("delete user busy", 0, "had 1 pending"),
     ];
+
     expect(&node, &commands);
     let left = ["user", "order"].map(|kind| client(&node, &["durable", "list", kind]).1);
     assert_eq!(left, ["acme:1\n", "42\nacme:1\n"]);
@@ -169,6 +176,7 @@ fn a_repair_shows_any_state_and_counts_the_children_that_it_misses() {
     for (id, line) in [("7", "tea"), ("8", "odd"), ("8", "charge"), ("9", "nested")] {
         write(&node, "user", id, line);
     }
+
     let commands = [
         ("show user 7", 0, r#""lines":{"0":"tea"}"#),
         ("list user --state --limit 2", 0, r#""odd":{"[1,true]":[[97],"18446744073709551616"]}"#),
@@ -176,9 +184,11 @@ fn a_repair_shows_any_state_and_counts_the_children_that_it_misses() {
         ("show user 9", 1, "no JSON form"),
         ("delete-each user --key k --ids-from -", 0, "has no id"),
     ];
+
     expect(&node, &commands);
     let list = dir.path().join("ids").display().to_string();
     fs::write(&list, "{\"id\":7}\n{\"id\":8}\n").unwrap();
+
     for words in ["1 of 2 done, 0 skipped, 1 failed", "7  error: the call was rolled back"] {
         fails(&node, &["call-each", "user", "\"tea\"", "--key", "fix", "--ids-from", &list], 1, words);
     }
@@ -192,6 +202,7 @@ fn the_default_leave_gives_an_attempt_its_declared_time() {
     node.logs(&["the charge runs"]);
     node.signal(Signal::TERM);
     assert!(node.ended().0.success());
+
     let (node, _dir) = start(Some(dir));
     eventually_prints(&node, &["durable", "show", "order", "1"], r#""0":"Ok(())""#);
 }

@@ -17,6 +17,7 @@ fn restart(node: Node, others: &[&Node], args: &[&str]) -> Node {
     node.signal(Signal::TERM);
     let (status, log) = node.ended();
     assert!(status.success(), "{log:#?}");
+
     let joins = others.iter().flat_map(|other| ["--join", other.listen.as_str()]);
     let own: Vec<&str> = ["--listen", &listen].into_iter().chain(joins).collect();
     Node::start(&name, &[&own, args].concat())
@@ -36,6 +37,7 @@ fn restart_limit_rollout_keeps_all_children() {
     let [mut n1, mut n2, mut n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 50);
     agreed(&[&n1, &n2, &n3], 50);
+
     let changed = ["--set", "max_restarts=50"];
     n1 = restart(n1, &[&n2, &n3], &changed);
     meet(&[&n1, &n2, &n3]);
@@ -46,6 +48,7 @@ fn restart_limit_rollout_keeps_all_children() {
     n3 = restart(n3, &[&n1, &n2], &changed);
     meet(&[&n1, &n2, &n3]);
     agreed(&[&n1, &n2, &n3], 50);
+
     for node in [&n1, &n2, &n3] {
         let errors: Vec<_> = node.log().into_iter().filter(|line| line.contains("ERROR")).collect();
         assert_eq!(errors, Vec::<String>::new(), "{}", node.name);
@@ -144,11 +147,13 @@ fn sees_up(node: &Node, count: usize) {
 fn forced_leave_reports_lost_children() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 20);
+
     let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
     meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving", "20 children", "n2 has weight 0"]);
     n1.signal(Signal::TERM);
+
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
     assert!(
@@ -156,6 +161,7 @@ fn forced_leave_reports_lost_children() {
             .any(|line| line.contains("children have ended with this node for good")),
         "{log:#?}"
     );
+
     // n2 is now the last node of the cluster, and the last node never refuses to leave.
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
@@ -167,12 +173,14 @@ fn saved_children_return_with_their_node() {
     let disk = ["--data-dir", dir.path().to_str().unwrap()];
     let n1 = Node::start("n1", &disk);
     start_counters(&n1, "c", 20);
+
     let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--redundancy", "replication:2"]].concat());
     sees_up(&n1, 2);
     logs_error(&n1, &["redundancy is singularity here and replication:2 there"]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving", "20 children", "n2 has other settings"]);
     n1.signal(Signal::TERM);
+
     let (status, log) = n1.ended();
     assert!(status.success(), "{log:#?}");
     assert!(
@@ -180,6 +188,7 @@ fn saved_children_return_with_their_node() {
             .any(|line| line.contains("WARN") && line.contains("they come back with it")),
         "{log:#?}"
     );
+
     drop(n2);
     let n1 = Node::start("n1", &disk);
     until("they are back", || when(children(&n1) == 20, children(&n1)));
@@ -190,6 +199,7 @@ fn saved_children_return_with_their_node() {
 fn mismatched_nodes_can_all_leave() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 5);
+
     let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--migration", "hot"]].concat());
     sees_up(&n1, 2);
     logs_error(&n1, &["do not share this hub"]);
@@ -197,6 +207,7 @@ fn mismatched_nodes_can_all_leave() {
     logs_error(&n1, &["not leaving"]);
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
+
     let (status, log) = n1.ended();
     assert!(status.success(), "{log:#?}");
 }

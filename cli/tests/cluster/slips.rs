@@ -51,6 +51,7 @@ fn leave_hub_stays_at_its_deadline_and_leaves_no_drain_behind() {
 fn only_force_ends_a_child_that_cannot_move() {
     let [n1, n2] = cluster_with(["n1", "n2"], &["--distribution", "guided"]);
     assert_prints(&n2, &["start", "tied", "--kind", "counter", "--on", "n2", "--timeout", "60s"], "tied");
+
     add(&n2, "tied", 7);
     fails(&n2, &["leave-hub", "n2", "--timeout", "200"], "n2 stays");
     fails(&n2, &["drain", "n2", "--timeout", "200"], "still run");
@@ -62,6 +63,7 @@ fn only_force_ends_a_child_that_cannot_move() {
             .1
             .contains("n2 has left")
     );
+
     drop(n2);
     meet(&[&n1]);
     assert_prints(&n1, &["leave-hub", "n1"], "a leave ends its 1 children");
@@ -74,6 +76,7 @@ fn a_reset_does_not_lock_a_serving_hub() {
     fails(&node, &["reset-cluster-size", "11"], "would lock hub `demo`");
     start_counters(&node, "c", 1);
     assert_prints(&node, &["reset-cluster-size", "11", "--force"], "is now 11");
+
     node.logs(&["the hub is locked"]);
     assert_prints(&node, &["reset-cluster-size", "1"], "a reset runs every child twice");
 }
@@ -84,6 +87,7 @@ fn a_terminal_must_confirm_an_act_that_loses_states() {
     let node = Node::start("n1", &["--label", "ssd", "--handover"]);
     node.ready();
     assert_prints(&node, &["start", "tied", "--kind", "counter", "--requires", "ssd", "--timeout", "60s"], "tied");
+
     add(&node, "tied", 7);
     for (line, words) in [
         ("set-labels --node n1 gpu", "such as tied"),

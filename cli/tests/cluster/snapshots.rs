@@ -58,6 +58,7 @@ fn the_messages_of_an_old_backup_arrive_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
     assert_prints(&node, &["durable", "restore", OLD], "2 restored");
+
     until("no message is left", || {
         let (_, sender) = node.get(&format!("{HUB}/durable/tally/s"));
         when(sender["unsent"] == 0 && sender["parked"] == 0, sender)
@@ -104,17 +105,20 @@ fn retiring_a_kind_ends_the_error_of_its_shards() {
     let dir = tempfile::tempdir().unwrap();
     let [n1, n2] = cluster_with(["n1", "n2"], &["--store", &url(dir.path(), "store.db")]);
     until("all shards are declared", || when(n2.get("/v1/ready/durable").0 == 200, ()));
+
     let n1 = n1.restart(&["--join", &n2.listen]);
     n1.ready();
     fails(&n1, &["retire", "tally"], 1, "node n2 has the kind");
     let n2 = n2.restart(&["--join", &n1.listen]);
     n2.ready();
+
     let doctor_has = |words: &str, wanted: bool| {
         until(words, || {
             let (_, findings) = client(&n1, &["doctor"]);
             when(findings.contains(words) == wanted, findings)
         })
     };
+
     doctor_has("durable retire KIND", true);
     assert_prints(&n1, &["durable", "retire", "tally"], "256 shards of tally have stopped");
     doctor_has("run nowhere", false);

@@ -18,17 +18,21 @@ fn count_on(node: &Node, name: &str) -> Result<usize, String> {
 fn migrated_child_stays_on_its_target() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 10);
+
     let before = agreed(&[&n1, &n2], 10);
     let (id, _) = before.iter().find(|(_, (at, _))| at == "n1").unwrap();
     let (status, moved) = n1.post(&format!("{CHILDREN}/{id}/migrate"), &json!({"to": "n2"}));
     assert_eq!((status, &moved["status"], &moved["node"]), (200, &json!("ok"), &json!("n2")), "{moved}");
+
     let after = agreed(&[&n1, &n2], 10);
     assert_eq!((after[id].0.as_str(), json!(after[id].1)), ("n2", moved["pid"].clone()));
     assert!(before.iter().all(|(other, place)| other == id || after[other] == *place), "another one moved");
     assert_eq!(add(&n1, id, 2), 2);
+
     eventually_prints(&n2, &["explain", id], "it was given to n2 through n1");
     eventually_prints(&n2, &["explain", id], "it is where it belongs");
     assert_prints(&n2, &["migrate", id, "n1"], &format!("{id} runs on n1"));
+
     agreed(&[&n1, &n2], 10);
     let migrate = |id: &str, to: &str| n1.post(&format!("{CHILDREN}/{id}/migrate"), &json!({ "to": to }));
     refused(&migrate(id, "n1"), 409, "same_node");
@@ -44,6 +48,7 @@ fn migrated_child_stays_on_its_target() {
 fn drain_empties_and_undrain_refills() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 60);
+
     let before = agreed(&[&n1, &n2, &n3], 60);
     let on_n3 = before.values().filter(|(at, _)| at == "n3").count();
     let (_, plan) = client(&n1, &["plan", "leave", "n3", "--json"]);
@@ -52,17 +57,21 @@ fn drain_empties_and_undrain_refills() {
     assert_prints(&n1, &["plan", "leave", "n3"], &format!("if n3 went, {on_n3} children would belong elsewhere"));
     assert_eq!(agreed(&[&n1, &n2, &n3], 60), before, "a plan changes nothing");
     assert_prints(&n3, &["drain"], "none runs there any more");
+
     let drained = agreed(&[&n1, &n2, &n3], 60);
     assert_eq!(drained.values().filter(|(at, _)| at == "n3").count(), 0);
+
     for planned in plan["moves"].as_array().unwrap() {
         let id = planned["id"].as_str().unwrap();
         assert_eq!(json!([drained[id].0]), planned["to"], "{id} went elsewhere than planned");
     }
+
     meet(&[&n1, &n2, &n3]);
     eventually_prints(&n1, &["hubs"], "nothing (draining)");
     refused(&n3.post(&format!("{HUB}/drain"), &json!({})), 409, "draining");
     assert_eq!(add(&n3, "c1", 1), 1, "it still takes requests");
     assert_prints(&n3, &["undrain"], "n3 gets children again");
+
     until("n3 has its share again", || {
         let own = count_on(&n1, "n3")?;
         when(own == on_n3, own).map_err(|own| format!("{own} of {on_n3}"))
@@ -79,8 +88,10 @@ fn leaving_one_hub_keeps_the_other() {
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2], 30);
     assert_prints(&n2, &["leave-hub", "--hub", "demo"], "n2 has left hub demo");
+
     let after = agreed(&[&n1], 30);
     assert!(after.values().all(|(at, _)| at == "n1"), "{after:?}");
+
     refused(&n2.get(&format!("{HUB}/registry")), 404, "unknown_hub");
     assert_eq!(n2.get("/v1/hubs/other/registry"), (200, json!({})));
     assert_eq!(client(&n2, &["leave-hub", "--hub", "demo"]).0, 1);
@@ -102,11 +113,13 @@ fn cordoned_node_gets_no_new_children() {
     start_counters(&n1, "old", 20);
     let before = agreed(&[&n1, &n2], 20);
     assert_prints(&n2, &["cordon"], "n2 gets no new children");
+
     until("n1 has heard of it", || {
         let (_, steering) = n1.get(&format!("{HUB}/steering"));
         when(steering["nodes"]["n2"]["cordoned"] == json!(true), steering)
     });
     assert_prints(&n1, &["hubs"], "nothing new (cordoned)");
+
     start_counters(&n1, "new", 20);
     let after = agreed(&[&n1, &n2], 40);
     assert!(after.iter().all(|(id, (at, _))| id.starts_with("old") || at == "n1"), "{after:?}");
@@ -120,13 +133,16 @@ fn pause_defers_moves_until_resume() {
     start_counters(&n1, "c", 60);
     let before = agreed(&[&n1, &n2], 60);
     assert_prints(&n1, &["pause"], "nothing is moved");
+
     until("n2 has heard of it", || {
         let (_, steering) = n2.get(&format!("{HUB}/steering"));
         when(steering["paused"] == json!(true), steering)
     });
+
     let n3 = Node::start("n3", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
     assert_eq!(agreed(&[&n1, &n2, &n3], 60), before);
+
     let waits = until("a child waits for the pause to end", || {
         let stuck = before.keys().find(|id| {
             let (_, why) = n1.get(&format!("{CHILDREN}/{id}/explain"));
@@ -134,9 +150,11 @@ fn pause_defers_moves_until_resume() {
         });
         stuck.ok_or("nobody belongs to n3")
     });
+
     eventually_prints(&n1, &["explain", waits], "rebalancing is paused");
     assert_prints(&n1, &["hubs"], "paused: nothing is moved");
     assert_prints(&n2, &["resume"], "rebalancing resumes");
+
     until("n3 has its share", || {
         let own = count_on(&n1, "n3")?;
         when(own >= 8, own).map_err(|own| format!("{own} of 8"))
@@ -157,19 +175,24 @@ fn dead_node_can_be_forgotten() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2, &n3], 30);
+
     let forget = |name: &str| n1.post(&format!("{HUB}/forget"), &json!({ "node": name }));
     refused(&forget("n2"), 409, "still_here");
     refused(&forget("n1"), 409, "still_here");
     refused(&forget("n9"), 404, "unknown_name");
     refused(&forget(""), 400, "bad_name");
     refused(&n1.post(&format!("{HUB}/forget"), &json!({})), 400, "malformed_request");
+
     let (status, printed) = client(&n1, &["forget", "n2"]);
     assert!(status == 1 && printed.contains("stop it, and forget it when it is down"), "{printed}");
+
     n3.kill();
     meet(&[&n1, &n2]);
     assert_prints(&n1, &["forget", "n3"], "n3 is forgotten");
+
     refused(&forget("n3"), 404, "unknown_name");
     agreed(&[&n1, &n2], 30);
+
     // After a restart, the forgotten node joins like any other.
     let n3 = Node::start("n3", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
@@ -184,16 +207,19 @@ fn weights_and_labels_change_at_runtime() {
     meet(&[&n1, &n2]);
     let ssd = json!({"children": [{"id": "s", "kind": "counter", "requires": ["ssd"]}], "await": false});
     assert_eq!(n1.post(CHILDREN, &ssd).0, 200);
+
     eventually_prints(&n2, &["explain", "s"], "belongs to no node");
     eventually_prints(&n2, &["explain", "s"], "no eligible node is up and has its required labels");
     eventually_prints(&n2, &["explain", "s"], "it requires a node with these labels: ssd");
     assert_prints(&n2, &["set-labels", "ssd", "gpu"], "n2 has ssd gpu");
+
     until("s runs on n2", || {
         let (_, row) = n1.get(&format!("{CHILDREN}/s"));
         when(row["placements"][0]["node"] == json!("n2"), row)
     });
     assert_prints(&n1, &["get", "s"], "requires  ssd");
     assert_prints(&n1, &["start", "d", "--kind", "counter", "--requires", "disk"], "n1");
+
     let (_, steering) = n2.get(&format!("{HUB}/steering"));
     assert_eq!(
         steering["nodes"]["n1"],
@@ -201,6 +227,7 @@ fn weights_and_labels_change_at_runtime() {
     );
     assert_prints(&n1, &["plan", "weight", "n1", "0"], "if n1 had weight 0");
     assert_prints(&n1, &["set-weight", "0"], "n1 has weight 0");
+
     refused(&n1.post(&format!("{HUB}/weight"), &json!({"weight": 1_000})), 400, "bad_weight");
     refused(&n1.post(&format!("{HUB}/labels"), &json!({"labels": ["x".repeat(10_000)]})), 400, "bad_labels");
 }
@@ -210,21 +237,25 @@ fn guided_mappings_are_validated_and_followed() {
     let n1 = Node::start("n1", &["--distribution", "guided"]);
     let n2 = Node::start("n2", &["--distribution", "guided", "--join", &n1.listen]);
     meet(&[&n1, &n2]);
+
     let child = |id: &str| json!({"id": id, "kind": "counter"});
     let start = |body: Value| n1.post(CHILDREN, &body);
     let two = json!([child("a"), child("b")]);
     refused(&start(json!({ "children": two })), 400, "missing_child_mapping");
     refused(&start(json!({"children": two, "child_mapping": {"a": ["n1"]}})), 400, "child_mapping_mismatch");
+
     let both = json!({"a": ["n1", "n2"], "b": ["n2"]});
     refused(&start(json!({"children": two, "child_mapping": both})), 400, "child_replication_mismatch");
     refused(&start(json!({"children": two, "child_mapping": {"a": [""], "b": ["n2"]}})), 400, "bad_name");
     refused(&start(json!({"children": two, "child_mapping": ["n1"]})), 400, "malformed_request");
     agreed(&[&n1, &n2], 0);
+
     let (status, result) = start(json!({"children": two, "child_mapping": {"a": ["n2"], "b": ["n1"]}}));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
     assert_prints(&n1, &["start", "c", "--kind", "echo", "--on", "n2"], "n2");
     let places = agreed(&[&n1, &n2], 3);
     assert_eq!(["a", "b", "c"].map(|id| places[id].0.as_str()), ["n2", "n1", "n2"]);
+
     eventually_prints(&n2, &["explain", "a"], "its start named n2");
     let other = Node::start("n9", &[]);
     let body = json!({"children": two, "child_mapping": {"a": ["n9"], "b": ["n9"]}});
@@ -238,10 +269,12 @@ fn manifest_places_guided_children() {
     let text = "[[child]]\nid = \"w-{n}\"\ncount = 5\nkind = \"counter\"\nnodes = [\"n2\"]\n\
                 [[child]]\nid = \"x\"\nkind = \"echo\"\nnodes = [\"n1\"]\n";
     std::fs::write(&path, text).unwrap();
+
     let path = path.to_str().unwrap();
     let n1 = Node::start("n1", &["--distribution", "guided"]);
     let n2 = Node::start("n2", &["--distribution", "guided", "--join", &n1.listen, "--children", path]);
     meet(&[&n1, &n2]);
+
     let places = agreed(&[&n1, &n2], 6);
     assert_eq!(places.values().filter(|(at, _)| at == "n2").count(), 5);
     assert_eq!(places["x"].0, "n1");
@@ -251,6 +284,7 @@ fn manifest_places_guided_children() {
 fn cluster_size_reset_requires_quorum_strategy() {
     let n1 = Node::start("n1", &[]);
     refused(&n1.post(&format!("{HUB}/cluster-size"), &json!({"size": 3})), 409, "no_quorum");
+
     let alone = Node::start("alone", &["--partition", "majority:3", "--set", "stop_timeout=500ms"]);
     refused(&alone.post(&format!("{HUB}/cluster-size"), &json!({"size": 0})), 400, "bad_size");
     until("it is locked", || {
@@ -259,6 +293,7 @@ fn cluster_size_reset_requires_quorum_strategy() {
     });
     assert_prints(&alone, &["hubs"], "locked because it needs 2 nodes for its quorum and reaches 1");
     assert_prints(&alone, &["reset-cluster-size", "1"], "the cluster's size is now 1");
+
     until("it serves", || {
         let (_, hubs) = alone.get("/v1/hubs");
         when(hubs[0].get("locked").is_none(), hubs)

@@ -55,6 +55,7 @@ fn each_command_replaces_only_a_file_of_its_own_sort() {
     let node = Node::start("n1", &[&flags[..], &["--record", &path(dir, "record")]].concat());
     let node = node.restart(&flags);
     node.ready();
+
     for (line, file) in [
         (format!("durable backup out.jsonl --admin {}", node.admin).as_str(), "out.jsonl"),
         ("replay record --html out.html", "out.html"),
@@ -66,6 +67,7 @@ fn each_command_replaces_only_a_file_of_its_own_sort() {
         for (succeeded, errors) in [run_in(dir, line), run_in(dir, line)] {
             assert!(succeeded, "{line}: {errors}");
         }
+
         for other in ["notes", "{\"id\":1}", "<!doctype html>", "SQLite format 3\0\n.TH PRIVATE KEY-----"] {
             fs::write(dir.join(file), other).unwrap();
             let (succeeded, errors) = run_in(dir, line);
@@ -117,6 +119,7 @@ fn a_backup_keeps_the_settings_of_an_operator() {
     fails(&node, &["restore", &file, "--force"], 2, "`pay` is too low");
     assert_prints(&node, &["durable", "restore", SETTINGS, "--force"], "restored");
     assert_prints(&node, &["durable", "backup", &file, "--force"], "children");
+
     let [before, after] = [SETTINGS, &file].map(|path| {
         let text = fs::read_to_string(path).unwrap();
         serde_json::from_str::<serde_json::Value>(text.lines().last().unwrap()).unwrap()["settings"].take()

@@ -23,17 +23,20 @@ fn gossip_reaches_children_from_every_node() {
     let child = |n: usize| json!({"id": format!("c{n}"), "kind": "counter", "metadata": {"tag": "x", "n": n}});
     let (status, result) = nodes[1].post(CHILDREN, &json!({"children": (0..100).map(child).collect::<Vec<_>>()}));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
+
     let places = agreed(&all, 100);
     for node in all {
         let share = places.values().filter(|(at, _)| *at == node.name).count();
         assert!(share >= 5, "{} runs {share} of 100", node.name);
     }
+
     for (turn, id) in places.keys().enumerate() {
         assert_eq!(add(all[turn % 4], id, 3), 3);
         let (status, row) = all[(turn + 1) % 4].get(&format!("{CHILDREN}/{id}"));
         assert_eq!((status, &row["placements"][0]["pid"]), (200, &json!(places[id].1)), "{row}");
         assert_eq!((&row["metadata"]["tag"], format!("c{}", row["metadata"]["n"])), (&json!("x"), id.clone()));
     }
+
     let ids: Vec<&String> = places.keys().collect();
     let (status, result) = nodes[3].delete(CHILDREN, &json!({ "ids": ids }));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
@@ -47,6 +50,7 @@ fn load_balancer_spreads_and_survives_leader_loss() {
     let flags = ["--distribution", "load-balancer:push_interval=200ms"];
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     start_counters(&n2, "c", 90);
+
     let before = agreed(&[&n1, &n2, &n3], 90);
     for name in ["n1", "n2", "n3"] {
         // Expect at least 4 of the 90, because the balancer gives even the busiest node at least a tenth of an idle
@@ -54,12 +58,15 @@ fn load_balancer_spreads_and_survives_leader_loss() {
         let share = before.values().filter(|(at, _)| at == name).count();
         assert!(share >= 4, "{name} was given {share} of 90");
     }
+
     for (id, node) in before.keys().zip([&n1, &n2, &n3].into_iter().cycle()) {
         assert_eq!(add(node, id, 2), 2);
     }
     assert_prints(&n3, &["explain", "c7"], &format!("the load balancer chose {}", before["c7"].0));
+
     n1.kill();
     meet(&[&n2, &n3]);
+
     let after = agreed(&[&n2, &n3], 90);
     for (id, place) in before.iter().filter(|(_, (at, _))| at != "n1") {
         assert_eq!(after[id], *place, "{id} had no reason to move");
@@ -74,11 +81,13 @@ fn load_balancer_spreads_and_survives_leader_loss() {
 fn loaded_nodes_receive_fewer_children() {
     const MANY: usize = 8_000;
     const BATCH: usize = 300;
+
     let flags = ["--distribution", "load-balancer:push_interval=200ms:max_history_size=1"];
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     for node in [&n2, &n3] {
         assert_prints(node, &["cordon"], "gets no new children");
     }
+
     until("n1 has heard of it", || {
         let (_, steering) = n1.get("/v1/hubs/demo/steering");
         when(
@@ -90,9 +99,11 @@ fn loaded_nodes_receive_fewer_children() {
     });
     start_counters(&n1, "many", MANY);
     assert_eq!(running(&n1), BTreeMap::from([("n1".to_owned(), MANY)]));
+
     for node in [&n2, &n3] {
         assert_prints(node, &["uncordon"], "gets its share again");
     }
+
     // Retry until load samples have reached the balancer: before that, the nodes' shares differ by at most one child.
     // The number of children makes up a fifth of a node's load score, with the maximum at 10,000, so n1's 8,000 raise
     // its score.
@@ -101,6 +112,7 @@ fn loaded_nodes_receive_fewer_children() {
         round += 1;
         let had = running(&n1);
         start_counters(&n1, &format!("r{round}-"), BATCH);
+
         let has = running(&n1);
         let given = ["n1", "n2", "n3"].map(|name| has.get(name).unwrap_or(&0) - had.get(name).unwrap_or(&0));
         let [first, second, third] = given;
@@ -121,12 +133,14 @@ fn copied(nodes: &[&Node], count: usize, copies: usize) -> BTreeMap<String, BTre
                 .map(|place| (text(&place["node"]), text(&place["pid"])))
                 .collect()
         };
+
         rows.as_object()
             .into_iter()
             .flatten()
             .map(|(id, row)| (id.clone(), places(row)))
             .collect()
     };
+
     until(&format!("{count} children run in {copies} copies"), || {
         let first = look(nodes[0]);
         let there = |name: &String| nodes.iter().any(|node| node.name == *name);
@@ -144,8 +158,10 @@ fn replicas_are_restored_after_a_kill() {
     let before = copied(&[&n1, &n2, &n3], 30, 2);
     let on_n2 = before.values().filter(|places| places.contains_key("n2")).count();
     assert!(on_n2 >= 5, "n2 has {on_n2} of 60 copies");
+
     n2.kill();
     meet(&[&n1, &n3]);
+
     let after = copied(&[&n1, &n3], 30, 2);
     for (id, places) in &before {
         for (node, pid) in places.iter().filter(|(node, _)| *node != "n2") {

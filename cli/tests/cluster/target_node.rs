@@ -18,6 +18,7 @@ fn admin_address_accepts_several_forms() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("token");
     std::fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
+
     let token = token.to_str().unwrap();
     let node = Node::start("n1", &["--admin-token-file", token]);
     let addr = node.admin.strip_prefix("http://").unwrap();
@@ -26,6 +27,7 @@ fn admin_address_accepts_several_forms() {
         let (status, printed) = status_and_stderr(&run(&["members", "--admin", admin, "--token-file", token]));
         assert_eq!(status, 0, "{admin}: {printed}");
     }
+
     let from_environment = |args: &[&str], admin: &str| {
         run_with(args, |command| {
             command.env("PROCESS_HUB_ADMIN", admin).env("PROCESS_HUB_TOKEN_FILE", token);
@@ -36,6 +38,7 @@ fn admin_address_accepts_several_forms() {
         from_environment(&["members", "--admin", addr], "127.0.0.1:1").status.success(),
         "the flag takes priority"
     );
+
     let again = Node::start("n2", &["--admin", "http://127.0.0.1:0"]);
     assert!(run(&["members", "--admin", &again.admin]).status.success(), "a node takes the same forms");
 }
@@ -46,6 +49,7 @@ fn ambiguous_admin_addresses_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("token");
     std::fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
+
     for admin in ["http://7501", "0.0.29.77", "127.1", "localhost"] {
         let (status, printed) =
             status_and_stderr(&run(&["members", "--token-file", token.to_str().unwrap(), "--admin", admin]));
@@ -57,6 +61,7 @@ fn ambiguous_admin_addresses_are_rejected() {
 fn a_node_is_steered_by_its_name() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 10);
+
     let before = agreed(&[&n1, &n2], 10);
     for (args, words) in [
         (&["drain", "n2"][..], "ask n2 itself"),
@@ -71,11 +76,13 @@ fn a_node_is_steered_by_its_name() {
         let (status, printed) = status_and_stderr(&run(&[args, &["--admin", &n1.admin]].concat()));
         assert!(status == 2 && printed.contains(words), "{args:?}: {printed}");
     }
+
     assert_eq!(agreed(&[&n1, &n2], 10), before);
     assert_prints(&n2, &["drain", "n2"], "none runs there any more");
     assert_prints(&n2, &["undrain", "n2"], "n2 gets children again");
     assert_prints(&n2, &["set-weight", "n2", "3"], "n2 has weight 3");
     assert_prints(&n2, &["set-labels", "ssd", "--node", "n2"], "n2 has ssd");
+
     // The deprecated form without a node name still works, for existing scripts.
     assert_prints(&n2, &["cordon"], "n2 gets no new children");
     assert_prints(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
@@ -107,6 +114,7 @@ fn terminal_prompts_for_the_node_name() {
     let node = Node::start("n1", &[]);
     let cordon = |typed| at_a_terminal(&node, "cordon", typed);
     let is_cordoned = || node.get("/v1/hubs/demo/steering").1["nodes"]["n1"]["cordoned"].clone();
+
     let (status, printed) = cordon("");
     assert!(status == 2 && printed.contains("cordon which node? n1 answers at"), "{printed}");
     assert!(printed.contains("nothing was done") && printed.contains("the nodes are n1"), "{printed}");
@@ -123,6 +131,7 @@ fn started_child_is_immediately_callable_anywhere() {
     for n in 0..100 {
         let id = format!("c{n}");
         start_counters(&n1, &id, 1);
+
         let other = if n % 2 == 0 { &n2 } else { &n3 };
         // A node waits 250 ms for an unknown child. Replication may take longer on a busy machine.
         let answer = until("the start arrives", || {

@@ -45,6 +45,7 @@ fn tls_cluster_survives_a_node_loss() {
     meet(&[&n1, &n2, &n3]);
     start_counters(&n2, "c", 60);
     agreed(&[&n1, &n2, &n3], 60);
+
     for child in 0..60 {
         add(&n1, &format!("c{child}"), 1);
     }
@@ -72,14 +73,17 @@ fn nodes_without_trusted_certificates_are_rejected() {
     let join = ["--join", n1.listen.as_str()];
     let open = Node::start("open", &join);
     wait_for_log(&open, "speaks TLS");
+
     // n2 uses TLS and also dials the plaintext node.
     let n2 = secured(&certificates, "n2", &[&join[..], &["--join", &open.listen]].concat());
     meet(&[&n1, &n2]);
+
     let stranger = certificates.sign("stranger", "another");
     let stranger = Node::start("stranger", &[&join[..], &["--tls", &stranger]].concat());
     wait_for_log(&stranger, "another authority has signed the certificate");
     wait_for_log(&n1, "a node from there was rejected");
     wait_for_log(&n2, &format!("cannot be joined addr={}", open.listen));
+
     for (node, names) in [(&open, &["open"][..]), (&stranger, &["stranger"]), (&n1, &["n1", "n2"])] {
         sees(node, names);
     }
@@ -96,6 +100,7 @@ fn node_logs_rejection_of_its_certificate() {
     let ours = std::fs::read_to_string(certificates.make("n3") + "/authority.pem").unwrap();
     let theirs = std::fs::read_to_string(format!("{dir}/authority.pem")).unwrap();
     std::fs::write(format!("{dir}/authority.pem"), ours + &theirs).unwrap();
+
     let n2 = Node::start("n2", &["--join", &n1.listen, "--tls", &dir]);
     wait_for_log(&n2, "the other side does not take this node's certificate");
 }
@@ -118,6 +123,7 @@ fn authorities_made_by_openssl_work() {
         println!("skipped: there is no OpenSSL 3");
         return;
     }
+
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let forms: [(&str, &[&str]); 5] = [
@@ -127,12 +133,14 @@ fn authorities_made_by_openssl_work() {
         ("EC PRIVATE KEY", &["ecparam", "-name", "secp384r1", "-genkey", "-noout"]),
         ("EC PRIVATE KEY", &["ecparam", "-name", "secp521r1", "-genkey", "-noout"]),
     ];
+
     for (number, (label, make)) in forms.into_iter().enumerate() {
         let authority = at(&number.to_string());
         std::fs::create_dir(&authority).unwrap();
         let [key, certificate] = ["key", "pem"].map(|end| format!("{authority}/authority.{end}"));
         openssl(&[make, &["-out", &key]].concat());
         assert!(std::fs::read_to_string(&key).unwrap().contains(&format!("BEGIN {label}")));
+
         openssl(&["req", "-x509", "-new", "-key", &key, "-subj", "/CN=ours", "-days", "30", "-out", &certificate]);
         let made = run(&["certificate", "--name", "n1", "--authority", &authority, "--out", &at("n1")]);
         let printed = String::from_utf8_lossy(&made.stderr);
@@ -149,13 +157,16 @@ fn authorities_made_by_openssl_work() {
 fn authority_can_use_an_existing_directory() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("README"), "ours").unwrap();
+
     let authority = dir.path().to_str().unwrap();
     let out = dir.path().join("n1");
     let args = ["certificate", "--name", "n1", "--authority", authority, "--new-authority", "--out"];
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+
     // A certificate authority that lacks one of its two files must never be overwritten.
     std::fs::remove_file(dir.path().join("authority.pem")).unwrap();
+
     let key = std::fs::read(dir.path().join("authority.key")).unwrap();
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
     assert!(String::from_utf8_lossy(&made.stderr).contains("needs two files"));
@@ -167,9 +178,11 @@ fn certificates_and_authority_reload_at_runtime() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
+
     // The node detects new certificates by modification time, so make sure that the time differs.
     std::thread::sleep(Duration::from_millis(20));
     certificates.sign("n1", "next");
+
     let n2 = Node::start("n2", &[&join[..], &["--tls", &certificates.sign("n2", "next")]].concat());
     meet(&[&n1, &n2]);
     wait_for_log(&n1, "were reloaded");
@@ -180,6 +193,7 @@ fn invalid_tls_files_prevent_startup() {
     let certificates = Certificates::new();
     let n1 = certificates.make("n1");
     let n2 = certificates.make("n2");
+
     let fails = |dir: &str, words: &[&str]| {
         let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--tls", dir]);
         let printed = String::from_utf8_lossy(&output.stderr);
@@ -188,12 +202,14 @@ fn invalid_tls_files_prevent_startup() {
             assert!(printed.contains(word), "{printed:?} lacks {word:?}");
         }
     };
+
     fails("/does/not/exist", &["/does/not/exist", "process-hub certificate"]);
     fails(&n2, &["node.pem", "processhub://default/n1"]);
     std::fs::copy(format!("{n2}/node.key"), format!("{n1}/node.key")).unwrap();
     fails(&n1, &["node.pem", "key"]);
     std::fs::write(format!("{n1}/authority.pem"), "nothing").unwrap();
     fails(&n1, &["authority.pem", "no certificate"]);
+
     let none = run(&["certificate", "--name", "n1", "--authority", "/does/not/exist"]);
     assert!(String::from_utf8_lossy(&none.stderr).contains("--new-authority"));
 }

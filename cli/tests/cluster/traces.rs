@@ -85,6 +85,7 @@ async fn call_routes_honour_traceparent() {
             assert_eq!(status, 200, "{path}: {body}");
             body.as_str().unwrap().to_owned()
         };
+
         for (path, span) in
             [("children/m/call", "handle"), ("durable/kept/k/call", "handle"), ("durable/kept/k/query", "query")]
         {

@@ -30,6 +30,7 @@ fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
     for (name, text) in files.iter() {
         fs::write(dir.path().join(name), text).unwrap();
     }
+
     dir
 }
 
@@ -146,6 +147,7 @@ fn suspect_values_are_kept_with_a_warning() {
     ] {
         assert!(status == 0 && log.contains(words) && !log.contains("0123456789abcdef"), "{log}");
     }
+
     for (text, words) in [("# the cookie of the cluster\n", "it has a comment"), ("<!DOCTYPE html>", "a web page")] {
         fs::write(dir.path().join("cookie"), format!("{text}hidden-0123456789abcdef")).unwrap();
         let (status, log) = briefly(dir.path(), "--cookie-file cookie");
@@ -174,6 +176,7 @@ fn data_under_an_unexpanded_path_stays_in_use() {
     for inner in ["~/data", "~/record"].iter() {
         fs::create_dir_all(dir.path().join(inner)).unwrap();
     }
+
     let (status, log) = briefly(dir.path(), "--config config --record=~/record");
     assert!(status == 0 && log.matches("exists exactly as written").count() == 2, "{log}");
     assert!(
@@ -194,12 +197,14 @@ fn a_program_gets_its_arguments_as_written() {
     let dir = directory(&[("config", config), ("children", children)]);
     let mut command = Command::new(PROGRAM);
     within(dir.path(), &mut command);
+
     let flags = ["--config", "config", "--children", "children", "--set", "first_start=true"];
     let node = Node::start_by(command, &format!("written-{}", std::process::id()), &flags);
     crate::support::until("the program has run", || {
         let out = fs::read_to_string(dir.path().join("home/out")).unwrap_or_default();
         crate::support::when(out == "$$|${STAGE}|${STAGE}\n", out)
     });
+
     let warnings = Vec::from_iter(node.log().into_iter().filter(|line| line.contains("looks like a placeholder")));
     assert!(warnings.len() == 1 && warnings[0].contains("line 4: LEVEL"), "{warnings:?}");
 }
@@ -209,8 +214,10 @@ fn a_key_on_one_line_is_named_and_not_printed() {
     let dir = directory(&[]);
     let made = run_with(&["certificate", "--name", "n1", "--new-authority"], |command| within(dir.path(), command));
     assert!(made.status.success(), "{made:?}");
+
     let key = dir.path().join("n1/node.key");
     fs::write(&key, fs::read_to_string(&key).unwrap().replace('\n', " ")).unwrap();
+
     let (status, log) = briefly(dir.path(), "--tls n1");
     assert!(
         status == 2 && log.contains("node.key, which holds no private key in PEM (its lines are joined"),
@@ -224,6 +231,7 @@ fn a_compressed_backup_or_record_is_named() {
     let file = dir.path().join("file");
     let store = format!("sqlite:{}", dir.path().join("db").display());
     fs::write(&file, b"\x1f\x8b\x08\0").unwrap();
+
     let node = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
     node.ready();
     for command in [&["durable", "restore", "file", "--admin", node.admin.as_str()][..], &["replay", "file"][..]] {

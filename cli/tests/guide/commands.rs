@@ -23,6 +23,7 @@ fn packages(manifest: &str) -> Vec<Value> {
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
     serde_json::from_slice::<Value>(&output.stdout).unwrap()["packages"]
         .as_array()
         .unwrap()
@@ -36,6 +37,7 @@ fn unknown(args: &[String], workspace: &[Value]) -> Option<String> {
     let value = |flag: &str| args.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1].as_str());
     let mut chosen = value("--manifest-path").map_or_else(|| workspace.to_vec(), packages);
     chosen.retain(|package| value("-p").is_none_or(|name| package["name"] == name));
+
     let targets = || chosen.iter().flat_map(|package| package["targets"].as_array().unwrap());
     let exists = |flag: &str, name: &str| match flag {
         "-p" => !chosen.is_empty(),
@@ -49,6 +51,7 @@ fn unknown(args: &[String], workspace: &[Value]) -> Option<String> {
         "--path" => repository().join(name).join("Cargo.toml").exists(),
         _ => true,
     };
+
     args.windows(2)
         .find(|pair| !exists(&pair[0], &pair[1]))
         .map(|pair| pair.join(" "))
@@ -61,6 +64,7 @@ fn cargo_commands_name_existing_targets() {
     assert_eq!(unknown(&wrong, &workspace).as_deref(), Some("--example scores"));
     let uses = shell::uses("cargo");
     assert!(uses.len() > 10, "{uses:?}");
+
     for (page, args) in uses {
         assert_eq!(unknown(&args, &workspace), None, "{}: cargo {args:?}", page.display());
     }

@@ -46,6 +46,7 @@ fn paths_into_packages_exist() {
 fn pages_named_in_code_exist() {
     let mut code = String::new();
     sources(&repository(), &mut code);
+
     let words = code.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c));
     for path in words
         .map(|word| word.trim_end_matches('.'))
@@ -64,6 +65,7 @@ fn check_link(page: &Path, link: &str) {
     if link.contains("://") || link.contains(' ') {
         return;
     }
+
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() {
         page.to_owned()
@@ -71,6 +73,7 @@ fn check_link(page: &Path, link: &str) {
         page.parent().unwrap().join(file)
     };
     assert!(target.exists(), "{}: nothing lies at {link}", page.display());
+
     if !anchor.is_empty() {
         let text = fs::read_to_string(&target).unwrap();
         let headings = text.lines().filter(|line| line.starts_with('#')).map(slug);

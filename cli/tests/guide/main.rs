@@ -88,6 +88,7 @@ fn guide_lists_every_hub_default() {
         let row = format!("| `{name}` | `{value}` |");
         assert!(page.contains(&row), "docs/reference/configuration.md has no row that begins with {row}");
     }
+
     for name in MembershipConfig::SETTINGS {
         let (_, row) = page
             .split_once(&format!("| `{name}` | `"))
@@ -121,6 +122,7 @@ fn the_limits_are_those_of_the_guide() {
 fn the_parity_table_names_tests_that_exist() {
     let mut all = String::new();
     sources(&repository(), &mut all);
+
     let tests = tests(&all);
     let page = read("simtests/CONFORMANCE.md");
     let mut named = 0;
@@ -152,6 +154,7 @@ fn tests(sources: &str) -> BTreeSet<&str> {
             names.insert(name);
         }
     }
+
     names
 }
 

@@ -25,6 +25,7 @@ fn files(path: &str) -> Vec<String> {
         let names = names.filter(|name| !name.starts_with("tests") && (name.ends_with(".rs") || !name.contains('.')));
         return names.flat_map(|name| files(&format!("{path}/{name}"))).collect();
     }
+
     let text = read(path);
     let lines: Vec<_> = text.lines().take_while(|line| *line != "mod tests {").map(str::trim).collect();
     vec![lines.join("\n").replace("\n//   ", " ")]
@@ -57,8 +58,10 @@ fn entries<'a>(code: &'a str, word: &str) -> BTreeSet<[&'a str; 3]> {
             let is_near = below.find(&format!("\"{name}\"")).is_some_and(|at| at < NEARBY);
             assert!(is_near, "the code below this comment lacks {name}: {line}");
         }
+
         [names, tag, meaning]
     };
+
     code.match_indices(&format!("// {word} `")).map(|(at, _)| entry(at)).collect()
 }
 
@@ -77,6 +80,7 @@ fn assert_current(path: &str, rows: impl Iterator<Item = (usize, [String; 3])>) 
     let mut parts = old.split(MARK);
     let mut page = parts.next().unwrap().to_owned();
     assert_eq!(rows.last().unwrap().0 + 1, parts.clone().count(), "{path} needs one mark for each table");
+
     for (table, part) in parts.enumerate() {
         let (header, rest) = part.split_once("---|\n").unwrap();
         page += &format!("{MARK}{header}---|\n");
@@ -87,6 +91,7 @@ fn assert_current(path: &str, rows: impl Iterator<Item = (usize, [String; 3])>) 
         );
         page.extend(rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')));
     }
+
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         fs::write(repository().join(path), page).unwrap();
     } else {
@@ -109,15 +114,18 @@ fn the_error_codes_are_current() {
         [if names == "`NotReady::code`" { not_ready.as_str() } else { names }, status, meaning]
     };
     let errors = entries(&admin, "Error").into_iter().map(expand).collect();
+
     let signs = ["StatusCode::", "ApiError::", "Rejection::", "Why::", "forbidden(", "too_large(", "refused(", "code:"];
     let used = literals(&admin).filter(|(before, _)| signs.iter().any(|sign| before.contains(sign)));
     assert_explained(used.map(|(_, code)| code), &errors);
+
     let table = |status: &str| match status {
         "409" => 1,
         "429" | "503" | "504" => 3,
         _ if status.starts_with('5') => 2,
         _ => 0,
     };
+
     let rows = errors
         .iter()
         .map(|&[names, status, meaning]| (table(status), [status, names, meaning].map(Into::into)));
@@ -132,6 +140,7 @@ fn the_findings_are_current() {
     let code = all.join("\n");
     let not_ready = not_ready();
     let findings = entries(&code, "Finding");
+
     // In a file that reports findings, a literal names a check if it has an underscore or stands in a check's place.
     let reports = |file: &&String| {
         ["Symptom", ".symptom(", "ScopedFindings<"]
@@ -147,6 +156,7 @@ fn the_findings_are_current() {
     };
     let used = all.iter().filter(reports).flat_map(|file| literals(file)).filter(is_check);
     assert_explained(used.map(|(_, name)| name), &findings);
+
     let of_nodes = ["admin/src/findings/checks.rs", "admin/src/findings/hub_checks.rs"]
         .map(files)
         .concat()
@@ -162,6 +172,7 @@ fn the_findings_are_current() {
 fn metric(name: &str, kind: &str, help: Option<&str>, above: &str, own: &str) -> (usize, [String; 3]) {
     let meaning = Vec::from_iter(help.into_iter().chain(comment(own, "Manual"))).join(". ");
     assert!(!meaning.is_empty(), "{name} needs a help text or a comment: see {}", file!());
+
     let table = match comment(above, "Section") {
         _ if name.starts_with("process_hub_durable_") => 1,
         Some("Hubs") => 0,
@@ -169,6 +180,7 @@ fn metric(name: &str, kind: &str, help: Option<&str>, above: &str, own: &str) ->
         Some("The node itself") | None => 3,
         Some(other) => panic!("the page has no section {other}"),
     };
+
     (table, [format!("`{name}`"), kind.to_owned(), meaning])
 }
 
@@ -185,6 +197,7 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
                     .take_while(|pair| !pair[0].contains(')'))
                     .map(|pair| pair[1])
             };
+
             // The kind is a later literal too, or else the name of the macro or list that holds the metric.
             let kinds = ["counter", "gauge", "histogram"];
             let nearest = kinds.into_iter().max_by_key(|kind| code[..at].rfind(kind));
@@ -199,6 +212,7 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
             previous = at;
         }
     }
+
     rows
 }
 
@@ -211,6 +225,7 @@ fn the_metrics_are_current() {
     rows.extend(named_metrics(&source("durable/src"), "process_hub_durable_"));
     rows.extend(named_metrics(&source("admin/src/findings/metric.rs"), "process_"));
     rows.extend(named_metrics(&source("cli/src/metrics.rs"), "process_"));
+
     // The macro `counters!` makes a metric's name from the field, and its help text from the doc comment.
     let mut above = String::new();
     let mut own = String::new();
@@ -226,6 +241,7 @@ fn the_metrics_are_current() {
         let (field, name) = field.split_once(" as ").unwrap_or((field, field));
         let own = std::mem::take(&mut own);
         above += &own;
+
         // The driver exports a few counters under other names.
         if !measure.contains(&format!("\"{field}\" =>")) {
             let help = Vec::from_iter(own.lines().filter_map(|line| line.strip_prefix("/// "))).join(" ");

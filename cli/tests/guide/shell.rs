@@ -14,6 +14,7 @@ pub(crate) fn pages() -> Vec<PathBuf> {
             .map(|entry| entry.unwrap().path())
             .collect::<Vec<_>>()
     };
+
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let folders = list(&root.join("docs"))
         .into_iter()
@@ -38,6 +39,7 @@ pub(crate) fn uses(program: &str) -> Vec<(PathBuf, Vec<String>)> {
             found.extend(direct.or(by_cargo).map(|from| (page.clone(), words[from..].to_vec())));
         }
     }
+
     found
 }
 
@@ -59,6 +61,7 @@ pub(crate) fn commands(page: &str) -> Vec<Vec<String>> {
             found.extend(part.lines().filter_map(|line| line.strip_prefix("ExecStart=")).flat_map(split));
         }
     }
+
     found
 }
 
@@ -76,6 +79,7 @@ fn split(line: &str) -> Vec<Vec<String>> {
             _ => word.push(c),
         }
     }
+
     words.retain(|word| !word.is_empty());
     let bare = |words: &[String]| -> Vec<String> {
         words
@@ -85,6 +89,7 @@ fn split(line: &str) -> Vec<Vec<String>> {
             .cloned()
             .collect()
     };
+
     words
         .split(|word| ["&&", "|", "&"].contains(&word.as_str()))
         .map(bare)

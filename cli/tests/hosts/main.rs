@@ -41,6 +41,7 @@ impl Hosts {
             hosts.await_ready();
             start_counters(&hosts.nodes[0], "c", COUNT);
             agreed(&hosts.all(), COUNT);
+
             for at in 0..COUNT {
                 add(&hosts.nodes[0], &format!("c{at}"), at as i64 + 1);
             }
@@ -79,15 +80,18 @@ fn short_cuts_end_no_child() {
     } else {
         &[1_000, 1_500]
     };
+
     // With the default timeouts, the nodes have about a second to reconnect, which takes an idle machine.
     let config = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&config, "hub.lease = '12s'\nmembership.suspicion = '12s'").unwrap();
+
     let relaxed = ["--config", config.path().to_str().unwrap()];
     let (flags, lease_ms) = if has_time_limits() {
         (&[][..], 3_000)
     } else {
         (&relaxed[..], 12_000)
     };
+
     Hosts::run(flags, |hosts| {
         let instances = agreed(&hosts.all(), COUNT);
         for (turn, span) in spans.iter().enumerate() {
@@ -97,6 +101,7 @@ fn short_cuts_end_no_child() {
                 // the checks below.
                 sleep(Duration::from_millis(lease_ms + 200 - span));
                 hosts.await_ready();
+
                 let after = format!("a cut of {names:?} for {span} ms");
                 hosts.assert_states(&after);
                 assert_eq!(agreed(&hosts.all(), COUNT), instances, "after {after}");
@@ -129,9 +134,11 @@ fn roll_with_disks_waits_for_no_lease() {
             hosts.start(at, &[]);
             await_ready(&hosts.nodes[at]);
         }
+
         let took = began.elapsed();
         println!("the roll took {took:?}");
         assert!(!has_time_limits() || took < Duration::from_secs(if in_full() { 15 } else { 40 }), "{took:?}");
+
         hosts.await_ready();
         hosts.assert_states("a roll");
     });

@@ -43,6 +43,7 @@ fn settled(nodes: &[Node], script: &Script) -> (usize, String) {
             let hubs = node.get("/v1/hubs").1;
             when(hubs[0]["quorum"]["margin"] == 1 && hubs[0]["locked"] != true, hubs)?;
         }
+
         let places: Vec<_> = nodes
             .iter()
             .map(|node| node.get("/v1/hubs/demo/children/worker/explain").1)
@@ -75,6 +76,7 @@ fn program_never_runs_twice() {
                 Some(signal) => nodes[at].signal(signal),
                 None => network.cut_by(way, &NAMES[at..=at], &others),
             }
+
             let mut gone = None;
             let took = until("another node takes over", || {
                 let is_replaced = script.log().last() != Some(&old);
@@ -84,12 +86,14 @@ fn program_never_runs_twice() {
                 gone = gone.or(left.is_empty().then_some(now));
                 when(is_replaced, now)
             });
+
             let name = fault.map_or_else(|| format!("{way:?}"), |signal| format!("signal {}", signal.as_raw()));
             println!(
                 "round {round}, {name}: the program was gone after {:.2?}, and back after {took:.2?}",
                 gone.unwrap()
             );
             assert!(!has_time_limits() || took <= TAKEOVER, "round {round}, {name}: {took:?}");
+
             match fault {
                 Some(Signal::KILL) => nodes[at] = network.start_with(at, &args, Node::run),
                 Some(_) => nodes[at].signal(Signal::CONT),
@@ -98,6 +102,7 @@ fn program_never_runs_twice() {
         }
         settled(&nodes, &script);
     });
+
     script.await_gone();
     println!("{} runs wrote {} lines", runs(&script).len(), script.log().len());
 }
@@ -115,6 +120,7 @@ fn broken_program_runs_elsewhere_and_stays() {
     let install = |at: usize| std::os::unix::fs::symlink(&script.path, &paths[at]).unwrap();
     let remove = |at: usize| std::fs::remove_file(&paths[at]).unwrap();
     (0..NAMES.len()).for_each(install);
+
     network.callers().within(|| {
         let mut start = |at: usize| {
             network.start_with(at, &["worker", "--nodes", "3", "--env", &script.variable, "--", &paths[at]], Node::run)
@@ -144,17 +150,20 @@ fn broken_program_runs_elsewhere_and_stays() {
                 "status 127" => remove(at),
                 _ => std::fs::write(format!("{}.broken", paths[at]), "").unwrap(),
             }
+
             let began = Instant::now();
             for process in script.processes().iter().filter(|process| !process.is_keeper) {
                 // The script's `sleep` may have ended meanwhile.
                 let _ = kill_process(process.pid, Signal::KILL);
             }
             await_next(&old);
+
             let took = began.elapsed();
             println!("after `{cause}` on {}, the program ran elsewhere in {took:.2?}", NAMES[at]);
             assert!(!has_time_limits() || took <= Duration::from_secs(30), "{cause}: {took:?}");
             let (next, token) = settled(&nodes, &script);
             assert_ne!(next, at);
+
             for node in &nodes {
                 let why = node.get("/v1/hubs/demo/children/worker/explain").1;
                 let avoided = why["avoided"]
@@ -165,6 +174,7 @@ fn broken_program_runs_elsewhere_and_stays() {
                     .unwrap();
                 assert!(avoided["reason"].as_str().unwrap().contains(cause), "{why}");
             }
+
             nodes[at].signal(Signal::KILL);
             nodes[at] = start(at);
             stays(&nodes, &token);

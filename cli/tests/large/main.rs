@@ -27,13 +27,16 @@ fn large_hub_recovers_from_a_kill() {
     agreed(&[&n1, &n2, &n3], 2_000);
     let killed = Instant::now();
     n3.kill();
+
     let after = agreed(&[&n1, &n2], 2_000);
     let took = killed.elapsed();
     assert!(!support::has_time_limits() || took < Duration::from_secs(10), "{took:?}");
+
     for (id, (node, _)) in &after {
         let (own, other) = if node == "n1" { (&n1, &n2) } else { (&n2, &n1) };
         assert_eq!((add(own, id, 1), add(other, id, 1)), (1, 2), "{id} on {node}");
     }
+
     let n4 = Node::start("n4", &["--join", &n1.listen]);
     let joined = settled(&[&n1, &n2, &n4], 2_000);
     let moved: Vec<_> = joined.iter().filter(|(id, place)| after[*id] != **place).collect();
@@ -52,17 +55,22 @@ fn a_manifest_may_be_larger_than_a_request() {
         let args = ["start", "--file", path, "--json", "--timeout", "200000", "--admin", &node.admin];
         run(&[&args, more].concat())
     };
+
     let note = "x".repeat(16_000);
     let text =
         format!("[[child]]\nid = \"c{{n}}\"\ncount = 4300\nkind = \"echo\"\nmetadata = {{ note = \"{note}\" }}\n");
     std::fs::write(file.path(), text).unwrap();
+
     let printed = String::from_utf8(start(&["--rollback"]).stderr).unwrap();
     assert!(printed.contains("--rollback holds for one"), "{printed}");
+
     let output = start(&[]);
     let result = json_of(&String::from_utf8(output.stdout).unwrap());
     assert_eq!((&result["status"], result["started"].as_array().unwrap().len()), (&json!("ok"), 4_300));
+
     std::fs::write(file.path(), format!("[{{\"id\":\"x\",\"kind\":\"echo\",\"args\":\"{}\"}}]", "x".repeat(65 << 20)))
         .unwrap();
+
     let output = start(&[]);
     let error = json_of(&String::from_utf8(output.stderr).unwrap());
     assert_eq!(output.status.code(), Some(1), "{error}");

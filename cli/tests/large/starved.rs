@@ -41,6 +41,7 @@ impl Throttle {
                 }
             }
         });
+
         Self(Some((end, thread)))
     }
 }
@@ -88,6 +89,7 @@ fn running(nodes: &[&Node], is_wanted: impl Fn(&Value) -> bool) -> Value {
             when(now != hubs, now)
         });
     }
+
     hubs[0]["running"].take()
 }
 
@@ -105,6 +107,7 @@ fn starved_survivors_keep_their_states() {
         let mut command = Command::new(&program);
         // Under a quota of less than two cores, tokio starts one worker.
         command.env("TOKIO_WORKER_THREADS", std::env::var("TOKIO_WORKER_THREADS").as_deref().unwrap_or("1"));
+
         let data = dir.path().join(&name);
         let join = addrs.join(",");
         let first = format!("first_start={first_start}");
@@ -136,14 +139,17 @@ fn starved_survivors_keep_their_states() {
         let killed = Instant::now();
         n3.kill();
         running(&[&n1, &n2], |running| on(running, &["n1", "n2"]) == count);
+
         let takeover = killed.elapsed();
         let returned = Instant::now();
         assert_eq!(losses(), before, "locks and lost states of the survivors, after takeover {kill}");
+
         n3 = start(2, false);
         let _throttle = Throttle::new(&n3);
         running(&[&n1, &n2, &n3], |running| *running == spread);
         println!("kill {kill}: taken over after {takeover:.1?}, moved back after {:.1?}", returned.elapsed());
         assert_eq!(losses(), before, "locks and lost states of the survivors, after return {kill}");
+
         for id in sample.iter() {
             assert_eq!(add(&n1, id, 1), kill + 1, "{id}");
         }

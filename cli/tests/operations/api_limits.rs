@@ -43,6 +43,7 @@ fn a_proxy_needs_a_token() {
         assert_eq!(get(&open, "/v1/health"), (200, json!({"status": "ok"})));
         assert_eq!(get(&closed, "/v1/members").0, 200);
     }
+
     let old =
         |more: &str| first_line(&send(&open.admin, &format!("GET /v1/hubs HTTP/1.0\r\nHost: 127.0.0.1\r\n{more}\r\n")));
     assert_eq!(old("Connection: close\r\n"), "HTTP/1.0 403 Forbidden", "this is what nginx sends by default");
@@ -66,6 +67,7 @@ fn waiting_calls_block_no_probe_and_end_with_their_clients() {
     let get = |path: &str| ask_within(WAIT_TIMEOUT / 2, "GET", &format!("{}{path}", node.admin), &Value::Null).0;
     let clients = Vec::from_iter((0..300).map(|_| send(&node.admin, &call)));
     assert_eq!(get("/v1/health"), 200);
+
     drop(clients);
     assert_eq!(get("/v1/members"), 200);
 }
@@ -78,9 +80,11 @@ fn half_closed_clients_get_late_answers_and_events() {
     for client in [&call, &events].iter() {
         client.shutdown(Shutdown::Write).unwrap();
     }
+
     let mut answer = String::new();
     call.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 504 "), "{answer}");
+
     start_counters(&node, "late", 1);
     assert!(BufReader::new(events).lines().any(|line| line.unwrap().contains("late0")));
 }
@@ -103,6 +107,7 @@ fn closed_event_streams_make_room_at_once() {
 fn limits_apply_before_parsing() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 1);
+
     let post = |path: &str, body: &str| {
         let url = format!("{}/v1/hubs/demo{path}", node.admin);
         raw("POST", &url, &[JSON, ("expect", "100-continue")], Some(body))
@@ -110,11 +115,13 @@ fn limits_apply_before_parsing() {
     let objects = |count: usize| format!("[{}0]", "{\"\":0},".repeat(count));
     refused(&post("/children/c0/call", &objects(300_000)), 413, "too_large");
     refused(&post("/children/c0/call", &" ".repeat(9 << 20)), 413, "unreadable_body");
+
     let start = format!("{{\"children\":[{{\"id\":\"x\",\"kind\":\"echo\",\"args\":{}}}]}}", objects(1_600_000));
     refused(&post("/children", &start), 413, "too_large");
     for path in ["/settings", "/plan", "/weight", "/labels", "/forget", "/cluster-size", "/children/c0/migrate"] {
         refused(&post(path, &" ".repeat(2 << 20)), 413, "unreadable_body");
     }
+
     for body in ["9".repeat(500_000), format!("\"{}\"", "x".repeat(500_000))] {
         let (status, error) = post("/children/c0/call", &body);
         assert!(status == 400 && error.to_string().len() < 5_000, "{status}");
@@ -134,6 +141,7 @@ fn unauthenticated_connections_cannot_block_a_probe() {
                 .unwrap()
                 .success()
         );
+
         let token = token_file();
         let node = Node::start("n1", &["--admin", "0.0.0.0:0", "--admin-token-file", token.path().to_str().unwrap()]);
         // A connection to a local address also has that address as its source, so `host` selects the client address

@@ -165,10 +165,12 @@ fn survives_a_roll_and_a_total_crash(role: Role) {
         let old = nodes.remove(0);
         old.signal(rustix::process::Signal::TERM);
         assert!(old.ended().0.success());
+
         let new = site.start(at);
         new.ready();
         let (_, hubs) = new.get("/v1/hubs");
         assert!(hubs[0]["nodes"].as_array().unwrap().len() > 1, "n{at} is ready alone: {hubs}");
+
         nodes.push(new);
         meet(&Vec::from_iter(&nodes));
     }

@@ -22,11 +22,13 @@ fn commands_escape_control_characters() {
     let node = Node::start("n1", &["--label", FORGERY]);
     let child = json!({"id": "c", "kind": "counter", "metadata": {"note": FORGERY}, "requires": [FORGERY]});
     assert_eq!(node.post(CHILDREN, &json!({"children": [child]})).0, 200);
+
     let message = json!(FORGERY).to_string();
     for args in [&["ls"][..], &["get", "c"], &["hubs"], &["call", "c", &message], &["export"], &["ls", FORGERY]] {
         is_harmless(&client(&node, args).1);
     }
     assert_eq!(client(&node, &["ls"]).1.lines().count(), 3, "a head, a row and a sum");
+
     let (_, json) = client(&node, &["get", "c", "--json"]);
     is_harmless(&json);
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["metadata"]["note"], FORGERY);
@@ -41,6 +43,7 @@ fn logs_keep_text_on_its_line() {
     let cookie = dir.path().join(FORGERY);
     std::fs::write(&cookie, "0123456789abcdef0123456789abcdef").unwrap();
     std::fs::set_permissions(&cookie, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+
     for format in ["text", "json"] {
         let mut command = Command::new(PROGRAM);
         command.args(["node", "--name", "n1", "--log-format", format, "--admin", "off", "--listen", "no port"]);
@@ -55,6 +58,7 @@ fn logs_keep_text_on_its_line() {
 fn backslashes_in_names_make_distinct_series() {
     let node = Node::start("n1", &["--hub", r"h\x", "--hub", r"h\\x", "--hub", r#"h\"x"#]);
     node.ready();
+
     let metrics = http::text(&format!("{}/metrics", node.admin));
     for metric in ["process_hub_nodes{", "process_hub_call_duration_seconds_count{"] {
         for label in [r#"hub="h\\x""#, r#"hub="h\\\\x""#, r#"hub="h\\\"x""#] {
@@ -73,8 +77,10 @@ fn oversized_manifests_are_refused_before_they_take_memory() {
         "x".repeat(8_000)
     );
     std::fs::write(file.path(), entry).unwrap();
+
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -v 1500000; exec \"$0\" \"$@\"", PROGRAM, "node", "--name", "n1"]);
+
     let output = command
         .args(["--listen", "127.0.0.1:0", "--admin", "off", "--children"])
         .arg(file.path())
@@ -120,6 +126,7 @@ fn the_status_for_systemd_follows_the_quorum() {
     let quorum = ["--partition", "static:2:startup-confirm", "--set", "first_start=true"];
     let n1 = Node::start_in("n1", &quorum, &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
     notified(&socket, |line| line == "READY=1");
+
     let n2 = Node::start("n2", &[&quorum[..], &["--join", &n1.listen]].concat());
     notified(&socket, |line| line == "STATUS=ready");
     n2.kill();

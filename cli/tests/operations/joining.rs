@@ -74,11 +74,13 @@ fn assert_held_up(node: &Node, reason: &str) {
         assert_eq!(answer.0, 503, "{answer:?}");
         when(answer.1.to_string().contains(&format!("\"{reason}\"")), answer)
     });
+
     let (status, printed) = client(node, &["ready", "--wait", "--timeout", "5000"]);
     assert!(status == 1 && printed.contains("first_start=true"), "{status}: {printed}");
     let (status, answer) = node.get("/v1/ready");
     assert!(status == 503 && answer.to_string().contains(&format!("\"{reason}\"")), "{answer}");
     assert_eq!(node.get("/v1/health").0, 200);
+
     node.logs(&["WARN", "not ready", reason]);
     let start = json!({"children": [{"id": "c0", "kind": "counter"}], "timeout_ms": 100});
     assert_eq!(node.post(CHILDREN, &start).0, 503);
@@ -120,6 +122,7 @@ fn a_roll_stops_at_a_replaced_cookie_without_join() {
     let new = files.cookie("new");
     let [n1, n2] = cluster_with(["n1", "n2"], &[&HANDOVER[..], &["--cookie-file", &old]].concat());
     populate(&n1);
+
     let n1 = n1.restart(&[&HANDOVER[..], &["--cookie-file", &new]].concat());
     assert_held_up(&n1, "rejected");
     assert_counts_kept(&[&n2]);
@@ -133,6 +136,7 @@ fn a_roll_stops_at_another_authority() {
     let n2 = Node::start("n2", &[&flags[..], &[&certificates.make("n2")]].concat());
     meet(&[&n1, &n2]);
     populate(&n1);
+
     let others = Certificates::new();
     let n2 = n2.restart(&[&flags[..], &[&others.make("n2")]].concat());
     assert_held_up(&n2, "rejected");
@@ -145,6 +149,7 @@ fn first_start_founds_a_cluster_beside_another() {
     let flags = ["--cluster", "green", "--join", &blue.listen];
     let green = Node::start("n2", &flags);
     assert_held_up(&green, "rejected");
+
     let green = green.restart(&[&flags[..], &["--set", "first_start=true"]].concat());
     green.ready();
     start_counters(&green, "c", 1);
@@ -204,10 +209,12 @@ fn a_roll_by_health_warns_of_the_children_that_it_ends() {
     populate(&n1);
     n1.signal(Signal::TERM);
     n1.ended();
+
     // Restart the nodes on new ports, so that n3 cannot find them, however slowly this test runs.
     let n1 = Node::start("n1", &HANDOVER);
     n2.signal(Signal::TERM);
     n2.ended();
+
     let _n2 = Node::start("n2", &[&HANDOVER[..], &["--join", &n1.listen]].concat());
     n3.signal(Signal::TERM);
     let (_, log) = n3.ended();
@@ -237,6 +244,7 @@ fn a_full_restart_skips_the_recovery_grace() {
         meet(&[&n1, &n2, &n3]);
         [n1, n2, n3]
     };
+
     let nodes = start_all();
     start_counters(&nodes[0], "survivor", 1);
     for node in &nodes {
@@ -248,6 +256,7 @@ fn a_full_restart_skips_the_recovery_grace() {
             when(fs::read_dir(files.path(&node.name)).unwrap().flatten().any(has_child), ())
         });
     }
+
     nodes.into_iter().for_each(Node::kill);
     let nodes = start_all();
     agreed(&nodes.each_ref(), 1);

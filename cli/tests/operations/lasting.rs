@@ -114,6 +114,7 @@ fn changed_flags_replace_a_saved_weight() {
     let flags = |weight| ["--data-dir", data, "--set", "recovery_grace=0s", "--leave-delay", "0", "--weight", weight];
     let mut node = Node::start("n1", &flags("1"));
     assert_prints(&node, &["set-weight", "5"], "");
+
     for (flag, weight) in [("1", 5), ("2", 2), ("1", 1)] {
         node = node.restart(&flags(flag));
         node.ready();
@@ -245,16 +246,19 @@ fn the_documented_change_of_authority_keeps_all_children() {
         .1;
     let steps: Vec<&str> = page.split("```").nth(1).unwrap().lines().skip(1).collect();
     assert_eq!(steps.len(), 3);
+
     let dir = tempfile::tempdir().unwrap();
     for name in NAMES {
         drop(certificate(dir.path(), name, &["--new-authority"]));
     }
+
     let mut cluster = Cluster::new(Loopback, &NAMES, &["--tls=tls/{name}", "--handover", "--leave-delay=0"]);
     cluster.dir = dir;
     cluster.start_all(&[]);
     cluster.await_ready();
     start_counters(&cluster.nodes[0], "c", COUNT);
     cluster.counts(COUNT, 0);
+
     let path = format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display());
     for (done, step) in (1..).zip(steps) {
         for (at, name) in NAMES.into_iter().enumerate() {
@@ -263,6 +267,7 @@ fn the_documented_change_of_authority_keeps_all_children() {
                 .args(["-c", step])
                 .current_dir(&cluster.dir)
                 .envs([("PATH", path.as_str()), ("NAME", name)]);
+
             let output = shell.output().unwrap();
             assert!(output.status.success() && output.stderr.is_empty(), "{step}: {output:?}");
             cluster.restart(at);

@@ -38,11 +38,13 @@ fn founded(disks: Option<&Path>) -> [Node; 3] {
     for node in [&n1, &n2, &n3] {
         node.ready();
     }
+
     meet(&[&n1, &n2, &n3]);
     start_counters(&n1, "c", COUNT);
     for id in agreed(&[&n1, &n2, &n3], COUNT).keys() {
         add(&n1, id, 7);
     }
+
     [n1, n2, n3]
 }
 
@@ -63,6 +65,7 @@ fn kept(node: &Node) -> usize {
         });
         answer.1["value"] == 7
     };
+
     (0..COUNT).filter(holds).count()
 }
 
@@ -72,6 +75,7 @@ fn fourth_node_that_left_does_not_count() {
     stop(join("n4", None, &n1));
     has_shrunk(&n1);
     stop(n2);
+
     let n2 = join("n2", None, &n1);
     meet(&[&n1, &n2, &n3]);
     assert_eq!(kept(&n2), COUNT);
@@ -87,6 +91,7 @@ fn fourth_node_that_died_can_be_forgotten() {
     });
     has_shrunk(&n1);
     n2.kill();
+
     let n2 = join("n2", None, &n1);
     meet(&[&n1, &n2, &n3]);
     assert!(kept(&n2) > 0);
@@ -101,6 +106,7 @@ fn renamed_node_leaves_a_working_quorum() {
     stop(n3);
     meet(&[&n1, &n2, &renamed]);
     assert_eq!(client(&n1, &["forget", "n3"]).0, 0);
+
     has_shrunk(&n1);
     stop(n2);
     let n2 = join("n2", None, &n1);

@@ -101,6 +101,7 @@ fn a_lock_after_a_stall_names_the_stall() {
     let args = ["--partition", "majority:3", "--set", "first_start=true"];
     let [n1, _n2, n3] = &cluster_with(["n1", "n2", "n3"], &args);
     assert_prints(n3, &["ready", "--wait"], "");
+
     n3.signal(Signal::STOP);
     sleep(Duration::from_secs(4));
     sees(n1, &["n1", "n2"]);
@@ -108,6 +109,7 @@ fn a_lock_after_a_stall_names_the_stall() {
     n3.logs(&["WARN", "this node has stalled, so others"]);
     n3.logs(&["the hub is locked", "cause=\"stalled\""]);
     assert!(metric(n3, "process_hub_stalls_total") >= 1.0 && metric(n3, "process_hub_stalled_seconds_total") >= 3.0);
+
     let (_, found) = findings(&["--admin", &n3.admin]);
     assert!(
         ["stalls", "past_locks", "first_start"]

@@ -53,9 +53,11 @@ fn crashing_program_backs_off_with_its_cause() {
     let node = run(&script, &[]);
     await_log(&node, "seconds=4");
     assert!(began.elapsed() >= Duration::from_secs(3));
+
     // The pauses double from one second, so run N begins after 2^(N-1) - 1 seconds at the earliest.
     let runs = script.log().len();
     assert!((3..=(began.elapsed().as_secs() + 1).ilog2() as usize + 1).contains(&runs), "{runs}");
+
     script.await_gone();
     until("the cause is shown", || {
         let (_, explained) = client(&node, &["explain", "worker"]);
@@ -72,6 +74,7 @@ fn stop_ends_a_back_off() {
         await_log(&node, "seconds=8");
         let began = Instant::now();
         assert_prints(&node, &["stop", "worker"], "worker stopped");
+
         script.await_lines(5);
         when(began.elapsed() < Duration::from_secs(6), began.elapsed())
     });
@@ -82,9 +85,11 @@ fn missing_program_starts_once_it_exists() {
     let script = Script::new(STUBBORN);
     let aside = format!("{}.aside", script.path);
     std::fs::rename(&script.path, &aside).unwrap();
+
     let node = run(&script, &[]);
     await_log(&node, "is missing or not executable");
     assert!(await_log(&node, "exited with status 127").contains("No such file"));
+
     std::fs::rename(&aside, &script.path).unwrap();
     script.await_lines(1);
 }
@@ -104,10 +109,12 @@ fn flood_is_drained_and_counted() {
     let node = allowing(&script, "", "flood", "temporary");
     script.await_lines(1);
     await_log(&node, "the program exited with status 0");
+
     let count = |line: &String| line.split_once(" lines=").map(|(_, count)| count.parse::<usize>().unwrap());
     let log = node.log();
     let logged = log.iter().filter(|line| line.contains(" program: ")).count();
     assert_eq!(logged + log.iter().filter_map(count).sum::<usize>(), 200_000);
+
     // The node logs 5,000 lines in five seconds.
     let most = 5_000 * (1 + began.elapsed().as_secs() as usize / 5);
     assert!(logged <= most && log.iter().any(|line| line.ends_with("cut=true")), "{logged}");
@@ -119,6 +126,7 @@ fn interrupt_stops_the_program_with_its_signal() {
     let node = run(&script, &["--stop-signal", "USR1"]);
     script.await_lines(1);
     assert!(call(&node, "worker", &json!(1)).1.to_string().contains("takes no messages"));
+
     node.signal(Signal::INT);
     let (status, log) = node.ended();
     assert!(status.success(), "{log:#?}");
@@ -135,6 +143,7 @@ fn stubborn_program_is_killed_and_declared_again() {
     assert_prints(&node, &["stop", "worker"], "worker stopped");
     assert!(began.elapsed() >= Duration::from_secs(1));
     assert!(script.processes().iter().all(|process| process.pid != main));
+
     await_log(&node, "outlasted its grace");
     script.await_lines(2);
 }
@@ -154,6 +163,7 @@ fn main_process_dies_with_node_and_keeper() {
     let script = Script::new(STUBBORN);
     let node = allowing(&script, "", "both", "permanent");
     let main = first_main(&script);
+
     node.signal(Signal::STOP);
     kill_process(keeper(&script), Signal::KILL).unwrap();
     node.kill();
@@ -168,9 +178,11 @@ fn restarted_node_waits_for_its_old_keeper() {
     let old = keeper(&script);
     kill_process(old, Signal::STOP).unwrap();
     node.kill();
+
     let node = allowing(&script, "", "restarted", "permanent");
     await_log(&node, "waits until its previous run");
     assert_eq!(script.log().len(), 1);
+
     kill_process(old, Signal::CONT).unwrap();
     script.await_lines(2);
     assert!(script.processes().iter().all(|process| process.pid != main));
@@ -196,10 +208,12 @@ fn workers_of_a_wrapper_get_one_signal_and_the_grace() {
         until [ "$asked" ]; do sleep 0.1; done; sleep 1; echo "$1 saved" >>"$LOG""#,
     );
     let node = run(&script, &["--grace", "30s", "--set", "stop_timeout=31s", "--stop-signal", "sigterm"]);
+
     script.await_lines(2);
     node.signal(Signal::TERM);
     let (status, log) = node.ended();
     assert!(status.success() && !log.concat().contains("outlasted"), "{log:#?}");
+
     let mut lines = script.log();
     lines.sort();
     assert_eq!(lines, ["daemon asked", "daemon saved", "plain asked", "plain saved", "up", "up"]);
@@ -230,10 +244,12 @@ fn finished_program_stays_finished_while_all_nodes_are_restarted_in_turn() {
         Node::run(&format!("{}{n}", script.node_name()), &[&own, more, &["--", &script.path]].concat())
     };
     let mut nodes = vec![start(0, &[])];
+
     for n in 1..3 {
         nodes.push(start(n, &["--join", &nodes[0].listen]));
     }
     nodes.iter().for_each(await_finish);
+
     let runs = script.log();
     for n in 0..3 {
         nodes.remove(0).kill();
@@ -250,6 +266,7 @@ fn run_reads_its_flags_from_a_file() {
     let dir = script.path.trim_end_matches("/worker");
     let text = format!("nodes = 1\ndirectory = '{dir}'\ninherit_env = true\n[env]\nPORT = 8080\nMODE = 'file'");
     std::fs::write(&config, text).unwrap();
+
     let args = ["worker", "--config", &config, "--set=first_start=true", "--env=MODE=flag", "--", "./worker"];
     let _node = Node::run(&script.node_name(), &args);
     assert_eq!(
@@ -265,6 +282,7 @@ fn doctor_reports_a_later_setting_that_conflicts_with_a_program() {
     let flags = ["--config", &config, "--partition", "majority:1"];
     let [node, _other] = cluster_with(["n1", "n2"], &flags);
     assert!(!client(&node, &["doctor", "--json"]).1.contains("no_handover"));
+
     for (setting, check) in [("stop_timeout=2s", "grace_shortened"), ("migration=hot", "program_ruled_out")] {
         eventually_prints(&node, &["settings", "--set", setting], "");
         until(check, || {
@@ -279,6 +297,7 @@ fn settings_that_rule_out_a_declared_program_are_refused() {
     let [job, listed] = [(); 2].map(|()| Script::new(STUBBORN));
     let nodes = [run(&job, &[]), allowing(&listed, "", "w", "permanent")];
     job.await_lines(1);
+
     for (node, setting, words) in [
         (0, "migration=hot", "use cold"),
         (0, "redundancy=replication:2", "use singularity"),
@@ -297,8 +316,10 @@ fn child_of_a_manifest_waits_for_its_file() {
     let aside = format!("{}.aside", script.path);
     let manifest = format!("{}.children.toml", script.path);
     std::fs::rename(&script.path, &aside).unwrap();
+
     let child = |id| format!("[[child]]\nid = '{id}'\nkind = 'program'\nargs = {{ program = '{id}' }}\n");
     std::fs::write(&manifest, child("typo") + &child("worker") + "restart = 'temporary'").unwrap();
+
     let config = script.config("[programs.typo]\ncommand = ['no-such-worker']");
     let node = Node::start(&script.node_name(), &["--config", &config, "--children", &manifest]);
     node.logs(&["waits for its files", &script.path]);
@@ -306,6 +327,7 @@ fn child_of_a_manifest_waits_for_its_file() {
     std::fs::rename(&aside, &script.path).unwrap();
     script.await_lines(1);
     node.signal(Signal::TERM);
+
     let (status, log) = node.ended();
     assert!(status.success(), "{log:#?}");
 }

@@ -26,6 +26,7 @@ fn counters_on(nodes: &[&Node], host: &str) -> Vec<String> {
         .map(|(id, _)| id)
         .collect();
     assert!(!there.is_empty());
+
     there
 }
 
@@ -37,6 +38,7 @@ fn add_to_all(node: &Node, ids: &[String], meanwhile: impl FnOnce()) -> Vec<Answ
     let callers: Vec<_> = urls
         .map(|url| thread::spawn(move || ask("POST", &url, &json!({"add": 1}))))
         .collect();
+
     thread::sleep(Duration::from_millis(200));
     meanwhile();
     callers.into_iter().map(|caller| caller.join().unwrap()).collect()
@@ -55,6 +57,7 @@ fn calls_outlast_a_broken_link() {
             .chain(RARE_SYNC)
             .chain(join_first);
         let node = Node::start(name, &args.collect::<Vec<_>>());
+
         join.push(door.addr.clone());
         network.open(door, &node.listen);
         node
@@ -85,6 +88,7 @@ fn calls_through_a_node_that_has_stalled_do_not_time_out() {
     let ids = counters_on(&[&n1, &n2], "n2");
     n1.signal(Signal::STOP);
     until("n2 gives n1 up", || when(with_state(&n2, "down") == ["n1"], ()));
+
     for (id, (status, body)) in ids.iter().zip(add_to_all(&n1, &ids, || n1.signal(Signal::CONT))) {
         // Also accept `gone`: a call fails at once with that error if n1, after its stall, has in turn declared n2
         // down.
@@ -104,6 +108,7 @@ fn a_call_at_the_end_of_a_leave_is_sent_elsewhere() {
             .filter(|(status, _)| *status == 404)
             .collect::<Vec<_>>()
     };
+
     let callers = [(); 4]
         .map(|()| url.clone())
         .map(|url| thread::spawn(move || call_until_it_ends(url)));
@@ -130,6 +135,7 @@ fn a_failed_call_reports_whether_it_may_have_been_handled() {
     assert_eq!(verdict(call(&n1, "missing", &json!({"add": 1}))), (404, Some(false)));
     assert_eq!(verdict(call(&n1, &id, &json!("nonsense"))), (400, Some(false)));
     assert_eq!(verdict(n1.get(&format!("{CHILDREN}/missing"))), (404, None));
+
     n2.signal(Signal::STOP);
     assert_eq!(
         verdict(n1.post(&format!("{CHILDREN}/{id}/call?timeout_ms=100"), &json!({"add": 1}))),

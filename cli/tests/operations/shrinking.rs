@@ -35,10 +35,12 @@ fn majority(args: &[&str]) -> [Node; 3] {
     for node in nodes.iter() {
         drop(until("it is ready", || when(node.get("/v1/ready").0 == 200, hub(node))));
     }
+
     start_counters(&nodes[2], "c", CHILDREN);
     for id in agreed(&nodes.each_ref(), CHILDREN).keys() {
         add(&nodes[2], id, 7);
     }
+
     nodes
 }
 
@@ -135,6 +137,7 @@ fn leaver_stops_counting_once_the_cluster_has_grown() {
     leaves(n3);
     meet(&[&n1, &n2]);
     eventually_prints(&n1, &["hubs"], "absent: n3");
+
     // The flag has no effect, but is still accepted.
     let n4 = Node::start("n4", &[&MAJORITY[..], &["--forget-leavers", "--join", &n1.listen]].concat());
     for node in [&n1, &n2, &n4] {
@@ -143,6 +146,7 @@ fn leaver_stops_counting_once_the_cluster_has_grown() {
             when(quorum["margin"] == 1 && quorum["needed"] == 2 && quorum["absent"] == json!([]), quorum)
         });
     }
+
     leaves(n1);
     assert_states_kept(&n4);
 }
@@ -209,6 +213,7 @@ fn all_nodes_stop_together() {
     for node in nodes.iter() {
         node.signal(Signal::TERM);
     }
+
     for node in nodes {
         let (status, log) = node.ended();
         assert!(status.success(), "{status}: {log:#?}");
@@ -220,8 +225,10 @@ fn deadline_stops_children_that_no_node_takes() {
     let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-timeout", "12"]);
     start_counters(&n1, "c", CHILDREN);
     assert_prints(&n2, &["drain"], "none runs there any more");
+
     agreed(&[&n1], CHILDREN);
     n1.signal(Signal::TERM);
+
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
     assert!(has_line(&log, &["not leaving", "n2 drains"]), "{log:#?}");

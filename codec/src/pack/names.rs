@@ -34,6 +34,7 @@ impl Names {
                 number
             }
         };
+
         self.pending_names.truncate(start);
         Ok(number.into())
     }

@@ -20,6 +20,7 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
         reader.rest = dense;
         reader.read_table()?;
     }
+
     let value = T::deserialize(&mut reader)?;
     match reader.rest.len() {
         0 => Ok(value),
@@ -82,6 +83,7 @@ impl<'de> Reader<'de> {
         if lists.iter().flatten().any(|name| name.len() > MAX_NAME_LEN) {
             return Err(Error::new("a name is too long"));
         }
+
         for list in lists {
             self.lists.push(self.names.len()..self.names.len() + list.len());
             self.names.extend(list);
@@ -223,12 +225,14 @@ impl<'de> Reader<'de> {
             Token::Named(keys) => (keys.len(), keys.clone()),
             _ => (0, 0..0),
         };
+
         if self.depth == self.max_depth || !self.stack.has_room(self.depth) {
             return Err(Error::too_deep(self.depth));
         }
         if len > self.rest.len() {
             return Err(truncated_error());
         }
+
         self.depth += 1;
         Ok(Items { reader: self, len, left: len, keys, bytes: [].iter() })
     }
@@ -274,6 +278,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         {
             return nil.deserialize_option(visitor);
         }
+
         self.option_depth = self
             .option_depth
             .checked_add(1)
@@ -311,6 +316,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             Token::Named(keys) if keys.len() == 1 => self.open(&token)?,
             _ => return self.visit(token, visitor),
         };
+
         let value = visitor.visit_enum(MapAccessDeserializer::new(&mut entry));
         entry.close(value)
     }
@@ -356,6 +362,7 @@ static ENCODED_BYTES: [[u8; 2]; 256] = {
         all[byte as usize][1] = byte;
         byte -= 1;
     }
+
     all
 };
 
@@ -393,6 +400,7 @@ impl<'a, 'de> Items<'a, 'de> {
             }
             self.reader.depth -= 1;
         }
+
         value
     }
 

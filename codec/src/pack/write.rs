@@ -54,6 +54,7 @@ impl Shape {
             // Write a placeholder. `patch_header` replaces it once the field names are known.
             Self::Named => return write_reference(0, out),
         };
+
         written.map(drop).map_err(Error::new)
     }
 }
@@ -67,6 +68,7 @@ impl Writer {
         if outer_depth == if self.names.is_some() { MAX_DENSE_DEPTH } else { MAX_DEPTH } {
             return Err(Error::too_deep(outer_depth));
         }
+
         self.depth += 1;
         shape.header(announced, &mut self.out)?;
         Ok(Items {
@@ -164,6 +166,7 @@ impl Items<'_> {
             // Rewrite the length, because flattened structs and iterators do not know theirs beforehand.
             (shape, _) => shape.header(self.count, &mut header)?,
         }
+
         out.splice(self.header, header);
         Ok(())
     }
@@ -177,11 +180,13 @@ fn as_bytes(mut items: &[u8], count: usize) -> Option<Vec<u8>> {
     if count <= 16 || items.len() <= count + 2 {
         return None;
     }
+
     let mut bytes = Vec::new();
     while let [byte @ ..0x80, rest @ ..] | [UINT_8, byte, rest @ ..] = items {
         bytes.push(*byte);
         items = rest;
     }
+
     items.is_empty().then_some(bytes)
 }
 
@@ -251,6 +256,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
         let start = self.out.len();
         value.serialize(&mut *self)?;
+
         let somes = match self.out[start..] {
             [NIL] => 1,
             [EXT_1, SOME_NIL, somes] => somes.checked_add(1).ok_or_else(|| Error::too_deep(somes.into()))?,

@@ -33,6 +33,7 @@ fn the_table_of_values_is_true() {
             format!("| `{}` |{}{}", stringify!($value), cell(&named(&$value)[PACK_PREFIX.len()..]), cell(&plain(&$value)))
         }),*]};
     }
+
     let rows = rows![
         (),
         true,
@@ -60,6 +61,7 @@ fn the_table_of_values_is_true() {
         Some(None::<u8>),
         1_u128 << 64,
     ];
+
     let table = PAGE
         .lines()
         .skip_while(|line| *line != "| value | MessagePack | bincode |")
@@ -75,6 +77,7 @@ fn the_prefixes_and_the_denser_forms_are_true() {
     for bytes in [&dense[..7], &sealed[..6], &dense[PACK_PREFIX.len()..], &sealed[PACK_PREFIX.len()..]] {
         shown(bytes);
     }
+
     let words = "struct x y u8 u8 end";
     let fingerprint = words
         .split(' ')

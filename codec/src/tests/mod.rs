@@ -59,6 +59,7 @@ fn trees() -> impl Strategy<Value = Tree> {
         flag,
         blob: blob.into(),
     });
+
     prop_oneof![Just(Tree::Leaf), numbers, fields].prop_recursive(2, 40, 20, |tree| {
         prop_oneof![
             prop::collection::vec(tree.clone(), 0..20).prop_map(Tree::List),
@@ -121,6 +122,7 @@ fn bincode_starting_with_the_prefix_decodes() {
         reads_bincode((PACK_PREFIX[0], byte));
         reads_bincode((PACK_PREFIX, byte, "text".to_owned(), u64::MAX, 0xc1_u8, [0xc1_u8; 32]));
     }
+
     reads_bincode(());
     reads_bincode(PACK_PREFIX);
     reads_bincode(f64::from_bits(0x4000_0000_fffe_c1ff));
@@ -207,6 +209,7 @@ fn large_or_deep_values_use_denser_forms() {
     assert_eq!(decode(&named(&deep)), Ok(deep));
     let floats = vec![0.5_f32; (limits::PAYLOAD - 20) / 4];
     assert_eq!(decode(&named(&floats)), Ok(floats));
+
     // As bincode this value would fit, but bincode cannot read a JSON value back.
     let json = json!("x".repeat(limits::PAYLOAD - 5));
     assert!(matches!(encode(&json), Err(Error::TooLarge { .. })));
@@ -281,6 +284,7 @@ fn the_denser_forms_are_fixed() {
     let table = b"\xff\xc1\xfe\xff\xc7\x00\x04\x93\x91\xa4Leaf\x91\xa4List\x92\xa4rows\xa5limit";
     let bytes = [&table[..], b"\x92\xc1\x02\xc7\x11\x03", &[200; 17], b"\xc1\x01\x91\xc1\xff\xff"].concat();
     assert_eq!(dense(&value), bytes);
+
     let fingerprint = 0xfe12_188f_71b7_2c57_u64.to_be_bytes();
     let bytes = [&b"\xff\xc1\xfe\xff\xd7\x10"[..], &fingerprint, &[17], &[200; 17], b"\x03\x01\x00\x01\xff"].concat();
     assert_eq!(sealed(&value), Some(bytes));

@@ -49,6 +49,7 @@ unsafe impl<const BYTES: usize> GlobalAlloc for Arena<BYTES> {
         if class >= CLASSES || layout.align() > 4096 {
             return ptr::null_mut();
         }
+
         // SAFETY: there is only one thread, and no reference outlives this call. A free block holds the pointer that
         // `dealloc` wrote into it.
         unsafe {
@@ -58,10 +59,12 @@ unsafe impl<const BYTES: usize> GlobalAlloc for Arena<BYTES> {
                 state.free[class] = block.cast::<*mut u8>().read();
                 return block;
             }
+
             let begin = state.used.next_multiple_of((1 << class).min(4096));
             if begin + (1 << class) > BYTES {
                 return ptr::null_mut();
             }
+
             state.used = begin + (1 << class);
             self.bytes.get().cast::<u8>().add(begin)
         }

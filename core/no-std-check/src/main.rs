@@ -76,16 +76,19 @@ fn story() -> Option<bool> {
     {
         return Some(false);
     }
+
     let spec = |n: usize| Some(ChildSpec::new(ChildId::new(n.to_string()).ok()?, Kind::new("row").ok()?, []));
     let children = (0..CHILDREN).map(spec).collect::<Option<Vec<_>>>()?;
     let start = Request::Start { hub, children, options: StartOptions::default() };
     cluster.inputs.push_back((1, Input::Request { id: RequestId(1), request: start }));
+
     let shared = cluster.run(|cluster| {
         let [first, second] = &cluster.running;
         first.len() + second.len() == CHILDREN && !first.is_empty() && !second.is_empty()
     });
     let leave = Request::Leave { deadline: Duration::from_secs(10) };
     cluster.inputs.push_back((0, Input::Request { id: RequestId(2), request: leave }));
+
     let taken_over = cluster.run(|cluster| cluster.running[0].is_empty() && cluster.running[1].len() == CHILDREN);
     Some(shared && taken_over)
 }
@@ -121,12 +124,14 @@ impl Cluster {
                     (at, Input::Tick)
                 }
             };
+
             let mut effects = Effects::new();
             self.nodes[at].step(self.now, input, &mut effects);
             for effect in effects {
                 self.carry_out(at, effect);
             }
         }
+
         done(self)
     }
 

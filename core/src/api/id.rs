@@ -148,6 +148,7 @@ fn check(noun: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Ok(());
     }
+
     match text.char_indices().find(|(_, c)| c.is_control()) {
         Some((at, _)) => Err(IdError::Control { what: noun, at }),
         None => Ok(()),

@@ -90,6 +90,7 @@ mod tests {
             }
         }
         assert!(tokens.is_sorted());
+
         for pair in tokens.windows(2) {
             assert!(pair[0].to_sortable_bytes() < pair[1].to_sortable_bytes(), "{pair:?}");
             assert!(pair[0].to_sortable_text() < pair[1].to_sortable_text(), "{pair:?}");

@@ -71,9 +71,11 @@ impl CallerHistory {
         };
         let Some(at) = place.err().filter(|_| number > self.seen_upto) else { return false };
         self.seen_numbers.insert(at, number);
+
         if self.seen_numbers.len() > MAX_SEEN_NUMBERS {
             self.seen_upto = self.seen_numbers.pop_front().unwrap_or(self.seen_upto);
         }
+
         true
     }
 
@@ -107,6 +109,7 @@ impl Callers {
                 .max(recent.previous_boot.map_or(0, |(_, highest)| highest));
             *recent = CallerHistory { previous_boot: Some((recent.boot, highest)), ..new() };
         }
+
         recent.down_since = None;
         recent
     }
@@ -138,6 +141,7 @@ impl Callers {
             recent.highest_seen() <= later.seen_upto,
             "the record of {caller} has grown beside its continuation"
         );
+
         if later.seen_upto > recent.highest_seen() {
             recent.seen_upto = later.seen_upto;
             recent.seen_numbers = later.seen_numbers;
@@ -146,6 +150,7 @@ impl Callers {
                 recent.record_if_new(number);
             }
         }
+
         recent.open.extend(open);
         for (since, number, outcome) in later.outcomes {
             recent.store_outcome(since, number, outcome);
@@ -178,11 +183,13 @@ impl Callers {
         if outcomes.is_empty() {
             return Vec::new();
         }
+
         for (_, number, kept) in &recent.outcomes {
             if let Some(outcome) = outcomes.get_mut(number) {
                 *outcome = kept.clone();
             }
         }
+
         // A process keeps its call numbering when it raises its boot, so a call may have arrived under the old boot.
         // Such a call must not be reported as missed.
         let former = recent
@@ -195,6 +202,7 @@ impl Callers {
                 recent.store_outcome(now, *number, CallOutcome::Missed);
             }
         }
+
         outcomes.into_iter().collect()
     }
 
@@ -207,6 +215,7 @@ impl Callers {
                 self.0.remove(&longest);
             }
         }
+
         if let Some(recent) = self.0.get_mut(&caller.node) {
             recent.seen_upto = recent.highest_seen();
             recent.down_since = Some(now);
@@ -220,6 +229,7 @@ impl Callers {
             while recent.outcomes.front().is_some_and(|(since, ..)| *since + REPLY_TTL <= now) {
                 recent.drop_oldest();
             }
+
             if recent.outcomes.is_empty() {
                 invariant!(
                     recent.outcome_bytes == 0,
@@ -270,6 +280,7 @@ mod tests {
     fn a_slow_call_outlasts_many_later_ones() {
         let mut callers = Callers::default();
         assert!(callers.record_if_new(&caller(5), 1, true));
+
         for number in 3..10_000 {
             drop(answer(&mut callers, number, 0));
         }

@@ -156,6 +156,7 @@ impl Extension {
             .first()
             .map(|grant| &grant.id)
             .or(self.unreadable.first().map(|failure| &failure.id))?;
+
         let mut bytes = Vec::new();
         encode_body(self, usize::MAX, &mut bytes).ok()?;
         let text: String = bytes.into_iter().map(char::from).collect();

@@ -201,6 +201,7 @@ impl HubConfig {
         self.migration.check()?;
         self.synchronization.check()?;
         self.partition.check()?;
+
         if self.migration.hands_over() && self.redundancy != Redundancy::Singularity {
             let value = format!("{:?}", self.redundancy);
             let problem = "handover moves the state of one copy: use Singularity, or a migration without handover";
@@ -209,16 +210,19 @@ impl HubConfig {
         if self.concurrent_moves == 0 {
             return Err(ConfigError::new("concurrent_moves", 0, "must be at least 1: nothing could ever move"));
         }
+
         check_duration("restart_window", self.restart_window)?;
         check_duration("restart_backoff", self.restart_backoff)?;
         check_duration("stop_timeout", self.stop_timeout)?;
         check_duration("barrier_timeout", self.barrier_timeout)?;
         check_duration("lease", self.lease)?;
         check_duration("pause_bound", self.pause_bound)?;
+
         if self.clock_drift_ppm > 100_000 {
             let problem = "must be at most 100000: no clock is off by more than a tenth";
             return Err(ConfigError::new("clock_drift_ppm", self.clock_drift_ppm, problem));
         }
+
         Ok(())
     }
 

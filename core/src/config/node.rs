@@ -54,10 +54,12 @@ impl NodeConfig {
         if self.weight > MAX_WEIGHT {
             return Err(ConfigError::new("weight", self.weight, &format!("must be at most {MAX_WEIGHT}")));
         }
+
         if !self.labels.are_within_limits() {
             let problem = format!("must be at most {} labels of 1 to {} bytes", limits::LABELS, limits::LABEL);
             return Err(ConfigError::new("labels", format!("{:?}", self.labels), &problem));
         }
+
         self.membership.check()
     }
 
@@ -114,9 +116,11 @@ impl MembershipConfig {
             ("membership.redial_min", self.redial_min),
             ("membership.redial_max", self.redial_max),
         ];
+
         for (field, span) in fields {
             check_duration(field, span)?;
         }
+
         if self.probe_rtt * 2 > self.probe_period {
             let value = format!("{:?}", self.probe_rtt);
             return Err(ConfigError::new("membership.probe_rtt", value, "must be at most half of probe_period"));
@@ -125,6 +129,7 @@ impl MembershipConfig {
             let value = format!("{:?}", self.redial_min);
             return Err(ConfigError::new("membership.redial_min", value, "must not exceed redial_max"));
         }
+
         Ok(())
     }
 }

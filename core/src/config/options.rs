@@ -82,6 +82,7 @@ impl HubOptions {
             }
             _ => return None,
         }
+
         Some(())
     }
 }

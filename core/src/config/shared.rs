@@ -32,6 +32,7 @@ impl HubConfig {
             field("synchronization", self.synchronization.without_local_options().to_string()),
             field("partition", self.partition.without_local_options().to_string()),
         ];
+
         if self.partition.is_leased() {
             shared.extend([
                 field("lease", format!("{:?}", self.lease)),
@@ -40,6 +41,7 @@ impl HubConfig {
                 field("clock_drift_ppm", self.clock_drift_ppm.to_string()),
             ]);
         }
+
         shared
     }
 
@@ -63,6 +65,7 @@ impl HubConfig {
         let mut config = self.clone();
         config.set(name, value)?;
         config.check()?;
+
         let shared = config.shared_fields();
         let all = config.fields();
         let field = Self::SETTINGS
@@ -70,6 +73,7 @@ impl HubConfig {
             .chain(Self::LOCAL_SETTINGS)
             .find(|known| **known == name)
             .unwrap_or(&"hub");
+
         let problem = match value_of(&shared, name) {
             None => "each node has its own value here: restart the nodes with it, one by one".to_string(),
             Some(text) if Some(text) != value_of(&all, name) => {
@@ -197,6 +201,7 @@ impl SharedValues {
                 .flat_map(|(name, value)| [name, value]);
             parts.fold(0, |digest: u64, part| digest.rotate_left(7) ^ stable_hash(part.as_bytes()))
         };
+
         let digests = (digest(|_| true), digest(|name| name == "partition" || LEASE_TIME_FIELDS.contains(&name)));
         (!fields.is_empty()).then_some(Self { digests, fields })
     }
@@ -262,6 +267,7 @@ impl SharedValues {
                 name => config.set(name, &field.1).ok()?,
             }
         }
+
         config.synchronization.keep_sync_interval(&wish.synchronization);
         (config.check().is_ok() && config.shared_fields() == *self.fields).then_some(config)
     }

@@ -173,6 +173,7 @@ impl Redundancy {
             Redundancy::Replication { signal, .. } => *signal,
             Redundancy::Custom(strategy) => strategy.signal(),
         };
+
         match signal {
             Signal::None => false,
             Signal::All => true,

@@ -56,6 +56,7 @@ fn parse_strategy<T: StrategyText>(text: &str) -> Result<T, ConfigError> {
         };
         set_strategy_option(&mut strategy, name, option, &value).map_err(|problem| wrong(&problem))?;
     }
+
     Ok(strategy)
 }
 
@@ -106,6 +107,7 @@ impl StrategyText for Distribution {
             "weight_decay_permille" => options.weight_decay_permille = parse_number(value)?,
             _ => options.push_interval = parse_duration(value)?,
         }
+
         Ok(())
     }
 }
@@ -125,6 +127,7 @@ impl fmt::Display for Distribution {
                     &options.weight_decay_permille,
                     &usual.weight_decay_permille,
                 )?;
+
                 write_unless_default(
                     f,
                     "push_interval",
@@ -181,6 +184,7 @@ impl StrategyText for Redundancy {
             }
             _ => *signal = parse_choice(value, SIGNALS)?,
         }
+
         Ok(())
     }
 }
@@ -195,6 +199,7 @@ impl fmt::Display for Redundancy {
             Redundancy::Custom(own) => return write!(f, "custom {own:?}"),
             Redundancy::Replication { factor, model, signal } => (factor, model, signal),
         };
+
         match factor {
             Factor::Copies(copies) => write!(f, "replication:{copies}")?,
             Factor::ClusterSize => f.write_str("replication:cluster-size")?,
@@ -202,6 +207,7 @@ impl fmt::Display for Redundancy {
         if *model == Model::ActivePassive {
             f.write_str(":active-passive")?;
         }
+
         let word = SIGNALS
             .iter()
             .find(|(_, other)| other == signal)
@@ -252,6 +258,7 @@ impl StrategyText for Migration {
             }
             (Migration::Autonomous | Migration::Custom(_), _) => {}
         }
+
         Ok(())
     }
 }
@@ -274,12 +281,14 @@ impl fmt::Display for Migration {
             Migration::Autonomous => return f.write_str("autonomous"),
             Migration::Custom(own) => return write!(f, "custom {own:?}"),
         };
+
         if self.hands_over() {
             f.write_str(":handover")?;
         }
         for (option, span, usual) in spans {
             write_unless_default(f, option, &DurationText(*span), &DurationText(Duration::from_secs(*usual)))?;
         }
+
         Ok(())
     }
 }
@@ -313,6 +322,7 @@ impl StrategyText for Synchronization {
             // A custom strategy cannot be parsed from text, so it has no options to set.
             (Synchronization::Custom(_), _) => {}
         }
+
         Ok(())
     }
 }
@@ -358,6 +368,7 @@ impl StrategyText for Partition {
             (Partition::MajorityQuorum { .. }, _) => "initial_cluster_size",
             _ => return None,
         };
+
         Some((option, SmolStr::new(word)))
     }
 
@@ -388,6 +399,7 @@ impl StrategyText for Partition {
             (Partition::MajorityQuorum { initial_cluster_size, .. }, _) => *initial_cluster_size = parse_number(value)?,
             _ => {}
         }
+
         Ok(())
     }
 }
@@ -468,6 +480,7 @@ impl HubConfig {
             let problem = format!("there is no such option: use {settings}");
             return Err(ConfigError::new("hub", field, &problem));
         };
+
         let wrong = |problem: String| ConfigError::new(field, value, &problem);
         match field {
             "distribution" => self.distribution = value.parse()?,
@@ -488,6 +501,7 @@ impl HubConfig {
             "past_lives" => self.past_lives = parse_number(value).map_err(wrong)?,
             _ => self.first_start = parse_bool(value).map_err(wrong)?,
         }
+
         Ok(())
     }
 }
@@ -513,6 +527,7 @@ impl MembershipConfig {
                 return Err(ConfigError::new("membership", field, &problem));
             }
         };
+
         *place = parse_duration(value).map_err(|problem| ConfigError::new(known, value, &problem))?;
         Ok(())
     }
@@ -573,6 +588,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
             .checked_mul(u128::from(unit))?;
         u64::try_from(scaled / 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?).ok()
     });
+
     nanos
         .map(Duration::from_nanos)
         .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))

@@ -30,6 +30,7 @@ impl Hub {
         if !self.site.quorum().has_room_for(&self.site, &origin.node, 0) {
             return;
         }
+
         let (_, own, peers, _) = self.split_stream_state();
         if let Some((epoch, number)) = receive_rumor(step, &own, peers, from, origin, reached, batch) {
             self.receive_batch(step, &origin.node, epoch, number, batch);
@@ -55,6 +56,7 @@ impl Hub {
                 .into_iter()
                 .for_each(Channel::note_dropped_batch);
         }
+
         let applies_again = sabotaged!(self, ApplyAgain);
         let answers_late = sabotaged!(self, AnswerLate);
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
@@ -65,23 +67,28 @@ impl Hub {
             Arrival::Begin => self.begin_inbound_listing(step, from, epoch),
             Arrival::Next => {}
         }
+
         let mut next = Some((number, batch.clone()));
         while let Some((number, batch)) = next {
             let is_prompted = batch.prompt.includes(&self.site.me.node);
             let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
+
             peer.channel.advance(step.now, (epoch, number), &batch);
             if answers_late && number % 8 == 7 {
                 return self.apply_batch(step, from, &batch);
             }
+
             if is_prompted {
                 self.site.sync.acknowledge(peer, (epoch, number));
             } else {
                 self.site.sync.acknowledge_later(step.now, peer, (epoch, number));
             }
+
             self.apply_batch(step, from, &batch);
             if let Some(ack) = batch.acks.iter().find(|ack| ack.to == self.site.me.node) {
                 self.receive_batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
             }
+
             // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
             next = self
                 .site
@@ -105,10 +112,12 @@ impl Hub {
         for gone in peer.channel.begin_listing(&self.site.registry, epoch, staged) {
             self.hide_host_rows(gone, &member);
         }
+
         self.site.sync.pulls_mut().note_gap(step.now, from);
         if had_installed {
             self.site.membership.break_continuity(step, from);
         }
+
         if had_installed || self.site.view.has_member(&member) {
             let (sync, own, peers, outbox) = self.split_stream_state();
             sync.repeat_mark(step, &own, peers, outbox, from);
@@ -122,6 +131,7 @@ impl Hub {
         self.site
             .registry
             .prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
+
         let origins = self.site.registry.intern_origins(&batch.origins);
         let stops = batch
             .stops
@@ -129,15 +139,18 @@ impl Hub {
             .filter(|_| !batch.starts.is_empty())
             .flat_map(|stop| &stop.dots);
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
+
         // Skip starts that the same batch stops, so that they cannot supersede another start.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
         let starts = batch.starts.iter().filter(|start| !is_over(start));
         self.apply_starts(step, &origins, starts, &batch.assigns, &batch.metadata);
+
         for stop in &batch.stops {
             let key = Key::new(&stop.id);
             let dots: SmallVec<[Dot; 1]> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
             self.undeclare(step, &key, &dots);
         }
+
         // A member that is still joining runs nothing, so any rows that it sends are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
         let peer = self.site.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
@@ -150,20 +163,24 @@ impl Hub {
                     self.site.registry.move_row_to_host(host, &Key::new(&row.id));
                     continue;
                 }
+
                 let dot = resolve(&origins, row.dot);
                 if let Some(dot) = dot.filter(|_| self.site.registry.has_room_for_row(host, &row.id)) {
                     self.apply_row(step, from, host, dot, row, restarted.contains(&row.sequence));
                 }
             }
+
             for gone in &batch.gone {
                 self.row_gone(step, from, &Key::new(&gone.id), Some(gone.sequence));
             }
         }
+
         for failure in &batch.failures {
             if let Some(dot) = resolve(&origins, failure.dot) {
                 self.remote_start_failed(step, from, &failure.id, dot, failure.reason.clone());
             }
         }
+
         let unreadable = batch.unreadable.iter().map(|failure| (failure, Cause::Unreadable));
         let failing = batch
             .failing
@@ -180,6 +197,7 @@ impl Hub {
                 );
             }
         }
+
         self.apply_peer_state(step, from, batch);
         for grant in &batch.grants {
             if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.site.me.node) {
@@ -197,6 +215,7 @@ impl Hub {
         for replaced in older {
             self.hide_host_rows(replaced, &member);
         }
+
         let has_advanced =
             self.update_membership(step, |membership, update| membership.apply_peer_state(update, from, batch));
         // A joiner needs a comparison with a ready peer, and an earlier comparison does not count as one.

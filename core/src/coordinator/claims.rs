@@ -22,6 +22,7 @@ impl Hub {
             .filter(|_| starting.len() == self.site.config().children_per_slice())
             .map(|(last, _)| *last);
         reached!(ClaimsInSlices, if cursor.is_some());
+
         for (_, key) in starting {
             self.publish_row_if_unpublished(&key);
         }

@@ -39,10 +39,12 @@ impl Hub {
                     self.warn_if_closed_unseen(theirs, &key, dot);
                     self.site.registry.remove(&key, dot);
                 }
+
                 self.site.sync.pulls_mut().note_dirty_hash(key.hash);
                 self.declare(step, &key, dot, start.spec.clone());
             }
         }
+
         if early {
             reached!(PinBeforeStart);
             // Apply the values again, since the buffer of early ones may have overflowed.
@@ -66,12 +68,14 @@ impl Hub {
                 early |= self.apply_pin(step, &key, dot, assign.assignment.clone()) == AttachOutcome::Buffered;
             }
         }
+
         for changed in metadata {
             if let Some(dot) = resolve(origins, changed.dot) {
                 early |= self.merge_metadata(step, &Key::new(&changed.id), dot, &changed.metadata)
                     == AttachOutcome::Buffered;
             }
         }
+
         early
     }
 
@@ -96,6 +100,7 @@ impl Hub {
         if declared == DeclareOutcome::Known {
             return;
         }
+
         if keys > limits::METADATA_KEYS {
             tracing::warn!(
                 hub = %step.hub, child = %key.id, keys, limit = limits::METADATA_KEYS,
@@ -103,12 +108,14 @@ impl Hub {
                  child's state"
             );
         }
+
         self.placement.child_declared(key);
         if self.site.is_own_start(dot) {
             // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
             // same boot number. Raise the counter, so that the start's id is never reused.
             self.site.sync.skip_counters_to(dot.counter());
         }
+
         if declared == DeclareOutcome::Concurrent
             && self.requests.fail_superseded_starts(&self.site, key)
             && self.site.phase == Phase::Ready
@@ -116,6 +123,7 @@ impl Hub {
             // No row of the losing start will bring the acknowledgement that its answer waits for.
             self.outbox.probe(self.site.phase);
         }
+
         self.emit_registry_changed(step, &key.id);
         step.queue_reconcile(key);
     }
@@ -137,11 +145,13 @@ impl Hub {
         if removed == 0 {
             return;
         }
+
         // A new start, possibly in the same batch, must not inherit the back-off of the removed starts.
         self.site.supervisor.starts_removed(key, dots);
         // Report the registry change first, so that copies of the registry are up to date: a caller that is rejected
         // below may look the child up at once.
         self.emit_registry_changed(step, &key.id);
+
         if !self.site.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.site.supervisor.child_undeclared(key);
             self.failure_streaks.end(key);
@@ -157,13 +167,16 @@ impl Hub {
         if sabotaged!(self, StopUnseen) {
             self.inject_stop_unseen(key, dot);
         }
+
         let is_unseen = !self.site.registry.context().covers(dot);
         reached!(StopBeforeStart, if is_unseen);
+
         let removed = self.site.registry.remove(key, dot);
         let is_new = removed.is_some() || is_unseen;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
             self.site.sync.add_tombstone(key, dot, now);
         }
+
         if let Some(start) = &removed {
             self.watches.start_removed(now, &key.id);
             if self
@@ -176,6 +189,7 @@ impl Hub {
             }
             self.requests.fail_removed_start(&self.site, dot);
         }
+
         removed.is_some()
     }
 
@@ -186,6 +200,7 @@ impl Hub {
         let version = start.pin().map_or(0, |assigned| assigned.version + 1);
         let is_preference = self.site.config().distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.site.me.node.clone(), nodes, is_preference };
+
         self.outbox.advance_op();
         self.outbox.add_pin(&self.site.registry, &key.id, dot, assignment.clone());
         self.apply_pin(step, key, dot, assignment.clone());
@@ -202,6 +217,7 @@ impl Hub {
             // makes its node an owner.
             self.recheck_start(step, key);
         }
+
         taken
     }
 
@@ -222,6 +238,7 @@ impl Hub {
                 step.emit_hook(HookEvent::ChildMetadataChanged { id: key.id.clone(), metadata: spec.metadata.clone() });
             }
         }
+
         taken
     }
 

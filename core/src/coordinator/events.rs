@@ -21,6 +21,7 @@ impl Hub {
             // Ignore the event: the driver was never asked to start this instance.
             return;
         }
+
         let untraced = |queued: Vec<Queued>| queued.into_iter().map(Into::into).collect();
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
@@ -70,10 +71,12 @@ impl Hub {
         else {
             return;
         };
+
         let site = &self.site;
         let standby = self.migrations.is_standby(sequence);
         let owns = site.owns(&key);
         let room = standby || site.move_settings(&key).is_hot || !site.has_enough_remote_copies(&key);
+
         // An owner that starts children without another member's permission (`is_autonomous`) keeps the instance even in
         // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
         let is_wanted =
@@ -84,6 +87,7 @@ impl Hub {
                 .supervisor
                 .start_altered(step, &self.site.registry, sequence, answer, standby);
         }
+
         self.stop_instance(step, &key, sequence, if owns { StopReason::Superseded } else { StopReason::Moved });
     }
 
@@ -99,10 +103,12 @@ impl Hub {
     fn child_started(&mut self, step: &mut Step<'_>, sequence: u64) {
         self.site.supervisor.note_instance_up(sequence);
         self.migrations.free_start_slot(sequence);
+
         let Some(local) = self.site.supervisor.get(sequence) else { return };
         let key = local.key.clone();
         let stopped = local.stop_reason.is_some();
         self.failure_streaks.record_up(&key, step.now);
+
         if stopped {
             let mine = self.site.registry.own_row(&key);
             if let Some(row) = mine.filter(|row| row.sequence == sequence) {
@@ -111,21 +117,27 @@ impl Hub {
             }
             return;
         }
+
         if self.migrations.is_standby(sequence) {
             return self.standby_started(step, &key, sequence);
         }
+
         self.site.registry.edit_own_row(&key, |row| row.state = RowState::Running);
+
         // If this node is both the child's first owner and its home, it promotes its copy before publishing it, so that
         // the copy never appears passive.
         let changed = self.placement.promotes_itself(&self.site, &key) && self.set_local_role(step, &key, Role::Active);
         let Some(row) = self.publish_row(&key) else { return };
+
         step.queue_reconcile(&key);
         let pid = self.site.registry.pid(&row);
         announce_started(step, &self.site.registry, &key, row.dot(), Ok(pid.clone()));
+
         if changed || self.site.config().redundancy.signals(row.role) {
             emit_role(step, &self.site.registry, &key, &row);
         }
         self.child_is_up(step, &key, &row);
+
         if self.site.supervisor.is_restart(&key) {
             self.outbox.flag_restart(sequence);
             step.emit_hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
@@ -141,14 +153,17 @@ impl Hub {
         let dot = self.site.registry.own_row(&key).map(Row::dot);
         let is_over = !stood_by && ends_child(&self.site, local, reason);
         self.note_end(step.now, sequence, local.stop_reason.filter(|_| !is_over), reason);
+
         if let Some(node) = self.site.successor(&key).filter(|_| moved && !stood_by && !is_over) {
             step.moved.push((node, key.id.clone()));
         }
+
         if stood_by && !stopped {
             self.site
                 .supervisor
                 .plan_restart(step, self.site.membership.config(), &key, dot);
         }
+
         match (reason, dot) {
             _ if stopped || is_over => {}
             (ExitReason::Error(_) | ExitReason::Killed, Some(dot)) => {
@@ -156,20 +171,24 @@ impl Hub {
             }
             _ => self.failure_streaks.end(&key),
         }
+
         if !is_over {
             self.migrations.saving_copy_exited(step, &self.site, &key, sequence);
         }
+
         let given = self.migrations.is_frozen(sequence);
         if self.migrations.frozen_copy_exited(sequence) {
             self.site.registry.edit_own_row(&key, |row| row.state = RowState::Stopping);
             self.report_not_serving(step, &key, sequence);
         }
+
         if self.migrations.keeps_state(&self.site, &key, sequence)
             || self.migrations.keep_inherited_state(&self.site, &key, sequence)
         {
             self.calls.child_ended(step, &self.site, sequence, &key);
             return self.keep_state(step, &key, sequence);
         }
+
         if !(is_over || stopped || stood_by || given) {
             self.end_failed_instance(step, &key, sequence);
             self.site
@@ -181,12 +200,14 @@ impl Hub {
                 .plan_restart(step, self.site.membership.config(), &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
+
         // The exit of a standby, or of a copy that was frozen to hand over its state, does not end the child.
         if is_over && !given {
             if row.state == RowState::Running {
                 // Report the start as successful now: copies that are still pending will never come up.
                 self.requests.resolve_with_copy(&self.site, &row);
             }
+
             // Also remove the concurrent starts that lost to this one, or the child would run again for callers that
             // got `Superseded`.
             let starts = self.site.registry.record(&key).map_or(&[][..], |record| record.starts()).iter();

@@ -21,6 +21,7 @@ fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Op
     let mut sorted = (from.clone(), to.clone());
     sorted.0.sort_unstable();
     sorted.1.sort_unstable();
+
     let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
     (sorted.0 != sorted.1).then(|| Move { id: key.id.clone(), from: names(from), to: names(to) })
 }
@@ -47,6 +48,7 @@ impl Hub {
             .registry
             .record(&key)
             .ok_or_else(|| SteerError::NotFound(id.clone()))?;
+
         let owners = match record.placement_subject(&key) {
             Some(subject) => self.site.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
@@ -62,6 +64,7 @@ impl Hub {
                 serves: row.state == RowState::Running,
             })
             .collect();
+
         let obstacles = self.placement_obstacles(&key, record, &owners, &copies);
         Ok(Explanation {
             id: id.clone(),
@@ -101,24 +104,29 @@ impl Hub {
         if !record.is_declared() {
             return obstacles;
         }
+
         let misplaced: Vec<&NodeId> = copies
             .iter()
             .map(|copy| &copy.pid.node)
             .filter(|node| !owners.contains(node))
             .collect();
+
         let missing: Vec<&NodeId> = owners
             .iter()
             .filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner))
             .collect();
+
         if self.site.quorum().is_locked() {
             obstacles.push(Obstacle::Locked);
         }
         if owners.is_empty() {
             obstacles.push(Obstacle::NoOwner);
         }
+
         if misplaced.is_empty() && missing.is_empty() {
             return obstacles;
         }
+
         if !self.site.view.is_complete() {
             obstacles.push(Obstacle::ViewIncomplete(
                 self.site
@@ -128,9 +136,11 @@ impl Hub {
                     .collect(),
             ));
         }
+
         if self.site.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
+
         let failed = self
             .site
             .supervisor
@@ -145,6 +155,7 @@ impl Hub {
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
+
         if let Some((to, reason)) = self
             .site
             .supervisor
@@ -153,6 +164,7 @@ impl Hub {
         {
             obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
         }
+
         obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));
         if self.site.supervisor.is_backing_off(key) {
             let runs = record.own_row().is_some_and(|mine| mine.state == RowState::Running);
@@ -160,6 +172,7 @@ impl Hub {
         } else if record.own_row().is_some_and(|mine| self.placement.delays_move(mine.sequence)) {
             obstacles.push(Obstacle::Deferred);
         }
+
         if self.migrations.is_queued(key) {
             obstacles.push(Obstacle::Queued);
         }
@@ -176,6 +189,7 @@ impl Hub {
     pub fn plan(&self, change: &Change) -> Result<Plan, SteerError> {
         let mut after = self.site.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);
+
         let ranges = match self.site.view.is_complete() {
             true => after.set_complete(&self.site.registry.children_summary(self.site.config().full_scan_limit())),
             false => alloc::vec![(0, u64::MAX)],
@@ -190,6 +204,7 @@ impl Hub {
                 }
             }
         }
+
         Ok(plan)
     }
 
@@ -212,6 +227,7 @@ impl Hub {
                 seat.attributes.weight = *weight;
             }
         }
+
         Ok(members)
     }
 

@@ -23,6 +23,7 @@ impl Hub {
         if !facts.is_empty() {
             self.apply_facts(step, facts);
         }
+
         result
     }
 
@@ -31,6 +32,7 @@ impl Hub {
         for fact in facts {
             self.apply_fact(step, fact);
         }
+
         // Last and once, so that only the final epoch is marked, and no start is claimed that a lock has cancelled.
         if owes_mark {
             self.claim_starting(step);
@@ -74,10 +76,12 @@ impl Hub {
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.lost_stream_positions.insert(member.clone(), inbound.clone());
         }
+
         self.hide_peer_rows(inbound, member);
         if sabotaged!(self, CountBrokenOff) {
             self.inject_count_broken_off(&member.node);
         }
+
         self.site.sync.forget_member(&member.node);
         self.placement.forget_load(&member.node);
         self.calls.member_down(step, member);
@@ -92,6 +96,7 @@ impl Hub {
             self.work
                 .add_ranges(self.site.view.ranges_moved_since(previous_ring, &children), Job::Reconcile);
         }
+
         step.has_new_view = true;
         // Children and requests may have waited for a member that the view lacks.
         self.resume_postponed();

@@ -17,6 +17,7 @@ impl Hub {
     pub(super) fn reissue_starts_above(&mut self, closed: Boot) {
         let (former, new) = self.site.membership.raise_start_boot(closed);
         self.outbox.close_batch();
+
         let Some((live, known_as)) = self.site.registry.rename_origin(&former, &new) else { return };
         if former.boot == closed && !live.is_empty() {
             tracing::warn!(
@@ -26,18 +27,22 @@ impl Hub {
                  again: stop those again that were stopped while it was away"
             );
         }
+
         for (key, dot) in live {
             self.outbox.advance_op();
             let Some(start) = self.site.registry.start(&key, dot) else { continue };
             self.outbox.add_start_with_attachments(&self.site.registry, start);
+
             let former = Dot::new(known_as, dot.counter());
             self.outbox.add_stop(&self.site.registry, &key.id, &[former]);
             self.placement.rename_start(&key, dot, former);
             self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
+
             if let Some(row) = self.site.registry.own_row(&key).filter(|row| row.published && row.dot() == dot) {
                 self.outbox.add_row(&self.site.registry, &key.id, row);
             }
         }
+
         self.work.reconcile_all();
         self.requests.await_rebroadcast(self.outbox.op());
         self.metadata.send_again();
@@ -47,6 +52,7 @@ impl Hub {
     /// indices in the registry.
     pub(super) fn compact_incarnations(&mut self) {
         self.site.membership.close_past_incarnations(&mut self.site.registry);
+
         // An incarnation's index (origin) cannot be freed while a request, move or grant refers to one of its child
         // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
         // tracks more than `MANY_INCARNATIONS` incarnations.
@@ -60,6 +66,7 @@ impl Hub {
                 .map(Dot::origin)
                 .collect();
             self.site.sync.drop_closed_tombstones(&self.site.registry);
+
             // Close the current batch first: its table of incarnations is keyed by the indices that are about to be
             // reused.
             self.outbox.close_batch();

@@ -125,6 +125,7 @@ impl HubInput {
     /// Whether this input carries a message to a child, or a child's reply, at any stage of delivery.
     pub(super) fn is_call(&self) -> bool {
         use {HubMessage as M, Request as R};
+
         match self {
             Self::Request { request, .. } => {
                 matches!(

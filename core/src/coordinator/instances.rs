@@ -26,10 +26,12 @@ impl Hub {
             "[one-claim] a node starts a child that it has already"
         );
         invariant!(!self.site.is_stale(key), "[fresh] a node starts a child whose stop it may have missed");
+
         let reserved = record.own_row().map(|row| row.sequence);
         let token = self.issue_child_token(step, key)?;
         // A restart that a view change delayed counts from now, not from its planned time.
         self.site.supervisor.restart_began(key, step.now);
+
         let sequence = match reserved {
             Some(sequence) => self.site.supervisor.start_reserved(sequence),
             None => {
@@ -38,18 +40,22 @@ impl Hub {
             }
         };
         self.migrations.note_instance_start(step.now, &self.site, key, sequence, act);
+
         let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
         let role = self.site.config().redundancy.first_role();
         let standby = matches!(act, Act::StandBy { .. });
         row.role = role;
+
         let pid = self.site.registry.pid(&row);
         let token = self.site.registry.token(&row);
         self.site.registry.put_row(key, row);
+
         if self.site.registry.host_row_count(ME) > limits::ROWS {
             let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
             self.child_start_failed(step, sequence, SmolStr::new_static(reason));
             return None;
         }
+
         step.queue_start(Effect::Start { hub: self.site.config().id.clone(), spec, pid, token, role, standby });
         self.inject_start_defects(step, key);
         Some(sequence)
@@ -82,10 +88,12 @@ impl Hub {
         }
         let Some(row) = self.publish_row(key) else { return };
         emit_role(step, &self.site.registry, key, &row);
+
         let id = key.id.clone();
         let pid = self.site.registry.pid(&row);
         step.emit_hook(HookEvent::ChildRoleChanged { id, pid, role });
         self.emit_registry_changed(step, &key.id);
+
         if role == Role::Active {
             self.retry_waiting_calls(step, key);
         }
@@ -104,6 +112,7 @@ impl Hub {
         if self.site.supervisor.get(sequence).is_some_and(LocalInstance::is_placeholder) {
             return self.drop_claim(step, sequence);
         }
+
         if self.begin_to_stop(step, key, sequence, why) {
             let hub = self.site.config().id.clone();
             let id = key.id.clone();
@@ -201,6 +210,7 @@ impl Hub {
         let key = self.site.supervisor.get(sequence)?.key.clone();
         self.migrations.end_freeze(step, self.site.config(), sequence);
         self.migrations.end_source(sequence);
+
         if self.migrations.had_long_freeze(sequence) {
             // Cancel the back-off that followed a failed move: it applied only to this copy.
             self.site.supervisor.cancel_backoff(&key);
@@ -208,20 +218,24 @@ impl Hub {
         if self.site.supervisor.is_starting(sequence) {
             self.migrations.note_unstarted(&key, sequence);
         }
+
         self.migrations.forget_instance(sequence);
         self.placement.instance_ended(sequence);
         let local = self.site.supervisor.remove(sequence)?;
         self.calls.child_ended(step, &self.site, sequence, &key);
+
         let row = self.site.registry.take_row(&key, ME, Some(sequence))?;
         if !row.published {
             // Publish the row although its instance has ended. The member that granted the start expects to see the
             // row, and the next copy needs a higher fencing token than this one had.
             self.outbox.add_row(&self.site.registry, &key.id, &row);
         }
+
         step.queue_reconcile(&key);
         if sabotaged!(self, SilentEnd) {
             return Some((local, row));
         }
+
         self.report_row_removed(step, &key, &row, true);
         Some((local, row))
     }
@@ -231,12 +245,14 @@ impl Hub {
         let Some(local) = self.site.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
         let Some(dot) = self.site.registry.own_row(&key).map(Row::dot) else { return };
+
         let exit = if local.stop_reason.is_some() {
             ExitReason::Shutdown
         } else {
             ExitReason::Error(reason.clone())
         };
         self.note_end(step.now, sequence, local.stop_reason, &exit);
+
         let kept = self.migrations.keep_inherited_state(&self.site, &key, sequence);
         if kept {
             self.keep_state(step, &key, sequence);
@@ -245,6 +261,7 @@ impl Hub {
         } else {
             self.end_failed_instance(step, &key, sequence);
         }
+
         announce_started(step, &self.site.registry, &key, dot, Err(reason.clone()));
         if let Some(why) = local.stop_reason {
             if why == StopReason::Moved
@@ -254,21 +271,26 @@ impl Hub {
             }
             return;
         }
+
         self.site
             .supervisor
             .note_failure(&key, &self.site.membership.me.node, reason.clone());
+
         let failure = ChildFailure::StartFailed(reason.clone());
         step.emit_hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.site
             .supervisor
             .plan_restart(step, self.site.membership.config(), &key, Some(dot));
+
         // The child's home may run an older release, which drops a report that overtakes its start.
         self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
         self.count_failure(step, &key, dot, reason.clone());
+
         if stood_by {
             // Only a standby failed. The child still runs or its state is kept, so the start has not failed.
             return;
         }
+
         let node = self.site.me.node.clone();
         if !self.copy_failed(step, &key, dot, node, failure) {
             self.outbox.add_failure(&self.site.registry, &key.id, dot, reason);
@@ -286,6 +308,7 @@ impl Hub {
                 .and(self.placement.failure_report_of(&self.site, &self.site.me.node, key))
                 .map(|_| 1)
         });
+
         if limit.is_some_and(|limit| self.failure_streaks.record_failure(key, dot, step.now, limit)) {
             self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
         }
@@ -308,6 +331,7 @@ impl Hub {
             let pid = crate::id::Pid { sequence: self.site.supervisor.add(key.clone()), ..pid };
             step.starting.push(Effect::Start { hub, spec, pid, token, role, standby });
         }
+
         if sabotaged!(self, AnswerEarly)
             && let Some(row) = self.site.registry.own_row(key).cloned()
         {

@@ -37,17 +37,20 @@ impl Hub {
             self.work.lock_cursor = None;
             return;
         }
+
         let some = self
             .site
             .supervisor
             .instances_after(from)
             .take(self.site.config().children_per_slice());
+
         let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
         self.work.lock_cursor = some
             .last()
             .filter(|_| some.len() == self.site.config().children_per_slice())
             .map(|(sequence, _)| *sequence);
         reached!(LockInSlices, if self.work.lock_cursor.is_some());
+
         for (sequence, key) in some {
             let next = self.migrations.lock_instance(step, &self.site, &key, sequence);
             self.apply_handover_step(step, sequence, next);

@@ -15,9 +15,11 @@ impl Hub {
         if sabotaged!(self, AcceptOldBoot) && self.applies_old_batches(step, &from, &body) {
             return;
         }
+
         if sabotaged!(self, Hoard) {
             self.defects.leaked_messages.push(body.clone());
         }
+
         // Drop messages of other incarnations, and of members that are not up.
         let Some(peer) = self.site.peers.of(&from) else {
             // A leaver's goodbye takes another lane than its release, and may overtake it.
@@ -28,18 +30,21 @@ impl Hub {
             }
             return;
         };
+
         if self.site.presence().incarnations().is_past(&from) {
             reached!(PastIncarnationRejected);
             return self.update_membership(step, |membership, update| {
                 membership.reject_past_incarnation(update, &from, &body)
             });
         }
+
         let is_admitted = self.admits_message(peer, &body);
         if self.site.view.is_progress(&body)
             && let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node)
         {
             peer.channel.note_barrier_progress(step.now);
         }
+
         if is_admitted {
             self.route_message(step, from, body, delivery);
         }
@@ -48,6 +53,7 @@ impl Hub {
     /// Whether this node acts on such a message from this peer.
     fn admits_message(&self, peer: &Peer, body: &HubMessage) -> bool {
         use HubMessage as M;
+
         match body {
             // The peer would compare its registry with half of this node's. `end_restore` greets the peer later.
             M::Hello(_) => !self.site.sync.is_restoring(),

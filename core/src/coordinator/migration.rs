@@ -85,6 +85,7 @@ impl Hub {
             reached!(SnapshotTooLate);
             return;
         }
+
         let next = self.migrations.snapshot_taken(step, &self.site, &key, sequence, state);
         self.apply_handover_step(step, sequence, next);
     }
@@ -108,16 +109,20 @@ impl Hub {
             self.site.view.has_member(&lost.0) || !self.site.quorum().is_leased() || self.site.view.is_complete(),
             "[resume] a copy resumes while its lost successor's lease may last"
         );
+
         if !self.renew_token(step, key) {
             return;
         }
+
         self.migrations.note_serving(key, sequence);
         reached!(FrozenCopyResumes);
         reached!(ResumedUnderLeases, if self.site.quorum().is_leased());
         self.migrations.abandon_standby(sequence, lost);
+
         if backs_off {
             self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
         }
+
         self.thaw(step, key, sequence);
         self.publish_row(key);
         self.emit_registry_changed(step, &key.id);
@@ -132,6 +137,7 @@ impl Hub {
             self.site.membership.reopen_view(step);
             return self.work.await_view(key);
         }
+
         let left = self.migrations.end_source(sequence);
         self.remove_instance(step, sequence);
         if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
@@ -148,6 +154,7 @@ impl Hub {
         if is_sent {
             self.site.registry.edit_own_row(key, |row| row.state = RowState::Standby);
         }
+
         let Some(row) = self.publish_row(key) else { return };
         announce_started(step, &self.site.registry, key, row.dot(), Ok(self.site.registry.pid(&row)));
         if is_sent {
@@ -163,15 +170,19 @@ impl Hub {
             self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
             "[state-first] a standby serves without its state"
         );
+
         let is_outdated = self.migrations.standby_token_view(sequence) != Some(self.site.view.serial());
         reached!(TokenRenewedToServe, if is_outdated);
+
         // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
         // issued a higher one.
         if is_outdated && !self.renew_token(step, key) {
             return;
         }
+
         self.migrations.standby_serves(key, sequence);
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Running);
+
         let Some(row) = self.publish_row(key) else { return };
         emit_serve(step, &self.site.registry, key);
         self.child_is_up(step, key, &row);
@@ -197,6 +208,7 @@ impl Hub {
                 self.migrations.history_asked(&to.node, self.site.view.id(), since);
                 continue;
             }
+
             let history = self.migrations.history_for(&self.site, &to.node, since);
             // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
             // its way cannot make them serve.

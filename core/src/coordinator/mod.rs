@@ -159,6 +159,7 @@ impl Hub {
         let me = &membership.me;
         let mut registry = Registry::new(me.clone(), me.boot);
         registry.defect = InjectedDefect::of(config);
+
         let sync = Synchronizer::new(config, &me.node, now);
         Ok(Hub {
             placement: Placement::new(config, now),
@@ -367,6 +368,7 @@ impl Hub {
             .values()
             .filter_map(|peer| peer.channel.outbound())
             .map(Outbound::bytes);
+
         (unacknowledged.max().unwrap_or(0), self.calls.longest_queue())
     }
 

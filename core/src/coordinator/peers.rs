@@ -28,6 +28,7 @@ impl Hub {
         if !self.update_membership(step, |membership, update| membership.add_peer(update, member)) {
             return;
         }
+
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.resume_retracted(&node);
         }
@@ -47,6 +48,7 @@ impl Hub {
             if greets {
                 self.update_membership(step, |membership, update| membership.send_hello(update, &node, true));
             }
+
             if self
                 .site
                 .membership
@@ -69,6 +71,7 @@ impl Hub {
         if greets {
             self.update_membership(step, |membership, update| membership.send_hello(update, &member.node, true));
         }
+
         if is_accepted && let Some(channel) = self.site.membership.peers_mut().channel_mut(&member.node) {
             channel.set_congested(false);
             channel.resend_all_unacked(step);
@@ -100,6 +103,7 @@ impl Hub {
             if let Some((epoch, expected @ 1..)) = peer.channel.inbound().position() {
                 self.site.sync.acknowledge(peer, (epoch, expected - 1));
             }
+
             let asks = peer.hello_deadline().is_some();
             if asks || peer.channel.outbound().is_some_and(Outbound::is_unanswered) {
                 self.update_membership(step, |membership, update| membership.send_hello(update, &member.node, asks));
@@ -115,6 +119,7 @@ impl Hub {
             return self
                 .update_membership(step, |membership, update| membership.receive_rejection(update, from, known));
         }
+
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let delivery = peer.hello_arrived(&hello, delivery);
         if let Err(differing) = self.merge_peer_settings(step, from, &hello, delivery) {
@@ -122,6 +127,7 @@ impl Hub {
                 membership.refuse_incompatible(update, from, &hello, differing)
             });
         }
+
         self.site.membership.accept_peer(&self.site.supervisor, from, &hello, delivery);
         let stream = self.align_stream(step, from, &hello, delivery);
         // The answer goes ahead of the stream, because a peer drops the batches of a node that it has not accepted.
@@ -145,6 +151,7 @@ impl Hub {
                 StreamState::Resumable
             };
         }
+
         let has_dropped_this_node = hello.position.is_none() && channel.replace_mark(None).is_some();
         let state = if channel.resume(step.now, hello) {
             StreamState::Resumable
@@ -154,6 +161,7 @@ impl Hub {
         if has_dropped_this_node {
             self.site.membership.handle_dropped_by_peer(step, from);
         }
+
         state
     }
 
@@ -173,6 +181,7 @@ impl Hub {
                 self.site.sync.pulls_mut().note_gap(step.now, to);
             }
         }
+
         // Requests for a comparison travel outside the stream.
         self.site.sync.restart_comparison(to);
         self.site.sync.compare_with(to);

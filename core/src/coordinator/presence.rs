@@ -18,6 +18,7 @@ impl Hub {
         {
             return;
         }
+
         // Send this node's seniority together with its new phase, so that all members that have it in their view
         // agree on its seniority.
         let highest = self
@@ -27,6 +28,7 @@ impl Hub {
             .map(|peer| peer.attributes().seniority)
             .max()
             .unwrap_or(0);
+
         self.change_attributes(step, |attributes| attributes.seniority = highest.saturating_add(1));
         self.update_membership(step, Membership::refresh_view);
     }
@@ -100,6 +102,7 @@ impl Hub {
             }
             self.expire_request(step, number);
         }
+
         self.metadata.expire(step, &self.site, END_OF_TIME, usize::MAX);
         self.calls.abandon_backlogs(step);
         self.calls.expire(step, END_OF_TIME, usize::MAX);
@@ -110,11 +113,13 @@ impl Hub {
         self.site.membership.disk_mut().answer_due(step, END_OF_TIME);
         self.migrations.report_unproven_as_lost(step, &self.site);
         self.reconcile_dirty(step);
+
         // The stops of a rollback must precede `Bye`, however long the next broadcast would wait.
         let (sync, own, peers, outbox) = self.split_stream_state();
         sync.broadcast(step, &own, peers, outbox);
         self.site.sync.expedite_acks();
         self.flush_streams(step);
+
         // Even a locked node may have been granted a lease, for which the members would otherwise wait.
         self.release_lease_if(step, |hub| hub.site.supervisor.runs_none());
         for peer in self.site.peers.values() {

@@ -74,6 +74,7 @@ impl Hub {
             reached!(StartUnseenByHome);
             self.site.sync.compare_with(node);
         }
+
         if decision.is_provisional() && self.site.view.is_complete() && !is_stale {
             if self
                 .placement
@@ -83,8 +84,10 @@ impl Hub {
             {
                 return None;
             }
+
             self.work.keep_misplaced(key);
         }
+
         self.placement.issue(&self.site, &mut self.outbox, key, decision)
     }
 
@@ -94,6 +97,7 @@ impl Hub {
         if disobeys(self.site.config(), winner, act.as_ref()) {
             return;
         }
+
         if Some(mine.dot()) != winner {
             let has_lost = self.site.registry.record(key).is_some_and(|record| record.has(mine.dot()));
             if mine.state == RowState::Kept && winner.is_some() {
@@ -104,9 +108,11 @@ impl Hub {
                 self.migrations
                     .report_lost(step, &self.site, key, "another start of the child has replaced its own");
             }
+
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
         }
+
         let next = self
             .migrations
             .drop_handover(step, &self.site, key, mine)
@@ -114,6 +120,7 @@ impl Hub {
         if next.is_some() {
             return self.apply_handover_step(step, sequence, next);
         }
+
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
         let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act));
         if self.migrations.source(sequence).is_some() {
@@ -122,6 +129,7 @@ impl Hub {
                 .advance_source(step, &self.site, &mut self.work, key, sequence, act);
             return self.apply_handover_step(step, sequence, next);
         }
+
         let moves = matches!(act, Some(Act::HandOver(..) | Act::Keep { yields: false } | Act::End(StopReason::Moved)));
         if mine.state == RowState::Running
             && (moves && self.calls.awaits_flush(key)
@@ -132,6 +140,7 @@ impl Hub {
         {
             return;
         }
+
         match (mine.state, act) {
             (_, Some(Act::End(why))) => self.stop_granted(step, key, mine, why),
             (RowState::Running, Some(Act::Promote)) => self.change_role(step, key, Role::Active),
@@ -154,6 +163,7 @@ impl Hub {
             Act::StandBy { inherits: false } => Some(MoveBudget::StandBy),
             _ => return,
         };
+
         if self.site.quorum().is_locked() || self.site.supervisor.is_backing_off(key) {
             return;
         }
@@ -161,6 +171,7 @@ impl Hub {
             reached!(GrantAwaitsRoom);
             return;
         }
+
         invariant!(
             self.site.view.is_complete() || self.site.is_autonomous() || self.site.rules_out_other_grants(key),
             "[granted] a copy starts in an incomplete view, without continuity"
@@ -205,6 +216,7 @@ impl Hub {
         if !MoveBudget::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
             return;
         }
+
         self.migrations.expire_slots(step.now);
         for room in MoveBudget::ALL {
             for _ in 0..16 {
@@ -224,6 +236,7 @@ impl Hub {
         if self.work.is_empty() || self.is_congested() || step.has_new_view {
             return;
         }
+
         let mut left = self.site.config().rechecks_per_step();
         // Bound the number of ranges too, since thousands may be empty.
         for _ in 0..limits::PASS {
@@ -232,6 +245,7 @@ impl Hub {
                 Job::Reconcile => self.reconcile_pass(step, pass, left),
                 Job::Sweep(host) => self.sweep_pass(step, pass, host, left),
             });
+
             if left == 0 {
                 return;
             }
@@ -248,16 +262,19 @@ impl Hub {
             if self.placement.may_have_work_for(&self.site, key, record) {
                 step.queue_reconcile(key);
             }
+
             if self.requests.awaits_starts() && self.requests.awaits_winner(&self.site, record) {
                 awaited.push(key.clone());
             }
         }
+
         if let Some(last) = last.filter(|_| looked == most) {
             self.work.requeue_pass(pass, last.clone());
         }
         for key in awaited.iter() {
             self.recheck_start(step, key);
         }
+
         looked
     }
 
@@ -268,6 +285,7 @@ impl Hub {
             self.work.cancel_sweeps(host);
             return 0;
         }
+
         let (rows, looked, resume) = self.site.registry.sweep_retired_rows(&pass.from, pass.to, most);
         if let Some(key) = resume {
             self.work.requeue_pass(pass, key);
@@ -275,6 +293,7 @@ impl Hub {
         for (key, row) in rows.iter() {
             self.row_swept(step, key, row);
         }
+
         looked
     }
 }

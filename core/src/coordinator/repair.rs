@@ -28,6 +28,7 @@ impl Hub {
         self.placement.prune_early_reports(&self.site);
         self.compact_incarnations();
         self.site.sync.prune_tombstones(step.now);
+
         self.calls.prune_replies(step.now);
         self.site
             .supervisor
@@ -61,6 +62,7 @@ impl Hub {
         if theirs.len() != BUCKETS {
             return;
         }
+
         let context = self.read_answer_context(&from.node, context);
         let ranges = differing_ranges(&self.site.registry, theirs, compares_metadata(&self.site, &from.node));
         let may_defer =
@@ -68,6 +70,7 @@ impl Hub {
         if may_defer && self.site.sync.pulls_mut().defer(&from.node, round, &ranges) {
             return;
         }
+
         if self
             .site
             .sync
@@ -99,6 +102,7 @@ impl Hub {
                 .find(|peer| !hub.serves_during_join_of(peer))
                 .cloned()
         };
+
         while let Some(peer) = is_due(self) {
             self.site.sync.pulls_mut().resume(&peer);
         }
@@ -110,12 +114,14 @@ impl Hub {
     fn pull_next_range(&mut self, step: &mut Step<'_>, from: &Member) {
         let seen = self.site.sync.end_comparison(step.now, &from.node);
         self.resume_postponed();
+
         let Some(seen) = seen else {
             return self
                 .site
                 .sync
                 .send_next_request(step, &self.site.membership, &self.site.registry, &from.node);
         };
+
         self.site.registry.join_context(&seen);
         self.compact_incarnations();
         self.site
@@ -138,11 +144,13 @@ impl Hub {
         if range.0 > range.1 {
             return;
         }
+
         if self.site.quorum().is_locked() && self.site.peers.of(from).is_some_and(|peer| !peer.takes_part()) {
             // Without a quorum the asker stays joining. Only a comparison shows when it has all children, so that this
             // node may leave.
             self.site.sync.compare_with(&from.node);
         }
+
         let asker = self.context_from_wire(asker);
         step.send(
             from,
@@ -155,6 +163,7 @@ impl Hub {
         if !self.site.sync.awaits_listing(&from.node, round, listing.range) {
             return;
         }
+
         let taken = self.apply_listing(step, first, last, &listing);
         repeat_removals(&mut self.site.registry, &mut self.outbox, &listing);
         if self.site.sync.listing_applied(&from.node, round, &listing, taken) {
@@ -174,9 +183,11 @@ impl Hub {
             self.site
                 .registry
                 .removed_by_peer(first, last, &theirs, &listed, self.site.config().children_per_slice());
+
         for (key, dot) in removed.iter() {
             self.warn_if_closed_unseen(&theirs, key, *dot);
         }
+
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);
@@ -190,12 +201,14 @@ impl Hub {
     fn read_answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.site.presence().incarnations().count();
         self.site.membership.merge_incarnations(&self.site.registry, from, wire);
+
         let count = self.site.presence().incarnations().count();
         if wire.names.len() >= FORGOTTEN_WINDOW && (count > known || self.site.sync.pulls().catches_up_with(from)) {
             // The list of incarnations may be incomplete. Each further comparison brings its next part. An answer
             // without new names may only repeat the part that another peer has sent.
             self.site.sync.pulls_mut().enqueue_series(from, count / FORGOTTEN_WINDOW + 1);
         }
+
         self.context_from_wire(wire)
     }
 
@@ -211,6 +224,7 @@ impl Hub {
             if seen.origin.node == self.site.me.node && covers_mine && boot <= Boot::MAX {
                 self.reissue_starts_above(boot);
             }
+
             self.site.sync.read_seen(
                 &self.site.membership.me,
                 self.site.membership.presence(),
@@ -219,6 +233,7 @@ impl Hub {
                 seen,
             );
         }
+
         context
     }
 
@@ -234,6 +249,7 @@ impl Hub {
         if self.site.vouches() {
             saving.vouch();
         }
+
         saving
     }
 
@@ -253,6 +269,7 @@ impl Hub {
         } else {
             self.end_restore(step);
         }
+
         restored
     }
 
@@ -269,9 +286,11 @@ impl Hub {
         self.site.sync.accept_part(self.site.membership.config(), &part)?;
         let (from, to) = part.range;
         let last = part.is_last();
+
         if self.site.membership.restore_part(step, &part, &self.site.registry) {
             self.update_membership(step, Membership::refresh_view);
         }
+
         let listing = self.site.sync.part_to_listing(part);
         let mut next = Some(from);
         while let Some(from) = next {
@@ -281,12 +300,14 @@ impl Hub {
                 .checked_add(1)
                 .filter(|next| *next <= to);
         }
+
         if last {
             let seen = self.context_from_wire(&listing.context);
             self.site.registry.join_context(&seen);
         } else {
             self.site.sync.keep_restored_context(listing);
         }
+
         Ok(())
     }
 

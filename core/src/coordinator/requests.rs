@@ -53,9 +53,11 @@ impl Hub {
     fn issue_start_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, most: usize) -> usize {
         let me = Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() };
         let Some(origin) = self.site.registry.intern_origin(&me) else { return most };
+
         self.deprioritize_lone_starts(step.now, origin);
         let specs = self.requests.take_specs(number, most, self.site.config().send_window());
         let count = specs.len();
+
         for spec in specs {
             self.issue_start(step, number, origin, spec);
         }
@@ -68,25 +70,30 @@ impl Hub {
         if !self.requests.may_declare(&self.site.registry, number, &key) {
             return;
         }
+
         self.outbox.advance_op();
         let dot = Dot::new(origin, self.site.sync.next_start_counter());
         let mut nodes = self.requests.await_start(number, &spec.id, dot, self.outbox.op());
         if sabotaged!(self.site.config(), OneOfMapping) {
             nodes = nodes.map(|nodes| nodes.into_iter().take(1).collect());
         }
+
         let spec = Arc::new(spec);
         let by = self.site.me.node.clone();
         let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
         self.site.sync.repeat_stops(&self.site.registry, &mut self.outbox, &key);
+
         if let Some(assignment) = assignment {
             // Queue the pin before the start, so that the start never arrives without it: a batch may end between the
             // two, and this node may crash before it sends the next batch.
             self.outbox.add_pin(&self.site.registry, &key.id, dot, assignment.clone());
             self.site.registry.assign(&key, dot, assignment);
         }
+
         // Queue the start before applying it, so that other members receive it before this node's row for the child.
         self.outbox.add_start(&self.site.registry, dot, spec.clone());
         self.declare(step, &key, dot, spec);
+
         // If another member runs the child, its row brings the one acknowledgement that a start without leases needs.
         if !self.outbox.is_awaited()
             && self.requests.has_caller_waiting(number)
@@ -107,6 +114,7 @@ impl Hub {
                 self.requests.await_stopped(&self.site.registry, number, &key, awaited);
             }
         }
+
         let probes = self.site.phase == Phase::Ready && self.requests.needs_probe(number);
         let op = if probes {
             self.outbox.probe(Phase::Ready)
@@ -156,6 +164,7 @@ impl Hub {
         if sabotaged!(self, EveryStarter) {
             return Some(self.site.me.clone());
         }
+
         let (node, seat) = self.site.view.members().get_key_value(self.site.view.home(key.hash)?)?;
         (seat.phase == Phase::Ready).then(|| Member { node: node.clone(), boot: seat.boot })
     }
@@ -201,6 +210,7 @@ impl Hub {
         if !self.calls.accept_forwarded_start(&call) {
             return;
         }
+
         let is_starter = self.is_starter(&spec.id);
         let is_member = self.site.view.has_member(&call.caller);
         let number = self.get_or_starts.insert_forwarded(call);

@@ -68,28 +68,34 @@ impl Hub {
         row.role = received.role;
         row.state = received.state;
         self.site.membership.record_row_token(row.lineage, row.token);
+
         // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
         // must be unregistered before it registers again.
         while let Some(former) = self.site.registry.take_earlier_boot_row(&key, host) {
             self.row_swept(step, &key, &former);
         }
+
         let (before, hidden) = self.site.registry.merge_row(&key, &mut row);
         self.requests.await_late_row(&self.site, from, &key, row.dot());
         self.placement.claim_reported(&key, from, row.stamp());
+
         if row.state == RowState::Kept {
             self.monitors.row_ended(step.now, &self.site.registry, &row);
         }
         step.queue_reconcile(&key);
+
         let change = RowChange::between(before.as_ref(), hidden, &row, restarted);
         if let Some(replaced) = before.filter(|before| before.sequence != row.sequence) {
             self.claim_gone(step, &key, &replaced, true);
         }
+
         if !matches!(change, RowChange::KeepsServing { .. }) {
             if sabotaged!(self, Parrot) {
                 let mut own = row.clone();
                 own.host = ME;
                 self.outbox.add_row(&self.site.registry, &key.id, &own);
             }
+
             if matches!(row.state, RowState::Running | RowState::Standby)
                 && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
             {
@@ -115,6 +121,7 @@ impl Hub {
                     // Calls that the copy returned unhandled may now go to the copy again.
                     self.retry_waiting_calls(step, key);
                 }
+
                 if has_new_role {
                     self.role_changed(step, key, row);
                 }
@@ -143,9 +150,11 @@ impl Hub {
         self.site.supervisor.clear_failure(key, &pid.node);
         self.placement.child_serves(key, row.dot());
         self.emit_registry_changed(step, &key.id);
+
         if sabotaged!(self, HookTwice) {
             step.emit_hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
         }
+
         step.emit_hook(HookEvent::ChildRegistered { id: key.id.clone(), pid });
         self.migrations.free_leave_slot(key);
         self.copy_is_up(step, key, row);
@@ -195,6 +204,7 @@ impl Hub {
                 .peers
                 .get(&member.node)
                 .is_some_and(|peer| peer.channel.inbound().has_complete_listing());
+
         self.claim_gone(step, key, row, confirmed);
         if !has_ended && self.site.quorum().is_leased() {
             self.site.membership.note_possibly_running(key);
@@ -220,9 +230,11 @@ impl Hub {
             self.emit_registry_changed(step, &key.id);
             step.emit_hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
+
         self.site.finishing.forget_instance(&self.site.registry, row);
         self.monitors.row_ended(step.now, &self.site.registry, row);
         self.watches.row_removed(step.now, &self.site, key, row, confirmed);
+
         if self.site.phase == Phase::Leaving {
             self.watches.share_ends(&self.site, &mut self.ends);
         }

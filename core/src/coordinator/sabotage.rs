@@ -22,6 +22,7 @@ impl Hub {
             self.apply_batch(step, &from.node, batch);
             return true;
         }
+
         let known = peer.channel.inbound().current_host.is_some();
         if let Some((_, late)) = self
             .defects
@@ -33,11 +34,13 @@ impl Hub {
             self.defects.batches_to_replay.remove(&from.node);
             self.apply_batch(step, &from.node, &late);
         }
+
         if !batch.rows.is_empty() {
             self.defects
                 .batches_to_replay
                 .insert(from.node.clone(), (from.boot, batch.clone()));
         }
+
         false
     }
 
@@ -49,11 +52,13 @@ impl Hub {
                 self.site.send_to_all(step, &memory);
             }
         }
+
         if sabotaged!(self, LookAround) {
             for _ in self.site.peers.keys() {
                 self.site.registry.iter().for_each(drop);
             }
         }
+
         if sabotaged!(self, Shout)
             && let Some(id) = self.local().next().map(|(id, _)| id.clone())
         {
@@ -69,9 +74,11 @@ impl Hub {
             static COMPARISONS: AtomicU32 = AtomicU32::new(0);
             return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed).into());
         }
+
         if sabotaged!(self, Unrest) {
             self.inject_stop_when_settled(step);
         }
+
         Duration::ZERO
     }
 
@@ -83,6 +90,7 @@ impl Hub {
             .iter()
             .next()
             .map(|(sequence, local)| (sequence, local.key.clone()));
+
         if self.defects.settled_rounds > 40
             && let Some((sequence, key)) = first
         {

@@ -55,11 +55,13 @@ impl Hub {
         if switch.pins_fallbacks {
             self.pin_fallbacks(step, &switch.config);
         }
+
         let Some(before) = self.site.membership.adopt_settings(step, switch, theirs) else { return };
         self.placement.update_load_sampling(self.site.config(), step.now);
         if self.site.config().synchronization.passes_on() && !before.synchronization.passes_on() {
             self.begin_gossip(step);
         }
+
         if self.site.is_autonomous() {
             self.work.reconcile_all();
         }

@@ -133,6 +133,7 @@ impl Hub {
                 .filter(|row| row.state == RowState::Running)
                 .any(|row| !self.site.view.is_leaving(self.site.registry.node_of(row)))
         };
+
         let here = self
             .site
             .supervisor

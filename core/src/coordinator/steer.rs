@@ -75,6 +75,7 @@ impl Hub {
                 if forgotten.is_ok() {
                     self.compact_incarnations();
                 }
+
                 // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
                 // in the quorum although it was forgotten before, or never took part in the hub.
                 if self.site.membership.retire_forgotten(step, &node) {
@@ -97,6 +98,7 @@ impl Hub {
                 Ok(())
             }
         };
+
         match done {
             Ok(()) if lasts => {
                 let write = self.site.membership.persist(step);
@@ -132,6 +134,7 @@ impl Hub {
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
+
         self.site.membership.disk_mut().set_offered_labels(offered);
         self.change_attributes(step, |attributes| attributes.labels = labels);
         Ok(())

@@ -63,6 +63,7 @@ impl Hub {
         let effects_before = step.fx.len();
         // The lease may have run out since the last step, so lock before an input reaches or starts an instance.
         self.update_membership(step, Membership::review_quorum);
+
         let mut only_forwards_calls = self.is_steady() && step.fx.len() == effects_before;
         let mut kinds = InputKinds::default();
         for input in inputs {
@@ -70,16 +71,20 @@ impl Hub {
             let is_call = input.is_call();
             let closes = matches!(input, HubInput::Close);
             self.handle_input(step, input);
+
             if closes {
                 return StepScope::Whole;
             }
+
             only_forwards_calls &= is_call && !step.has_dirty();
             self.reconcile_dirty(step);
         }
+
         // In a steady hub a call unblocks no other work, and the phases would cost more than the call itself.
         if only_forwards_calls && step.start_decisions.is_empty() && step.awaited_changes.is_empty() {
             return StepScope::CallsOnly;
         }
+
         self.finish(step, kinds);
         StepScope::Whole
     }
@@ -99,18 +104,22 @@ impl Hub {
         self.advance_membership(step);
         // Before the view is checked, because a redistribution is over only when the backlog is empty.
         self.work_on_backlog(step, inputs);
+
         // After the mark, which may be the last one that the view lacks.
         self.advance_view(step);
         // After the inputs and the backlog, which may have ended moves and so made room for waiting ones.
         self.reconcile_throttled(step);
+
         // After the view and the backlog, which show whether a leaving node still needs its lease.
         self.release_lease_if(step, Self::has_ended);
         // After the work, so that a request which this step completes is answered in this step.
         self.answer_callers(step, inputs);
+
         // After the last reconciliation, so that the queued starts share one hook, and the moves another.
         self.announce_instances(step);
         // After all changes, so that one batch carries them.
         self.send_to_peers(step, inputs);
+
         // After all changes to handovers, because `next_timeout` reads the index.
         self.migrations.reindex_sources();
         invariant!(!step.has_dirty() && step.starting.is_empty(), "a phase queues a child too late for this step");
@@ -128,6 +137,7 @@ impl Hub {
         {
             self.update_membership(step, Membership::leave);
         }
+
         self.continue_claiming(step);
         self.tabulate_ring();
     }
@@ -149,6 +159,7 @@ impl Hub {
         self.report_history(step);
         self.migrations.advance_recovery(step, &self.site, &mut self.work);
         self.site.membership.review_readiness(step.now);
+
         // After readiness, which the choice of settings reads.
         let switch = self.site.membership.follow_wishes();
         self.switch_settings(step, switch, None);
@@ -160,12 +171,14 @@ impl Hub {
     fn answer_callers(&mut self, step: &mut Step<'_>, inputs: InputKinds) {
         self.answer_requests(step);
         self.advance_moves(step, !inputs.has_non_tick);
+
         // An answer can roll a failed start back, and the reply to that request then waits for the children's
         // reconciliation.
         while step.has_dirty() {
             self.reconcile_dirty(step);
             self.answer_requests(step);
         }
+
         // Last, because a get-or-start waits for the answer to its start.
         self.advance_get_or_starts(step);
     }
@@ -184,6 +197,7 @@ impl Hub {
             self.flush_streams(step);
             self.update_membership(step, Membership::announce_forgotten);
         }
+
         // After the flush: a node without peers gets no acknowledgement that would cause another step.
         self.send_goodbye(step.now);
         self.begin_comparisons(step);

@@ -19,12 +19,15 @@ impl Hub {
         let mut opening = Outbox::of(self.site.config());
         opening.set_phase(announced);
         opening.set_attributes(self.site.attributes.clone());
+
         if let Some(pause) = self.site.pause() {
             opening.set_pause(pause.clone());
         }
+
         let (sync, own, peers, outbox) = self.split_stream_state();
         let Some(peer) = peers.get_mut(node) else { return };
         invariant!(peer.is_accepted(), "a stream begins before the hello of {node} is accepted");
+
         sync.begin_stream(step, &own, peer, above, opening, outbox.op());
         if announced != phase {
             sync.resend_to(step, &own, peers, outbox, node, |outbox| outbox.set_phase(phase));
@@ -126,6 +129,7 @@ impl Hub {
             requests: &self.requests,
             placement: &self.placement,
         };
+
         (sync, own, peers, &mut self.outbox)
     }
 }

@@ -180,6 +180,7 @@ impl Hub {
                     let next = self.migrations.expire_source(step, &self.site, sequence);
                     self.apply_handover_step(step, sequence, next);
                 }
+
                 for sequence in takers {
                     let next = self.migrations.expire_taker(step, &self.site, sequence);
                     self.apply_handover_step(step, sequence, next);
@@ -220,6 +221,7 @@ impl Hub {
         if sabotaged!(self, NeverRest) {
             return true;
         }
+
         let waiting = !self.work.is_empty()
             || self.requests.can_proceed(&self.site)
             || self.migrations.has_moves_to_begin(self.site.config());

@@ -14,6 +14,7 @@ impl Hub {
             // These comparisons take the same round trip as the confirmation.
             self.site.sync.pulls_mut().recheck_newly_met(&self.site.membership.view);
         }
+
         if is_marked
             && !self.site.presence().may_have_cofounder(&self.site.peers)
             && self.update_membership(step, Membership::confirms_view)
@@ -22,6 +23,7 @@ impl Hub {
             let children = self.site.registry.children_summary(self.site.config().full_scan_limit());
             let ranges = self.site.membership.complete_view(&children);
             self.migrations.note_complete_view(&self.site, &mut self.work);
+
             let waiting = self.work.take_awaiting_view().into_iter().chain(self.work.take_misplaced());
             self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
             if self.site.config().redundancy.is_several() && self.requests.awaits_starts() {
@@ -30,6 +32,7 @@ impl Hub {
                 self.work.reconcile_all();
             }
         }
+
         self.site.sync.pulls_mut().clear_newly_met(&self.site.membership.view);
         if self.site.view.is_complete()
             && self.work.is_done()

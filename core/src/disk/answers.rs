@@ -34,6 +34,7 @@ impl super::Disk {
     /// Answers `caller` once the write with this number is confirmed.
     pub(crate) fn answer_when_saved(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Steered, number: u64) {
         invariant!(number == self.last_requested_write, "an answer waits for write {number}, which is not the latest");
+
         self.pending_operator_answers.push(PendingAnswer {
             caller,
             outcome,

@@ -45,6 +45,7 @@ impl Disk {
         else {
             return false;
         };
+
         saved
             .weight
             .as_ref()

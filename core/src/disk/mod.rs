@@ -110,6 +110,7 @@ impl Disk {
             step.fx
                 .push(Effect::Persist { number: self.last_requested_write, state: state.into() });
         }
+
         self.last_requested_write
     }
 
@@ -122,6 +123,7 @@ impl Disk {
             self.is_overdue = false;
             self.answer_due(step, step.now);
         }
+
         is_news
     }
 }

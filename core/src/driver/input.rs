@@ -461,6 +461,7 @@ fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage
     if queued.iter().any(|message| message.trace.is_some()) {
         return Err(queued);
     }
+
     Ok(queued
         .into_iter()
         .map(|QueuedMessage { call, payload, .. }| Queued { call, payload })

@@ -94,6 +94,7 @@ impl Packet {
         else {
             return None;
         };
+
         let cast = body
             .as_call()
             .filter(|call| call.terms.form != Form::Call && !call.terms.waits_for_room())?;

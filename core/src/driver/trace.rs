@@ -47,6 +47,7 @@ impl TraceContext {
         if version == 0xff || version == 0 && fields.next().is_some() {
             return None;
         }
+
         Self::new(trace_id, span_id, flags, tracestate)
     }
 
@@ -113,13 +114,16 @@ fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
         b'a'..=b'f' => Some(byte - b'a' + 10),
         _ => None,
     };
+
     if text.len() != 2 * N {
         return None;
     }
+
     let mut bytes = [0; N];
     for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
         *byte = digit(pair[0])? << 4 | digit(pair[1])?;
     }
+
     Some(bytes)
 }
 

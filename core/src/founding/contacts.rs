@@ -169,6 +169,7 @@ impl Contacts {
             strongest = strongest.take().max(reason);
             stays
         });
+
         strongest
     }
 

@@ -116,13 +116,16 @@ mod tests {
         let mut leads = Leads::default();
         leads.apply_search_report(at(1), &SearchEvent::Silent { at: ONE });
         assert_eq!(leads.search_reason(at(2)), Some(SearchReason::Silence));
+
         leads.apply_search_report(at(2), &SearchEvent::Answered { at: ONE, is_direct: false });
         assert_eq!(leads.search_reason(at(2)), None);
         leads.apply_search_report(at(8), &SearchEvent::Silent { at: ONE });
         assert_eq!([8, 9].map(|now| leads.search_reason(at(now))), [Some(SearchReason::Silence), None]);
+
         leads.apply_search_report(at(20), &SearchEvent::Silent { at: OTHER });
         assert_eq!(leads.search_reason(at(20)), None);
         assert_eq!([39, 40].map(|now| leads.silent_address(at(now)).cloned()), [Some(OTHER), None]);
+
         leads.apply_search_report(at(21), &SearchEvent::Refused { at: OTHER });
         assert_eq!(leads.silent_address(at(21)), None);
     }
@@ -134,6 +137,7 @@ mod tests {
         leads.apply_search_report(at(5), &SearchEvent::Answered { at: ONE, is_direct: false });
         assert_eq!([24, 25].map(|now| leads.search_reason(at(now))), [Some(SearchReason::BrokenLink(ONE)), None]);
         assert_eq!(leads.transient_search_reason(at(6)), None);
+
         leads.apply_search_report(at(6), &SearchEvent::Answered { at: ONE, is_direct: true });
         assert_eq!(leads.search_reason(at(6)), None);
     }

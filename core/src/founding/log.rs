@@ -33,6 +33,7 @@ impl SearchLog {
             SearchReason::LostMember(addr) => (addr, "a member was lost before this node had its registry"),
             _ => return tracing::debug!(target: LOG, doubt = ?cause, "the search for the cluster goes on"),
         };
+
         if self.extension_backoff.happened(now).is_some() {
             let hint = "check that node, the network and any proxy in between";
             tracing::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUNDING_HINT}");
@@ -43,6 +44,7 @@ impl SearchLog {
         if self.latest_obstacle.take_if(|(latest, _)| *latest != why).is_some() {
             self.obstacle_backoff = Trouble::default();
         }
+
         let (_, since) = *self.latest_obstacle.get_or_insert((why, now));
         let is_early = why == NotReady::LookingUp && now.since(since) < SLOW_LOOK_UP;
         if !is_early && self.obstacle_backoff.happened(now).is_some() {

@@ -37,6 +37,7 @@ impl NameConflict {
         let lately = self.rejection_span.filter(|(_, last)| now.since(*last) <= self.grace);
         let first = lately.map_or(now, |(first, _)| first);
         self.rejection_span = Some((first, now));
+
         if lately.is_none() {
             tracing::warn!(target: LOG, %other, seconds = self.grace.as_secs(),
                 "another process has this node's name: this one ends unless the other does within these seconds");

@@ -68,6 +68,7 @@ impl Balancer {
             weights += weight;
             weight = weight * u64::from(options.weight_decay_permille) / 1_000;
         }
+
         sum.checked_div(weights)
             .and_then(|score| u32::try_from(score).ok())
             .unwrap_or(ASSUMED_LOAD)
@@ -89,6 +90,7 @@ impl Balancer {
             total += share;
             *self.credits.entry((*node).clone()).or_default() += share;
         }
+
         // Ties go to the first node by name.
         let owed = |node: &NodeId| self.credits.get(node).copied().unwrap_or(0);
         let chosen = nodes
@@ -96,10 +98,12 @@ impl Balancer {
             .copied()
             .reduce(|best, node| if owed(node) > owed(best) { node } else { best })?;
         *self.credits.entry(chosen.clone()).or_default() -= total;
+
         // Clamp the credits, so that credit earned against a different set of candidates does not persist.
         for owed in self.credits.values_mut() {
             *owed = (*owed).clamp(-total, total);
         }
+
         Some(chosen.clone())
     }
 }
@@ -133,10 +137,12 @@ mod tests {
         let options = LoadBalancer { weight_decay_permille: 500, max_history_size: 2, ..LoadBalancer::default() };
         let mut balancer = Balancer::default();
         assert_eq!(balancer.score(&node("a"), &options), ASSUMED_LOAD);
+
         balancer.record_sample(&node("a"), &sample(1_000), &options);
         balancer.record_sample(&node("a"), &sample(0), &options);
         // The idle sample has weight 1, and the older one (score 0.4) has weight 0.5, so the mean is 0.4 / 3.
         assert_eq!(balancer.score(&node("a"), &options), 133_333);
+
         balancer.record_sample(&node("a"), &sample(0), &options);
         assert_eq!(balancer.score(&node("a"), &options), 0, "the history keeps only two samples");
     }
@@ -149,6 +155,7 @@ mod tests {
         let mut balancer = Balancer::default();
         let chosen: Vec<NodeId> = (0..6).filter_map(|_| balancer.choose(&refs, &options)).collect();
         assert_eq!(chosen, ["a", "b", "c", "a", "b", "c"].map(node));
+
         balancer.record_sample(&names[0], &sample(0), &options);
         balancer.forget_node(&names[0]);
         assert_eq!(balancer.score(&names[0], &options), ASSUMED_LOAD);
@@ -165,11 +172,13 @@ mod tests {
             for (name, load) in names.iter().zip(&loads) {
                 balancer.record_sample(name, &LoadSample { cpu_permille: *load, run_queue: load / 26, ..sample(0) }, &options);
             }
+
             let refs: Vec<&NodeId> = names.iter().collect();
             let mut counts: SmallMap<NodeId, i64> = SmallMap::new();
             for _ in 0..choices {
                 *counts.entry(balancer.choose(&refs, &options).unwrap()).or_default() += 1;
             }
+
             let share = |name: &NodeId| (1_000_000 - i64::from(balancer.score(name, &options))).max(MIN_WEIGHT);
             let total: i64 = names.iter().map(share).sum();
             for name in &names {

@@ -27,6 +27,7 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
     if old == new {
         return Vec::new();
     }
+
     let renamed = index_mapping(old, new);
     let old = old.points();
     let new = new.points();
@@ -41,6 +42,7 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
             (None, None) => true,
             _ => false,
         };
+
         if !kept {
             match ranges.last_mut() {
                 Some(last)
@@ -51,6 +53,7 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
                 _ => ranges.push(MovedRange { from, to, old: before.owner, new: after.owner }),
             }
         }
+
         let Some(next) = to.checked_add(1) else { return ranges };
         from = next;
         before.advance_past(to);
@@ -77,6 +80,7 @@ pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, 
     if was != is || is > MAX_COMPARED_OWNERS || is >= new.owning() || was >= old.owning() {
         return alloc::vec![(0, u64::MAX)];
     }
+
     let renamed = index_mapping(old, new);
     let old = old.points();
     let new = new.points();
@@ -91,6 +95,7 @@ pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, 
         if !old.iter().map(|old| renamed[*old]).eq(new.iter().map(|new| Some(*new))) {
             ranges.push((from, to));
         }
+
         let Some(next) = to.checked_add(1) else { return merge_ranges(ranges) };
         from = next;
         before.advance_past(to);
@@ -119,6 +124,7 @@ fn compare_changed_nodes(old: &Ring, new: &Ring) -> Option<Vec<(u64, u64)>> {
             ranges.extend(here.arcs(node));
         }
     }
+
     ranges.sort_unstable();
     Some(merge_ranges(ranges))
 }
@@ -132,6 +138,7 @@ fn merge_ranges(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)>
             _ => joined.push((from, to)),
         }
     }
+
     joined
 }
 
@@ -170,6 +177,7 @@ impl<'a> PointCursor<'a> {
                 nodes.push(index);
             }
         }
+
         nodes
     }
 }

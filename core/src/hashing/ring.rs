@@ -76,6 +76,7 @@ impl Ring {
         sorted.sort_by(|(a, _), (b, _)| a.cmp(b));
         sorted.dedup_by(|later, first| later.0 == first.0);
         sorted.truncate(1 << INDEX_BITS);
+
         let (nodes, weights): (Vec<NodeId>, Vec<u32>) =
             sorted.into_iter().map(|(node, weight)| (node, weight.min(MAX_WEIGHT))).unzip();
         let makers: Vec<PointGenerator> = (0..)
@@ -115,9 +116,11 @@ impl Ring {
                 .zip(&*self.weights)
                 .filter(|(node, weight)| earlier.weight(node) != Some(**weight))
         };
+
         if gone().count() + new().count() > MAX_TABLE_EDITS {
             return self.tabulated();
         }
+
         let rest = gone().fold(earlier.tabulated(), |ring, node| ring.without(node));
         new().fold(rest, |ring, (node, weight)| ring.with(node, *weight))
     }
@@ -137,15 +140,18 @@ impl Ring {
             Ok(_) => return self.without(node).with(node, weight),
             Err(at) => at,
         };
+
         if self.nodes.len() >= 1 << INDEX_BITS {
             // The ring is full: rebuild it, so that `Ring::new` decides which name to drop.
             let known = self.nodes.iter().cloned().zip(self.weights.iter().copied());
             return Ring::new(known.chain([(node.clone(), weight)]));
         }
+
         let mut nodes = Vec::clone(&self.nodes);
         nodes.insert(at, node.clone());
         let mut weights = Vec::clone(&self.weights);
         weights.insert(at, weight);
+
         let points = insert(&self.points(), &PointGenerator::new(node, weight, at as u64));
         Ring::of(nodes, weights, Points::Table(points))
     }
@@ -157,6 +163,7 @@ impl Ring {
         let Ok(at) = self.nodes.binary_search(node) else { return self.clone() };
         let mut nodes = Vec::clone(&self.nodes);
         nodes.remove(at);
+
         let mut weights = Vec::clone(&self.weights);
         let weight = weights.remove(at) as usize;
         let at = at as u64;
@@ -233,6 +240,7 @@ impl Ring {
             }
             from = last_hash(point).saturating_add(1);
         }
+
         // The hashes after the last point wrap around to the first point.
         if points.first().is_some_and(|first| node_index_of(*first) == index) && from > 0 {
             match arcs.last_mut() {
@@ -240,6 +248,7 @@ impl Ring {
                 _ => arcs.push((from, u64::MAX)),
             }
         }
+
         arcs
     }
 
@@ -257,6 +266,7 @@ impl Ring {
             }
             points[start..].sort_unstable();
         }
+
         Cow::Owned(points)
     }
 
@@ -314,6 +324,7 @@ fn nearest(makers: &[PointGenerator], hash: u64, counts: impl Fn(usize) -> bool)
             .filter(|point| *point >= place)
             .min()
     };
+
     let stratum = hash >> (64 - STRATA_BITS);
     first(stratum, hash & !INDEX_MASK)
         .or_else(|| first((stratum + 1) % STRATA as u64, 0))
@@ -338,11 +349,13 @@ fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
     if width + weight == 0 {
         return points;
     }
+
     let mut own = Vec::with_capacity(weight);
     for (stratum, mut place) in points.chunks_exact_mut(width + weight).enumerate() {
         own.clear();
         own.extend(maker.points(stratum as u64));
         own.sort_unstable();
+
         let mut others = &old[stratum * width..(stratum + 1) * width];
         if let ([point], true) = (&own[..], width <= SMALL_STRATUM) {
             // For a small stratum, a branchless linear scan is fastest.
@@ -353,9 +366,11 @@ fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
                 place[at + behind] = other;
                 before += 1 - behind;
             }
+
             place[before] = *point;
             continue;
         }
+
         for point in &own {
             // With normal weights a stratum has only one point per node. For so few points, a linear count is faster
             // than a binary search.
@@ -364,18 +379,22 @@ fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
             } else {
                 others.partition_point(|other| raised(*other) < *point)
             };
+
             let (first, rest) = place.split_at_mut(before);
             for (place, other) in first.iter_mut().zip(others) {
                 *place = raised(*other);
             }
+
             rest[0] = *point;
             place = &mut rest[1..];
             others = &others[before..];
         }
+
         for (place, other) in place.iter_mut().zip(others) {
             *place = raised(*other);
         }
     }
+
     points
 }
 
@@ -407,6 +426,7 @@ impl<'a> Iterator for Owners<'a> {
                 node_index_of(points[at])
             }
         };
+
         self.seen[index / 64] |= 1 << (index % 64);
         Some(&self.ring.nodes[index])
     }
@@ -459,6 +479,7 @@ mod tests {
             let points = table.points();
             let derived = computed.tabulated_from(&Ring::new(named(&earlier)));
             prop_assert!(derived.points() == points);
+
             let ends = points.iter().take(20).chain(points.iter().rev().take(20)).map(|point| last_hash(*point));
             for hash in ends.flat_map(|end| [end, end.wrapping_add(1)]).chain([0, u64::MAX]).chain(hashes) {
                 prop_assert_eq!(computed.owner(hash), table.owner(hash));

@@ -39,6 +39,7 @@ impl Spread {
         if total == 0 || weights.len() == 1 {
             return Self { diverted };
         }
+
         let mut room: SmallMap<&NodeId, u32> =
             weights.iter().map(|(node, weight)| (*node, capacity(*weight, total))).collect();
         let hashes = (0..SHARDS).map(|number| stable_hash(format_smolstr!("{kind}.shard.{number}").as_bytes()));
@@ -51,10 +52,12 @@ impl Spread {
                 if round > 0 {
                     diverted.insert(*hash, node.clone());
                 }
+
                 false
             });
         }
         invariant!(waiting.is_empty(), "the nodes have no room for {} shards of {kind}", waiting.len());
+
         Self { diverted }
     }
 

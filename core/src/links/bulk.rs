@@ -64,6 +64,7 @@ impl BulkQueue {
             }
             _ => false,
         };
+
         self.pushed += 1;
         self.bytes += weight;
         self.last_express = overtakes.then_some(self.pushed).or(self.last_express);
@@ -81,6 +82,7 @@ impl BulkQueue {
             into.push(entry.message);
         }
         self.bytes -= taken;
+
         let last = self.express.front().map_or(u64::MAX, |first| first.position);
         let mut taken = 0;
         while taken < room && self.regular.front().is_some_and(|entry| entry.position <= last) {
@@ -91,6 +93,7 @@ impl BulkQueue {
             let Some(Entry { weight, message, .. }) = self.regular.pop_front() else { return };
             taken = taken + weight;
             self.bytes = self.bytes - weight;
+
             if let Some(id) = callee(&message)
                 && let Some(count) = self.regular_calls.get_mut(id)
             {
@@ -114,6 +117,7 @@ impl BulkQueue {
             first.message.encode(version, &mut encoded).ok()?;
             self.partly_sent = Some((encoded.into(), 0));
         }
+
         let (whole, from) = self.partly_sent.take()?;
         let to = whole.len().min(from + room);
         let offset = u32::try_from(from).ok()?;
@@ -154,12 +158,14 @@ mod tests {
             bulk.take(ROOM, None, &mut messages);
         }
         assert!(bulk.regular_calls.is_empty());
+
         let number = |Packet(message)| match message {
             Message::Hub {
                 body: HubMessage::Call { number, .. } | HubMessage::TracedCall { number, .. }, ..
             } => number,
             _ => u64::MAX,
         };
+
         messages.into_iter().map(number).collect()
     }
 
@@ -179,17 +185,20 @@ mod tests {
         let id = ChildId::new("large").unwrap();
         let payload = Bytes::from(alloc::vec![7; 3 * ROOM]);
         call(&mut bulk, "a", 64);
+
         let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
         bulk.take(ROOM, Some(version), &mut messages);
         for child in ["large", "a"].iter() {
             call(&mut bulk, child, 64);
         }
+
         // Once a message is split, the rest of it is also sent as parts, even without a version.
         while bulk.bytes() > 0 {
             bulk.take(ROOM, None, &mut messages);
         }
         assert!(bulk.regular_calls.is_empty());
+
         messages
     }
 
@@ -200,6 +209,7 @@ mod tests {
         let whole = large_between_small(PARTS_SINCE - 1);
         assert!(split.iter().map(name).eq(["a", "part", "a", "part", "part", "part", "large"]), "{}", split.len());
         assert!(whole.iter().map(name).eq(["a", "large", "large", "a"]));
+
         let mut joined = Vec::new();
         for Packet(message) in &split {
             if let Message::Part { offset, bytes, is_last } = message {
@@ -240,6 +250,7 @@ mod tests {
         for _ in 0..20_000 {
             call(&mut bulk, "small", 64);
         }
+
         let late = (0..)
             .zip(written(&mut bulk))
             .map(|(at, number): (u64, _)| at.saturating_sub(number))

@@ -137,6 +137,7 @@ impl Links {
             self.closed(slow);
         }
         self.config.set_member(node.member());
+
         let (config, nonce) = self.credentials(now);
         Some(self.add(Stream::new(now, Opening::accepted(config, nonce), None, Vec::new())))
     }
@@ -182,6 +183,7 @@ impl Links {
                         // The handshake of the peer's next dial gives the reason.
                         return self.end(link, DialFailure::Duplicate);
                     }
+
                     let dialled = stream.dialled.take();
                     let queue = SendQueue::new(MAX_OUTBOUND_BYTES);
                     stream.stage = Stage::Open { peer: peer.clone(), frames, queue };
@@ -198,6 +200,7 @@ impl Links {
                 }
             },
         }
+
         let Some(Stream { stage: Stage::Open { peer, frames, .. }, .. }) = self.streams.get_mut(&link) else { return };
         while let Some(frame) = frames.next().transpose() {
             let Ok(bytes) = frame else { return self.closed(link) };
@@ -259,6 +262,7 @@ impl Links {
             }
             other => return Some(other),
         }
+
         None
     }
 
@@ -269,21 +273,25 @@ impl Links {
         if self.survey_at.take_if(|at| *at <= now).is_some() {
             self.continue_survey(now);
         }
+
         let mut ended = Vec::new();
         for (link, stream) in self.streams.iter_mut() {
             if let (true, Stage::Open { peer, .. }) = (stream.write(now, |bytes| socket(*link, bytes)), &stream.stage) {
                 let drained = Input::Link(LinkEvent::Drained { member: peer.member.clone() });
                 self.events.push_back(Event::OnLink(*link, peer.member.clone(), drained));
             }
+
             if stream.silent_at().is_some_and(|at| at <= now) {
                 stream.progress = Progress::Silent;
                 let silent = stream.dialled.clone().map(|at| Input::Search(SearchEvent::Silent { at }));
                 self.events.extend(silent.map(Event::Input));
             }
+
             if stream.is_closing && stream.out.is_empty() || stream.deadline().is_some_and(|at| at <= now) {
                 ended.push(*link);
             }
         }
+
         for link in ended {
             self.closed(link);
         }
@@ -353,6 +361,7 @@ impl Links {
                 .events
                 .push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: false })));
         };
+
         self.survey_at = Some(now + self.survey.pause(Duration::ZERO, self.nonces.next_u64()));
         self.survey.dialled();
         self.dial(now, at);
@@ -374,9 +383,11 @@ impl Links {
                 node: Some(member.node),
             });
         };
+
         for old in replaced {
             self.close_when_written(old.id);
         }
+
         // The first frame confirms to the peer that this node kept the link.
         self.send(member.clone(), Lane::Probe, Packet::KEEPALIVE);
         Some(LinkEvent::Up { member, addr, dialled, known })
@@ -411,6 +422,7 @@ impl Links {
             }
             _ => (dialled, DialFailure::Rejected, None),
         };
+
         let Some(addr) = addr else {
             return match error {
                 // The peer's log only refers the operator to this log.
@@ -418,9 +430,11 @@ impl Links {
                 _ => tracing::debug!(%error, "an incoming connection was rejected"),
             };
         };
+
         if reason == DialFailure::Rejected {
             self.warn(&addr, CANNOT_JOIN, &error.to_string());
         }
+
         // Drivers may watch for a failure with this node's own name. Such a failure ends no dial, so a second follows.
         let of_dial = (is_dialled && node.is_some()).then_some(None);
         for node in [node].into_iter().chain(of_dial) {
@@ -457,10 +471,12 @@ impl Links {
                 (Some(SearchEvent::BrokeOff { at }), "the handshake breaks off: check the network, and any proxy")
             }
         };
+
         // A node with a link has found its cluster, where members are down now and then.
         if self.table.links().len() == 0 {
             self.warn(&addr, "this node reaches no other node", why);
         }
+
         let end = match sign {
             Some(_) => LinkEvent::Unanswered { addr },
             None => LinkEvent::Failed { addr, reason, node: None },

@@ -95,6 +95,7 @@ impl Opening {
             let Some(frame) = self.frames.next()? else { return Ok(None) };
             self.peer = self.answer(&frame, members, out)?;
         }
+
         if !self.dialled {
             let first = self.frames.peek();
             if first.is_none() && self.frames.buffered() < HANDSHAKE_LIMIT {
@@ -106,6 +107,7 @@ impl Opening {
                 return Err(error.into());
             }
         }
+
         self.frames.set_limit(limits::FRAME);
         Ok(self
             .peer
@@ -128,6 +130,7 @@ impl Opening {
                 return Err(error.into());
             }
         };
+
         if let Some(Peer { member, addr, .. }) = &peer
             && let Some(first) = holder(members, member, addr)
         {
@@ -138,6 +141,7 @@ impl Opening {
                 first: first.addr.clone(),
             });
         }
+
         send.map_or(Ok(()), |send| write_frame(&send, out))?;
         Ok(peer)
     }

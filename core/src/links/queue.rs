@@ -143,6 +143,7 @@ mod tests {
         for _ in 0..4 {
             queue.enqueue(Lane::Bulk, swim(KIB));
         }
+
         queue.enqueue(Lane::Probe, Packet::KEEPALIVE);
         assert_eq!(take(&mut queue, 2 * KIB), ([Packet::KEEPALIVE, swim(KIB), swim(KIB)].into(), false));
         assert_eq!(take(&mut queue, 64 * KIB).0.len(), 2);

@@ -92,14 +92,17 @@ impl Stream {
                     }
                 }
             }
+
             if self.out.is_empty() {
                 return drained;
             }
+
             let written = socket(&self.out).min(self.out.len());
             if written == 0 {
                 self.stalled_since.get_or_insert(now);
                 return drained;
             }
+
             self.out.drain(..written);
             self.stalled_since = None;
             self.progress = self.progress.max(Progress::Accepted);

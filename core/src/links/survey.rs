@@ -83,6 +83,7 @@ mod tests {
         let mut survey = Survey::default();
         assert_eq!(survey.next_dial(), None);
         assert!(survey.answered_indirectly(&NAME, &ONE, true) && survey.answered_indirectly(&NAME, &OTHER, true));
+
         let mut dialled = Vec::new();
         while survey.is_running() {
             let (_, addr) = survey.next_dial().unwrap();
@@ -90,6 +91,7 @@ mod tests {
             survey.dialled();
             dialled.push(addr);
         }
+
         assert_eq!([ONE, OTHER].map(|addr| dialled.iter().filter(|it| **it == addr).count()), [10, 10]);
         assert_eq!(survey.resolved(&NAME, &[OTHER]), [ONE]);
         assert_eq!([survey.next_dial(), survey.next_dial()], [Some((NAME, OTHER)), Some((NAME, OTHER))]);

@@ -52,6 +52,7 @@ impl<T> Table<T> {
         if self.open.get(&member.node).is_some_and(stays) {
             return Err(data);
         }
+
         Ok(self
             .open
             .insert(member.node.clone(), OpenLink { id, member: member.clone(), data, dialled }))

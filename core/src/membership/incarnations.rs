@@ -73,13 +73,16 @@ impl Membership {
             }
             self.restore_tokens(part);
         }
+
         self.presence
             .merge_incarnations(&self.topology, &self.topology.me.node, &part.context.names, part.vouches());
+
         let has_children = !part.entries.is_empty() || !part.is_last();
         let joins_again = has_children && self.presence.await_recovery(step, &self.config, &self.topology, registry);
         if joins_again {
             self.topology.phase = Phase::Joining;
         }
+
         joins_again
     }
 

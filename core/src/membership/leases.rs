@@ -14,12 +14,14 @@ impl Membership {
             self.review_quorum(update);
         }
         self.quorum.end_restart_wait(update.step.now);
+
         if self.quorum.is_mark_due(update.step.now) {
             self.mark_view(update.step.now, update.outbox);
         }
         if let Some(owed) = self.quorum.end_abstention(update.step.now, &self.topology.view) {
             self.send_owed_answers(update, owed);
         }
+
         if self.quorum.is_round_due(update.step.now, self.topology.phase) {
             self.begin_round(update);
         }
@@ -35,6 +37,7 @@ impl Membership {
         if !self.quorum.is_confirming(confirm) {
             self.begin_round(update);
         }
+
         self.quorum.try_confirm_view(&self.topology, confirm)
     }
 
@@ -51,6 +54,7 @@ impl Membership {
             Some(RoundOutcome::Recovered) if self.topology.phase != Phase::Joining => self.note_members(update, &[]),
             _ => {}
         }
+
         self.save_promises(update.step);
         self.review_quorum(update);
     }
@@ -66,6 +70,7 @@ impl Membership {
         if self.quorum.votes_needed().is_none() {
             return;
         }
+
         self.quorum.resend_size_reset(update.step, &self.topology, from);
         match self.quorum.check_quorum_epoch(update.step, &self.topology, from, known) {
             QuorumEpochOrder::Shared => {
@@ -94,10 +99,12 @@ impl Membership {
         {
             return;
         }
+
         self.merge_quorum_state(update, answer.known, None);
         if !self.quorum.record_answer(update.step, from, answer) {
             return;
         }
+
         self.tally_round(update);
         self.review_leavers(update.step);
         if self.quorum.shrink(update.step, &self.topology) {
@@ -111,6 +118,7 @@ impl Membership {
         if let Some(peer) = self.topology.peers.of_mut(from) {
             peer.note_lease_released(round);
         }
+
         if self.quorum.record_release(from, round) {
             reached!(ReleaseEndsFence);
             self.mark_view(update.step.now, update.outbox);
@@ -138,6 +146,7 @@ impl Membership {
             MergeOutcome::Growth => {}
             MergeOutcome::NewEpoch => update.push_fact(Fact::QuorumChanged),
         }
+
         self.review_quorum(update);
         // The merged state may allow nodes that were rejected before.
         self.refresh_view(update);
@@ -150,6 +159,7 @@ impl Membership {
         self.review_quorum(update);
         self.refresh_view(update);
         self.save_promises(update.step);
+
         // Send the member the current lease request if it has not answered: it may only now have been accepted, or have
         // become able to answer.
         self.quorum.send_lease_request(update.step, &self.topology, from);
@@ -159,6 +169,7 @@ impl Membership {
         let outcome = self.quorum.check_size_reset(&self.config.id, size);
         let accepted = outcome.is_ok();
         update.step.fx.push(Effect::Reply { id, reply: Reply::Reset(outcome) });
+
         if accepted {
             self.quorum.apply_size_reset(update.step, &self.topology, size);
             update.push_fact(Fact::QuorumChanged);
@@ -175,6 +186,7 @@ impl Membership {
         if retires {
             self.save_promises(step);
         }
+
         retires
     }
 
@@ -211,6 +223,7 @@ impl Membership {
                 self.answer_round(update.step, &member, round);
             }
         }
+
         if self.quorum.renews_lease(self.topology.phase) {
             self.tally_round(update);
         }

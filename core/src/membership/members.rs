@@ -22,12 +22,14 @@ impl Membership {
             update.step.send(&member, HubMessage::Bye);
             return false;
         }
+
         if let Some(known) = self.topology.peers.get(&member.node).map(|peer| peer.member.clone()) {
             if known.boot >= member.boot {
                 return false;
             }
             self.drop_peer(update, &known);
         }
+
         self.topology.peers.insert(Peer::new(member, update.step.now));
         true
     }
@@ -44,12 +46,14 @@ impl Membership {
         if let Some(peer) = self.topology.peers.of_mut(member) {
             peer.advance_phase(Phase::Leaving, false);
         }
+
         // The quorum allows a limited number of node names. Release any place among them that was reserved for this
         // member.
         self.quorum.return_place(member);
         self.member_down(update, member);
         self.quorum.note_leavers(core::slice::from_ref(member));
         self.review_leavers(update.step);
+
         // The member that shrinks the quorum may have missed the goodbye.
         if let Some(first) = self.topology.view.first_ready().and_then(|node| self.topology.peers.get(node)) {
             self.quorum.send_leavers(update.step, &self.topology, &first.member);
@@ -86,9 +90,11 @@ impl Membership {
             .as_ref()
             .is_some_and(|pause| self.apply_pause(update, pause.clone()));
         let Some(peer) = self.topology.peers.get_mut(from) else { return false };
+
         if batch.installed.is_some() {
             peer.channel.replace_mark(batch.installed);
         }
+
         let has_new_attributes = batch.attributes.as_ref().is_some_and(|new| peer.update_attributes(new.clone()));
         // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
         // gossip. A peer that is already ready in that listing became ready before it knew of this node.
@@ -99,6 +105,7 @@ impl Membership {
         } else if batch.installed.is_some() {
             self.follow_epoch(update);
         }
+
         has_advanced
     }
 
@@ -159,6 +166,7 @@ impl Membership {
             self.reset_peer(update, from);
             self.refresh_view(update);
         }
+
         let Some(peer) = self.topology.peers.get_mut(from) else { return };
         if peer.record_incompatible(fields.clone(), hello.phase) {
             update
@@ -176,6 +184,7 @@ impl Membership {
         if hello.answer {
             self.send_hello(update, &from.node, false);
         }
+
         let has_majority = 2 * (self.topology.peers.accepted().count() + 1) > self.topology.peers.len() + 1;
         let gives_way = !has_majority && self.presence.incarnations().is_forgotten(&from.node);
         if let Some(known) = hello.known.as_ref().filter(|_| gives_way) {

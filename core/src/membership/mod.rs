@@ -76,10 +76,12 @@ impl Membership {
         let settings = Settings::new(config, restored.and_then(|restored| restored.settings.clone()));
         let config = settings.wish().clone();
         let mut quorum = Quorum::new(&config, now);
+
         if disk.is_present() {
             quorum.attach_disk(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
             quorum.note_leavers(restored.map_or(&[], |restored| &restored.leavers));
         }
+
         // A node that remembers other members is not alone, even if it has no addresses to join: it waits for those
         // members to find it.
         let alone = alone && quorum.names().iter().all(|name| *name == me.node);
@@ -179,6 +181,7 @@ impl Membership {
             leavers: self.quorum.leavers(),
             ..self.disk.sections_of(&self.topology.attributes)
         };
+
         self.disk.write(step, &self.topology.me, sections)
     }
 

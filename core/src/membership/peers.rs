@@ -15,11 +15,13 @@ impl Membership {
         update.outbox.close_batch();
         let Some(peer) = self.topology.peers.get_mut(to) else { return };
         peer.hello_sent(update.step.now);
+
         let member = peer.member.clone();
         let (position, stream_position) = peer.channel.hello_positions(update.outbox.batch_count());
         let (config, terms) = self
             .settings
             .for_hello(&self.topology, self.topology.peers.get(to).and_then(|peer| peer.settings.as_ref()));
+
         // The hellos of version 2 carry no version.
         let protocol = Some(self.topology.max_protocol).filter(|version| *version >= HELLO_VERSIONS_SINCE);
         let hello = Hello {
@@ -39,6 +41,7 @@ impl Membership {
             memory: self.quorum.wire_memory(update.step.now),
             known: self.presence.incarnations().newest_if_past(&member),
         };
+
         update.step.send(&member, HubMessage::Hello(hello.into()));
     }
 
@@ -47,6 +50,7 @@ impl Membership {
         if self.topology.peers.of(member).is_none() {
             return false;
         }
+
         self.report_end_of_acks(update, &member.node);
         let Some(peer) = self.topology.peers.remove(&member.node) else { return false };
         self.presence.peer_dropped(self.topology.phase, &mut self.topology.peers, &peer);

@@ -19,6 +19,7 @@ impl Membership {
         if self.quorum.end_startup(&self.topology.peers) {
             self.review_quorum(update);
         }
+
         let joins = !is_restoring
             && self
                 .presence
@@ -27,6 +28,7 @@ impl Membership {
             self.topology.phase = Phase::Ready;
             update.push_fact(Fact::Joined);
         }
+
         joins
     }
 
@@ -48,6 +50,7 @@ impl Membership {
         if attributes == self.topology.attributes {
             return None;
         }
+
         attributes.version += 1;
         outbox.set_attributes(attributes.clone());
         Some(core::mem::replace(&mut self.topology.attributes, attributes))
@@ -81,10 +84,12 @@ impl Membership {
         {
             return;
         }
+
         let joining = core::mem::replace(&mut self.topology.phase, Phase::Leaving) == Phase::Joining;
         if joining {
             update.push_fact(Fact::JoinAbandoned);
         }
+
         update
             .step
             .emit_hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
@@ -101,6 +106,7 @@ impl Membership {
             self.drop_peer(update, &member);
         }
         self.leave(update);
+
         // Refresh the view explicitly: `leave` does not if the node was leaving already, and its children would then
         // keep waiting for the other members.
         self.refresh_view(update);

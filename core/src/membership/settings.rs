@@ -37,6 +37,7 @@ impl Membership {
         if delivery == Delivery::Relayed && peer.settings.as_ref().is_some_and(|known| known.is_newer_than(&settings)) {
             return None;
         }
+
         let obeys = self.topology.phase != Phase::Joining && self.topology.view.has_member(&peer.member);
         self.settings
             .note_peer_settings(&mut self.topology.peers, &self.quorum, from, settings.clone());
@@ -99,10 +100,12 @@ impl Membership {
             self.settings.update_peer_behind(peer);
         }
         self.topology.peers.schedule_hellos(step.now);
+
         if scope == SwitchScope::HelloOnly {
             self.save_settings(step);
             return None;
         }
+
         let before = core::mem::replace(&mut self.config, switch.config);
         if scope == SwitchScope::QuorumRule {
             self.quorum.switch_rule(step.now, &self.topology, &self.config, theirs);

@@ -38,10 +38,12 @@ impl Membership {
             !self.quorum.must_confirm() || self.quorum.leased_until() > Some(step.now),
             "[lock] a token is issued without a lease"
         );
+
         let token = self.quorum.issue_token();
         if token.is_none() {
             self.reopen_view(step);
         }
+
         token
     }
 }

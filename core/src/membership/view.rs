@@ -39,6 +39,7 @@ impl Membership {
             self.greet_admitted(update);
             return false;
         }
+
         self.topology.view.announce_owner_change(update.step, &members);
         let lost = self.topology.view.lost_members(&members);
         let is_displaced = |node: &&NodeId| {
@@ -48,10 +49,12 @@ impl Membership {
         for node in displaced.iter() {
             self.report_end_of_acks(update, node);
         }
+
         let previous_ring = self.topology.view.ring().clone();
         self.topology
             .view
             .note_protocols(self.topology.max_protocol, &self.topology.peers);
+
         let span = (update.step.now, update.step.now + self.barrier_timeout());
         let stage = self.join_stage();
         self.topology
@@ -59,11 +62,13 @@ impl Membership {
             .install_next(span, &self.config, &self.topology.peers, members, &self.pause, stage);
         update.push_fact(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
         self.note_members(update, &lost);
+
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
         // their rows would stay in the registry for ever.
         for node in displaced.iter() {
             self.reset_peer(update, node);
         }
+
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.begin_to_mark(update);
         self.greet_admitted(update);
@@ -120,6 +125,7 @@ impl Membership {
             needed: self.quorum.votes_needed(),
         });
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
+
         self.topology.view.clear_history();
         self.topology.attributes.term += 1;
         self.topology.attributes.version += 1;
@@ -132,6 +138,7 @@ impl Membership {
             .step
             .emit_hook(HookEvent::QuorumRegained { members: self.quorum.connected_count() });
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
+
         if !self.topology.view.is_complete() {
             // Nothing could start in a view that completed while the hub was locked, so make the next complete view
             // reconcile all children.
@@ -258,6 +265,7 @@ impl Membership {
             update.outbox.probe(self.topology.phase);
             return;
         }
+
         let next_round = update.step.now + self.barrier_timeout();
         let (late, spared) = self.topology.view.split_late_members(
             update.step.now,
@@ -266,11 +274,13 @@ impl Membership {
             &self.settings,
             next_round,
         );
+
         for node in late {
             reached!(SilentMemberDropped);
             self.reset_peer(update, &node);
             self.send_hello(update, &node, true);
         }
+
         if let Some(spared) = spared {
             self.topology.view.await_overdue_marks(
                 update.step.now,
@@ -298,9 +308,11 @@ impl Membership {
         if pause.version >= 1 << 48 || self.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }
+
         if pause.paused != self.is_paused() {
             update.push_fact(Fact::PauseToggled);
         }
+
         update.outbox.set_pause(pause.clone());
         self.pause = Some(pause);
         self.persist(update.step);

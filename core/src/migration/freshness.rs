@@ -132,6 +132,7 @@ impl Migrations {
     /// Records the current view once this node has seen all members acknowledge it.
     pub(crate) fn note_complete_view(&mut self, site: &Site, work: &mut Work) {
         self.proof.last_complete_view = None;
+
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
         if !site.quorum().has_released_lease() && self.record_view(site, site.quorum().ballot()) {
@@ -157,6 +158,7 @@ impl Migrations {
         {
             self.proof.history.begin_after(restored);
         }
+
         let hands_over =
             site.config().migration.hands_over() || matches!(site.config().migration, Migration::Custom(_));
         // A leaver that has released its lease still votes, and still reports the children that it has started.
@@ -164,6 +166,7 @@ impl Migrations {
             (self.proof.history, self.proof.recorded_view) = Default::default();
             return false;
         }
+
         let view = (site.view.id(), ballot);
         if core::mem::replace(&mut self.proof.recorded_view, view) != view {
             let members = site.view.members();
@@ -171,6 +174,7 @@ impl Migrations {
             let members = members.keys().map(|node| site.process_of(node)).collect();
             self.proof.history.record_confirmed_view(ballot, members, lacks_names);
         }
+
         true
     }
 
@@ -194,6 +198,7 @@ impl Migrations {
         if self.proof.history_requests.is_empty() || !site.view.is_complete() {
             return Vec::new();
         }
+
         let asked = core::mem::take(&mut self.proof.history_requests)
             .into_iter()
             .filter(|(_, (view, _))| *view == site.view.id());
@@ -236,6 +241,7 @@ impl Migrations {
             self.proof.inquiry = None;
             return;
         }
+
         let view = site.view.id();
         let now = step.now;
         let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
@@ -276,6 +282,7 @@ impl Migrations {
         if silent.is_empty() {
             return Some(Evidence::from_reports(baseline, rule, &core::mem::take(&mut inquiry.reports)));
         }
+
         if inquiry.ask_at <= step.now {
             reached!(HistoryAsked);
             inquiry.ask_at = step.now + RESEND_INTERVAL;
@@ -283,6 +290,7 @@ impl Migrations {
                 step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: baseline.ballot });
             }
         }
+
         None
     }
 
@@ -311,10 +319,12 @@ impl Migrations {
             .is_some_and(|local| local.stop_reason.is_some() && !local.is_kept_state);
         let evidence = proof.inquiry.as_ref().and_then(|inquiry| inquiry.evidence.as_ref());
         let Some(evidence) = evidence.filter(|_| !is_ending) else { return Some(HandoverAction::Wait) };
+
         let reason = match evidence.judge(key.hash, committed.as_ref()) {
             Freshness::Newest => {
                 reached!(LockedStateProven);
                 self.proof.forget_instance(sequence);
+
                 let until = step.now + site.move_settings(key).state_ttl;
                 if let Some(source) = self.source_mut(sequence) {
                     source.stage_deadline = Some(until);
@@ -333,6 +343,7 @@ impl Migrations {
             Freshness::Stale => "another node has taken the child over while the hub was locked here",
             Freshness::Unknown => "the members cannot rule out that another node has run the child since the lock",
         };
+
         reached!(LockedStateDropped);
         self.lose_state(step, site, key, sequence, reason)
     }

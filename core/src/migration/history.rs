@@ -58,12 +58,14 @@ impl History {
             last.ballot = last.ballot.max(ballot);
             return;
         }
+
         self.views.push_back(ConfirmedView {
             ballot,
             members,
             completed: false,
             started: lacks_names.then(BTreeMap::new),
         });
+
         if self.views.len() > MAX_VIEWS {
             self.evicted_ballot = self
                 .evicted_ballot
@@ -137,6 +139,7 @@ impl History {
             started.extend(view.started.iter().flat_map(BTreeMap::keys).copied());
         }
         is_whole &= started.len() <= limits::BATCH;
+
         WireHistory {
             reaches_back: self.gapless_after_ballot.is_some_and(|first| first <= since),
             is_whole,
@@ -210,6 +213,7 @@ impl Evidence {
         } else {
             baseline.other_member_terms.keys().all(|member| is_witness(&member))
         };
+
         let unserved = reports
             .iter()
             .map(|(member, report)| (member.clone(), report.unserved.iter().copied().collect()));

@@ -67,6 +67,7 @@ fn end_aborted_standby(site: &Site, key: &Key, header: Header<'_>) -> HandoverAc
         .own_row(key)
         .zip(source)
         .is_some_and(|(mine, source)| has_stale_token(mine, source));
+
     if is_outdated {
         HandoverAction::Stop(StopReason::NotNeeded)
     } else {
@@ -92,6 +93,7 @@ impl Migrations {
             }
             _ => ([0; 3], 0),
         };
+
         match received {
             HandoverStep::Ack { .. } | HandoverStep::Taken(_) if !self.awaits_answer(header) => {}
             HandoverStep::Ack { upto, granted } => self.chunks_acknowledged(step, site, source, upto, granted),
@@ -117,6 +119,7 @@ impl Migrations {
                     clock_offset,
                     included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };
+
                 return self.state_offered(
                     step,
                     site,
@@ -141,6 +144,7 @@ impl Migrations {
             HandoverStep::Abort if self.is_standby(to) => return Some(end_aborted_standby(site, &key, header)),
             HandoverStep::Abort => self.abort_merge(step, site, &key, header),
         }
+
         None
     }
 
@@ -160,6 +164,7 @@ impl Migrations {
         let header = Header { from: &from.0, source: from.1, to, attempt };
         let standby = self.is_standby(header.to);
         let merge = why != StateUse::Handover;
+
         // Answer a repeated merge offer even if the copy is ending: its snapshot includes the merged state, which its
         // successor must not merge again.
         if let StateUse::Merge { token } = &why
@@ -169,12 +174,14 @@ impl Migrations {
             step.send(header.from, header.answer(key, HandoverStep::Taken(result)));
             return None;
         }
+
         if site.is_ending(header.to) {
             return None;
         }
         if self.transfer(header).is_some() {
             return self.ack_chunks(step, site, key, header);
         }
+
         let busy = self.has_received_state(header.to);
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let refused = match () {
@@ -191,6 +198,7 @@ impl Migrations {
             () if len > limits::STATE => Some("the state is larger than 64 MiB"),
             () => None,
         };
+
         if let Some(reason) = refused {
             let answer = header.answer(key, HandoverStep::Taken(Err(SmolStr::new_static(reason))));
             if standby && busy && self.is_source_superseded(site, key, header) {
@@ -199,11 +207,14 @@ impl Migrations {
             step.send(header.from, answer);
             return None;
         }
+
         invariant!(!self.has_received_state(to), "[one-state] a copy receives a state while it has been given another");
+
         // This offer replaces an unfinished transfer.
         if let Some(taker) = self.taker_mut(header.to) {
             taker.transfer = None;
         }
+
         if !self.may_receive(site.config(), len) {
             if !standby {
                 self.end_taker(header.to);
@@ -211,15 +222,18 @@ impl Migrations {
             step.send(header.from, header.answer(key, HandoverStep::Ack { upto: 0, granted: 0 }));
             return None;
         }
+
         if !standby {
             self.add_taker(header.to, Taker::new(key.clone(), false, site.view.serial()));
         }
+
         if let Some(taker) = self.taker_mut(header.to) {
             taker
                 .transfer
                 .insert(Transfer::new(header.sender(), header.attempt, why, len, checksum, step.now))
                 .state = state;
         }
+
         self.ack_chunks(step, site, key, header)
     }
 
@@ -249,6 +263,7 @@ impl Migrations {
             step.send(header.from, header.answer(key, HandoverStep::Taken(result)));
             return None;
         }
+
         step.send(header.from, header.answer(key, HandoverStep::Ack { upto, granted }));
         self.deliver_if_complete(step, site, key, header.to)
     }
@@ -272,6 +287,7 @@ impl Migrations {
                 if !belongings.is_empty() {
                     step.fx.push(Effect::Belongings(Box::new(belongings)));
                 }
+
                 let hub = step.hub.clone();
                 let id = key.id.clone();
                 step.fx.push(Effect::GiveState { hub, id, sequence, state, why, deadline });
@@ -309,6 +325,7 @@ impl Migrations {
         let stands_by = taker.is_standby;
         let transfer = taker.transfer.as_mut()?;
         transfer.stage = TransferStage::Finished(result.clone());
+
         let from = transfer.source_instance.clone();
         let attempt = transfer.attempt;
         let checksum = transfer.checksum;
@@ -328,6 +345,7 @@ impl Migrations {
             is_merge: merged,
             commit_token: 0,
         };
+
         self.record_received(sequence, given);
         if result.is_ok() && site.config().partition == Partition::Divergence {
             invariant!(
@@ -336,6 +354,7 @@ impl Migrations {
             );
             self.record_included(sequence, &state);
         }
+
         if from.0 != site.me {
             if result.is_ok() && stands_by {
                 self.proof.history.standby_accepted(sequence, &from.0.node);
@@ -343,6 +362,7 @@ impl Migrations {
             let header = Header { from: &from.0, source: from.1, to: sequence, attempt };
             step.send(header.from, header.answer(&key, HandoverStep::Taken(result.clone())));
         }
+
         if !stands_by {
             self.end_taker(sequence);
             self.process_queued_offers(step, site, &key, sequence);
@@ -354,6 +374,7 @@ impl Migrations {
         } else {
             step.queue_reconcile(&key);
         }
+
         None
     }
 
@@ -366,6 +387,7 @@ impl Migrations {
                 && transfer.source_instance.0 == *from
                 && transfer.source_instance.1 == row.sequence
         };
+
         // Skip standbys: the child's home handles them when it sees that the sender was removed.
         let taker = self.taker(to).filter(|taker| !taker.is_standby);
         if taker.is_some_and(|taker| taker.transfer.as_ref().is_some_and(its)) {
@@ -420,6 +442,7 @@ impl Migrations {
             self.merge_next(step, site, &key, sequence);
             return None;
         }
+
         self.state_taken(step, site, sequence, Err(SmolStr::new_static("it did not take the state in time")))
     }
 
@@ -450,6 +473,7 @@ impl Migrations {
         if from.is_some_and(is_raised) && self.is_standby(header.to) {
             return Some(HandoverAction::Abort);
         }
+
         let taken = self
             .transfer(header)
             .is_some_and(|transfer| transfer.stage == TransferStage::Finished(Ok(())));
@@ -461,6 +485,7 @@ impl Migrations {
             self.record_commit(header.to, record.own_row().map_or(0, |row| row.token));
             return Some(HandoverAction::Serve);
         }
+
         None
     }
 

@@ -93,6 +93,7 @@ impl Migrations {
         if let Some(taker) = self.taker_mut(sequence) {
             taker.inherited_state = None;
         }
+
         Some(HandoverAction::Discard)
     }
 
@@ -109,6 +110,7 @@ impl Migrations {
         if !(is_kept || self.is_standby(mine.sequence)) || site.move_settings(key).hands_over {
             return None;
         }
+
         if is_kept {
             self.lose_state(step, site, key, mine.sequence, "the hub no longer hands states over")
         } else {
@@ -139,12 +141,14 @@ impl Migrations {
         let Some(mut left) = inherited else { return false };
         left.stage = Stage::Ending;
         self.add_source(sequence, left);
+
         let kept = self.keeps_state(site, key, sequence);
         if kept {
             self.end_taker(sequence);
         } else {
             self.end_source(sequence);
         }
+
         kept
     }
 
@@ -162,6 +166,7 @@ impl Migrations {
         if site.supervisor.is_starting(sequence) || !site.view.is_complete() || site.quorum().is_locked() {
             return None;
         }
+
         match transfer.stage {
             TransferStage::Delivering(_) | TransferStage::Finished(Err(_)) => None,
             _ if site.serves_elsewhere(key) => Some(HandoverAction::Abort),

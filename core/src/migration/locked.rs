@@ -32,11 +32,13 @@ impl Migrations {
         if let Some(last) = self.proof.last_complete_view() {
             self.outage.begin(last);
         }
+
         let inheriting = self.takers.iter().filter(|(_, taker)| taker.inherited_state.is_some());
         let states: Vec<u64> = self.sources.sequences().chain(inheriting.map(|(at, _)| *at)).collect();
         for sequence in states {
             self.proof.add_unproven(sequence, None);
         }
+
         for sequence in self.sources.sending() {
             let Some(sending) = self.source_mut(sequence).and_then(|source| source.sending.take()) else {
                 continue;
@@ -63,6 +65,7 @@ impl Migrations {
         if !(self.proof.is_unproven(sequence) || runs && site.move_settings(key).hands_over) {
             return Some(HandoverAction::Stop(StopReason::Locked));
         }
+
         if !self.proof.is_possible() {
             return self.lose_state(
                 step,
@@ -72,9 +75,11 @@ impl Migrations {
                 "the hub has locked, and only leases keep a state through that",
             );
         }
+
         if is_ending {
             return None;
         }
+
         match self.source_mut(sequence) {
             Some(source) if source.stage == Stage::Frozen => {
                 source.stage = Stage::Ending;
@@ -102,10 +107,12 @@ impl Migrations {
             let attempt = self.next_attempt();
             self.add_source(sequence, Source::new(key.clone(), attempt, step.now, deadline));
         }
+
         let source = self.source_mut(sequence)?;
         source.stage = Stage::Saving;
         source.frozen_since = step.now;
         source.stage_deadline = Some(step.now + deadline);
+
         let attempt = source.attempt;
         self.proof.add_unproven(sequence, None);
         Some(HandoverAction::Save((!is_asked).then_some((attempt, deadline))))
@@ -133,6 +140,7 @@ impl Migrations {
                 return self.lose_state(step, site, key, sequence, &reason);
             }
         };
+
         self.end_saving(step, site.config(), sequence);
         self.store_snapshot(site, sequence, state);
         None
@@ -144,6 +152,7 @@ impl Migrations {
             return;
         };
         source.stage = Stage::Ending;
+
         if source.stage_deadline.take().is_some() {
             stop_after_snapshot(step, config, source, sequence);
         }

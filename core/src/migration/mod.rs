@@ -234,16 +234,19 @@ impl Migrations {
         let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
         next = earlier(next, earlier(self.proof.deadline(), self.outage.deadline()));
         next = earlier(next, self.awaits_takers_until);
+
         // Budget slots need an expiry timer only while a child waits for one.
         if self.has_waiting_for(MoveBudget::Leave) {
             next = earlier(next, self.leave_slots.values().copied().min());
         }
+
         if self.has_waiting_for(MoveBudget::StandBy) || self.has_waiting_for(MoveBudget::Inherit) {
             next = self.takers.values().map(|taker| taker.holds_slot_until).fold(next, earlier);
         }
         if self.has_waiting_for(MoveBudget::Start) {
             next = earlier(next, self.start_slots.values().copied().min());
         }
+
         next
     }
 
@@ -395,6 +398,7 @@ impl Migrations {
         {
             return Some(Ok(()));
         }
+
         let same = |given: &&ReceivedState| {
             given.id == offer.state.id || given.checksum == offer.checksum && given.token.as_ref() == Some(token)
         };

@@ -70,11 +70,13 @@ impl Migrations {
         };
         let waits = !site.view.members().contains_key(node) && site.registry.record(key).is_some_and(is_unclaimed);
         outage.has_delayed_start |= waits;
+
         if waits {
             // Recheck the child after the next membership change. Nothing else might trigger that, since the member may
             // return without the child, and the child's owner may stay the same.
             work.keep_misplaced(key);
         }
+
         waits
     }
 

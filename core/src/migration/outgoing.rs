@@ -48,6 +48,7 @@ fn receiver_status(site: &Site, key: &Key, sending: &Sending) -> ReceiverStatus 
             && (row.lineage, row.token) > sending.receiver_token
     };
     reached!(SuccessorInDoubt, if !site.view.has_member(member) && site.quorum().is_leased() && !site.view.is_complete());
+
     match record.peer_rows(&site.registry).find(its).map(|row| row.state) {
         _ if sending.has_receiver_served == Some(true) => ReceiverStatus::Served,
         Some(RowState::Running | RowState::Kept) => ReceiverStatus::Served,
@@ -112,6 +113,7 @@ impl Migrations {
             (RowState::Starting, _) => return self.serve_inherited(step, site, key, sequence),
             _ => {}
         }
+
         None
     }
 
@@ -123,6 +125,7 @@ impl Migrations {
         if is_held && !yields || self.taker(sequence).is_some() {
             return;
         }
+
         // Wait until the nodes whose states were merged here have dropped those states. Otherwise they would offer the
         // states again to the next copy, whose state already includes them.
         let merged = |row: &Row| {
@@ -134,6 +137,7 @@ impl Migrations {
         if !self.admit_or_queue(site.config(), if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
             return;
         }
+
         self.replacing_stale_standby.remove(&sequence);
         let attempt = self.next_attempt();
         let deadline = site.move_settings(key).query_timeout;
@@ -141,6 +145,7 @@ impl Migrations {
         source.has_lost_conflict = yields;
         source.grant_view = site.view.serial();
         self.add_source(sequence, source);
+
         let hub = step.hub.clone();
         let id = key.id.clone();
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
@@ -164,15 +169,18 @@ impl Migrations {
         if !is_abandoned && !site.registry.peer_rows(key).any(is_older) {
             return Ok(to);
         }
+
         if !site.supervisor.is_backing_off(key) {
             reached!(StandbyAborted);
             if !is_abandoned {
                 self.replacing_stale_standby.insert(sequence);
             }
+
             let attempt = self.next_attempt();
             send_step(step, key, sequence, attempt, &to, HandoverStep::Abort);
             return Err(Some(HandoverAction::BackOff));
         }
+
         Err(None)
     }
 
@@ -202,6 +210,7 @@ impl Migrations {
         let source = self.source_mut(sequence)?;
         let belongings = source.belongings.take().map(|it| *it).unwrap_or_default();
         source.identity.belongings = belongings.lengths();
+
         let state = state.map(|state| belongings.append_to(state)).and_then(|state| {
             let words = "its state is larger than a child may hand over: 64 MiB";
             if state.len() > limits::STATE {
@@ -210,9 +219,11 @@ impl Migrations {
                 Ok(state)
             }
         });
+
         if self.awaits_last_snapshot(sequence) {
             return self.last_snapshot_taken(step, site, key, sequence, state);
         }
+
         match state {
             Ok(state) => self.has_state(step, site, key, sequence, state),
             Err(reason) => {
@@ -226,6 +237,7 @@ impl Migrations {
                 return self.abort_move(step.now, &site.view, sequence);
             }
         }
+
         None
     }
 
@@ -234,6 +246,7 @@ impl Migrations {
         let me = site.process_of(&site.me.node);
         let includes = self.included_states.get(&sequence).cloned().unwrap_or_default();
         let Some(source) = self.source_mut(sequence) else { return };
+
         source.set_snapshot(state);
         let belongings = source.identity.belongings;
         source.identity = StateIdentity { belongings, ..StateIdentity::of(&(me, sequence), source.checksum, includes) };
@@ -242,10 +255,12 @@ impl Migrations {
     fn has_state(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64, state: Bytes) {
         invariant!(self.taker(sequence).is_none(), "[merge-first] a snapshot is taken during a merge");
         self.store_snapshot(site, sequence, state);
+
         let until = site.move_settings(key).commit_timeout.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
         source.stage = Stage::Frozen;
         source.stage_deadline = until;
+
         if sabotaged!(site.config(), SnapshotBeforeFreeze) {
             emit_serve(step, &site.registry, key);
         }
@@ -268,6 +283,7 @@ impl Migrations {
             // A transfer outlasts its order `act`: the child's home cancels it by ending the receiver.
             return self.advance_sending(step, site, work, key, sequence, &sending);
         }
+
         match (source.stage, act) {
             (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => return Some(HandoverAction::Stop(why)),
             (Stage::Freezing, act) => {
@@ -310,6 +326,7 @@ impl Migrations {
             }
             (Stage::Saving | Stage::Ending | Stage::Kept, _) => {}
         }
+
         None
     }
 
@@ -369,6 +386,7 @@ impl Migrations {
                 step.queue_reconcile(key);
             }
         }
+
         None
     }
 
@@ -378,6 +396,7 @@ impl Migrations {
         if self.is_empty() {
             return;
         }
+
         let mine = site.registry.own_row(key);
         let it = site.target(row);
         let sending = mine.and_then(|mine| self.source_mut(mine.sequence)?.sending.as_mut());
@@ -393,8 +412,10 @@ impl Migrations {
         for sequence in mine {
             self.forget_abandoned(sequence, &(from.clone(), row.sequence));
         }
+
         let Some(source) = mine.and_then(|sequence| self.source_mut(sequence)) else { return };
         source.has_successor_started = true;
+
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;
         if let Some(sending) = source.sending.as_mut().filter(its) {
             sending
@@ -410,11 +431,13 @@ impl Migrations {
         source.sending = None;
         source.has_lost_conflict = true;
         step.queue_reconcile(key);
+
         if source.stage == Stage::Frozen {
             source.stage = Stage::Ending;
             source.stage_deadline = None;
             return Some(HandoverAction::Stop(StopReason::Moved));
         }
+
         None
     }
 
@@ -422,9 +445,11 @@ impl Migrations {
     pub(super) fn abort_move(&mut self, now: Time, view: &View, sequence: u64) -> Option<HandoverAction> {
         let source = self.source(sequence)?;
         invariant!(!source.is_committed(), "[commit] a move is given up after `Commit`");
+
         if source.has_lost_conflict && source.grant_view == view.serial() {
             return Some(HandoverAction::Stop(StopReason::Superseded));
         }
+
         // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
         Some(HandoverAction::Retry(if source.frozen_since + RETRY_BACKOFF <= now {
             self.count_long_freeze(sequence)
@@ -458,10 +483,12 @@ impl Migrations {
         let key = source.key.clone();
         let stage = source.stage;
         let committed = source.is_committed();
+
         if source.stage_deadline.is_none_or(|until| until > now) {
             self.send_chunks(step, site, sequence, true);
             return None;
         }
+
         source.stage_deadline = None;
         if stage != Stage::Saving && self.proof.is_unproven(sequence) {
             // Ignore the timeout: after a loss of quorum, a state does not expire until it is proven to be the newest.
@@ -470,6 +497,7 @@ impl Migrations {
         if stage == Stage::Frozen && sabotaged!(site.config(), EndOnUnknownOutcome) {
             return Some(HandoverAction::Stop(StopReason::Moved));
         }
+
         let source = self.source_mut(sequence)?;
         match stage {
             Stage::Freezing => {

@@ -42,6 +42,7 @@ impl Migrations {
             "[proven] a state is offered before it is proven to be the newest"
         );
         let with_id = merges_by_id(site, site.protocol_of(&to.0.node));
+
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
         let renewed = (why != StateUse::Handover).then(|| self.next_attempt());
@@ -50,16 +51,20 @@ impl Migrations {
             .then(|| source.take_belongings())
             .flatten();
         source.attempt = renewed.unwrap_or(source.attempt);
+
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
+
         if source.stage == Stage::Kept && !core::mem::replace(&mut source.has_successor_started, true) {
             // Restart the timeout: the state may have waited long for the successor's node to have room for the move.
             source.stage_deadline = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
+
         source.is_proven_newest = false;
         source.sending.insert(Sending::new(to, token, why, step.now)).has_state_id = with_id;
         self.send_chunks(step, site, sequence, false);
+
         // Subscribers learn of their gap by themselves.
         left_behind
             .filter(|it| !(it.timers.is_empty() && it.watches.is_empty()))
@@ -77,18 +82,22 @@ impl Migrations {
             Some(wait) => source.resend(now, wait),
             None => source.next_messages(now),
         };
+
         let key = source.key.clone();
         let attempt = source.attempt;
         let Some(sending) = &mut source.sending else { return };
         let to = sending.to.clone();
+
         // A busy receiver cannot answer sooner, and a repeated offer would send its chunks twice.
         let lag = site.peers.of(&to.0).map(|peer| peer.channel.lag(now) * 2);
         if let Some(lag) = lag.filter(|lag| *lag > RESEND_INTERVAL && !parts.is_empty()) {
             sending.resend_at = sending.resend_at.max(now + lag.min(site.move_settings(&key).state_ttl / 4));
         }
+
         if again && sabotaged!(site.config(), SayOnce) {
             return;
         }
+
         for part in parts {
             send_step(step, &key, sequence, attempt, &to, part);
         }
@@ -140,6 +149,7 @@ impl Migrations {
                 if source.stage == Stage::Frozen {
                     source.stage_deadline = site.move_settings(&key).retention.map(|retention| step.now + retention);
                 }
+
                 let attempt = source.attempt;
                 send_step(step, &key, sequence, attempt, &to, HandoverStep::Commit);
                 None
@@ -155,6 +165,7 @@ impl Migrations {
                     step.report_state_refused(&key, &node, &reason);
                 }
                 step.emit_hook(HookEvent::MigrationFailed { id, node, reason: truncate_error(reason) });
+
                 match self.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.abort_move(step.now, &site.view, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state
@@ -183,6 +194,7 @@ impl Migrations {
             if sabotaged!(config, ReuseStandby) {
                 return;
             }
+
             if sending.purpose == StateUse::Handover {
                 // `Abort` may be lost, so `eligible_standby()` resends it whenever an order to move names this receiver
                 // again.

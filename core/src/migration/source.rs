@@ -156,15 +156,18 @@ impl Source {
                 HandoverStep::Offer { len, checksum, why }
             });
         }
+
         while sending.sent < sending.window_end.min(state.len()) {
             let end = (sending.sent + limits::CHUNK).min(state.len());
             let bytes = state.slice(sending.sent..end);
             parts.push(HandoverStep::Chunk { offset: sending.sent as u64, bytes });
             sending.sent = end;
         }
+
         if !parts.is_empty() {
             sending.resend_at = now + RESEND_INTERVAL;
         }
+
         parts
     }
 
@@ -182,9 +185,11 @@ impl Source {
             sending.window_end = 0;
             self.next_messages(now)
         };
+
         if let Some(sending) = &mut self.sending {
             sending.resend_at = now + wait;
         }
+
         parts
     }
 
@@ -192,12 +197,14 @@ impl Source {
     pub(crate) fn acknowledged(&mut self, now: Time, upto: u64, granted: u64) {
         let len = self.bytes_held();
         let Some(sending) = &mut self.sending else { return };
+
         let upto = usize::try_from(upto).unwrap_or(usize::MAX).min(len);
         // Progress postpones the retransmission, but the final `Ack` does not: the `Taken` message that follows it may
         // already have been lost.
         if upto > sending.acked && upto < len {
             sending.resend_at = now + RESEND_INTERVAL;
         }
+
         sending.acked = sending.acked.max(upto);
         sending.sent = sending.sent.max(sending.acked);
         sending.window_end = sending.window_end.max(usize::try_from(granted).unwrap_or(usize::MAX).min(len));

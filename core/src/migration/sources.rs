@@ -149,6 +149,7 @@ impl Sources {
         {
             tally.add(source);
         }
+
         let moves = if ending { Tally::default() } else { moves };
         Tally {
             len: ends.len + moves.len,

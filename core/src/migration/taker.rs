@@ -94,6 +94,7 @@ impl Transfer {
         if self.stage != TransferStage::Receiving || offset != self.received.len() as u64 || !fits {
             return;
         }
+
         if self.received.capacity() - self.received.len() < bytes.len() {
             // Allocate as data arrives, so that an announced length alone costs no memory.
             let more = self
@@ -111,12 +112,14 @@ impl Transfer {
         if self.stage != TransferStage::Receiving || self.received.len() < self.len {
             return None;
         }
+
         let state = Bytes::from(core::mem::take(&mut self.received));
         if stable_hash(&state) != self.checksum {
             let reason = SmolStr::new_static("its checksum is not that of the state which was sent");
             self.stage = TransferStage::Finished(Err(reason.clone()));
             return Some(Err(reason));
         }
+
         self.stage = TransferStage::Delivering(until);
         Some(Ok(state))
     }

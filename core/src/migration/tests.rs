@@ -50,6 +50,7 @@ fn summarize(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
         HandoverStep::Commit => ("commit", 0, 0),
         other => panic!("{other:?}"),
     };
+
     steps.iter().map(short).collect()
 }
 
@@ -76,11 +77,14 @@ fn transfers_respect_the_window_and_resume() {
     assert_eq!(summarize(&source.next_messages(at(1))), [("offer", 0, len)]);
     assert_eq!(summarize(&source.next_messages(at(2))), [], "nothing was granted");
     assert_eq!(source.deadline(), Some(at(501)));
+
     source.acknowledged(at(3), 0, CHUNK as u64);
     assert_eq!(source.deadline(), Some(at(501)), "no bytes were acknowledged");
     assert_eq!(summarize(&source.next_messages(at(4))), [("part", 0, CHUNK)]);
+
     source.acknowledged(at(5), CHUNK as u64, u64::MAX);
     assert_eq!(source.deadline(), Some(at(505)));
+
     source.acknowledged(at(6), 9, 9);
     assert_eq!(source.deadline(), Some(at(505)), "a late acknowledgement changes nothing");
     assert_eq!(summarize(&source.next_messages(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
@@ -89,15 +93,18 @@ fn transfers_respect_the_window_and_resume() {
         [("offer", 0, len)],
         "a retry begins with the offer"
     );
+
     source.acknowledged(at(508), CHUNK as u64, u64::MAX);
     assert_eq!(
         summarize(&source.next_messages(at(509))),
         [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)],
         "resumed"
     );
+
     source.acknowledged(at(510), u64::MAX, u64::MAX);
     assert_eq!(source.deadline(), Some(at(1_009)), "the last `Ack` does not delay the retry");
     assert_eq!(summarize(&source.resend(at(1_010), RESEND_INTERVAL)), [("offer", 0, len)], "no `Taken` has arrived");
+
     source.sending.as_mut().unwrap().committed = true;
     assert!(source.is_committed());
     assert_eq!(summarize(&source.resend(at(1_508), RESEND_INTERVAL)), [("commit", 0, 0)]);
@@ -110,9 +117,11 @@ fn lost_offers_are_retransmitted() {
     source.next_messages(at(0));
     assert_eq!(summarize(&source.resend(at(500), RESEND_INTERVAL)), [("offer", 0, 3)]);
     assert!(!source.is_committed());
+
     source.stage_deadline = Some(at(600));
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
+
     source.stage = Stage::Frozen;
     source.sending.as_mut().unwrap().committed = true;
     assert_eq!((source.bytes_held(), summarize(&source.next_messages(at(501)))), (0, vec![]));
@@ -123,11 +132,13 @@ fn chunks_are_accepted_once_in_order() {
     let state = Bytes::from_static(b"0123456789");
     let mut transfer = receiving(10, stable_hash(&state));
     assert_eq!(transfer.progress(), (0, 10));
+
     for (offset, bytes, got) in [(4, 4..8, 0), (0, 0..4, 4), (0, 0..4, 4), (4, 0..7, 4), (4, 4..8, 8)] {
         transfer.append_chunk(offset, &state.slice(bytes), at(1));
         assert_eq!(transfer.progress(), (got, 10));
         assert_eq!(transfer.take_complete_state(at(9)), None);
     }
+
     transfer.append_chunk(8, &state.slice(8..), at(2));
     assert_eq!(transfer.take_complete_state(at(9)), Some(Ok(state)));
     assert_eq!(transfer.stage, TransferStage::Delivering(at(9)));
@@ -152,12 +163,15 @@ fn only_merges_time_out_when_idle() {
     for (stands_by, idle) in [(false, [Some(at(2_000)), Some(at(2_100))]), (true, [None, None])] {
         let mut taker = Taker::new(key("a"), stands_by, 1);
         assert_eq!((taker.deadline(), taker.incoming_bytes()), (None, 0));
+
         taker.transfer = Some(receiving(5, 0));
         assert_eq!((taker.deadline(), taker.incoming_bytes()), (idle[0], 5));
         assert!(taker.transfer_of(&target(1), 2).is_none() && taker.transfer_of(&target(2), 1).is_none());
+
         let transfer = taker.transfer_of(&target(1), 1).unwrap();
         transfer.append_chunk(0, &Bytes::from_static(b"x"), at(100));
         assert_eq!(taker.deadline(), idle[1]);
+
         for (stage, deadline, coming) in
             [(TransferStage::Delivering(at(7)), Some(at(7)), 5), (TransferStage::Finished(Ok(())), None, 0)]
         {
@@ -172,6 +186,7 @@ fn snapshot_concurrency_follows_recent_sizes() {
     // Each case lists recent snapshot sizes, and how many snapshots may then be requested at once.
     let mut small_again = vec![4 << 20];
     small_again.extend([0; 5]);
+
     let smaller = [small_again.clone(), vec![0]].concat();
     for (sizes, room) in
         [(vec![], 4), (vec![2 << 20], 2), (vec![9 << 20], 1), (vec![0], 9), (small_again, 1), (smaller, 2)]
@@ -180,6 +195,7 @@ fn snapshot_concurrency_follows_recent_sizes() {
         for size in sizes.iter() {
             moves.record_snapshot_size(*size);
         }
+
         let asked = (0..9).take_while(|at| {
             let may = moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, false);
             moves.add_source(*at, freezing());
@@ -207,6 +223,7 @@ fn tallies_equal_the_sums_over_all_sources() {
             4 => source.stage_deadline = None,
             _ => source.set_snapshot(Bytes::from(vec![0; (dice % 100) as usize])),
         };
+
         match action {
             6 => {
                 moves.add_source(sequence, freezing());
@@ -218,6 +235,7 @@ fn tallies_equal_the_sums_over_all_sources() {
                 all.get_mut(&sequence).into_iter().for_each(change);
             }
         }
+
         for ending in [true, false] {
             let ends = |source: &Source| matches!(source.stage, Stage::Freezing | Stage::Ending);
             let counted = || {
@@ -233,6 +251,7 @@ fn tallies_equal_the_sums_over_all_sources() {
             assert_eq!(moves.sources.tally(ending), tally);
         }
         assert_eq!(moves.deadline(), all.values().filter_map(Source::deadline).min());
+
         let due = all
             .values()
             .filter(|source| source.deadline().is_some_and(|due| due <= at(500)))
@@ -248,6 +267,7 @@ fn transfers_retransmit_at_once_after_reconnect() {
     let mut moves = Migrations::default();
     moves.add_source(1, sending_source(10));
     assert_eq!(moves.deadline(), Some(at(500)));
+
     moves.resend_to(&Member { boot: Boot(2), ..target(1).0 }, at(100));
     assert_eq!(moves.deadline(), Some(at(500)), "another incarnation");
     moves.resend_to(&target(1).0, at(100));
@@ -278,9 +298,11 @@ fn full_memory_budget_blocks_new_states() {
             (may, false)
         );
     }
+
     let mut moves = Migrations::default();
     let config = crate::config::HubConfig::new(crate::id::HubId::new("h").unwrap());
     assert!(moves.may_receive(&config, MAX_TOTAL_STATE_BYTES + 1), "a single state may exceed the budget");
+
     let mut taker = Taker::new(key("a"), true, 1);
     taker.transfer = Some(receiving(MAX_TOTAL_STATE_BYTES - 9, 0));
     moves.add_taker(1, taker);
@@ -297,10 +319,12 @@ fn idle_standbys_release_their_budget_slot() {
     assert!(moves.may_stand_by(2, false) && !moves.may_stand_by(1, false));
     assert_eq!(moves.deadline(), None, "no child waits for the slot");
     assert!(moves.may_stand_by(1, true), "kept states have a separate budget");
+
     moves.enqueue(MoveBudget::StandBy, &key("b"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.expire_slots(at(9));
     assert!(!moves.may_stand_by(1, false));
+
     moves.expire_slots(at(10));
     assert!(moves.may_stand_by(1, false) && moves.is_standby(1));
     assert_eq!(moves.deadline(), None);
@@ -331,10 +355,12 @@ fn leave_slots_free_on_arrival_or_timeout() {
     moves.take_leave_slot(&key("b"), at(20));
     assert!(moves.may_end_for_move(3) && !moves.may_end_for_move(2));
     assert_eq!(moves.deadline(), None, "no child waits for a slot");
+
     moves.enqueue(MoveBudget::Leave, &key("c"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.expire_slots(at(9));
     assert!(!moves.may_end_for_move(2));
+
     moves.expire_slots(at(10));
     assert!(moves.may_end_for_move(2) && !moves.may_end_for_move(1));
     moves.free_leave_slot(&key("b"));
@@ -347,10 +373,12 @@ fn replacement_slots_free_on_start_or_timeout() {
     moves.take_start_slot(1, at(10));
     moves.take_start_slot(2, at(20));
     assert!(moves.may_start_replacement(3) && !moves.may_start_replacement(2));
+
     moves.expire_slots(at(9));
     assert!(!moves.may_start_replacement(2));
     moves.expire_slots(at(10));
     assert!(moves.may_start_replacement(2) && !moves.may_start_replacement(1));
+
     moves.free_start_slot(2);
     assert!(moves.may_start_replacement(1));
 }
@@ -359,9 +387,11 @@ fn replacement_slots_free_on_start_or_timeout() {
 fn each_budget_has_a_fifo_queue() {
     let mut moves = Migrations::default();
     assert!(moves.is_empty());
+
     for id in ["c", "a", "c", "b"].iter() {
         moves.enqueue(MoveBudget::Start, &key(id));
     }
+
     assert!(!moves.is_empty() && moves.is_queued(&key("a")) && !moves.is_queued(&key("d")));
     assert!(moves.has_waiting_for(MoveBudget::Start) && !moves.has_waiting_for(MoveBudget::Snapshot));
     assert_eq!((moves.len(), moves.next_waiting(MoveBudget::Snapshot)), (3, None));
@@ -369,6 +399,7 @@ fn each_budget_has_a_fifo_queue() {
         [moves.next_waiting(MoveBudget::Start), moves.next_waiting(MoveBudget::Start)],
         [Some(key("c")), Some(key("a"))]
     );
+
     moves.add_source(1, freezing());
     moves.add_taker(2, Taker::new(key("a"), true, 1));
     assert_eq!(moves.len(), 3);
@@ -377,9 +408,11 @@ fn each_budget_has_a_fifo_queue() {
         [Some(key("b")), None]
     );
     assert!(!moves.is_empty());
+
     moves.end_source(1);
     assert!(!moves.is_empty());
     assert_eq!((moves.is_standby(2), moves.is_standby(1)), (true, false));
+
     moves.end_taker(2);
     assert!(moves.is_empty());
 }
@@ -388,10 +421,12 @@ fn each_budget_has_a_fifo_queue() {
 fn deadlines_expire_on_time() {
     let mut moves = Migrations::default();
     moves.add_source(1, Source::new(key("a"), 1, at(0), Duration::from_millis(10)));
+
     let mut taker = Taker::new(key("b"), false, 1);
     taker.transfer = Some(receiving(5, 0));
     moves.add_taker(2, taker);
     assert_eq!(moves.deadline(), Some(at(10)));
+
     for (now, due) in [(9, (vec![], vec![])), (10, (vec![1], vec![])), (2_000, (vec![1], vec![2]))] {
         assert_eq!(moves.due(at(now), 9), due);
     }
@@ -411,9 +446,11 @@ fn handover_history_lasts_until_the_copy_ends() {
         is_merge: merged,
         commit_token: 0,
     };
+
     for of in 0..=MAX_RECEIVED_STATES as u64 {
         moves.record_received(1, given(of, Ok(()), true));
     }
+
     let has = |copy, of, checksum, counter| {
         moves
             .earlier_offer_result(copy, &offer(of, 1, checksum), &token(counter))
@@ -421,20 +458,24 @@ fn handover_history_lasts_until_the_copy_ends() {
     };
     assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, MAX_RECEIVED_STATES as u64, 7, 0) && !has(2, 1, 7, 1));
     assert!(has(1, 200, 7, 1) && !has(1, 200, 7, 200) && !has(1, 1, 8, 1), "by instance or token, and checksum");
+
     moves.record_received(1, given(100, Err("no".into()), true));
     moves.record_received(1, given(101, Ok(()), false));
     let merged = |of| moves.has_merged(1, &target(of));
     assert_eq!([MAX_RECEIVED_STATES as u64, 100, 101, 102].map(merged), [true, false, false, false]);
+
     moves.abandon_standby(1, target(5));
     assert!(
         moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)) && !moves.is_abandoned(2, &target(5))
     );
+
     moves.abandon_standby(1, target(6));
     moves.forget_abandoned(1, &target(6));
     assert!(
         moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)),
         "a removed standby needs no further abort"
     );
+
     moves.forget_instance(1);
     assert!(moves.earlier_offer_result(1, &offer(1, 1, 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
 }
@@ -445,6 +486,7 @@ fn back_off_doubles_after_long_freezes() {
     assert!(!moves.had_long_freeze(1));
     assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.count_long_freeze(1)));
     assert!(moves.had_long_freeze(1) && !moves.had_long_freeze(2));
+
     moves.forget_instance(1);
     assert!(!moves.had_long_freeze(1));
     assert_eq!(moves.count_long_freeze(1), RETRY_BACKOFF);
@@ -457,6 +499,7 @@ fn newest_offer_of_each_source_wins() {
     for of in 0..=MAX_QUEUED_OFFERS as u64 {
         moves.queue_offer(1, offer(of, 1));
     }
+
     moves.queue_offer(1, offer(1, 2));
     assert_eq!(
         (moves.next_offer(1), moves.next_offer(1)),
@@ -473,6 +516,7 @@ fn withdrawn_offers_are_not_merged() {
     for of in [5, 6, 7] {
         moves.queue_offer(1, offer(of));
     }
+
     moves.withdraw_offer(1, &target(6));
     moves.withdraw_offer(2, &target(5));
     assert_eq!([(); 3].map(|()| moves.next_offer(1)), [Some(offer(7)), Some(offer(5)), None]);

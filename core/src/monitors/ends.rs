@@ -77,6 +77,7 @@ impl EndReasons {
             (Some(StopReason::Locked), _) => EndReason::Locked,
             (Some(StopReason::Leaving), _) => EndReason::Left,
         };
+
         for watcher in self.watchers.remove(&sequence).unwrap_or_default() {
             self.unsent.insert((watcher, sequence), reason.clone());
         }

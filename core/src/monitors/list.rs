@@ -40,6 +40,7 @@ impl<T> WatchList<T> {
             .filter(|name| !self.open.contains_key(name))
             .map(|name| (name, None));
         let all = self.open.iter().map(|(name, watch)| (name, Some(beginning(watch)))).chain(over);
+
         // Names and numbers always encode.
         all.flat_map(|entry| bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default())
             .collect()
@@ -57,6 +58,7 @@ impl<T> WatchList<T> {
             all.push(entry);
             bytes = &bytes[len..];
         }
+
         Ok(all)
     }
 }

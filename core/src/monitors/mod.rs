@@ -105,11 +105,13 @@ fn next_action<'a>(
             WatchAction::Report(reason.clone())
         };
     }
+
     if pid.node == topology.me.node && pid.boot == site.presence().pid_boot() {
         return ends
             .reason(&site.supervisor, pid.sequence)
             .map_or(WatchAction::Wait, WatchAction::Report);
     }
+
     let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
     match topology
         .peers
@@ -134,6 +136,7 @@ impl Monitors {
             let reply = Reply::Ended(Err(MonitorError::TooMany(self.open.len())));
             return step.fx.push(Effect::Reply { id: caller, reply });
         }
+
         // A driver that reuses an id replaces the earlier monitor.
         self.cancel(step, caller);
         if let Some(watched) = self.watched.get_mut(&pid) {
@@ -189,6 +192,7 @@ impl Monitors {
                     continue;
                 }
             };
+
             watched.is_new = false;
             watched.due = None;
             self.due.remove(&due);
@@ -218,6 +222,7 @@ impl Monitors {
     fn answer(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Result<EndReason, MonitorError>) {
         let Some(pid) = self.open.remove(&caller) else { return };
         step.fx.push(Effect::Reply { id: caller, reply: Reply::Ended(outcome) });
+
         let was_last = self
             .watched
             .get_mut(&pid)
@@ -225,6 +230,7 @@ impl Monitors {
         if was_last && let Some(due) = self.watched.remove(&pid).and_then(|watched| watched.due) {
             self.due.remove(&(due, pid));
         }
+
         invariant!(
             self.due.len() <= self.watched.len() && self.watched.len() <= self.open.len(),
             "a watch outlives its monitors"

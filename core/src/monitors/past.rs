@@ -59,6 +59,7 @@ impl PastEnds {
             self.index.insert((self.ends[(number - self.first) as usize].1.clone(), number));
             self.indexed = number + 1;
         }
+
         let numbers = self.index.range((id.clone(), 0)..(id.clone(), u64::MAX));
         numbers.map(|(_, number)| &self.ends[(number - self.first) as usize].2)
     }
@@ -82,6 +83,7 @@ impl PastEnds {
             self.reasons.insert(pid.clone(), reason.clone());
             self.reasons_by_age.push_back(pid.clone());
         }
+
         if self.reasons.len() > MAX_ENDS
             && let Some(oldest) = self.reasons_by_age.pop_front()
         {

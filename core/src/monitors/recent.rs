@@ -44,6 +44,7 @@ impl RecentReasons {
             .position(|it| core::mem::discriminant(it) == core::mem::discriminant(reason));
         self.codes.resize(self.codes.len().max(slot + 1), (0, 0));
         self.codes[slot] = (quotient, code.unwrap_or(0) as u8);
+
         if let Failed(text) = reason {
             self.texts.insert(sequence % MAX_TEXTS, (sequence, text.clone()));
         }

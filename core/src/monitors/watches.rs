@@ -75,6 +75,7 @@ fn callers<T: Ord + Clone>(index: &BTreeSet<(T, RequestId)>, of: &T) -> Vec<Requ
     if index.is_empty() {
         return Vec::new();
     }
+
     index
         .range((of.clone(), RequestId(0))..=(of.clone(), RequestId(u64::MAX)))
         .map(|(_, caller)| *caller)
@@ -107,6 +108,7 @@ impl Watches {
             let reply = Reply::Ended(Err(MonitorError::TooMany(self.open.len())));
             return step.fx.push(Effect::Reply { id: caller, reply });
         }
+
         self.cancel(step, caller);
         let key = Key::new(id);
         let past = self.past.0.of(step.now, id);
@@ -125,6 +127,7 @@ impl Watches {
             let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
             (oldest.or_else(after_past).unwrap_or(WatchMark(0, 0)), VecDeque::new())
         };
+
         let awaits_start = from == WatchFrom::Start;
         let (reason, last_resort, absent_since, due) = Default::default();
         self.open
@@ -141,11 +144,13 @@ impl Watches {
         if row.awaits_restart() || is_spare(site, key, row) {
             return;
         }
+
         let end = End {
             pid: site.registry.pid(row),
             mark: WatchMark(row.lineage, row.token),
             is_confirmed,
         };
+
         for caller in callers(&self.by_child, &key.id) {
             for watch in self.review_at(now, caller) {
                 watch.ends.push_back(end.clone());
@@ -193,6 +198,7 @@ impl Watches {
             self.due.pop_first();
             let Some(watch) = self.open.get_mut(&caller) else { continue };
             watch.due = None;
+
             let Some(pid) = watch.ends.front().map(|end| end.pid.clone()) else {
                 self.review_name(step, site, caller);
                 continue;
@@ -210,6 +216,7 @@ impl Watches {
                     continue;
                 }
             };
+
             self.asking.remove(&(pid, caller));
             match report {
                 Some(reason) => self.answer(step, caller, Ok(reason)),
@@ -227,11 +234,13 @@ impl Watches {
             watch.absent_since = None;
             return;
         }
+
         let since = if site.phase == Phase::Joining {
             step.now
         } else {
             *watch.absent_since.get_or_insert(step.now)
         };
+
         if step.now < since + ABSENCE {
             self.review_at(since + ABSENCE, caller);
         } else if let Some(reason) = watch.last_resort.replace(EndReason::Unknown) {
@@ -263,6 +272,7 @@ impl Watches {
         let Some(Watch { key, mut ends, due, .. }) = self.open.remove(&caller) else { return };
         step.fx.push(Effect::Reply { id: caller, reply: Reply::Ended(outcome) });
         self.by_child.remove(&(key.id, caller));
+
         for due in due {
             self.due.remove(&(due, caller));
         }

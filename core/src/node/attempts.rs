@@ -44,10 +44,12 @@ impl LeaveAttempt {
         if now < self.waits_until && hubs().any(Hub::awaits_turn_to_leave) {
             return None;
         }
+
         let needed: Vec<NeededForQuorum> = hubs().filter_map(Hub::needed_for_quorum).collect();
         if !needed.is_empty() {
             return Some(Err(Stayed::Quorum(needed)));
         }
+
         let guarded = hubs().filter(|hub| self.guards_last_copies && !hub.presence().is_cluster_stopping(hub.peers()));
         let last: Vec<LastCopies> = guarded.filter_map(|hub| node.last_copies(&hub.config().id)).collect();
         Some(if last.is_empty() { Ok(()) } else { Err(Stayed::LastCopies(last)) })
@@ -64,6 +66,7 @@ pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(Hub
         .max()
         .unwrap_or(0)
         .saturating_add(1);
+
     let change = |hub: &Hub| {
         let wishes = hub.counts_quorum_nodes() && attempts.iter().any(|attempt| attempt.concerns(hub));
         (wishes != hub.presence().wishes_to_leave()).then(|| (hub.config().id.clone(), wishes.then_some(ticket)))
@@ -82,12 +85,14 @@ impl Node {
             if info.member == *self.member() || !matches!(info.state, MemberState::Up | MemberState::Suspect) {
                 continue;
             }
+
             match hub.peers().takeover_ability(hub.config(), &info.member) {
                 TakeoverAbility::Able => return Vec::new(),
                 TakeoverAbility::Leaving => {}
                 TakeoverAbility::Unable(why) => others.push((info.member.node, why)),
             }
         }
+
         others
     }
 

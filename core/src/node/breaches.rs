@@ -117,6 +117,7 @@ impl Node {
             }
             return;
         };
+
         self.effect_tracker.end_answered_wait(input);
         match input {
             Input::Persisted { number, .. } if !(1..=hub.last_requested_write()).contains(number) => {
@@ -136,6 +137,7 @@ impl Node {
                     ChildEvent::Exited { .. } => ("Exited", runs()),
                     _ => return self.check_sequence(id, *sequence),
                 };
+
                 if !fits {
                     let text = format!(
                         "`ChildEvent::{name}` fits no instance {sequence} in hub `{id}`: report each start and end \
@@ -165,6 +167,7 @@ impl Node {
         if times.is_power_of_two() {
             tracing::warn!(times, "the driver breaks its contract: {text}");
         }
+
         match earlier {
             Some(at) => self.breaches[at] = Breach { kind, times, text },
             None => self.breaches.push(Breach { kind, times, text }),

@@ -30,13 +30,16 @@ impl Node {
             self.leave_delayed_until = Some(self.now + MAX_LEAVE_DELAY);
             self.detector.dial_absent(self.now);
         }
+
         // Leave most of the time to the children.
         self.leave_delayed_until = self.leave_delayed_until.min(Some(self.now + deadline.since(self.now) / 3));
+
         let leaving = self
             .leaving
             .get_or_insert(Leaving { callers: Vec::new(), deadline, is_finished: false });
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
+
         for hub in self.hubs.values_mut() {
             hub.end_successor_wait(Time(u64::MAX));
         }
@@ -62,6 +65,7 @@ impl Node {
         let closing = self.closing_hubs.entry(hub.clone()).or_insert(none);
         closing.callers.push(caller);
         closing.deadline = closing.deadline.min(deadline);
+
         for hub in self.hubs.get_mut(&hub) {
             hub.end_successor_wait(Time(u64::MAX));
         }
@@ -77,6 +81,7 @@ impl Node {
             let Some((at, outcome)) = decided else { return };
             let LeaveAttempt { id, hub, waits_until: until, deadline, guards_last_copies } =
                 self.leave_attempts.remove(at);
+
             // A leave that has begun has its own deadline, or was forced, so it must not wait for takers again.
             let guards = guards_last_copies && outcome.is_ok() && self.leaving.is_none();
             let is_guarded = |id: &&HubId| {
@@ -90,6 +95,7 @@ impl Node {
                     self.request(id, Request::LeaveHub { hub, deadline: deadline.since(self.now) }, effects);
                 }
             }
+
             for id in guarded {
                 for hub in self.hubs.get_mut(&id) {
                     hub.await_successors(until);
@@ -111,9 +117,11 @@ impl Node {
             let (Some(closing), Some(mut closed)) = (self.closing_hubs.remove(&hub), self.hubs.remove(&hub)) else {
                 continue;
             };
+
             let left = closed.local_len() as u64;
             closed.step(self.now, HubInput::Close, effects);
             effects.push(Effect::HubClosed { hub: hub.clone() });
+
             for id in closing.callers {
                 effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(left)) });
             }
@@ -141,10 +149,12 @@ impl Node {
         if self.leave_delayed_until.is_some() {
             self.begin_leaves(effects);
         }
+
         let Some(leaving) = &mut self.leaving else { return };
         if leaving.is_finished && leaving.callers.is_empty() {
             return;
         }
+
         let in_time = self.hubs.values().all(Hub::has_left);
         if leaving.is_finished || leaving.deadline <= self.now || in_time {
             let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
@@ -152,21 +162,26 @@ impl Node {
                 hub.end_monitors(self.now, effects);
                 hub.drop_backlogs(self.now, effects);
             }
+
             for id in mem::take(&mut leaving.callers) {
                 effects.push(Effect::Reply { id, reply: Reply::Left(left) });
             }
+
             if !mem::replace(&mut leaving.is_finished, true) {
                 let mut has_closed = false;
                 for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.is_leaving_locked_hub()) {
                     hub.step(self.now, HubInput::Close, effects);
                     has_closed = true;
                 }
+
                 let begin = effects.len();
                 self.with_detector(effects, |detector, now, facts| detector.leave(now, facts));
+
                 let sends = effects.iter_mut_from(begin).filter_map(|effect| match effect {
                     Effect::Send { lane, .. } if has_closed => Some(lane),
                     _ => None,
                 });
+
                 // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the
                 // messages that the hubs sent as they closed.
                 for lane in sends {

@@ -29,15 +29,18 @@ impl Node {
         if u32::try_from(whole.len()) != Ok(offset) || !self.detector.has_link(&from) {
             return;
         }
+
         if whole.len() + bytes.len() > limits::FRAME {
             return effects
                 .push(Effect::Hangup { member: from, reason: "bad frame: its parts exceed the limit".into() });
         }
+
         whole.extend_from_slice(bytes);
         if !is_last {
             self.partial_messages.insert(from, whole);
             return;
         }
+
         let reason = match codec::decode(&whole) {
             Ok(Message::Part { .. }) => "bad frame: a part within a part".into(),
             Ok(message) => return self.message(from, message, effects),

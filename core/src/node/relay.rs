@@ -19,6 +19,7 @@ impl Node {
         if matches!(body, HubMessage::CallReply { .. }) && sabotaged!(self, KeepAnswers) {
             return;
         }
+
         let (to, message) = match self.detector.route(&to) {
             Route::Direct => (to, Message::Relayed { origin: from, hub, body }),
             Route::Via(_) | Route::Nowhere => (from, Message::RelayFailed { to }),
@@ -48,6 +49,7 @@ impl Node {
                     }
                 }
             }
+
             if message.is_for_hubs() {
                 self.detector.frame_sent(self.now, to);
             }

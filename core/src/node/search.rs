@@ -19,6 +19,7 @@ impl Node {
                 .iter()
                 .any(|info| info.addr == *addr && info.state == MemberState::Up)
         };
+
         match input {
             Input::Search(event) => {
                 self.search_leads.apply_search_report(now, event);
@@ -35,6 +36,7 @@ impl Node {
             _ => {}
         }
         self.review_search_reasons(input);
+
         let ends = match input {
             Input::Request { request: Request::OpenHub(..), .. } => now + SearchEvent::PERIOD,
             // A hub that was ready at once goes back to joining, without a search.
@@ -52,10 +54,12 @@ impl Node {
                 .values()
                 .filter(|hub| hub.phase() == Phase::Joining && !hub.config().first_start)
         };
+
         if searching().next().is_none() {
             self.contacts = None;
             return;
         }
+
         let serves_alone = searching().any(|hub| founding::serves_alone(&hub.config().partition));
         let now = self.now;
         if serves_alone {
@@ -67,12 +71,15 @@ impl Node {
             }
             contacts.observe(now, input, || self.detector.members());
         }
+
         if !contacts.may_end_search(now) {
             return;
         }
+
         contacts.keep_hubs(|id| searching().any(|hub| hub.config().id == *id));
         let members = self.detector.members();
         let mut reason = contacts.search_reason(now, &members).filter(|_| serves_alone);
+
         // Once the node has found its cluster, a stale address to join holds up none of its other hubs.
         if self.hubs.values().all(|hub| hub.phase() == Phase::Joining) {
             // One address whose handshakes keep breaking must not hold up the joiners that make a quorum anyway.
@@ -86,6 +93,7 @@ impl Node {
             };
             reason = reason.max(lead);
         }
+
         if let Some(reason) = reason {
             contacts.record_extension(now);
             self.search_log.log_extension(now, &reason);
@@ -118,16 +126,19 @@ impl Node {
     pub(super) fn review_obstacles(&mut self) {
         let Some(obstacles) = &mut self.founding_obstacles else { return };
         obstacles.expire(self.now);
+
         let has_joined = self.hubs.values().any(|hub| hub.presence().has_joined());
         let obstacle = obstacles.strongest().filter(|_| !has_joined);
         for hub in self.hubs.values_mut() {
             hub.membership_mut().set_obstacle(self.now, obstacle.map(|(why, _)| why));
         }
+
         if let Some((why, addr)) = obstacle
             && self.hubs.values().map(Hub::readiness).any(|readiness| readiness == Err(why))
         {
             self.search_log.log_obstacle(self.now, why, addr);
         }
+
         if has_joined {
             self.founding_obstacles = None;
         }

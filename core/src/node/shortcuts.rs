@@ -43,6 +43,7 @@ impl Node {
         if let Some(hub) = self.hubs.get_mut(shortcut.hub()) {
             hub.recall_shortcut(now, shortcut, request);
         }
+
         shortcut.abandon().collect()
     }
 }

@@ -34,12 +34,14 @@ impl Presence {
             if *node == topology.me.node || (*boot).max(*mints) > Boot::MAX {
                 continue;
             }
+
             let is_its_own = node == from;
             let taken = match topology.peers.get(node) {
                 Some(up) if up.member.boot < *boot => false,
                 Some(up) if up.member.boot == *boot => !forgotten && (is_its_own || !up.is_accepted()),
                 _ => true,
             };
+
             if taken {
                 let stays = |up: &Peer| up.member.boot > *boot || up.member.boot == *boot && !forgotten;
                 invariant!(topology.peers.get(node).is_none_or(stays), "[stays-up] a list removes {node}, which is up");
@@ -60,9 +62,11 @@ impl Presence {
                 .get(&member.node)
                 .is_some_and(|incarnation| incarnation.is_past(member.boot))
         };
+
         if sabotaged!(config, CompactEarly) {
             return registry.closable_incarnations(|_| 0, is_past);
         }
+
         let open = registry
             .closable_incarnations(|_| 0, |member| self.incarnations.is_forgotten(&member.node))
             .len();
@@ -72,6 +76,7 @@ impl Presence {
             ),
             false => config.past_lives as usize,
         };
+
         registry.closable_incarnations(spared, is_past)
     }
 
@@ -90,13 +95,16 @@ impl Presence {
                 self.incarnations.prioritize_forgotten(&seen.origin.node);
             }
         }
+
         if theirs.lives != self.incarnations.digest() {
             return;
         }
+
         let past = self.closable_incarnations(config, registry);
         if past.is_empty() {
             return;
         }
+
         let upto: BTreeMap<&NodeId, Boot> = past.iter().map(|(node, upto, _)| (node, *upto)).collect();
         let mut received: BTreeMap<&NodeId, (Option<Boot>, u64)> = BTreeMap::new();
         for seen in &theirs.seen {
@@ -108,6 +116,7 @@ impl Presence {
                     of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
             }
         }
+
         for (node, _, seen) in &past {
             if received.get(node) == Some(&(registry.context().last_closed_boot(node), *seen)) {
                 self.incarnations.acknowledge(node, *seen, from);
@@ -124,6 +133,7 @@ impl Presence {
                     self.incarnations.get(&node).is_some_and(|newest| newest.is_past(upto)),
                     "[closing] the newest incarnation of {node} is closed"
                 );
+
                 registry.close_incarnations(&node, upto);
                 self.incarnations.clear_acks(&node);
             }
@@ -134,6 +144,7 @@ impl Presence {
     pub(crate) fn raise_start_boot(&mut self, me: &Member, closed: Boot) -> (Member, Member) {
         let member = |boot| Member { node: me.node.clone(), boot };
         let former = member(self.start_boot);
+
         // Derive the increment from the current boot, so that it differs for each incarnation. The next incarnation may
         // begin with the same disk and an equally wrong clock, and must not arrive at the same new boot.
         let stride = 1 + (me.boot.0 & 0xf_ffff);

@@ -53,18 +53,21 @@ impl fmt::Display for NeededForQuorum {
         let needed = self.needed;
         let staying = self.staying.len();
         write!(f, "hub `{hub}` needs {needed} nodes for its quorum, and would keep {staying} without this one")?;
+
         let leaving: Vec<NodeId> = self
             .leaving
             .iter()
             .filter(|node| !self.unanswered.contains(node))
             .cloned()
             .collect();
+
         let others = [
             ("leaving", &leaving),
             ("no answer yet", &self.unanswered),
             ("not counting yet", &self.waiting),
             ("absent", &self.absent),
         ];
+
         let mut others = others.into_iter().filter(|(_, nodes)| !nodes.is_empty());
         others.try_for_each(|(state, nodes)| write!(f, " ({state}: {})", format_names(nodes)))
     }
@@ -171,8 +174,10 @@ impl Presence {
             // The member may be waiting for this node to count.
             self.back_off = BackOff::Over;
         }
+
         let departure = &mut self.departure;
         departure.highest_ticket = departure.highest_ticket.max(clock);
+
         // Count the answer of a member without a ticket only if it has seen this node's ticket. Until then it could
         // still take an earlier ticket, and leave first.
         if let Some(intent) = &mut departure.intent {
@@ -182,6 +187,7 @@ impl Presence {
                 intent.answers.remove(from);
             }
         }
+
         if answer {
             self.send_departure(step, topology, from, false);
         }
@@ -218,6 +224,7 @@ impl Presence {
         {
             return None;
         }
+
         let margin = quorum.margin(topology)?;
         // A joining node can raise the quorum's size a moment before it counts towards the quorum. A node that waits to
         // leave must not mistake that for a lost quorum, which would let it leave.
@@ -226,6 +233,7 @@ impl Presence {
         if !has_enough_members(quorum) && !may_hold {
             return None;
         }
+
         let stays = |node: &NodeId| {
             let Some((intent, peer)) = self.departure.intent.as_ref().zip(topology.peers.get(node)) else {
                 return true;
@@ -235,12 +243,14 @@ impl Presence {
                 None => !needs_answers || peer.protocol.min(topology.max_protocol) < DEPARTURES_SINCE,
             }
         };
+
         let others = margin.counting.into_iter().filter(|node| *node != topology.me.node);
         let (staying, mut leaving): (Vec<NodeId>, Vec<NodeId>) = others.partition(stays);
         let is_unanswered = |node: &&NodeId| topology.peers.get(*node).is_some_and(|peer| !self.has_ticket(peer));
         let unanswered = leaving.iter().filter(is_unanswered).cloned().collect();
         leaving.extend(margin.leaving);
         leaving.sort_unstable();
+
         let hub = config.id.clone();
         let needed = margin.needed;
         let waiting = margin.waiting;

@@ -89,11 +89,13 @@ impl BackOff {
     pub(super) fn must_wait(&mut self, now: Time, peers: &Peers, quorum: &Quorum) -> bool {
         let Self::Running { discovers_until, until } = self else { return false };
         discovers_until.take_if(|at| *at <= now);
+
         let ready = peers.values().filter(|peer| peer.phase() == Some(Phase::Ready)).count();
         if *until <= now || quorum.votes_needed().is_none() || (discovers_until.is_none() && !quorum.holds_with(ready))
         {
             *self = Self::Over;
         }
+
         *self != Self::Over
     }
 }

@@ -60,6 +60,7 @@ impl Presence {
         if self.incarnations.get(node).is_none_or(|incarnation| incarnation.forgotten) {
             return Err(SteerError::UnknownName(node.clone()));
         }
+
         self.incarnations.forget(node);
         Ok(())
     }
@@ -81,6 +82,7 @@ impl Presence {
         {
             return false;
         }
+
         if known.member.boot > topology.me.boot {
             self.boot_to_exceed = self.boot_to_exceed.max(Some(known.member.boot));
         } else if known.forgotten && !self.has_withdrawn {
@@ -89,6 +91,7 @@ impl Presence {
                 step.emit_hook(HookEvent::NameForgotten { by: from.clone() });
             }
             self.forgotten_by.insert(from.clone());
+
             // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
             let waited = step.now.since(self.forgotten_at) >= SEARCH_TIMEOUT;
             // Members that are forgotten here do not count, or two sides that forget each other would both withdraw.
@@ -99,6 +102,7 @@ impl Presence {
                 .count();
             let listens = |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.forgotten_by.contains(*node);
             let listen = topology.peers.iter().filter(listens).count();
+
             // Require a majority before withdrawing, so that a single lying member cannot evict this node.
             if 2 * by > topology.peers.len() || (waited && by > listen) {
                 self.has_withdrawn = true;
@@ -107,6 +111,7 @@ impl Presence {
                 self.boot_to_exceed = self.boot_to_exceed.max(Some(topology.me.boot));
             }
         }
+
         false
     }
 
@@ -144,6 +149,7 @@ pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Presence>, member:
         }
         is_forgotten |= known.boot >= member.boot;
     }
+
     is_forgotten
 }
 

@@ -15,6 +15,7 @@ impl Peer {
         self.protocol = hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST));
         self.vouches = self.protocol >= VOUCHING_SINCE && !hello.terms.has_older_nodes;
         self.hello_sent_at = None;
+
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
         // a relayed hello.
         let is_overtaken = self.channel.inbound().position().is_some_and(|position| position > hello.told);
@@ -38,13 +39,16 @@ impl Presence {
     pub(crate) fn accept(&mut self, supervisor: &Supervisor, peer: &mut Peer, hello: &Hello, delivery: Delivery) {
         self.note_peer_met(supervisor);
         peer.last_lone_sequence = hello.terms.lone;
+
         // A relayed hello may be stale, so never move the peer's phase backwards. If the peer became ready after it
         // learned of this node, it has announced that in its stream of changes.
         peer.advance_phase(hello.phase, true);
         peer.pid_boot = hello.minted;
+
         let incarnation = Incarnation { boot: peer.member.boot, start_boot: hello.minted, forgotten: false };
         self.incarnations.record(&peer.member.node, incarnation);
         self.incarnations.note_protocol(&peer.member.node, peer.protocol);
+
         match delivery {
             // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the
             // highest version.

@@ -123,13 +123,16 @@ impl Incarnations {
             None if self.is_full() => return,
             _ => met,
         };
+
         if known != Some(incarnation) {
             let before = known.map_or(0, |known| entry_digest(node, &known));
             self.digest = self.digest.wrapping_sub(before).wrapping_add(entry_digest(node, &incarnation));
+
             let (to, from) = match incarnation.forgotten {
                 true => (&mut self.forgotten, &mut self.names),
                 false => (&mut self.names, &mut self.forgotten),
             };
+
             if incarnation.forgotten || known.is_some_and(|known| known.boot != incarnation.boot) {
                 let was_old = self.protocols.remove(node).is_some_and(|protocol| protocol < METADATA_SINCE);
                 self.doubts_unmet |= was_old && !incarnation.forgotten;
@@ -137,6 +140,7 @@ impl Incarnations {
             from.remove(node);
             to.insert(node.clone(), incarnation);
         }
+
         // If a forgotten name's entries differ, include it in the next lists: either this node has just learned that
         // the name is forgotten, or the sender does not know that yet.
         if known.is_some_and(|known| known != met) {
@@ -328,6 +332,7 @@ mod tests {
             }
             incarnations
         };
+
         let straight = of(&[0, 1, 2, 3]);
         assert_eq!(of(&[3, 2, 0, 1, 2]), straight);
         assert_eq!(straight.get(&node("a")), Some(&incarnation(3, 3)));
@@ -343,9 +348,11 @@ mod tests {
                 .forget(&node("a"))
                 .is_some_and(|incarnation| incarnation.is_past(Boot(3)))
         );
+
         let member = |boot| Member { node: node("a"), boot: Boot(boot) };
         assert!(incarnations.is_past(&member(3)));
         assert!(!incarnations.is_past(&member(4)));
+
         incarnations.record(&node("a"), incarnation(4, 4));
         assert!(!incarnations.is_past(&member(4)));
         assert!(
@@ -361,6 +368,7 @@ mod tests {
         for name in ["a", "b", "c"] {
             incarnations.record(&node(name), incarnation(1, 1));
         }
+
         let all_have = |incarnations: &mut Incarnations, seen: u64, by: &str| {
             incarnations.acknowledge(&node("c"), seen, &node(by));
             incarnations.is_acknowledged(&node("a"), &node("c"), seen)
@@ -368,6 +376,7 @@ mod tests {
         assert!(!all_have(&mut incarnations, 7, "b"));
         assert!(!all_have(&mut incarnations, 8, "c"), "b has acknowledged something else");
         assert!(all_have(&mut incarnations, 8, "b"));
+
         incarnations.record(&node("c"), incarnation(2, 2));
         assert!(!all_have(&mut incarnations, 8, "c"), "b did not know c's new incarnation");
         assert!(incarnations.forget(&node("b")).is_some());
@@ -414,6 +423,7 @@ mod tests {
             incarnations.record(&name, incarnation(1, 1));
             incarnations.forget(&name);
         }
+
         incarnations.record(&node("new"), incarnation(1, 1));
         assert!(!incarnations.is_acknowledged(&node("me"), &node("n1"), 7), "the new name is missing");
     }

@@ -36,6 +36,7 @@ impl Presence {
         if self.back_off.must_wait(now, &topology.peers, quorum) || quorum.standing() != Standing::Counted {
             return false;
         }
+
         let accepted = || topology.peers.accepted();
         let knowing = accepted().any(Peer::has_declared_set);
         let waited = self.searches_until.is_none_or(|until| until <= now)
@@ -46,6 +47,7 @@ impl Presence {
             // All peers are joining too, and may not have found an established member yet, so wait out the search.
             waited && accepted().count() > 0 && accepted().all(|peer| peer.is_registry_compared)
         };
+
         // Extend the grace period after a restore if members with incompatible settings outnumber the accepted peers:
         // those members probably run the restored children.
         let apart = topology.peers.values().filter(|peer| peer.has_other_settings()).count();
@@ -53,9 +55,11 @@ impl Presence {
         if self.restore_grace_until.is_some() && is_outnumbered {
             self.restore_grace_until = self.restore_grace_until.max(Some(now + MISMATCH_RECHECK_INTERVAL));
         }
+
         // The grace period after a restore ends early if a member that has already joined appears. Otherwise it
         // continues, because more nodes may be back soon with their children.
         self.restore_grace_until = self.restore_grace_until.filter(|until| *until > now && !knowing);
+
         let alone = waited && accepted().count() == 0;
         let may_begin = (informed || alone) && !quorum.awaits_startup();
         if may_begin && (self.restore_grace_until.is_none() || !is_outnumbered && self.are_saved_members_back(topology))
@@ -66,11 +70,13 @@ impl Presence {
             self.ready_op = outbox.probe(Phase::Ready);
             return true;
         }
+
         if self.searches_until.is_some_and(|until| until <= now) {
             // The search time is over, but a peer has yet to answer. Clear the timer, and keep waiting for the registry
             // comparison.
             self.searches_until = None;
         }
+
         false
     }
 
@@ -84,6 +90,7 @@ impl Presence {
                     .get(node)
                     .is_some_and(|peer| peer.is_accepted() && peer.is_registry_compared)
         };
+
         self.incarnations.names().all(is_back)
     }
 
@@ -144,6 +151,7 @@ impl Presence {
         if let Some(until) = self.back_off.deadline().filter(|_| phase == Phase::Joining) {
             return Some(until);
         }
+
         let grace = self.restore_grace_until.filter(|_| phase == Phase::Joining);
         self.searches_until
             .into_iter()
@@ -172,6 +180,7 @@ impl Presence {
             self.was_ready = WasReady::default();
             return true;
         }
+
         false
     }
 

@@ -26,6 +26,7 @@ impl Presence {
             reached!(LeaveDeferred);
             return false;
         }
+
         self.searches_until = None;
         true
     }

@@ -161,6 +161,7 @@ impl Peer {
             self.status = Status::Accepted { phase, has_acted };
             self.is_registry_compared = false;
         }
+
         advanced
     }
 

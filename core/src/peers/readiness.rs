@@ -154,6 +154,7 @@ impl Presence {
         if self.wishes_to_leave() && self.needed_for_quorum(config, topology, quorum).is_some() {
             return Err(NotReady::NeededForQuorum);
         }
+
         // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
         // restart the next node.
         if let Some(obstacle) = self
@@ -162,18 +163,21 @@ impl Presence {
         {
             return Err(obstacle);
         }
+
         if self.back_off.deadline().is_some() {
             return Err(NotReady::BackingOff);
         }
         if quorum.is_locked() && (self.was_ready.0 || lacks_members(&topology.peers, quorum)) {
             return Err(NotReady::Locked);
         }
+
         if self.was_ready.0 {
             return Ok(());
         }
         if topology.peers.values().any(|peer| peer.has_other_settings()) {
             return Err(NotReady::ConfigMismatch);
         }
+
         let others_serve = topology.peers.values().any(Peer::has_declared_set);
         Err(if others_serve || topology.phase == Phase::Ready {
             NotReady::Comparing

@@ -65,6 +65,7 @@ impl Peers {
             } else {
                 self.median_lag(now) * HELLO_ROUND_TRIPS
             };
+
         self.values()
             .filter(|peer| peer.is_accepted() || now < peer.since + wait)
             .count()

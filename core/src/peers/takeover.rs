@@ -108,6 +108,7 @@ impl fmt::Display for LastCopies {
             let begin = if at == 0 { ", since no other takes them: " } else { "; " };
             write!(f, "{begin}{node} {why}")?;
         }
+
         Ok(())
     }
 }

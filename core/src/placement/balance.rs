@@ -57,6 +57,7 @@ impl Placement {
         if site.balancer_options().is_none() {
             return;
         }
+
         for peer in site.peers.values().filter(|peer| peer.takes_part()) {
             step.send(&peer.member, HubMessage::Load(sample));
         }
@@ -84,6 +85,7 @@ impl Placement {
         let subject = record.placement_subject(key)?;
         let mut nodes: Vec<NodeId> = site.view.owners(&subject).into_iter().cloned().collect();
         let owners = nodes.len();
+
         for claim in site.claims(record).iter().filter(|claim| !claim.outdated) {
             if nodes.len() < site.view.wanted_copy_count()
                 && !nodes.contains(claim.node)
@@ -92,17 +94,20 @@ impl Placement {
                 nodes.push(claim.node.clone());
             }
         }
+
         let mut candidates = site.view.eligible_owners(&subject);
         // A leader without a quorum chooses no new node. It only assigns existing copies to the nodes where they run.
         while nodes.len() < site.view.wanted_copy_count() && !site.quorum().is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let mut fit = candidates.clone();
             fit.retain(|node| self.unfit_report_of(site, node, key).is_none());
+
             let Some(chosen) = self.balancer.choose(if fit.is_empty() { &candidates } else { &fit }, &options) else {
                 break;
             };
             nodes.push(chosen);
         }
+
         (nodes.len() > owners).then_some(nodes)
     }
 }

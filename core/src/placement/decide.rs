@@ -73,11 +73,13 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) 
     } else {
         child.place();
     }
+
     if policy.one_active {
         child.assign_roles();
     } else {
         child.promote_passive_copies();
     }
+
     // Postpone starts while a copy is being promoted. A promotion and a start each issue a fencing token, and if both
     // were ordered together they would issue the same token.
     if policy.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
@@ -85,6 +87,7 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) 
             .grants
             .retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
     }
+
     let new = |act: Act| {
         child
             .grants
@@ -92,18 +95,21 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) 
             .filter(|grant| grant.act == act && grant.claim.is_none())
             .count()
     };
+
     invariant!(
         policy.autonomous || new(Act::Run) <= targets.len().saturating_sub(claims.len()),
         "[copies] a home grants a copy too many"
     );
     let is_repeated = |(at, grant): (usize, &Grant)| child.grants[..at].iter().any(|other| other.to == grant.to);
     invariant!(!child.grants.iter().enumerate().any(is_repeated), "[one-grant] a member gets two grants at once");
+
     let promoted = || child.grants.iter().filter(|grant| grant.act == Act::Promote).count();
     let has_none_active = || claims.iter().all(|claim| claim.stamp.role == Role::Passive);
     invariant!(
         !policy.one_active || promoted() <= usize::from(has_none_active()),
         "[one-active] a second copy is promoted"
     );
+
     child.grants
 }
 
@@ -191,6 +197,7 @@ impl<'a> Planner<'a> {
         for claim in surplus.iter() {
             self.grant(claim.node, act.clone());
         }
+
         // End the standbys too: a copy that has committed to handing its state to a standby ignores orders until that
         // standby serves or is gone.
         self.end(self.claims_in(Standby), StopReason::NotNeeded);
@@ -266,10 +273,12 @@ impl<'a> Planner<'a> {
         for claim in self.claims_in(Running).into_iter().filter(|claim| is_active(claim)).skip(1) {
             self.grant(claim.node, Act::Demote);
         }
+
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
         let first = candidates
             .find(|claim| claim.is_none_or(|claim| !claim.is_backing_off))
             .flatten();
+
         // During a move, promote a serving copy without waiting for the replacement, which may never come up.
         let serving = self.claims_in(Running);
         let first = if serving.iter().any(|claim| !self.is_placed(claim)) {
@@ -277,6 +286,7 @@ impl<'a> Planner<'a> {
         } else {
             first
         };
+
         if let Some(first) = first.filter(|claim| claim.is_current_in(Running) && !self.claims.iter().any(is_active)) {
             self.grant(first.node, Act::Promote);
         }
@@ -289,6 +299,7 @@ impl<'a> Planner<'a> {
         if !self.claims.iter().any(|claim| is_passive(&claim)) {
             return;
         }
+
         // Under hot swap a copy may be promoted while its replacement starts. The exception is a child's only copy when
         // leases are in use: it must not get a later fencing token than its replacement.
         let overlaps = self.policy.is_hot_swap && !(self.policy.leased && self.targets.len() == 1);

@@ -119,6 +119,7 @@ impl Placement {
             Some(Act::End(StopReason::Moved)) => site.moves_cold(key),
             _ => false,
         };
+
         if !moves {
             if since.is_some() && site.view.is_complete() && self.decision(site, key).is_at_rest() {
                 // The move was cancelled, so the next move gets the whole limit again.
@@ -126,16 +127,19 @@ impl Placement {
             }
             return false;
         }
+
         let began = since.unwrap_or(step.now);
         if began + limit <= step.now {
             return false;
         }
+
         self.deferrals.set(sequence, Deferral { limit, since: Some(began) });
         self.deferrals.due.insert((began + limit, sequence));
         if let Some(node) = site.successor(key).filter(|_| since.is_none()) {
             let reason = SmolStr::new_static("the child is busy, and puts its move off");
             step.emit_hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }
+
         true
     }
 

@@ -77,6 +77,7 @@ impl Grants {
         if pending.iter().any(|pending| pending.grant.to == grant.to) {
             return false;
         }
+
         pending.push(PendingGrant { start, grant: grant.clone(), withdrawal_op: None });
         self.peers.entry(grant.to.clone()).or_default();
         true
@@ -109,6 +110,7 @@ impl Grants {
         {
             pending.withdrawal_op = Some(number);
         }
+
         self.peers
             .entry(from.clone())
             .or_default()
@@ -123,6 +125,7 @@ impl Grants {
         if pending.is_empty() {
             self.pending.remove(key);
         }
+
         true
     }
 
@@ -134,13 +137,16 @@ impl Grants {
         if number <= party.last_received_number {
             return false;
         }
+
         party.last_received_number = number;
+
         // Limit the number of stored grants, to bound memory. Correct members never exceed the limit: at most, they
         // order this node to end all its instances and start as many new ones.
         match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
             Some(grant) => self.received.insert(key.clone(), grant),
             None => self.received.remove(key),
         };
+
         true
     }
 
@@ -187,6 +193,7 @@ impl Placement {
                 keys.push(key);
             }
         }
+
         keys
     }
 

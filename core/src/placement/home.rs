@@ -86,6 +86,7 @@ impl Site {
                 row,
             ),
         };
+
         record
             .rows()
             .iter()
@@ -136,21 +137,25 @@ impl Placement {
         if !self.withdraw_contradicted_grants(site, outbox, key, &decision) {
             return None;
         }
+
         let own = decision.act_of(&site.me.node);
         if !site.view.is_complete() {
             return own.filter(|act| *act == Act::Run && site.rules_out_other_grants(key));
         }
+
         let start = decision.start?;
         invariant!(site.view.is_complete() && site.view.is_home(key.hash), "[home] a node grants for another home");
         invariant!(
             self.grants.contradicted_by(key, Some(start), &decision.grants).is_empty(),
             "[withdrawn-first] a home grants while a contrary grant is pending"
         );
+
         for grant in decision.grants {
             if grant.to != site.me.node && self.grants.issue(key, start, &grant) {
                 send_grant(site, outbox, key, start, grant.to, grant.claim, Some(grant.act));
             }
         }
+
         own
     }
 
@@ -169,6 +174,7 @@ impl Placement {
             reached!(GrantWithdrawn);
             self.grants.withdraw(key, member, outbox.op());
         }
+
         others.is_empty()
     }
 

@@ -47,10 +47,12 @@ impl PendingMoves {
         let dot = moving.dot;
         let deadline = moving.deadline;
         self.deadlines.insert((deadline, dot));
+
         let former = self.moving.insert(dot, moving)?;
         if former.deadline != deadline {
             self.deadlines.remove(&(former.deadline, dot));
         }
+
         Some(former)
     }
 
@@ -75,6 +77,7 @@ impl PendingMoves {
         if self.unchecked_count == 0 {
             return Vec::new();
         }
+
         let after = (self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let before = self.cursor.into_iter().flat_map(|last| self.moving.range(..=last));
         let next: Vec<Dot> = self
@@ -84,6 +87,7 @@ impl PendingMoves {
             .map(|(dot, _)| *dot)
             .take(most.min(self.unchecked_count))
             .collect();
+
         self.unchecked_count = self.unchecked_count.min(self.moving.len()) - next.len();
         self.cursor = next.last().copied().or(self.cursor);
         next

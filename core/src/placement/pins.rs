@@ -32,6 +32,7 @@ impl Site {
         let running = claims.iter().filter(|claim| !claim.outdated).map(|claim| claim.node);
         let first = key.hash.checked_rem(takers.len() as u64).unwrap_or(0);
         takers.rotate_left(usize::try_from(first).unwrap_or(0));
+
         let mut nodes: Vec<NodeId> = Vec::new();
         for node in pinned.iter().chain(running).chain(takers) {
             if nodes.len() < self.view.wanted_copy_count() && !nodes.contains(node) && self.view.can_own(node, &subject)
@@ -39,9 +40,11 @@ impl Site {
                 nodes.push(node.clone());
             }
         }
+
         if nodes.is_empty() {
             return None;
         }
+
         let absent: Vec<NodeId> = pinned.iter().filter(|node| !nodes.contains(node)).cloned().collect();
         let left = pinned.len().saturating_sub(nodes.len());
         nodes.extend(absent.into_iter().take(left));
@@ -66,6 +69,7 @@ impl Placement {
         if !site.config().becomes_guided(next) || site.quorum().is_locked() || !site.registry.has_constrained_starts() {
             return Vec::new();
         }
+
         let fallback = |(key, record): (&Key, &Record)| {
             let subject = record.placement_subject(key)?;
             let pinned = &subject.assigned?.nodes;
@@ -74,6 +78,7 @@ impl Placement {
             let fills_in = targets.contains(&&site.me.node) && !pinned.contains(&site.me.node);
             fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
         };
+
         site.registry
             .range(&RangeStart::Hash(0), u64::MAX)
             .filter_map(fallback)
@@ -88,6 +93,7 @@ impl Placement {
         let wanted = Some(self.target_inputs(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
         let mut others = self.substitutes(site, key, &subject, &wanted.owners, &claims);
         others.truncate(wanted.cordoned.len());
+
         // Write no pin if the owner is skipped only because it cannot read the spec: the child should move to that
         // owner as soon as the owner can read the spec.
         let serves = |node: &&NodeId| {
@@ -101,6 +107,7 @@ impl Placement {
         if others.iter().all(serves) && !wanted.cordoned.iter().any(lasts) {
             return None;
         }
+
         let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));
         (!others.is_empty()).then(|| staying.chain(others).cloned().collect())
     }

@@ -69,6 +69,7 @@ impl Placement {
             self.claim_changed(key);
             return None;
         }
+
         (view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
     }
 
@@ -95,6 +96,7 @@ impl Placement {
         if owns == mine {
             return None;
         }
+
         match self.decision(site, key).act_of(&site.me.node) {
             // While rebalancing is paused, start a copy only after all members have confirmed the view. Only then is it
             // known which copies stay where they are.

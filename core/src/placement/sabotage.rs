@@ -22,6 +22,7 @@ pub(super) fn decide_wrongly<'a>(
     if sabotaged!(config, NeverPromote) {
         return Some(decide(claims, &targets(), Policy { one_active: false, ..policy }));
     }
+
     if sabotaged!(config, PromoteEarly) {
         let mut claims = claims.to_vec();
         let targets = targets();
@@ -33,11 +34,13 @@ pub(super) fn decide_wrongly<'a>(
         }
         return Some(decide(&claims, &targets, policy));
     }
+
     if sabotaged!(config, EndUntaken) {
         let mut targets = targets();
         targets.retain(|node| wanted.owners.contains(node));
         return Some(decide(claims, &targets, policy));
     }
+
     if sabotaged!(config, KeepDrained) {
         let targets = targets();
         let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
@@ -49,6 +52,7 @@ pub(super) fn decide_wrongly<'a>(
         let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
         return Some(decide(claims, &targets, policy));
     }
+
     None
 }
 

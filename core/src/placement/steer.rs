@@ -28,6 +28,7 @@ impl PendingMove {
         if !site.view.can_own(&self.to, &subject) {
             return Err(SteerError::NotAMember(self.to.clone()));
         }
+
         // A stale node may lack a later pin, which would outrank the new one.
         if !site.is_acked_by_all(probe) || site.is_stale(&self.key) {
             return if now < self.deadline {
@@ -36,6 +37,7 @@ impl PendingMove {
                 Err(SteerError::Unanswered(self.key.id.clone()))
             };
         }
+
         // Keep absent nodes in the child's pin as far as there is room: under the guided distribution no other node
         // replaces them.
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
@@ -45,6 +47,7 @@ impl PendingMove {
                 nodes.push(node.clone());
             }
         }
+
         Ok(Some(nodes))
     }
 
@@ -55,6 +58,7 @@ impl PendingMove {
         if registry.assignment(&self.key, self.dot) != Some(wrote) {
             return Some(Err(SteerError::Superseded(id)));
         }
+
         let serves = |row: &&Row| {
             row.state == RowState::Running && registry.is_visible(row.host) && *registry.node_of(row) == self.to
         };
@@ -71,6 +75,7 @@ impl Site {
         if self.attributes.draining {
             return Err(SteerError::Draining);
         }
+
         let by_weight = self.config().distribution == Distribution::ConsistentHashing;
         let takes = |(node, seat): (&NodeId, &ViewMember)| {
             let share = !by_weight || seat.attributes.weight > 0;
@@ -79,6 +84,7 @@ impl Site {
         if !self.view.members().iter().any(takes) {
             return Err(SteerError::NoTargetNodes);
         }
+
         Ok(())
     }
 }
@@ -108,6 +114,7 @@ impl Placement {
         if let Some(reason) = self.unreadable_reason_on(site, &to, &key) {
             return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
+
         // A cordoned node starts a copy only if the child is pinned to it, even if it is already the owner.
         let needs_pin =
             site.view.is_cordoned_for(&to, &subject) && site.claims(record).iter().all(|claim| *claim.node != to);
@@ -117,11 +124,13 @@ impl Placement {
         if open_requests >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(open_requests));
         }
+
         let dot = start.dot;
         let stage = Stage::Probing(outbox.probe(site.phase));
         if let Some(former) = self.moves.pending.insert(PendingMove { caller, key, dot, to, stage, deadline }) {
             step.answer_operator(former.caller, Err(SteerError::Superseded(child.clone())));
         }
+
         Ok(())
     }
 

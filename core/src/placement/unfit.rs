@@ -185,6 +185,7 @@ impl Placement {
         let may_cross =
             self.unfit_report_of(site, &site.me.node, key).is_none() && !site.registry.peer_rows(key).any(serves);
         self.report_failing(step, site, outbox, key, reason);
+
         if let Some(report) = self.unfit.own_reports.get_mut(key) {
             report.may_race_pin = may_cross;
         }
@@ -206,6 +207,7 @@ impl Placement {
         else {
             return;
         };
+
         let pin = site.registry.winner(key).and_then(|start| start.pin());
         if !report.applies_to(&site.me.node, pin) {
             self.report_failing(step, site, outbox, key, report.reason.clone());
@@ -266,10 +268,12 @@ impl Placement {
             !site.registry.context().covers(report.dot) && self.unfit.reported_before_start.len() < limits::ROWS;
         let is_current = is_early || site.registry.start(&key, report.dot).is_some();
         let Some(peer) = site.peers.get(from).filter(|_| is_current) else { return };
+
         if site.winner_of(&key).is_none() {
             self.unfit.reported_before_start.insert(key.clone());
         }
         step.queue_reconcile(&key);
+
         let members = self.unfit.peer_reports.entry(key).or_default();
         members.retain(|(member, _)| member.node != *from && site.peers.contains_key(&member.node));
         members.push((peer.member.clone(), report));
@@ -333,9 +337,11 @@ impl Placement {
                     && is_ready
                     && is_other
             };
+
             // A failure may be over, so it does not keep a copy on a node that drains.
             unfit.retain(|node| !reads(node) && claims.iter().any(stays));
         }
+
         unfit
     }
 
@@ -386,6 +392,7 @@ impl Placement {
             }
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         };
+
         // A serving copy stays in place of a failing owner, also on a cordoned node.
         let may_stay = |node: &NodeId| {
             let has_share = members.get(node).is_some_and(|seat| seat.attributes.weight > 0);
@@ -399,6 +406,7 @@ impl Placement {
                 nodes.push(claim.node);
             }
         }
+
         nodes.retain(|node| !owners.contains(node) && self.unreadable_reason_on(site, node, key).is_none());
         nodes.sort_by_key(|node| {
             let failed = self.failure_report_of(site, node, key).and_then(Report::failed_round);
@@ -406,6 +414,7 @@ impl Placement {
                 |claim: &Claim<'_>| claim.node == *node && (failed.is_none() || claim.is_current_in(RowState::Running));
             (!claims.iter().any(has_it), failed)
         });
+
         nodes
     }
 
@@ -430,6 +439,7 @@ impl Placement {
         self.unfit.own_reports.remove(key);
         let Some(reports) = self.unfit.peer_reports.get_mut(key) else { return };
         reports.retain(|(member, it)| site.peers.of(member).is_some() && !site.registry.context().covers(it.dot));
+
         if reports.is_empty() {
             self.unfit.peer_reports.remove(key);
         } else {

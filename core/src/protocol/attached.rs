@@ -116,11 +116,14 @@ impl<'de> Visitor<'de> for Elements {
                     _ => Err(de::Error::custom("the metadata behind the pins is malformed")),
                 };
             }
+
             if pins.len() == limits::BATCH {
                 return Err(de::Error::invalid_length(pins.len() + 1, &self));
             }
+
             pins.push(pin);
         }
+
         Ok(pins.into())
     }
 }

@@ -94,6 +94,7 @@ impl CallRef<'_> {
     /// The shortest form that says all that this protocol version can say.
     pub(crate) fn into_message(self, version: u16) -> HubMessage {
         use crate::wire::version::{TRACES_SINCE, WHOLE_MOVES_SINCE};
+
         let Self { number, sequence, terms, .. } = self;
         let id = self.id.clone();
         let payload = self.payload.clone();

@@ -84,6 +84,7 @@ impl WireTerms {
                     .map(|(name, value)| (format_smolstr!("{prefix}{name}"), value.clone())),
             );
         }
+
         let unless_zero = |number: u64| (number > 0).then(|| number.to_smolstr());
         let named = [
             (GENERATION, self.generation.map(|generation| generation.to_smolstr())),
@@ -96,11 +97,13 @@ impl WireTerms {
             (LONE, unless_zero(self.lone)),
             (OLDER, unless_zero(self.has_older_nodes.into())),
         ];
+
         list.extend(
             named
                 .into_iter()
                 .filter_map(|(name, value)| Some((SmolStr::new_static(name), value?))),
         );
+
         list
     }
 }
@@ -134,8 +137,10 @@ impl From<Vec<Field>> for WireTerms {
                     list.push((name.into(), value.clone()));
                 }
             }
+
             false
         });
+
         Self { all: list, ..terms }
     }
 }

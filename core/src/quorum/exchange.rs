@@ -73,14 +73,17 @@ impl Quorum {
         if let Some(names) = names.filter(|_| is_step) {
             self.follow_shrink_step(step.now, topology, known, names);
         }
+
         self.memory.merge(known);
         let most = self.max_merged_names();
         self.memory.merge_names(known.epoch, names.unwrap_or_default(), most);
+
         let after = self.known();
         invariant!(
             after.epoch >= before.epoch && after.lineage >= before.lineage && after.ballot >= before.ballot,
             "a merge has set {before:?} back to {after:?}"
         );
+
         if after.epoch == before.epoch {
             invariant!(after.size >= before.size, "[shrink] the cluster shrinks within epoch {}", after.epoch);
             return if after == before {
@@ -89,6 +92,7 @@ impl Quorum {
                 MergeOutcome::Growth
             };
         }
+
         self.lease.discard_votes();
         let unlisted = names.is_none() || !self.admits_by_quorum();
         if self.admit_members(topology, unlisted) {
@@ -128,6 +132,7 @@ impl Quorum {
                 self.admit(node);
             }
         }
+
         !had_name && self.names().contains(&topology.me.node) && self.admits_by_quorum()
     }
 
@@ -139,6 +144,7 @@ impl Quorum {
             // strategy, and a switch to another strategy must begin above the current epoch.
             return WireMemory { known: memory.known(), ..WireMemory::default() };
         }
+
         let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let losses = memory.loss_ages(now, self.loss_window()).take(limits::BATCH);
         WireMemory {
@@ -166,6 +172,7 @@ impl Quorum {
                 .filter(|name| **name == topology.me.node || topology.peers.contains_key(*name));
             self.memory.merge_and_trim_names(theirs.known.epoch, here, most);
         }
+
         if let Partition::DynamicQuorum { threshold_time, .. } = self.partition {
             // Losses from before an operator's reset no longer count.
             let counts = theirs.known.epoch == self.known().epoch;
@@ -200,17 +207,21 @@ impl Quorum {
             self.memory.record_lost_boot(member);
         }
         self.drop_forgotten_names(incarnations);
+
         let counted = topology.view.members().values().filter(|seat| seat.counts_for_quorum()).count();
         self.set_connected(u32::try_from(counted).unwrap_or(u32::MAX));
+
         let names = self.names().len();
         let admits = !self.is_surplus(&topology.me.node);
         if admits {
             self.admit_members(topology, false);
         }
+
         self.evaluate_custom_rule(topology);
         if self.votes_needed().is_some() && self.names().len() > names {
             topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         }
+
         admits
     }
 
@@ -230,6 +241,7 @@ impl Quorum {
         if self.partition == Partition::Divergence {
             return Err(ResetError::NoQuorum(hub.clone()));
         }
+
         if (1..=limits::MEMBERS).contains(&(size as usize)) {
             Ok(())
         } else {
@@ -243,12 +255,14 @@ impl Quorum {
         self.reset_by_operator = true;
         self.lease.discard_votes();
         self.admit_members(topology, true);
+
         // Raise the size to the number of names. Otherwise a node that learns the size but only some names would
         // compute too small a quorum.
         let names = self.names().len();
         self.memory.raise_cluster_size(u32::try_from(names).unwrap_or(u32::MAX));
         self.evaluate_custom_rule(topology);
         topology.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
+
         let joining = topology
             .peers
             .values()

@@ -166,11 +166,13 @@ impl Lease {
             self.first_round = self.round;
             self.answers.clear();
         }
+
         self.is_view_unconfirmed = matches!(purpose, RoundPurpose::Confirm(_));
         let is_recent = |asked: &Time| *asked + self.times.lease > now;
         self.round_starts.retain(is_recent);
         self.votes.retain(|_, asked| is_recent(asked));
         self.round_starts.push_back(now);
+
         let oldest = self.round + 1 - self.round_starts.len() as u64;
         self.answers.retain(|_, answer| answer.round >= oldest);
         self.round
@@ -223,9 +225,11 @@ impl Lease {
             let last = self.votes.entry(from.clone()).or_insert(asked);
             *last = asked.max(*last);
         }
+
         if answer.round >= self.answers.get(&from.node).map_or(self.first_round, |last| last.round) {
             self.answers.insert(from.node.clone(), answer);
         }
+
         true
     }
 
@@ -245,6 +249,7 @@ impl Lease {
         let theirs = self.votes.iter().filter(|(member, _)| counts(member)).map(|(_, asked)| asked);
         let mut votes: Vec<Time> = theirs.chain(self.round_starts.back().filter(|_| own)).copied().collect();
         votes.sort_unstable();
+
         if let Some(asked) = votes.iter().nth_back((needed as usize).saturating_sub(1)) {
             let later = || self.votes.iter().filter(|(member, at)| counts(member) && *at >= asked).count();
             invariant!(
@@ -294,6 +299,7 @@ impl Lease {
         let sooner = self.times.fence.saturating_sub(times.fence);
         self.clear();
         self.until = until.map(|until| until.min(now + times.lease));
+
         for grant in self.granted.values_mut() {
             grant.at += sooner;
         }
@@ -420,10 +426,12 @@ mod tests {
     fn lease_runs_from_the_request_time() {
         let mut lease = lease();
         assert!(lease.is_due(at(0)));
+
         let round = lease.begin_round(at(0), RoundPurpose::Renew);
         lease.renew(2, true, |_| true);
         assert!(!lease.is_held(at(1)));
         assert!(lease.record_answer(&member("b"), granting_answer(round)));
+
         lease.renew(2, true, |_| true);
         assert!(lease.is_held(at(2_999)) && !lease.is_held(at(3_000)));
         assert!(!lease.is_due(at(374)) && lease.is_due(at(375)));
@@ -437,6 +445,7 @@ mod tests {
         lease.begin_round(at(0), CONFIRM);
         assert_eq!(lease.deadline(true), Some(at(500)));
         assert!(!lease.is_due(at(499)) && lease.is_due(at(500)));
+
         lease.note_view_confirmed();
         assert_eq!(lease.deadline(true), Some(at(10_000)));
         assert!(!lease.is_due(at(9_999)) && lease.is_due(at(10_000)));
@@ -450,8 +459,10 @@ mod tests {
             lease.record_answer(&member("b"), granting_answer(first))
                 && lease.record_answer(&member("c"), granting_answer(second))
         );
+
         lease.renew(3, true, |_| true);
         assert_eq!(lease.until(), Some(at(3_000)));
+
         lease.renew(2, true, |_| true);
         assert_eq!(lease.until(), Some(at(3_400)));
         let last = lease.begin_round(at(3_000), RoundPurpose::Renew);
@@ -467,6 +478,7 @@ mod tests {
         for (from, round) in [("b", before), ("c", first), ("d", second), ("d", first)] {
             lease.record_answer(&member(from), granting_answer(round));
         }
+
         let rounds: Vec<_> = lease
             .answers()
             .iter()
@@ -483,14 +495,17 @@ mod tests {
         lease.record_answer(&member("d"), LeaseAnswer { standing: Standing::Waited, ..granting_answer(round) });
         lease.renew(2, true, |_| true);
         assert!(!lease.is_held(at(1_000)));
+
         lease.record_answer(&member("c"), granting_answer(round));
         lease.record_answer(&member("c"), granting_answer(round));
         lease.renew(3, true, |_| true);
         assert!(!lease.is_held(at(1_000)), "one member's answers count once");
+
         lease.renew(2, false, |_| true);
         assert!(!lease.is_held(at(1_000)), "this node has no vote");
         lease.renew(2, true, |_| true);
         assert!(lease.is_held(at(3_999)));
+
         lease.clear();
         assert!(!lease.is_held(at(1_000)) && !lease.record_answer(&member("e"), granting_answer(round)));
     }
@@ -510,10 +525,12 @@ mod tests {
         let mut lease = lease();
         let fence = lease.times().fence;
         assert!(fence > Duration::from_secs(9) && fence < Duration::from_millis(9_010));
+
         lease.grant(&member("b"), 1, at(0));
         lease.grant(&member("c"), 1, at(500));
         let no_members = |_: &Member| false;
         assert_eq!(lease.fenced_at(at(1_000), no_members), Some(at(500) + fence));
+
         let only_c = |member: &Member| member.node == node("c");
         assert_eq!(lease.fenced_at(at(1_000), only_c), Some(at(0) + fence));
         assert_eq!(lease.fenced_at(at(0) + fence, only_c), None);

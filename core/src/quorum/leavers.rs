@@ -77,6 +77,7 @@ impl Quorum {
                 self.plan_removal(&node, false, configured);
             }
         }
+
         core::mem::take(&mut self.leavers.has_changed)
     }
 }

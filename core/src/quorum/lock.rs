@@ -21,6 +21,7 @@ impl Quorum {
         if self.partition == Partition::Divergence && !self.locked {
             return None;
         }
+
         self.lease.expire(now);
         match (self.may_serve(now), self.locked) {
             (false, false) => {
@@ -67,6 +68,7 @@ impl Quorum {
         } else {
             self.abstains_until = fenced_at;
         }
+
         self.own_mark = Some(Mark { view: view.hash(), number: view.epoch(), ballot: self.known().ballot });
         self.own_mark
     }

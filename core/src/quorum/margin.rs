@@ -60,6 +60,7 @@ fn len(nodes: &[NodeId]) -> u32 {
 /// Formats the first few names as a comma-separated list, for use in a message.
 pub(crate) fn format_names(nodes: &[NodeId]) -> String {
     const MAX_SHOWN: usize = 8;
+
     let first = nodes.iter().take(MAX_SHOWN).map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     if nodes.len() > MAX_SHOWN {
         format!("{first} and {} more", nodes.len() - MAX_SHOWN)
@@ -165,6 +166,7 @@ impl fmt::Display for Lock {
                 return write!(f, "it needs {needed} nodes to begin (`startup_nodes`) and reaches {up}");
             }
         };
+
         if margin.absent.is_empty() {
             Ok(())
         } else {
@@ -204,6 +206,7 @@ impl Quorum {
         if !self.counts_quorum_nodes() {
             return None;
         }
+
         let seated = |phase: Phase| -> Vec<NodeId> {
             let seats = topology
                 .view
@@ -214,6 +217,7 @@ impl Quorum {
         };
         let counting = seated(Phase::Ready);
         let leaving = seated(Phase::Leaving);
+
         let joiners = topology
             .peers
             .values()
@@ -222,6 +226,7 @@ impl Quorum {
         let me = (topology.phase == Phase::Joining).then_some(&topology.me);
         let mut waiting: Vec<NodeId> = joiners.chain(me).map(|member| member.node.clone()).collect();
         waiting.sort_unstable();
+
         let is_absent =
             |node: &&NodeId| [&counting, &leaving, &waiting].iter().all(|up| up.binary_search(node).is_err());
         let absent = match self.votes_needed() {
@@ -241,6 +246,7 @@ impl Quorum {
         if let Some(lock) = self.startup_lock(&topology.peers) {
             return Some(lock);
         }
+
         let Some(mut margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
         let has_enough = self.votes_needed().is_some_and(|needed| self.connected_count >= needed);
         Some(if has_enough && self.defers_first_round() {

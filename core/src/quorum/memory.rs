@@ -53,6 +53,7 @@ impl QuorumMemory {
         } else if theirs.epoch == before.epoch {
             self.known.size = before.size.max(theirs.size);
         }
+
         self.known.lineage = before.lineage.max(theirs.lineage);
         self.known.ballot = before.ballot.max(theirs.ballot.min(super::tokens::MAX_BALLOT));
         self.known != before
@@ -98,11 +99,13 @@ impl QuorumMemory {
         if self.names.contains(&to.node) {
             return true;
         }
+
         let promised = self.names.len() < most && self.promised_places.contains_key(&to.node);
         let gives = promised || self.places_taken() + behind < most;
         if gives {
             self.record_promised_place(to, round);
         }
+
         gives
     }
 
@@ -264,6 +267,7 @@ mod tests {
         other.raise_cluster_size(5);
         assert!(one.merge(other.known()) && !one.merge(other.known()));
         assert_eq!(one.known().size, 5);
+
         one.admit(&node("a"));
         one.reset(2);
         assert_eq!((one.known().size, one.known().epoch, one.known().lineage), (2, 1, 1));
@@ -300,10 +304,12 @@ mod tests {
         assert_eq!(memory.loss_count(Time::from_millis(30_999)), 2);
         assert_eq!(memory.loss_count(Time::from_millis(31_000)), 1);
         assert_eq!(memory.loss_expires_at(), Some(Time::from_millis(31_000)));
+
         let losses = memory.loss_ages(Time::from_millis(30_000), Duration::from_secs(30));
         assert!(losses.eq([(&node("a"), Duration::from_secs(29)), (&node("b"), Duration::from_secs(28))]));
         memory.admit(&node("b"));
         assert_eq!(memory.loss_count(Time::from_millis(2_000)), 1);
+
         memory.expire_losses(Time::from_millis(31_000));
         assert_eq!(memory.loss_expires_at(), None);
     }
@@ -313,6 +319,7 @@ mod tests {
         let mut memory = QuorumMemory::new(0);
         memory.admit(&node("a"));
         memory.admit(&node("b"));
+
         let member = |name: &str| Member { node: node(name), boot: Boot(1) };
         let gives =
             |memory: &mut QuorumMemory, name: &str, behind| memory.try_promise_place(&member(name), 7, 3, behind);
@@ -321,15 +328,19 @@ mod tests {
         assert!(gives(&mut memory, "c", 0) && gives(&mut memory, "c", 5) && memory.has_place(&node("c")));
         assert!(!gives(&mut memory, "d", 0) && !memory.has_place(&node("d")));
         assert!(memory.try_promise_place(&member("c"), 5, 3, 0), "an older request arrives late");
+
         memory.return_place(&member("c"), 6);
         assert!(!gives(&mut memory, "d", 0), "it has asked again since");
         memory.return_place(&member("c"), 7);
         assert!(gives(&mut memory, "d", 0) && !gives(&mut memory, "c", 0));
+
         memory.return_place(&member("d"), 7);
         assert!(gives(&mut memory, "c", 0));
+
         // A quorum of other members has admitted d, which overrides this node's promise to c.
         memory.admit(&node("d"));
         assert!(!gives(&mut memory, "c", 0));
+
         memory.reset(3);
         assert!(gives(&mut memory, "d", 2));
     }
@@ -351,6 +362,7 @@ mod tests {
         let names = [node("a"), node("b"), node("c")];
         memory.merge_names(0, &names, 2);
         assert_eq!(memory.names().len(), 2);
+
         memory.reset(0);
         memory.merge_names(0, &names, 9);
         assert!(memory.names().is_empty());

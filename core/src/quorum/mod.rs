@@ -220,6 +220,7 @@ impl Quorum {
         {
             return Verdict::Held;
         }
+
         verdict(&self.partition, Count { connected: self.connected_count, lost, size: self.size() })
     }
 
@@ -228,9 +229,11 @@ impl Quorum {
         if self.awaits_startup() {
             return false;
         }
+
         let enough = self.votes_needed().is_some_and(|needed| self.connected_count >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.has_held_quorum && (enough || !self.had_enough_members);
+
         // A newcomer's name may arrive, and raise the size of the quorum, before the newcomer enters the view. Until it
         // enters, the lease alone decides whether this node may serve.
         let (epoch, needed) = self.counted_under;
@@ -248,6 +251,7 @@ impl Quorum {
         if self.memory.names().contains(name) {
             return true;
         }
+
         match self.name_limit() {
             None => true,
             Some(most) if self.memory.names().len() + beside < most => true,
@@ -338,11 +342,13 @@ impl Quorum {
                 .filter(|answer| answer.standing == standing)
                 .count()
         };
+
         let counted = count(Standing::Counted);
         let waited = count(Standing::Waited);
         if counted >= self.votes_needed()? as usize {
             return Some(Recovery::FromQuorum);
         }
+
         if self.reset_by_operator {
             // The number of node names is limited. Free places go to newcomers in order of name, so that several do not
             // all take the last place.
@@ -354,6 +360,7 @@ impl Quorum {
             };
             return has_place.then_some(Recovery::AllPresent);
         }
+
         let is_missing = |name: &NodeId| name != me && !self.lease.answers().contains_key(name);
         let most = self.name_limit()?;
         let all = counted + waited + 1 >= most && !self.memory.names().iter().any(is_missing);

@@ -116,14 +116,17 @@ impl Quorum {
         let Some(last) = last.filter(|last| self.admits_by_quorum() && last.rule == self.partition.to_smolstr()) else {
             return;
         };
+
         self.memory.begin_quorum_epoch(last.known.epoch, last.known.size);
         self.memory.merge(last.known);
         self.memory.merge_names(last.known.epoch, &last.names, self.max_merged_names());
         for member in last.newcomers.iter() {
             self.memory.record_promised_place(member, 0);
         }
+
         // The disk does not record when each lease was granted, so treat them all as granted now.
         let given = now + last.fence.saturating_sub(self.lease.times().fence);
+
         // A view lacks one of any two incarnations of a name, so more would add no fence. In a crash loop they would
         // add up without end.
         for member in &last.grantees {
@@ -137,9 +140,11 @@ impl Quorum {
                 self.lease.inherit_grant(member, given);
             }
         }
+
         for node in last.forgotten.iter() {
             self.plan_removal(node, true, 1);
         }
+
         self.standing = Standing::Counted;
         self.promise_writes.latest = Some(last.clone());
         self.promise_writes.restored_from = Some(last.by);
@@ -197,9 +202,11 @@ impl Quorum {
             known.ballot = saved.ballot;
             known.lineage = saved.lineage;
         }
+
         if let Some(mark) = self.own_mark.filter(|_| self.abstains()) {
             known.ballot = known.ballot.min(mark.ballot);
         }
+
         known
     }
 
@@ -237,12 +244,14 @@ impl Quorum {
             None if !has_any => return false,
             _ => {}
         }
+
         self.promise_writes.latest = has_any.then(|| self.current_promises(me));
         if !has_any {
             // This write erases the promises, and may reach the disk at any moment.
             self.promise_writes.saved = None;
             self.promise_writes.pending.clear();
         }
+
         true
     }
 
@@ -250,10 +259,12 @@ impl Quorum {
     pub(crate) fn write_requested(&mut self, number: u64) {
         let PromiseWrites { latest: Some(latest), pending, saved, .. } = &mut self.promise_writes else { return };
         invariant!(pending.back().is_none_or(|(last, _)| *last <= number), "write {number} is out of order");
+
         // Stop relying on expired grants now: this write lacks them, and may reach the disk at any moment.
         for earlier in pending.iter_mut().map(|(_, promises)| promises).chain(saved) {
             earlier.grantees.retain(|member| latest.grantees.contains(member));
         }
+
         if pending.len() == MAX_PENDING_WRITES {
             pending.pop_back();
         }
@@ -267,9 +278,11 @@ impl Quorum {
         if pending.is_empty() {
             return None;
         }
+
         while let Some((_, promises)) = pending.pop_front_if(|(number, _)| *number <= upto) {
             *saved = Some(promises);
         }
+
         Some(core::mem::take(owed_answers))
     }
 
@@ -283,6 +296,7 @@ impl Quorum {
             .restored_from
             .take_if(|writer| boot.0 > writer.0.saturating_add(1))
             .is_some();
+
         // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy
         // without them, and then no lease round would ever end the wait.
         if is_outdated && self.admits_by_quorum() {

@@ -38,6 +38,7 @@ impl Quorum {
             self.standing != Standing::Waiting,
             "[restart-wait] a round begins while leases from before the restart may be valid"
         );
+
         let purpose = if self.standing == Standing::Counted {
             self.required_confirmation(topology)
                 .map_or(RoundPurpose::Renew, RoundPurpose::Confirm)
@@ -45,10 +46,12 @@ impl Quorum {
             self.give_places_back(step, topology);
             RoundPurpose::Recover
         };
+
         self.lease.begin_round(step.now, purpose);
         self.memory
             .record_ballot(self.lease.view_to_confirm().map_or(0, |confirm| confirm.ballot));
         self.repeat_retirements(step, topology);
+
         for peer in topology.peers.values() {
             self.send_lease_request(step, topology, &peer.member.node);
         }
@@ -74,6 +77,7 @@ impl Quorum {
         if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
             return;
         }
+
         let round = self.lease.round();
         let gave = |peer: &&Peer| {
             answers
@@ -103,6 +107,7 @@ impl Quorum {
         };
         let witnesses = self.lease.voters().filter(|voter| counts(voter)).count();
         self.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
+
         let needed = self.votes_needed().unwrap_or(u32::MAX);
         let own = self.votes_for(&topology.me);
         self.lease.renew(needed, own, counts);
@@ -116,6 +121,7 @@ impl Quorum {
         let recovery = self.possible_recovery(&topology.me.node, &before_me)?;
         reached!(LineageBegun, if recovery == Recovery::AllPresent);
         reached!(RecoveredFromQuorum, if recovery == Recovery::FromQuorum);
+
         let is_new = !self.names().contains(&topology.me.node);
         match recovery {
             Recovery::AllPresent => self.memory.begin_lineage(),
@@ -124,6 +130,7 @@ impl Quorum {
             }
             Recovery::FromQuorum => {}
         }
+
         self.standing = Standing::Counted;
         self.lease.clear();
         Some(RoundOutcome::Recovered)
@@ -135,10 +142,12 @@ impl Quorum {
         if topology.view.is_complete() {
             return None;
         }
+
         let mut ballot = self.own_mark?.ballot;
         for node in topology.view.members().keys().filter(|node| **node != topology.me.node) {
             ballot = ballot.max(topology.peers.get(node)?.mark_of(&topology.view)?.ballot);
         }
+
         let lineage = self.known().lineage;
         // Never choose a ballot below the one in the highest fencing token seen.
         let ballot = (ballot.min(tokens::MAX_BALLOT) + 1).max(tokens::ballot_of_token(self.highest_token()));
@@ -170,6 +179,7 @@ impl Quorum {
         if self.locked || self.required_confirmation(topology) != Some(confirm) || !self.is_confirming(confirm) {
             return false;
         }
+
         let has_recorded =
             |known: Known| known.ballot >= confirm.ballot.min(tokens::MAX_BALLOT) && known.lineage >= confirm.lineage;
         let confirmed = self.view_has_recorded(topology, has_recorded);
@@ -180,6 +190,7 @@ impl Quorum {
                 self.lineage,
                 confirm.lineage
             );
+
             // While this node abstains, a quorum of others has confirmed the view.
             let is_covered =
                 |member| topology.view.has_member(member) || (self.abstains() && self.lease.is_inherited(member));
@@ -187,6 +198,7 @@ impl Quorum {
                 self.lease.grantees().all(is_covered) || sabotaged!(self.defect, ForgetGrants),
                 "[fence] a view is confirmed while an outsider's lease may last"
             );
+
             let mut marks = topology
                 .view_peers()
                 .map(|peer| peer.mark_of(&topology.view))
@@ -195,10 +207,12 @@ impl Quorum {
                 marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MAX_BALLOT) < confirm.ballot)),
                 "[ballot] a view is confirmed without a ballot above all its marks"
             );
+
             self.lease.note_view_confirmed();
             self.ballot = confirm.ballot;
             self.lineage = confirm.lineage;
         }
+
         confirmed
     }
 
@@ -226,6 +240,7 @@ impl Quorum {
             };
             votes += usize::from(seat.counts_for_quorum() && answer.is_vote() && has_recorded(answer.known));
         }
+
         self.votes_needed().is_some_and(|needed| votes >= needed as usize)
     }
 
@@ -266,12 +281,14 @@ impl Quorum {
         if topology.peers.of(to).is_some_and(|peer| peer.has_released_lease(round)) {
             return None;
         }
+
         let counts = self.standing == Standing::Counted && topology.phase != Phase::Joining;
         let granted = counts && topology.view.has_member(to);
         reached!(LeaseRefused, if counts && !granted);
         if granted {
             self.lease.grant(to, round, now);
         }
+
         let standing = match self.standing {
             Standing::Counted if !counts || !topology.has_taken_part() => Standing::Waited,
             Standing::Counted => self.standing_for(topology, to, round),
@@ -301,10 +318,12 @@ impl Quorum {
             is_counted_voter: counts,
             ..
         } = prepared;
+
         let votes = if granted { self.votes_for(to) } else { self.has_saved_places() };
         if counts && (!votes || known != self.known()) {
             reached!(AnswerAwaitsDisk);
             self.owe_answer(to, round);
+
             // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
             // saved. So withhold the mark, and grant only if the grant is a vote.
             if topology.protocol_of(&to.node) < SAVED_BALLOTS_SINCE {
@@ -312,6 +331,7 @@ impl Quorum {
                 mark = 0;
             }
         }
+
         if counts && (self.witnesses_needed.is_some() || (granted && !votes)) {
             standing = Standing::Waited;
         } else if counts && !votes {
@@ -319,12 +339,14 @@ impl Quorum {
             // new lineage of fencing tokens.
             standing = Standing::Waiting;
         }
+
         invariant!(
             !LeaseAnswer { round, granted, marked_epoch: mark, standing, known }.is_vote()
                 || (self.votes_for(to) && self.lease.grantees().any(|member| member == to)),
             "[vote] a vote for {} that this node would not wait out",
             to.node
         );
+
         step.send_priority(to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
     }
 
@@ -340,9 +362,11 @@ impl Quorum {
             .filter(wants)
             .filter(|peer| !memory.has_place(&peer.member.node))
             .count();
+
         if self.try_promise_place(from, round, behind) {
             return Standing::Counted;
         }
+
         reached!(PlaceRefused);
         Standing::Waiting
     }

@@ -64,6 +64,7 @@ impl Quorum {
             self.plan_removal(node, true, 1);
             self.repeat_retirements(step, topology);
         }
+
         retires
     }
 
@@ -113,6 +114,7 @@ impl Quorum {
         shrinking
             .names_to_drop
             .retain(|node, _| memory.has_place(node) && !is_back(node));
+
         let is_reached = |size: &mut u32| self.size() as usize <= memory.names().len().max(*size as usize);
         if shrinking.names_to_drop.is_empty() {
             shrinking.target_size.take_if(is_reached);
@@ -127,6 +129,7 @@ impl Quorum {
         if shrinking.names_to_drop.is_empty() && shrinking.target_size.is_none() {
             return false;
         }
+
         let known = self.known();
         let leads =
             topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= QUORUM_EPOCHS_SINCE;
@@ -134,6 +137,7 @@ impl Quorum {
         if !(leads && is_settled && self.view_has_recorded(topology, |theirs| theirs.epoch == known.epoch)) {
             return false;
         }
+
         self.prune_removals(topology);
         let memory = &self.memory;
         let size = self.size();
@@ -141,12 +145,14 @@ impl Quorum {
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
             return false;
         };
+
         let names: BTreeSet<NodeId> = memory
             .names()
             .iter()
             .filter(|name| !dropped.contains_key(*name))
             .cloned()
             .collect();
+
         // The first shrinking step in a view never lowers the size, so that it overrides any step that an earlier view
         // left unfinished.
         let lowers = dropped.is_empty() && *last_step == Some((topology.view.epoch(), known.epoch));
@@ -156,6 +162,7 @@ impl Quorum {
             !lowers || names == *memory.names() && last_step.is_some_and(|(view, _)| view == topology.view.epoch()),
             "[shrink] a step lowers the size although it drops a name, or is the first in its view"
         );
+
         self.apply_shrink_step(step.now, topology, epoch, size - u32::from(lowers), names);
         self.memory.shrink_plan.last_step = Some((topology.view.epoch(), epoch));
         topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
@@ -173,6 +180,7 @@ impl Quorum {
             let all = names.len() + self.names().difference(&names).count();
             size = size.max(u32::try_from(all).unwrap_or(u32::MAX));
         }
+
         if self.standing == Standing::Counted && !names.contains(&topology.me.node) {
             // This node's name is not among the new names. Like a newcomer, the node must ask a quorum to admit it.
             self.standing = Standing::Waited;
@@ -189,8 +197,10 @@ impl Quorum {
             self.standing != Standing::Counted || names.contains(&topology.me.node),
             "[shrink] a node counts although its name is dropped"
         );
+
         self.memory.shrink_to(epoch, size, names);
         self.lease.discard_votes();
+
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a
         // quorum of the earlier names, with which later quorums need not overlap. A leaving member that has released
         // its lease is skipped.

@@ -24,15 +24,18 @@ impl Quorum {
         if *partition == self.partition {
             return None;
         }
+
         let staying = topology.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
         let staying: Vec<Member> = staying
             .map(|(node, seat)| Member { node: node.clone(), boot: seat.boot })
             .collect();
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut names = self.names_that_stay(topology);
+
         // Count the joining nodes too: if the present rule has room for one, the next rule must also have room for it.
         let joins = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && self.has_place_for(&peer.member.node, 0);
         names.extend(topology.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
+
         let members = count(staying.len());
         let names = count(names.len());
         let size = match partition {
@@ -41,9 +44,11 @@ impl Quorum {
             }
             partition => initial_size(partition),
         };
+
         if let Some(most) = most_names(partition, size).filter(|most| names > *most) {
             return Some(Hindrance::TooManyNames { names, most });
         }
+
         let holds = match partition {
             Partition::Custom(rule) => rule.holds(&staying, &[]),
             _ => verdict(partition, Count { connected: members, lost: 0, size }) == Verdict::Held,
@@ -57,6 +62,7 @@ impl Quorum {
         if self.votes_needed().is_some() {
             return self.memory.places().cloned().collect();
         }
+
         topology
             .view
             .members()
@@ -86,12 +92,14 @@ impl Quorum {
         // a quorum of the others, which a small or degraded cluster lacks.
         let counts_by_disk = self.restored_ballot().is_some() && self.standing == Standing::Counted;
         self.switch(config, now, takes_part);
+
         if only_times {
             if counts_by_disk {
                 self.standing = Standing::Counted;
             }
             return;
         }
+
         self.memory.begin_quorum_epoch(epoch, initial_size(&self.partition));
         let most = self.max_merged_names();
         self.memory.merge_names(epoch, &names, most);
@@ -107,6 +115,7 @@ impl Quorum {
         self.custom_verdict = fresh.custom_verdict;
         self.witnesses_needed = None;
         self.lease.switch_times(fresh.lease.times(), now);
+
         if !takes_part {
             // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started
             // under this rule.
@@ -116,6 +125,7 @@ impl Quorum {
             self.has_held_quorum = false;
             self.had_enough_members = false;
         }
+
         if self.votes_needed().is_none() {
             self.lease.end_all();
         } else if takes_part {

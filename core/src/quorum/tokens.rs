@@ -71,10 +71,12 @@ impl Quorum {
         if sabotaged!(self.defect, RepeatTokens) && self.highest_token > 0 {
             return Some(self.highest_token);
         }
+
         if !self.is_leased() {
             // Without leases no confirmed view sets the lineage. A reset or an earlier strategy may have raised it.
             self.lineage = self.lineage.max(self.known().lineage);
         }
+
         let token = self.next_token()?;
         invariant!(token > self.highest_token, "[tokens] fencing token {token} does not grow");
         self.highest_token = token;

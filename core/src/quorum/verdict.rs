@@ -42,6 +42,7 @@ pub fn verdict(partition: &Partition, count: Count) -> Verdict {
         }
         Partition::MajorityQuorum { .. } => count.connected >= majority(count.size),
     };
+
     if held { Verdict::Held } else { Verdict::Lost }
 }
 
@@ -102,6 +103,7 @@ mod tests {
         let mut rules = alloc::vec![Partition::Divergence, majority_rule()];
         rules.extend((1..=9).map(fixed));
         rules.extend((1..=100).map(dynamic));
+
         let mut checked = 0;
         for rule in &rules {
             for connected in 1..=9 {
@@ -142,6 +144,7 @@ mod tests {
         assert_eq!(verdict(&dynamic(80), ten(2)), Verdict::Held);
         assert_eq!(verdict(&dynamic(80), ten(3)), Verdict::Lost);
         assert_eq!(verdict(&dynamic(100), ten(0)), Verdict::Held);
+
         // Six of ten are a majority, five are not.
         assert_eq!(verdict(&majority_rule(), ten(4)), Verdict::Held);
         assert_eq!(verdict(&majority_rule(), ten(5)), Verdict::Lost);

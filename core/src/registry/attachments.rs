@@ -106,9 +106,11 @@ impl Registry {
         if self.seen.covers(dot) {
             return AttachOutcome::StartRemoved;
         }
+
         if let Some(given) = self.early_attachments.entry(key, dot) {
             merge(given);
         }
+
         AttachOutcome::Buffered
     }
 
@@ -129,6 +131,7 @@ impl Registry {
         if start.pin().is_some_and(|known| *known >= assignment) {
             return AttachOutcome::Outranked;
         }
+
         self.constrained_start_count += usize::from(!start.is_constrained());
         self.update_digests(key, dot, false);
         self.attach(key, dot, |attached| attached.pin = Some(assignment));
@@ -150,9 +153,11 @@ fn assignment_digest(assignment: &Assignment) -> u64 {
     let mut text: Vec<u8> = Vec::new();
     text.extend_from_slice(&assignment.version.to_le_bytes());
     text.push(u8::from(assignment.is_preference));
+
     for name in core::iter::once(&assignment.by).chain(&assignment.nodes) {
         text.extend_from_slice(name.as_str().as_bytes());
         text.push(0);
     }
+
     mix(stable_hash(&text))
 }

@@ -24,6 +24,7 @@ impl Registry {
     pub fn audit(&self) -> Result<(), String> {
         let records = || self.records.iter().map(|(_, record)| record);
         check_equal("declared children", self.declared_count, records().filter(|record| record.is_declared()).count())?;
+
         let starts = || records().flat_map(Record::starts);
         check_equal(
             "constrained starts",
@@ -31,6 +32,7 @@ impl Registry {
             starts().filter(|start| start.is_constrained()).count(),
         )?;
         check_equal("empty records", 0, records().filter(|record| record.is_empty()).count())?;
+
         let mut carried = alloc::vec![0_u32; self.origins.ref_counts().len()];
         let mut rows = alloc::vec![0_usize; self.hosts.len()];
         let dots = starts()
@@ -39,21 +41,26 @@ impl Registry {
         for dot in dots {
             carried[usize::from(dot.origin())] += 1;
         }
+
         for row in records().flat_map(Record::rows) {
             rows[row.host as usize] += 1;
         }
         check_equal("rows of hosts", (0..).zip(&self.hosts).map(|(at, _)| self.host_row_count(at)).collect(), rows)?;
         check_equal("reference counts of origins", self.origins.ref_counts(), carried)?;
+
         if !self.origins.is_consistent() {
             return Err("indices of origins are lost, or given twice".into());
         }
+
         for (key, record) in self.records.iter() {
             self.audit_record(key, record)?;
         }
+
         let mut fresh = self.clone();
         fresh.root_digest = 0;
         fresh.bucket_digests = alloc::vec![0; self.bucket_digests.len()];
         fresh.metadata_digests = Default::default();
+
         for (key, record) in self.records.iter() {
             for start in record.starts().iter() {
                 fresh.update_digests(key, start.dot, true);
@@ -62,6 +69,7 @@ impl Registry {
                 fresh.update_metadata_digests(key, start.dot, true);
             }
         }
+
         check_equal("the digests of metadata", &self.metadata_digests, &fresh.metadata_digests)?;
         check_equal("the digest", self.root_digest, fresh.root_digest)
     }
@@ -72,6 +80,7 @@ impl Registry {
         if !ranks.is_sorted() || ranks.len() != ranks.iter().collect::<BTreeSet<_>>().len() {
             return Err(format!("{}: its starts are not in their order: {ranks:?}", key.id));
         }
+
         match starts.into_iter().find(|dot| !self.seen.covers(*dot)) {
             Some(dot) => Err(format!("{}: its start {:?} does not count as seen", key.id, self.rank(dot))),
             None => Ok(()),
@@ -99,6 +108,7 @@ mod tests {
         for dot in dots {
             registry.declare(&key, dot, spec.clone());
         }
+
         registry.put_row(&key, Row::new(ME, dots[0], 1, 0, 1));
         (registry, key, dots[0])
     }
@@ -106,6 +116,7 @@ mod tests {
     #[test]
     fn audit_detects_every_inconsistency() {
         type Corruption = fn(&mut Registry, &Key, Dot);
+
         let corruptions: [(&str, Corruption); 8] = [
             ("declared children", |registry, _, _| registry.declared_count += 1),
             ("constrained starts", |registry, _, _| registry.constrained_start_count += 1),
@@ -126,6 +137,7 @@ mod tests {
         ];
         let (sound, key, dot) = registry();
         assert_eq!(sound.audit(), Ok(()));
+
         for (label, corrupt) in corruptions {
             let mut registry = sound.clone();
             corrupt(&mut registry, &key, dot);

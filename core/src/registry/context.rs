@@ -40,6 +40,7 @@ impl Seen {
         if counter <= self.upto {
             return;
         }
+
         if counter == self.upto + 1 {
             self.upto = counter;
             self.close_gap();
@@ -166,12 +167,14 @@ mod tests {
         for counter in [3, 1, 5, 2] {
             context.insert(Dot::new(1, counter));
         }
+
         let seen: Vec<_> = context.iter().map(|(o, upto, beyond)| (o, upto, beyond.len())).collect();
         assert_eq!(seen, [(1, 3, 1)]);
         assert!(context.covers(Dot::new(1, 5)));
         assert!(!context.covers(Dot::new(1, 4)));
         assert!(!context.covers(Dot::new(0, 1)));
         assert!(context.knows_origin(1) && !context.knows_origin(0) && !context.knows_origin(2));
+
         context.insert_upto(1, 4);
         assert_eq!(context.iter().next().map(|(_, upto, _)| upto), Some(5));
     }
@@ -180,6 +183,7 @@ mod tests {
     fn join_is_the_union() {
         let mut a = Context::default();
         let mut b = Context::default();
+
         for counter in [1, 2, 7] {
             a.insert(Dot::new(0, counter));
         }
@@ -187,6 +191,7 @@ mod tests {
             b.insert(Dot::new(0, counter));
         }
         a.join(&b);
+
         let seen: Vec<_> = a
             .iter()
             .map(|(_, upto, beyond)| (upto, beyond.iter().collect::<Vec<_>>()))

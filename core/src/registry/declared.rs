@@ -57,6 +57,7 @@ impl Registry {
         if self.seen.covers(dot) && !self.is_forgotten(key, dot) {
             return DeclareOutcome::Known;
         }
+
         self.seen.insert(dot);
         let (pin, metadata) = self
             .early_attachments
@@ -67,8 +68,10 @@ impl Registry {
             spec,
             attached: pin.is_some().then(|| Box::new(Attachments { pin, metadata: None })),
         };
+
         self.constrained_start_count += usize::from(start.is_constrained());
         self.origins.add_ref(dot);
+
         let starts = self.edit(key, |record| {
             record.starts.push(start);
             record.starts.len()
@@ -76,12 +79,14 @@ impl Registry {
         let last = if starts == 1 { None } else { self.sort_in_newest_start(key) };
         self.declared_count += usize::from(starts == 1);
         self.update_digests(key, dot, true);
+
         if let Some(metadata) = metadata {
             self.merge_metadata(key, dot, &metadata);
         }
         if let Some(last) = last.filter(|_| starts > MAX_CONCURRENT_STARTS) {
             self.drop_start(key, last);
         }
+
         if starts == 1 {
             DeclareOutcome::Added
         } else {
@@ -114,8 +119,10 @@ impl Registry {
         if self.peek_start(key, dot)?.metadata().is_some() {
             self.update_metadata_digests(key, dot, false);
         }
+
         // Update the digest first: it covers the assignment, which is removed with the start.
         self.update_digests(key, dot, false);
+
         let (removed, left) = self.edit(key, |record| {
             let removed = record.starts.take(|start| start.dot == dot);
             (removed, record.starts.len())
@@ -127,6 +134,7 @@ impl Registry {
                 self.declared_count -= 1;
             }
         }
+
         removed
     }
 
@@ -161,6 +169,7 @@ impl Registry {
             assigned: Vec::new(),
             metadata: Vec::new(),
         };
+
         let mut bytes = 0;
         let mut last = from;
         for (looked, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
@@ -170,6 +179,7 @@ impl Registry {
                 part.to = key.hash - 1;
                 break;
             }
+
             last = key.hash;
             for start in record.starts() {
                 if asker.covers(start.dot) {
@@ -179,16 +189,19 @@ impl Registry {
                     part.unseen.push((start.dot, start.spec.clone()));
                     bytes += 16 + start.spec.size();
                 }
+
                 if let Some(assignment) = start.pin() {
                     bytes += assignment.size() + key.id.as_str().len() + 10;
                     part.assigned.push((key.id.clone(), start.dot, assignment.clone()));
                 }
+
                 if let Some(metadata) = start.metadata() {
                     bytes += metadata.size() + key.id.as_str().len();
                     part.metadata.push((key.id.clone(), start.dot, metadata.clone()));
                 }
             }
         }
+
         part
     }
 
@@ -209,6 +222,7 @@ impl Registry {
             if count >= most && key.hash != last {
                 return (removed, key.hash - 1);
             }
+
             last = key.hash;
             let dots = record.starts.iter().map(|start| start.dot);
             removed.extend(
@@ -216,6 +230,7 @@ impl Registry {
                     .map(|dot| (key.clone(), dot)),
             );
         }
+
         (removed, to)
     }
 
@@ -242,6 +257,7 @@ impl Registry {
                 bucket.wrapping_sub(digest)
             },
         );
+
         let share = |bucket: u64| mix(bucket ^ mix(place as u64));
         self.root_digest = self.root_digest.wrapping_sub(share(before)).wrapping_add(share(*bucket));
     }

@@ -82,6 +82,7 @@ impl<V> KeyMap<V> {
             }
             Err(_) => self.len += usize::from(self.overflow.insert(key, value).is_none()),
         }
+
         if self.len > MAX_LOAD_FACTOR * self.buckets.len() {
             self.split();
         }
@@ -96,6 +97,7 @@ impl<V> KeyMap<V> {
             .or_else(|| self.overflow.remove(key));
         bucket.shrink_to_fit();
         self.len -= usize::from(removed.is_some());
+
         if self.len + 1 < self.buckets.len() {
             self.undo_last_split();
         }
@@ -151,6 +153,7 @@ impl<V> KeyMap<V> {
         let at = self.buckets.len() - (1 << self.buckets.len().ilog2());
         self.buckets[at].reserve_exact(upper.len());
         self.buckets[at].extend(upper);
+
         if self.buckets.len() < self.buckets.capacity() / 4 {
             self.buckets.shrink_to_fit();
         }
@@ -232,6 +235,7 @@ mod tests {
             }
             prop_assert!(map.iter().eq(&model));
             prop_assert!(map.buckets.iter().all(|bucket| bucket.len() <= BUCKET_OVERFLOW_LEN));
+
             for key in &keys {
                 map.remove(key);
                 model.remove(key);

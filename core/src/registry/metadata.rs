@@ -102,6 +102,7 @@ impl VersionedMetadata {
             .collect();
         entries.sort_by(|one, next| (one.version, &one.key).cmp(&(next.version, &next.key)));
         entries.dedup();
+
         // The oldest values stay: a node that had known of those values would have refused the later ones.
         let mut fits = size_filter(room);
         let mut removed = Vec::new();
@@ -109,6 +110,7 @@ impl VersionedMetadata {
             entry.value = None;
             removed.push(entry.key.clone());
         }
+
         if !removed.is_empty() {
             tracing::warn!(
                 child = %child.id, keys = ?removed,
@@ -116,6 +118,7 @@ impl VersionedMetadata {
                  room, and set the keys again"
             );
         }
+
         Self::with_latest_removals(self.floor.max(other.floor), entries)
     }
 
@@ -126,6 +129,7 @@ impl VersionedMetadata {
         if let Some(excess) = entries.iter().find(|entry| entry.value.is_none() && !fits(entry)) {
             floor = floor.max(excess.version + 1);
         }
+
         entries.retain(|entry| entry.value.is_some() || entry.version >= floor);
         entries.sort_by(|one, next| one.key.cmp(&next.key));
         entries.shrink_to_fit();
@@ -140,6 +144,7 @@ impl VersionedMetadata {
                 .map_or(0, |value| 1 + u64::from(matches!(value, MetaValue::Json(_))));
             [stable_hash(entry.key.as_bytes()), entry.version, entry.by, sort, stable_hash(entry.text().as_bytes())]
         });
+
         words.fold(mix(self.floor), |digest, word| mix(digest ^ word))
     }
 }
@@ -245,6 +250,7 @@ impl Registry {
                 *bucket ^= metadata;
             }
         }
+
         buckets
     }
 
@@ -254,6 +260,7 @@ impl Registry {
         let digest = mix(self.start_digest(key, dot) ^ metadata.digest());
         let digests = &mut self.metadata_digests;
         digests.buckets.resize(BUCKETS, 0);
+
         digests.buckets[Self::bucket_of(key.hash)] ^= digest;
         digests.root ^= digest;
         digests.changed_start_count = if add {
@@ -261,6 +268,7 @@ impl Registry {
         } else {
             digests.changed_start_count - 1
         };
+
         if digests.changed_start_count == 0 {
             digests.buckets.clear();
         }
@@ -271,6 +279,7 @@ impl Registry {
         if !metadata.is_valid() {
             return AttachOutcome::Outranked;
         }
+
         let Some(start) = self.peek_start(key, dot) else {
             return self.buffer_early(key, dot, |early| {
                 early.metadata = Some(early.metadata.take().unwrap_or_default().merged(
@@ -280,17 +289,21 @@ impl Registry {
                 ));
             });
         };
+
         let known = start.metadata().map(Arc::as_ref);
         if known == Some(metadata) {
             return AttachOutcome::Outranked;
         }
+
         let room = (available_bytes(&start.spec), available_keys(&start.spec));
         let merged = known.unwrap_or(&VersionedMetadata::default()).merged(metadata, key, room);
         if known == Some(&merged) {
             return AttachOutcome::Outranked;
         }
+
         let spec = Arc::new(ChildSpec::clone(&start.spec).metadata(merged.values()));
         invariant!(spec.metadata.size() <= available_bytes(&spec), "merged metadata exceeds its limit");
+
         self.update_metadata_digests(key, dot, false);
         self.attach(key, dot, |attached| {
             attached.metadata = Some(Box::new(ChangedMetadata { versions: merged.into(), spec }))

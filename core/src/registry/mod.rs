@@ -254,6 +254,7 @@ impl Registry {
         {
             placements.push(self.placement(row));
         }
+
         placements.sort_unstable_by(|a, b| (a.role, &a.pid).cmp(&(b.role, &b.pid)));
         let spec = record.winner().map(|start| start.current_spec().clone());
         (spec.is_some() || !placements.is_empty()).then_some(Lookup { spec, placements })
@@ -269,11 +270,13 @@ impl Registry {
             }
             return result;
         }
+
         let mut record = Record::default();
         let result = change(&mut record);
         if !record.is_empty() {
             self.records.insert(key.clone(), record);
         }
+
         result
     }
 

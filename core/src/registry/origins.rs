@@ -45,6 +45,7 @@ impl Origins {
                 u16::try_from(self.slots.len() - 1).ok()?
             }
         };
+
         self.index.insert(member.clone(), at);
         Some(at)
     }
@@ -97,6 +98,7 @@ impl Registry {
         if let Some(&at) = self.origins.index.get(member) {
             return Some(at);
         }
+
         let at = self.origins.add(member)?;
         self.seen.clear_origin(at);
         if self
@@ -106,6 +108,7 @@ impl Registry {
         {
             self.seen.insert_upto(at, ALL_STARTS);
         }
+
         Some(at)
     }
 
@@ -177,6 +180,7 @@ impl Registry {
             let counts = upto != ALL_STARTS && is_past(member);
             counts.then(|| (member, digest_of_seen(member.boot, upto, beyond.iter())))
         });
+
         let incarnations: Vec<(&Member, u64)> = one_by_one.collect();
         let mut past: Vec<(NodeId, Boot, u64)> = Vec::new();
         for (at, (member, digest)) in incarnations.iter().enumerate() {
@@ -186,6 +190,7 @@ impl Registry {
             {
                 continue;
             }
+
             match past.last_mut().filter(|last| last.0 == member.node) {
                 Some(last) => {
                     last.1 = member.boot;
@@ -194,6 +199,7 @@ impl Registry {
                 None => past.push((member.node.clone(), member.boot, *digest)),
             }
         }
+
         past
     }
 
@@ -226,6 +232,7 @@ impl Registry {
             .filter(|(member, at)| closed(member) && idle(**at) && !named(**at))
             .map(|(member, at)| (member.clone(), *at))
             .collect();
+
         for (member, at) in gone {
             self.early_attachments.forget_origin(at);
             self.seen.clear_origin(at);
@@ -239,6 +246,7 @@ impl Registry {
     pub(crate) fn rename_origin(&mut self, former: &Member, new: &Member) -> Option<(Vec<(Key, Dot)>, u16)> {
         let at = self.origins.index.remove(former)?;
         self.visits.add(self.records.len());
+
         let starts = self
             .records
             .iter()
@@ -247,17 +255,20 @@ impl Registry {
             .filter(|(_, start)| start.dot.origin() == at)
             .map(|(key, start)| (key.clone(), start.dot))
             .collect();
+
         for (key, dot) in live.iter() {
             self.update_digests(key, *dot, false);
             self.update_metadata_digests(key, *dot, false);
         }
         self.origins.slots[usize::from(at)].member = new.clone();
         self.origins.index.insert(new.clone(), at);
+
         for (key, dot) in live.iter() {
             self.update_digests(key, *dot, true);
             self.update_metadata_digests(key, *dot, true);
             self.reposition_start(key, *dot);
         }
+
         let (upto, beyond) = self
             .seen
             .seen_from(at)
@@ -265,9 +276,11 @@ impl Registry {
             .unwrap_or_default();
         let known_as = self.intern_origin(former)?;
         self.seen.insert_upto(known_as, upto);
+
         for counter in beyond.iter() {
             self.seen.insert(Dot::new(known_as, counter));
         }
+
         Some((live, known_as))
     }
 
@@ -316,6 +329,7 @@ mod tests {
         let mut registry = registry();
         declare(&mut registry, &member(1), 1, "a");
         assert!(registry.origins.is_consistent());
+
         registry.origins.free.push(0);
         assert!(!registry.origins.is_consistent());
         (registry.origins.free, registry.origins.index) = Default::default();
@@ -333,6 +347,7 @@ mod tests {
         }
         assert!(registry.is_origin_referenced(dot.origin()));
         assert_eq!(registry.lives(), 199);
+
         let past = registry.closable_incarnations(|_| 0, |member| member.boot < Boot(199));
         assert_eq!(past.iter().map(|(node, boot, _)| (node.as_str(), boot.0)).collect::<Vec<_>>(), [("n", 198)]);
         assert_eq!(
@@ -342,11 +357,13 @@ mod tests {
                 .map(|of| of.1),
             Some(Boot(195))
         );
+
         assert!(
             registry
                 .closable_incarnations(|_| 198, |member| member.boot < Boot(199))
                 .is_empty()
         );
+
         let root = registry.root_digest();
         registry.close_incarnations(&member(0).node, Boot(198));
         registry.reclaim_origins(|_| false);
@@ -357,9 +374,11 @@ mod tests {
             1,
             "the open incarnation is still tracked individually"
         );
+
         // A late start from a closed incarnation is not treated as new.
         let (late, _) = declare(&mut registry, &member(150), 7, "c");
         assert!(registry.record(&late).is_none());
+
         registry.remove(&key, dot);
         registry.reclaim_origins(|_| false);
         assert_eq!((registry.lives(), registry.len()), (1, 0));
@@ -371,6 +390,7 @@ mod tests {
         let (key, dot) = declare(&mut registry, &member(5), 3, "a");
         let (other, rival) = declare(&mut registry, &member(7), 3, "a");
         assert_eq!((&key, registry.record(&key).unwrap().winner().unwrap().dot), (&other, dot));
+
         let (live, former) = registry.rename_origin(&member(5), &member(9)).unwrap();
         assert_eq!(live, [(key.clone(), dot)]);
         assert_eq!(registry.origin_of(dot), &member(9));
@@ -378,6 +398,7 @@ mod tests {
             registry.context().covers(Dot::new(former, 3)) && !registry.record(&key).unwrap().has(Dot::new(former, 3))
         );
         assert_eq!(registry.record(&key).unwrap().winner().unwrap().dot, rival, "ranked by their new origins");
+
         // The digest equals that of a registry in which the new incarnation declared the start.
         let mut straight = self::registry();
         declare(&mut straight, &member(9), 3, "a");

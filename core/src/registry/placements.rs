@@ -101,6 +101,7 @@ impl Registry {
         } else {
             self.hosts[at] = host;
         }
+
         HostIx::try_from(at).unwrap_or(HostIx::MAX)
     }
 
@@ -160,6 +161,7 @@ impl Registry {
     pub(crate) fn put_row(&mut self, key: &Key, row: Row) -> Option<Row> {
         let host = row.host as usize;
         self.origins.add_ref(row.dot);
+
         let before = self.edit(key, |record| match record.rows.iter_mut().find(|old| old.host == row.host) {
             Some(old) => Some(core::mem::replace(old, row)),
             None => {
@@ -167,10 +169,12 @@ impl Registry {
                 None
             }
         });
+
         match &before {
             Some(before) => self.origins.drop_ref(before.dot),
             None => self.hosts[host].row_count += 1,
         }
+
         before
     }
 
@@ -182,6 +186,7 @@ impl Registry {
             self.hosts[host as usize].row_count -= 1;
             self.origins.drop_ref(row.dot);
         }
+
         taken
     }
 
@@ -192,6 +197,7 @@ impl Registry {
         if now.member.boot == now.pid_boot {
             return None;
         }
+
         let is_former = |it: &Host| {
             !it.visible && it.pid_boot == now.pid_boot && it.member.node == now.member.node && it.member != now.member
         };
@@ -224,6 +230,7 @@ impl Registry {
                 affected.push(key.clone());
             }
         }
+
         let mut taken = Vec::new();
         for key in affected {
             let Some(record) = self.records.get_mut(&key) else { continue };
@@ -235,10 +242,12 @@ impl Registry {
                 self.origins.drop_ref(row.dot);
                 taken.push((key.clone(), row));
             }
+
             if record.is_empty() {
                 self.records.remove(&key);
             }
         }
+
         (taken, looked, resume)
     }
 
@@ -280,6 +289,7 @@ impl Registry {
             *row = newer.clone();
             row.host = host;
         }
+
         (self.put_row(key, row.clone()).or(replaced), hidden)
     }
 
@@ -292,6 +302,7 @@ impl Registry {
             .iter()
             .map(|row| row.host)
             .filter(|other| ![host, ME].contains(other));
+
         others.find(|other| self.host(*other).member == self.host(host).member)
     }
 
@@ -331,6 +342,7 @@ mod tests {
         registry.put_row(&Key::new(&known), Row::new(host, dot, 1, 0, 1));
         registry.override_row_count(host, limits::ROWS + limits::BATCH - 1);
         assert!(registry.has_room_for_row(host, &new));
+
         registry.override_row_count(host, limits::ROWS + limits::BATCH);
         assert!(!registry.has_room_for_row(host, &new));
         assert!(registry.has_room_for_row(host, &known));

@@ -44,10 +44,12 @@ fn digests_are_stable_across_releases() {
     assert_eq!((registry.declared_digest(), registry.is_empty()), (0, true));
     let (a, first) = declare(&mut registry, &member("n", 5), 1, "a");
     assert_eq!((registry.buckets()[923], registry.is_empty()), (0x09a5_863e_c953_84f0, false));
+
     let (b, second) = declare(&mut registry, &member("n", 5), 2, "b");
     registry.assign(&b, second, assignment(1, "m"));
     assert_eq!(registry.declared_digest(), 0xf911_7029_b680_469c);
     assert_eq!(digest_of_seen(Boot(5), 3, [7]), 0xd6bd_15a9_9ea8_e81e);
+
     registry.remove(&a, first);
     registry.remove(&b, second);
     assert_eq!((registry.declared_digest(), registry.buckets()[923], registry.is_empty()), (0, 0, true));
@@ -67,14 +69,17 @@ fn pins_and_labels_constrain_starts() {
     let by = member("n", 1);
     let (a, plain) = declare(&mut registry, &by, 1, "a");
     assert!(!registry.has_constrained_starts());
+
     for version in [1, 2] {
         assert_eq!(registry.assign(&a, plain, assignment(version, "m")), AttachOutcome::Applied);
         assert_eq!(registry.assign(&a, plain, assignment(version, "m")), AttachOutcome::Outranked);
     }
+
     let picky = dot(&mut registry, &by, 2);
     registry.declare(&key("b"), picky, Arc::new(spec("b").requires(["gpu"])));
     registry.remove(&a, plain);
     assert!(registry.has_constrained_starts());
+
     registry.assign(&key("b"), picky, assignment(1, "m"));
     registry.remove(&key("b"), picky);
     assert!(!registry.has_constrained_starts());
@@ -125,15 +130,18 @@ fn listings_respect_size_and_entry_limits() {
         .zip(1..)
         .map(|(id, at)| declare(&mut registry, &by, at, id))
         .collect();
+
     children.sort();
     let mut seen = Context::default();
     seen.insert(children[0].1);
+
     let listed = |registry: &Registry, asker: &Context, budget, most| {
         let part = registry.listing(0, u64::MAX, asker, budget, most);
         let count = part.seen.len() + part.unseen.len();
         assert_eq!(part.to, children.get(count).map_or(u64::MAX, |(next, _)| next.hash - 1));
         (part.seen.len(), part.unseen.len())
     };
+
     let unseen = 16 + spec("a").size();
     let empty = Context::default();
     for most in 1..=4 {
@@ -144,6 +152,7 @@ fn listings_respect_size_and_entry_limits() {
         assert_eq!(listed(&registry, &seen, 10 + unseen * most, 9), (1, 3.min(most)));
         assert_eq!(listed(&registry, &seen, 11 + unseen * most, 9), (1, 3.min(most + 1)));
     }
+
     let (first, of_first) = children[0].clone();
     registry.assign(&first, of_first, assignment(1, "m"));
     let assigned = unseen + assignment(1, "m").size() + 1 + 10;
@@ -158,17 +167,21 @@ fn running_copies_stay_visible_after_removal() {
     let (a, start) = declare(&mut registry, &by, 1, "a");
     let host = registry.add_host(by.clone(), Boot(7));
     assert_eq!(registry.shown().collect::<Vec<_>>(), [member("me", 1), member("n", 7)]);
+
     registry.put_row(&a, Row::new(host, start, 3, 0, 1));
     let placements = |registry: &Registry| registry.lookup(&a.id).map(|found| found.placements.len());
     assert_eq!(placements(&registry), Some(0), "the instance is not up yet");
+
     let mut running = Row::new(host, start, 3, 0, 1);
     running.state = RowState::Running;
     assert!(registry.put_row(&a, running).is_some() && registry.host_row_count(host) == 1);
     assert_eq!(placements(&registry), Some(1));
+
     registry.remove(&a, start);
     assert!(!registry.record(&a).unwrap().is_declared());
     assert_eq!((placements(&registry), registry.iter().count(), registry.len()), (Some(1), 1, 0));
     assert_eq!(registry.record(&a).unwrap().peer_rows(&registry).count(), 1);
+
     registry.retire_host(host);
     assert_eq!((placements(&registry), registry.iter().count()), (None, 0));
     assert_eq!(registry.record(&a).unwrap().peer_rows(&registry).count(), 0);
@@ -196,11 +209,13 @@ fn sweeping_frees_a_retired_hosts_index() {
     let start = dot(&mut registry, &by, 1);
     let mut keys = ["a", "b", "c"].map(key);
     keys.sort();
+
     for key in &keys {
         registry.put_row(key, Row::new(gone, start, 1, 0, 1));
     }
     registry.retire_host(gone);
     assert_eq!(registry.add_host(member("p", 1), Boot(1)), 3, "the retired host still has rows");
+
     let sweep = |registry: &mut Registry, from: &RangeStart, to, most| {
         let (taken, _, resume) = registry.sweep_retired_rows(from, to, most);
         (taken.into_iter().map(|(key, ..)| key).collect::<Vec<_>>(), resume)
@@ -208,6 +223,7 @@ fn sweeping_frees_a_retired_hosts_index() {
     let all = RangeStart::Hash(0);
     assert_eq!(sweep(&mut registry, &all, keys[0].hash - 1, 9), (Vec::new(), None));
     assert_eq!(sweep(&mut registry, &all, keys[0].hash, 9), (keys[..1].to_vec(), None));
+
     registry.put_row(&keys[0], Row::new(gone, start, 1, 0, 1));
     assert_eq!(sweep(&mut registry, &all, u64::MAX, 2), (keys[..2].to_vec(), Some(keys[1].clone())));
     assert_eq!(sweep(&mut registry, &RangeStart::After(keys[1].clone()), u64::MAX, 2), (keys[2..].to_vec(), None));
@@ -221,23 +237,28 @@ fn reused_origin_indices_start_clean() {
     let mut registry = registry();
     let (a, start) = declare(&mut registry, &member("n", 1), 1, "a");
     assert!(!registry.is_origin_closed(start));
+
     registry.close_incarnations(&member("n", 1).node, Boot(1));
     assert!(registry.is_origin_closed(start));
     registry.reclaim_origins(|_| false);
     assert_eq!(registry.lives(), 1, "a start refers to the incarnation");
+
     registry.remove(&a, start);
     registry.reclaim_origins(|_| false);
     assert_eq!(registry.lives(), 0);
     let (_, next) = declare(&mut registry, &member("o", 1), 1, "b");
     assert_eq!((next, registry.is_origin_closed(next)), (start, false));
+
     let mut others = Context::default();
     registry.close_incarnations_in(&mut others, &member("o", 1).node, Boot(0));
     assert!(!others.covers(next));
+
     registry.close_incarnations_in(&mut others, &member("o", 1).node, Boot(1));
     assert!(
         others.covers(next) && !registry.is_origin_closed(next),
         "closing in a peer's context is not a local close"
     );
+
     let (_, later) = declare(&mut registry, &member("n", 2), 1, "c");
     assert!(
         !registry.is_origin_closed(later) && registry.rank(later) < registry.rank(next),
@@ -299,6 +320,7 @@ fn different_contexts_have_different_digests() {
         prints.insert(context.digest());
         count += 1;
     };
+
     note(&|_| {});
     note(&|context| context.insert(Dot::new(0, 2)));
     for bit in 0..48 {
@@ -308,6 +330,7 @@ fn different_contexts_have_different_digests() {
             context.close_incarnations(&member("b", 0).node, Boot(1 << bit));
         });
     }
+
     for origin in 2..20 {
         note(&|context| context.insert_upto(origin, 1));
     }

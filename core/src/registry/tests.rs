@@ -125,6 +125,7 @@ impl World {
         let assignment = Assignment { version, by: member(at).node, nodes, is_preference: to == 0 };
         let highest = self.assigned.entry(name.clone()).or_insert_with(|| assignment.clone());
         *highest = highest.clone().max(assignment.clone());
+
         let change = Change::Assign(id.clone(), name, assignment);
         self.apply(at, &change);
         self.changes.push(change);
@@ -147,6 +148,7 @@ impl World {
                 let id = child(id);
                 let name = (member(at), self.counters[at]);
                 self.started.insert(name.clone(), id.clone());
+
                 let change = Change::Start(id, name);
                 self.apply(at, &change);
                 self.changes.push(change);
@@ -182,9 +184,11 @@ impl World {
                 if done == most {
                     return;
                 }
+
                 done += 1;
                 let asker = self.context(a, b);
                 let part = self.replicas[b].listing(from, to, &asker, 1, 1);
+
                 let context = self.context(b, a);
                 let dots = part.seen.iter().chain(part.unseen.iter().map(|(dot, _)| dot));
                 let names: Vec<StartId> = dots
@@ -194,10 +198,12 @@ impl World {
                 for (key, dot) in self.replicas[a].removed_by_peer(from, part.to, &context, &listed, usize::MAX).0 {
                     self.replicas[a].remove(&key, dot);
                 }
+
                 let unseen = &listed[part.seen.len()..];
                 for ((_, spec), dot) in part.unseen.iter().zip(unseen) {
                     self.replicas[a].declare(&Key::new(&spec.id), *dot, spec.clone());
                 }
+
                 for (id, dot, assignment) in part.assigned {
                     let name = (self.replicas[b].origin_of(dot).clone(), dot.counter());
                     self.apply(a, &Change::Assign(id, name, assignment));
@@ -205,6 +211,7 @@ impl World {
                 if part.to == to {
                     break;
                 }
+
                 from = part.to + 1;
             }
         }
@@ -226,6 +233,7 @@ impl World {
                 context.insert(Dot::new(origin, counter));
             }
         }
+
         context
     }
 
@@ -264,6 +272,7 @@ proptest! {
                 }
             }
         }
+
         for _ in 0..2 {
             for a in 0..REPLICAS {
                 for b in (0..REPLICAS).filter(|b| *b != a) {
@@ -271,10 +280,12 @@ proptest! {
                 }
             }
         }
+
         let alive = world.alive();
         for at in 0..REPLICAS {
             prop_assert_eq!(&world.declared(at), &alive);
             prop_assert_eq!(world.replicas[at].root_digest(), world.replicas[0].root_digest());
+
             // Each remaining start has its highest assignment, and removed starts have none.
             let mut assigned = world.assigned.clone();
             assigned.retain(|name, _| alive.iter().any(|(_, alive)| alive == name));
@@ -291,6 +302,7 @@ proptest! {
         for op in ops {
             world.run(op);
         }
+
         let changes = world.changes.clone();
         let mut shuffled = changes.clone();
         let mut state = order;
@@ -298,8 +310,10 @@ proptest! {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             shuffled.swap(at, usize::try_from(state >> 33).unwrap() % (at + 1));
         }
+
         let mut forward = World::new();
         let mut mixed = World::new();
+
         for change in changes.iter() {
             forward.apply(0, change);
         }
@@ -307,6 +321,7 @@ proptest! {
             mixed.apply(0, change);
         }
         prop_assert_eq!(forward.replicas[0].root_digest(), mixed.replicas[0].root_digest());
+
         for id in 0..6 {
             prop_assert_eq!(forward.start_ids(0, &child(id)), mixed.start_ids(0, &child(id)));
         }
@@ -329,6 +344,7 @@ fn listings_bound_the_records_visited() {
             key.hash
         })
         .collect();
+
     hashes.sort_unstable();
     let part = registry.listing(0, u64::MAX, &Context::default(), usize::MAX, 10);
     assert_eq!((part.to, part.unseen.len()), (hashes[10] - 1, 0));

@@ -49,6 +49,7 @@ impl Requests {
                 _ => {}
             }
         }
+
         None
     }
 
@@ -63,6 +64,7 @@ impl Requests {
             let have = others.filter(|peer| peer.acked_op() >= op).count();
             return have + 1 >= needed as usize;
         }
+
         // Prefer ready members: a change that only leaving members hold may vanish with them.
         let stays = |peer: &&Peer| peer.phase() == Some(Phase::Ready);
         let some_stay = site.view_peers().any(|peer| stays(&peer));
@@ -88,6 +90,7 @@ impl Requests {
         if !start.has_failed() && !self.is_replicated(site, start.op) {
             start.time_out_unreplicated();
         }
+
         // The rollback shares the request's deadline. Children that have not ended by then are still stopped.
         let deadline = start.deadline.max(now);
         let undo = self.insert_at_front(OpenRequest::Stop(StopRequest::rollback_of(start, deadline)));
@@ -113,6 +116,7 @@ impl Requests {
                     Phase::Leaving => StartError::Leaving,
                     Phase::Ready => StartError::Overloaded(open),
                 };
+
                 (start.reply, Reply::Start(Err(error)))
             }
             Some(OpenRequest::Stop(stop)) => {
@@ -122,10 +126,12 @@ impl Requests {
                     Phase::Leaving => StopError::Leaving,
                     Phase::Ready => StopError::Overloaded(open),
                 };
+
                 (stop.reply, Reply::Stop(Err(error)))
             }
             None => return,
         };
+
         if let Some(id) = id {
             step.reply(id, reply);
         }
@@ -154,6 +160,7 @@ impl Requests {
             OpenRequest::Stop(stop) if stop.reply.is_none() && (!is_locked || stop.is_rollback) => &mut stop.deadline,
             _ => return false,
         };
+
         self.deadlines.remove(&(*deadline, number));
         *deadline = now + Duration::from_secs(1);
         self.deadlines.insert((*deadline, number));
@@ -201,6 +208,7 @@ impl Requests {
             }
             None => {}
         }
+
         None
     }
 }

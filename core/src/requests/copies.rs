@@ -18,10 +18,12 @@ impl Requests {
         if site.is_own_start(row.dot()) {
             self.record_start_ran(row.dot().counter(), || site.registry.pid(row));
         }
+
         if !site.config().redundancy.is_several() {
             self.resolve_with_copy(site, row);
             return false;
         }
+
         self.awaits_this_start(site, row.dot()) && self.settle_start(site, key, row.dot())
     }
 
@@ -36,10 +38,12 @@ impl Requests {
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
             return self.take_superseded(site, dot) && !is_up;
         }
+
         if site.config().redundancy.is_several() {
             self.record_failure(dot.counter(), node, why);
             return self.settle_start(site, key, dot);
         }
+
         self.resolve_start(site, dot, || Outcome::Failed(Some(node), why));
         true
     }
@@ -84,6 +88,7 @@ impl Requests {
             }
             has_failed |= was_awaited;
         }
+
         has_failed
     }
 
@@ -106,11 +111,13 @@ impl Requests {
         else {
             return false;
         };
+
         if !up.is_empty() {
             self.clear_failures(dot.counter(), &up);
             self.resolve_start(site, dot, || Outcome::Started(up));
             return false;
         }
+
         let first = self.failed_copies(dot.counter()).first().cloned();
         let (node, why) = first.map_or((None, ChildFailure::NotFound), |(node, why)| (Some(node), why));
         self.resolve_start(site, dot, || Outcome::Failed(node, why));
@@ -124,6 +131,7 @@ impl Requests {
         let owners = site.view.owners(&record.placement_subject(key)?);
         let is_up =
             |row: &&Row| row.state == RowState::Running && row.dot() == dot && site.registry.is_visible(row.host);
+
         if site.is_paused() {
             // While rebalancing is paused, a new owner starts no copy if enough copies already run.
             let up: SmallVec<[Pid; 1]> = record.rows().iter().filter(is_up).map(|row| site.registry.pid(row)).collect();
@@ -131,6 +139,7 @@ impl Requests {
                 return Some(up);
             }
         }
+
         let failed = self.failed_copies(dot.counter());
         let spared = |node: &NodeId| {
             let begun = record.rows().iter().any(|row| site.registry.node_of(row) == node);
@@ -139,6 +148,7 @@ impl Requests {
                     .placement_subject(key)
                     .is_some_and(|subject| site.view.is_blocked_by_cordon(node, &subject, &owners))
         };
+
         let mut up = SmallVec::new();
         for owner in &owners {
             let serves = |row: &&Row| is_up(row) && site.registry.node_of(row) == *owner;
@@ -148,6 +158,7 @@ impl Requests {
                 None => return None,
             }
         }
+
         (!up.is_empty() || !failed.is_empty()).then_some(up)
     }
 }

@@ -63,6 +63,7 @@ impl FinishingInstances {
         let alive = |sequence| Some(WireGone { id: supervisor.get(sequence)?.key.id.clone(), sequence });
         let instances: Vec<WireGone> = some.filter_map(alive).collect();
         self.due = self.due.filter(|_| !self.unannounced.is_empty());
+
         for peer in topology.view_peers().filter(|_| !instances.is_empty()) {
             send(step, topology, &peer.member, &instances);
         }

@@ -101,6 +101,7 @@ impl GetOrStarts {
         let Some(getter) = self.open.get_mut(&number) else { return };
         let Some(due) = getter.due.take() else { return };
         self.due.remove(&(due, number));
+
         if let Some(waiting) = self.by_child.get_mut(&getter.spec.id) {
             waiting.remove(&number);
             if waiting.is_empty() {
@@ -134,6 +135,7 @@ impl GetOrStarts {
             });
             return None;
         }
+
         self.next_number += 1;
         let spec = Arc::new(spec);
         let deadline = step.now + timeout;
@@ -158,12 +160,14 @@ impl GetOrStarts {
             self.answer_or_back_off(step, site, number);
             return None;
         }
+
         let spec = getter.spec.clone();
         let timeout = getter.deadline.since(step.now);
         if let Err(error) = super::start::check_size(&spec) {
             step.push_start_decision(number, Decision::Failed(error.to_string()));
             return None;
         }
+
         #[cfg(feature = "buggify")]
         self.count_attempt_in_args(number);
         Some((spec, timeout))
@@ -235,11 +239,13 @@ impl GetOrStarts {
         if site.quorum().is_locked() {
             return Some(Err(GetOrStartError::Locked(site.config().id.clone())));
         }
+
         let record = site.registry.record(&Key::new(id));
         let kind = record.and_then(Record::winner).map(|start| &start.spec.kind);
         if let Some(kind) = kind.filter(|kind| **kind != getter.spec.kind) {
             return Some(Err(GetOrStartError::OtherKind(id.clone(), kind.clone())));
         }
+
         let runs = record.is_some_and(|record| site.runs_with_kind(record, &getter.spec.kind));
         let is_over = now >= getter.deadline;
         match (getter.started, runs) {
@@ -278,6 +284,7 @@ impl Site {
         if sabotaged!(self.config(), FindEarly) {
             return record.is_declared();
         }
+
         let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);
         let running = record.rows().iter().filter(|row| row.state == RowState::Running);
         let mut copies = running
@@ -291,6 +298,7 @@ impl Site {
 impl From<Reply> for Decision {
     fn from(reply: Reply) -> Self {
         use StartError::{AlreadyStarted, Joining, Leaving, Locked, Overloaded};
+
         match reply {
             Reply::Start(Ok(StartOutcome::Done(result))) if result.pid().is_some() => Self::Started,
             Reply::Start(Ok(StartOutcome::Done(mut result))) => match result.errors.pop().map(|failure| failure.reason)

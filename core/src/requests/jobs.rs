@@ -24,11 +24,13 @@ impl Requests {
         if !is_job || !self.awaits_this_start(site, dot) {
             return false;
         }
+
         let rows = site.registry.record(key).map_or(&[][..], Record::rows);
         let running = rows.iter().find(|row| row.dot() == dot && row.state == RowState::Running);
         if let Some(row) = running {
             self.resolve_with_copy(site, row);
         }
+
         running.is_none()
     }
 

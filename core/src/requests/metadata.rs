@@ -64,10 +64,12 @@ fn check_protocols(site: &Site) -> Result<(), MetadataError> {
         } else {
             incarnations.protocol_of(node)
         };
+
         // An earlier change vouches for the absent nodes that this node has never met.
         let is_in_doubt = incarnations.may_be_below(node, METADATA_SINCE) && !site.registry.has_changed_metadata();
         protocol.map_or(is_in_doubt, |protocol| protocol < METADATA_SINCE)
     });
+
     let older = Vec::from_iter(older.cloned());
     if older.is_empty() {
         Ok(())
@@ -117,6 +119,7 @@ impl MetadataChanges {
             let reply = Reply::MetadataChanged(Err(MetadataError::Busy(step.hub.clone())));
             return step.fx.push(Effect::Reply { id: caller, reply });
         }
+
         let number = self.open.last_key_value().map_or(0, |(last, _)| last + 1);
         let deadline = step.now + timeout;
         self.open
@@ -141,11 +144,13 @@ impl MetadataChanges {
         let number = self.queued.pop_first()?;
         let decided = self.open.get(&number)?.decide(site);
         let (dot, metadata) = decided.map_err(|error| self.answer(step, number, |_| Err(error))).ok()?;
+
         // Unchanged metadata stays in the form that older releases can read.
         if metadata.floor == 0 && metadata.entries.iter().all(|entry| entry.version == 0) {
             self.answer(step, number, |_| Ok(()));
             return None;
         }
+
         let open = self.open.get_mut(&number)?;
         outbox.advance_op();
         outbox.add_metadata(&site.registry, &open.key.id, dot, metadata.clone().into());
@@ -195,6 +200,7 @@ impl MetadataChanges {
         let Some(open) = self.open.remove(&number) else { return };
         self.queued.remove(&number);
         self.deadlines.remove(&(open.deadline, number));
+
         if let Stage::Applied { op, .. } = open.stage {
             self.sent.remove(&op);
         }

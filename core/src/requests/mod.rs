@@ -95,6 +95,7 @@ impl Requests {
         if open.has_work() {
             self.unprocessed.push_back(self.next_number);
         }
+
         self.open.insert(self.next_number, open);
         self.touched.insert(self.next_number);
         self.next_number
@@ -136,6 +137,7 @@ impl Requests {
             self.open.get(&number).is_some_and(OpenRequest::has_work),
             "request {number} is queued, but has no work"
         );
+
         match self.open.get(&number)? {
             OpenRequest::Start(start) if start.existence_checked_count.is_some() => Some((number, SliceKind::Check)),
             OpenRequest::Start(_) => Some((number, SliceKind::Start)),
@@ -188,11 +190,13 @@ impl Requests {
                     slots.len()
                 }
             };
+
             most -= looked;
             if most == 0 {
                 return Some((*number, at + looked));
             }
         }
+
         None
     }
 
@@ -220,6 +224,7 @@ impl Requests {
                 self.touched.insert(number);
             }
         }
+
         true
     }
 
@@ -243,6 +248,7 @@ impl Requests {
             (OpenRequest::Start(start), at) => start.failed_copies.get(at),
             (OpenRequest::Stop(_), _) => None,
         };
+
         failed().map_or(&[], Vec::as_slice)
     }
 
@@ -318,6 +324,7 @@ impl Requests {
             .range((from.saturating_add(1), 0)..(upto.saturating_add(1), 0))
             .copied()
             .collect();
+
         for waiting in these {
             self.unacked.remove(&waiting);
             self.touched.insert(waiting.1);
@@ -336,9 +343,11 @@ impl Requests {
         self.deadlines.remove(&(open.deadline(), number));
         self.unacked.remove(&(open.op(), number));
         self.touched.remove(&number);
+
         if open.has_work() {
             self.dequeue(number);
         }
+
         match &open {
             OpenRequest::Start(start) => {
                 for (_, dot) in start.unresolved() {
@@ -360,12 +369,14 @@ impl Requests {
                 }
             }
         }
+
         invariant!(self.deadlines.len() == self.open.len(), "each open request has one deadline");
         invariant!(
             !self.open.is_empty()
                 || self.unprocessed.is_empty() && self.start_waiters.is_empty() && self.stop_waiters.is_empty(),
             "an index outlives the last request: {self:?}"
         );
+
         Some(open)
     }
 }

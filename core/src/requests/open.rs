@@ -128,6 +128,7 @@ impl StartRequest {
             self.pending_count == self.unresolved().count(),
             "a start has miscounted its pending children: {self:?}"
         );
+
         let mut started = Vec::new();
         let mut errors = Vec::new();
         let unminted = self.todo.into_iter().map(|spec| (spec.id, None, Outcome::Pending));
@@ -136,6 +137,7 @@ impl StartRequest {
             let several = !failed.is_empty();
             let failure = |(node, reason)| Failure { id: id.clone(), node: Some(node), reason };
             errors.extend(failed.into_iter().map(failure));
+
             match outcome {
                 Outcome::Started(pids) => started.push((id, pids.into_vec())),
                 // The failure of each copy was already reported above.
@@ -144,6 +146,7 @@ impl StartRequest {
                 Outcome::Pending => errors.push(Failure { id, node: None, reason: ChildFailure::Timeout }),
             }
         }
+
         let status = if errors.is_empty() { Status::Ok } else { Status::Error };
         StartResult { status, started, errors, rollback }
     }
@@ -222,6 +225,7 @@ impl StopRequest {
             self.pending_count == self.slots.iter().filter(|slot| slot.pending).count(),
             "a stop has miscounted its pending children: {self:?}"
         );
+
         let mut stopped = Vec::new();
         let mut errors = Vec::new();
         for slot in self.slots {
@@ -233,16 +237,19 @@ impl StopRequest {
                 None => stopped.push((slot.id, slot.nodes)),
             }
         }
+
         errors.extend(
             self.unknown
                 .into_iter()
                 .map(|id| Failure { id, node: None, reason: ChildFailure::NotFound }),
         );
+
         errors.extend(
             self.todo
                 .into_iter()
                 .map(|(id, _)| Failure { id, node: None, reason: ChildFailure::Timeout }),
         );
+
         let status = if errors.is_empty() { Status::Ok } else { Status::Error };
         StopResult { status, stopped, errors }
     }
@@ -291,6 +298,7 @@ impl OpenRequest {
         if !self.has_work() {
             return None;
         }
+
         Some(match self {
             OpenRequest::Start(start) => {
                 let todo = start.todo.clone().into();

@@ -29,6 +29,7 @@ impl Requests {
         if let Err(error) = accepted.and_then(|()| check_mapping(site, &children, options.child_mapping.as_ref())) {
             return step.reply(caller, Reply::Start(Err(error)));
         }
+
         let deadline = step.now + options.timeout;
         let mut request =
             StartRequest::new(Some(caller), children, options.check_existing, deadline, options.on_failure);
@@ -44,12 +45,14 @@ impl Requests {
         if site.phase == Phase::Leaving {
             return Err(StartError::Leaving);
         }
+
         if site.quorum().is_locked() {
             return Err(StartError::Locked(site.config().id.clone()));
         }
         if open >= limits::OPEN_REQUESTS {
             return Err(StartError::Overloaded(open));
         }
+
         children.iter().try_for_each(check_size)
     }
 
@@ -91,6 +94,7 @@ impl Requests {
         let from = start.existence_checked_count.unwrap_or(0);
         let upto = (from + most).min(start.todo.len());
         site.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
+
         for spec in start.todo.range(from..upto) {
             if site
                 .registry
@@ -100,10 +104,12 @@ impl Requests {
                 start.existing.push(spec.id.clone());
             }
         }
+
         start.existence_checked_count = (upto < start.todo.len()).then_some(upto);
         if start.existence_checked_count.is_some() {
             return upto - from;
         }
+
         if !start.existing.is_empty() {
             let id = start.reply;
             let existing = core::mem::take(&mut start.existing);
@@ -112,6 +118,7 @@ impl Requests {
                 step.reply(id, Reply::Start(Err(StartError::AlreadyStarted(existing))));
             }
         }
+
         upto - from
     }
 
@@ -119,6 +126,7 @@ impl Requests {
     pub(crate) fn take_specs(&mut self, number: RequestNumber, most: usize, window: usize) -> Vec<ChildSpec> {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return Vec::new() };
         invariant!(start.existence_checked_count.is_none(), "a batch is declared before it is checked");
+
         // Also limit the size of this slice of starts: it must fit into the window, the cap on unacknowledged bytes
         // sent to one member.
         let mut bytes = 0;
@@ -193,6 +201,7 @@ fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapp
         }
         Some(mapping) => mapping,
     };
+
     let copies = site.view.wanted_copy_count();
     for spec in children {
         let nodes = mapping
@@ -203,11 +212,13 @@ fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapp
             let nodes = nodes.len();
             return Err(StartError::ChildReplicationMismatch { id, nodes, copies });
         }
+
         let twice = nodes.iter().enumerate().find(|(at, node)| nodes[..*at].contains(node));
         if let Some((_, node)) = twice {
             let why = format_smolstr!("child `{}` is mapped to node `{node}` twice: name each once", spec.id);
             return Err(StartError::InvalidChildMapping(why));
         }
     }
+
     Ok(())
 }

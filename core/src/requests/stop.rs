@@ -49,10 +49,12 @@ impl Requests {
             (_, _, open) if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
             _ => None,
         };
+
         if let Some(error) = refused {
             step.fx.push(Effect::Reply { id, reply: Reply::Stop(Err(error)) });
             return;
         }
+
         let mut request = StopRequest::new(Some(Caller::Driver(id)), ids, step.now + options.timeout);
         request.awaits_outcome = options.wait;
         self.insert(OpenRequest::Stop(request));
@@ -76,12 +78,14 @@ impl Requests {
         if let Some(dot) = only {
             return Some((Dots::from([dot]), Dots::from([dot])));
         }
+
         let Some(record) = registry.record(key).filter(|record| !record.starts().is_empty()) else {
             if let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) {
                 stop.unknown.push(key.id.clone());
             }
             return None;
         };
+
         let dots: Dots = record.starts().iter().map(|start| start.dot).collect();
         // The caller expects no copy to run after the stop, so also wait for those of starts that were removed before.
         let removed = record
@@ -123,6 +127,7 @@ impl Requests {
             if is_declared || !site.registry.context().covers(dot) {
                 return;
             }
+
             let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let is_unacked = site.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
             let dots = &mut stop.slots[at].dots;
@@ -150,6 +155,7 @@ impl Requests {
         stop.todo.extend(stop.unknown.extract_if(.., has_arrived).map(|id| (id, None)));
         stop.has_looked_again = true;
         self.unacked.remove(&(stop.op, number));
+
         if stop.todo.is_empty() {
             self.touched.insert(number);
         } else {
@@ -162,6 +168,7 @@ impl Requests {
         if sabotaged!(site.config(), KeepStopsOpen) {
             return;
         }
+
         for (number, at) in self.stops_of(key) {
             let node = site.registry.host(row.host).member.node.clone();
             let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
@@ -173,6 +180,7 @@ impl Requests {
                 reached!(StopUnconfirmed);
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }
+
             // The slot stays indexed, and records any further instances that end before the request is answered.
             if !is_claimed(&site.registry, key, &slot.dots) && core::mem::take(&mut slot.pending) {
                 stop.pending_count -= 1;
@@ -205,6 +213,7 @@ impl Requests {
     pub(super) fn recheck_stop(&mut self, site: &Site, number: RequestNumber) -> bool {
         let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return false };
         let before = stop.pending_count;
+
         for slot in stop.slots.iter_mut().filter(|slot| !slot.pending && slot.failure.is_none()) {
             slot.pending = is_claimed(&site.registry, &Key::new(&slot.id), &slot.dots);
             stop.pending_count += usize::from(slot.pending);

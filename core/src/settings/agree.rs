@@ -55,11 +55,13 @@ impl Settings {
             if is_same || hello.terms.protocol.is_none_or(|version| version < ORDERS_SINCE) {
                 theirs.inherit_orders(&self.agreed);
             }
+
             if let Some(name) = theirs.ordered_setting.clone().filter(|_| obeys && is_next)
                 && let Some(configured) = self.configured.value_of(&name)
             {
                 theirs.add_order(&name, &configured);
             }
+
             // Skip the pinning if the peer is a ready member outside the view: it was partitioned from this node. This
             // node then stands in for owners that are still running, and must not pin their children to itself.
             let pins_fallbacks = is_next && (obeys || hello.phase == Phase::Joining);
@@ -84,6 +86,7 @@ impl Settings {
         let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
         self.fixed_settings_peers.retain(|name| name != node && is_known(name));
         self.fixed_settings_peers.extend(terms.is_fixed.then(|| node.clone()));
+
         if let Some(peer) = peers.get_mut(node) {
             peer.settings = Some(terms);
         }
@@ -98,6 +101,7 @@ impl Settings {
         if (agreed.generation, agreed.peak_members) != (0, 0) || !is_contested || topology.has_fixed_settings() {
             return None;
         }
+
         let votes = u32::try_from(wishes().filter(|wish| *wish == wished).count()).unwrap_or(u32::MAX);
         let votes = votes.saturating_add(super::votes_for_orders(&self.overridden));
         let mut proposal = Agreement { votes, ..Agreement::new(0, wished.clone()) };
@@ -138,9 +142,11 @@ impl Settings {
         is_ready: bool,
     ) -> Option<SettingsSwitch> {
         invariant!(topology.view.is_complete(), "settings follow the wishes of an incomplete view");
+
         // A rejected node is not ready. Its `peak_members` stays 0, so that it never outranks the hub that rejected it.
         let members = if is_ready { quorum.connected_count() } else { 0 };
         self.agreed.peak_members = self.agreed.peak_members.max(members);
+
         if topology.phase != Phase::Ready {
             return None;
         }
@@ -150,6 +156,7 @@ impl Settings {
         if self.wish_hindrance(current, topology, quorum).is_some() {
             return None;
         }
+
         self.write_generation(self.next_generation(quorum, &self.wish), self.wish.clone())
     }
 
@@ -164,6 +171,7 @@ impl Settings {
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
         }
+
         // A node that is cut off must not impose its settings on the majority. Nor may members make a change while a
         // node that cannot change its settings is lost, since that node could not follow.
         let lost: Vec<NodeId> = quorum.lost_members().into_iter().map(|member| member.node).collect();
@@ -172,6 +180,7 @@ impl Settings {
         {
             return Some(Hindrance::MembersLost(lost));
         }
+
         // In a rolling restart, the running nodes first agree on the new configuration while the last node is down. So
         // a switch to `Guided` waits for that node to return.
         let owning = topology.view.members().values().filter(|seat| seat.can_own()).count();
@@ -182,6 +191,7 @@ impl Settings {
         if away > 0 && current.becomes_guided(&self.wish) {
             return Some(Hindrance::NodesAway(away));
         }
+
         self.switch_hindrance(topology, quorum, &self.wish)
     }
 

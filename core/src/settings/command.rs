@@ -37,6 +37,7 @@ impl Settings {
         if let Some(hindrance) = self.switch_hindrance(topology, quorum, &config) {
             return Err(SteerError::Hindered(hindrance));
         }
+
         // Skip an order that changes nothing: it would raise the generation, and so make this node's settings outrank
         // those of others.
         let wanted = SharedValues::of(&config);
@@ -53,6 +54,7 @@ impl Settings {
             }
             return Ok(self.write_generation(next, config));
         }
+
         Ok(None)
     }
 
@@ -69,16 +71,19 @@ impl Settings {
         if self.agreed.shared.get(name).is_none() {
             return refuse("this is not a shared setting of the hub: name one of the effective settings");
         }
+
         let mut next = self.next_generation(quorum, current);
         if !next.orders.remove(name) {
             return Ok(None);
         }
+
         if next.with_orders_applied(&self.configured).is_none() {
             return refuse("its configured value conflicts with another ordered setting: withdraw that order first");
         }
         if let Some(hindrance) = self.withdrawal_hindrance(current, topology, quorum) {
             return Err(SteerError::Hindered(hindrance));
         }
+
         Ok(self.write_generation(next, current.clone()))
     }
 
@@ -113,6 +118,7 @@ impl Settings {
                     .all(|value| Some(value) == agreed.shared.get(name))
                 && self.withdrawal_hindrance(current, topology, quorum).is_none()
         };
+
         let needless: Vec<SmolStr> = agreed.orders.names().filter(is_needless).cloned().collect();
         if (is_outdated || !needless.is_empty()) && self.wish_hindrance(current, topology, quorum).is_none() {
             let mut next = self.next_generation(quorum, current);
@@ -121,11 +127,13 @@ impl Settings {
                 // members that have that generation.
                 next.generation = self.restored_generation();
             }
+
             for name in &needless {
                 next.orders.remove(name);
             }
             return self.write_generation(next, current.clone());
         }
+
         None
     }
 

@@ -114,16 +114,19 @@ impl Settings {
                 .with_orders_applied(&configured)
                 .or_else(|| saved.shared.applied_to(&configured, &configured))
         });
+
         let wish = wish.unwrap_or_else(|| configured.clone());
         let mut agreed = Agreement::new(0, SharedValues::of(&wish));
         if let Some(saved) = &saved {
             agreed.inherit_orders(saved);
             agreed.generation = if saved.shared == agreed.shared { saved.generation } else { 0 };
         }
+
         let overridden = overridden(&configured, &agreed.shared);
         if agreed.generation == 0 {
             agreed.votes = votes_for_orders(&overridden);
         }
+
         Self {
             wished_shared: agreed.shared.clone(),
             overridden,
@@ -165,6 +168,7 @@ impl Settings {
             .agreed
             .with_orders_applied(&self.configured)
             .unwrap_or_else(|| effective.clone());
+
         let before = core::mem::replace(&mut self.wished_shared, SharedValues::of(&self.wish));
         self.overridden = overridden(&self.configured, &self.wished_shared);
         before != self.wished_shared

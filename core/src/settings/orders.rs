@@ -49,8 +49,10 @@ impl Agreement {
         if self.shared.get(name).is_none_or(|effective| effective == configured) {
             return;
         }
+
         let replaced = self.orders.0.entry(name.into()).or_default();
         replaced.insert(configured.clone());
+
         // Over the limit, drop the last value in sort order. All members drop the same value, so they converge.
         if replaced.len() > MAX_REPLACED_VALUES {
             replaced.pop_last();

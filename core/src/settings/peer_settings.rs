@@ -35,6 +35,7 @@ impl Settings {
         if topology.has_fixed_settings() {
             return (digest, fixed);
         }
+
         let wished = if self.wished_shared == *shared {
             &[]
         } else {
@@ -52,6 +53,7 @@ impl Settings {
             overridden: self.overridden.clone(),
             ..fixed
         };
+
         (digest, terms)
     }
 
@@ -66,15 +68,18 @@ impl Settings {
             // compare by the full list of fields.
             None => shared(&terms.all).unwrap_or_default(),
         };
+
         let mut agreed = Agreement {
             peak_members: terms.reach,
             votes: terms.votes,
             ordered_setting: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
             ..Agreement::new(terms.generation.unwrap_or(0), effective.clone())
         };
+
         for (name, configured) in terms.orders.iter() {
             agreed.add_order(name, configured);
         }
+
         let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
         let overridden = terms.overridden.iter().take(wished.fields().len()).cloned().collect();
         let is_fixed = terms.generation.is_none();

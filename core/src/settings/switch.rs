@@ -34,15 +34,18 @@ impl Settings {
     pub(crate) fn switch(&mut self, agreed: Agreement, config: &HubConfig) -> Option<SwitchScope> {
         let before = core::mem::replace(&mut self.agreed, agreed);
         invariant!(self.agreed.generation >= before.generation, "[generation] the settings go back a generation");
+
         let wish_changed = self.apply_orders(config);
         let Agreement { generation, shared, orders, .. } = &self.agreed;
         if !(*generation > before.generation || *shared != before.shared || wish_changed || *orders != before.orders) {
             return None;
         }
+
         self.version += 1;
         if *shared == before.shared {
             return Some(SwitchScope::HelloOnly);
         }
+
         self.fields_and_digest = (config.fields(), config.digest());
         Some(if shared.has_same_quorum_rule(&before.shared) {
             SwitchScope::Values

@@ -73,6 +73,7 @@ impl Supervisor {
         };
         let spec = answer.filter(fits).unwrap_or(asked.spec);
         self.restart_began(&key, step.now);
+
         let Some(row) = registry.own_row(&key) else { return };
         let pid = registry.pid(row);
         let token = registry.token(row);

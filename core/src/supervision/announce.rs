@@ -19,6 +19,7 @@ impl Supervisor {
         if step.starting.is_empty() {
             return;
         }
+
         let children = step
             .starting
             .iter()
@@ -27,10 +28,12 @@ impl Supervisor {
                 _ => None,
             })
             .collect();
+
         if sabotaged!(config, HookLate) {
             self.emit_starts(step);
             return step.emit_hook(HookEvent::PreChildrenStart { children });
         }
+
         step.emit_hook(HookEvent::PreChildrenStart { children });
         self.emit_starts(step);
     }
@@ -85,17 +88,20 @@ pub(crate) fn announce_moves(step: &mut Step<'_>) {
     {
         return;
     }
+
     let (at, event) = step.move_hook_index;
     for (node, children) in by_node(&mut step.stopping_for_move).into_iter().rev() {
         let event = HookEvent::PreChildrenRedistribution { event, node, children };
         step.fx.insert(at, Effect::Hook { hub: step.hub.clone(), event });
     }
+
     for (node, children) in by_node(&mut step.handed_over) {
         step.emit_hook(HookEvent::HandoverDelivered { node, children });
     }
     for (node, children) in by_node(&mut step.reassigned_starts) {
         step.emit_hook(HookEvent::ChildrenForwarded { node, children });
     }
+
     for (node, children) in by_node(&mut step.moved) {
         step.emit_hook(HookEvent::MigrationCompleted { node, children });
     }

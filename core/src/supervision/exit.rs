@@ -26,6 +26,7 @@ impl Supervisor {
         for dot in dot {
             self.record_failed_start(key, dot);
         }
+
         let plan =
             self.schedule_restart(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
         if plan.is_throttled {
@@ -47,6 +48,7 @@ pub(crate) fn ends_child(site: &Site, local: &LocalInstance, reason: &ExitReason
             .filter(|row| Some(row.dot()) == dot)
             .any(|row| row.state == RowState::Running)
     };
+
     let by_itself = match reason {
         ExitReason::Normal => true,
         // An error in a copy that is no longer needed must not end the child's other copies.

@@ -89,6 +89,7 @@ mod tests {
             assert!(failing.of(&key(child)).is_some());
         }
         assert_eq!(failing.0.len(), MAX_FAILURES);
+
         failing.clear_on(&key(2 * MAX_FAILURES - 1), &NodeId::new("n2").unwrap());
         assert!(failing.of(&key(2 * MAX_FAILURES - 1)).is_some(), "a copy on another node does not clear it");
         failing.clear_on(&key(2 * MAX_FAILURES - 1), &node);

@@ -37,15 +37,18 @@ impl FailedHandovers {
             .replace(now)
             .is_none_or(|last| now.since(last) >= LOG_RESET_AFTER);
         self.unlogged_failures = if is_new { 1 } else { self.unlogged_failures + 1 };
+
         if !is_new && now < self.logged_at + self.log_interval {
             return None;
         }
+
         self.logged_at = now;
         self.log_interval = if is_new {
             MIN_LOG_INTERVAL
         } else {
             MAX_LOG_INTERVAL.min(self.log_interval * 2)
         };
+
         Some(core::mem::take(&mut self.unlogged_failures))
     }
 }

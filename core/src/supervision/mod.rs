@@ -111,6 +111,7 @@ impl Supervisor {
             self.placeholder_count -= 1;
             self.starting.insert(sequence);
         }
+
         sequence
     }
 
@@ -230,6 +231,7 @@ impl Supervisor {
         while times.front().is_some_and(|time| now.since(*time) >= window) {
             times.pop_front();
         }
+
         let max = usize::try_from(max).unwrap_or(usize::MAX);
         let intense = times.len() >= max;
         let at = if intense {
@@ -245,6 +247,7 @@ impl Supervisor {
                 now + (backoff * (1 << (doublings - 1))).min(window)
             }
         };
+
         times.push_back(at);
         while times.len() > max.max(1) {
             times.pop_front();
@@ -252,6 +255,7 @@ impl Supervisor {
         if at > now {
             self.back_off(key, at);
         }
+
         RestartPlan { at, is_throttled: intense }
     }
 
@@ -277,6 +281,7 @@ impl Supervisor {
         if self.backoff_until.get(key).is_some_and(|before| *before >= until) {
             return;
         }
+
         if let Some(before) = self.backoff_until.insert(key.clone(), until) {
             self.due.remove(&(before, key.clone()));
         }
@@ -310,8 +315,10 @@ impl Supervisor {
         if *at > now {
             return None;
         }
+
         let (_, key) = self.due.pop_first()?;
         self.backoff_until.remove(&key);
+
         // Count the restart from now, so that a node that was suspended does not catch up with a burst of restarts.
         self.restart_began(&key, now);
         Some(key)
@@ -360,6 +367,7 @@ mod tests {
         assert_eq!(plan(1), RestartPlan { at: Time::from_millis(11), is_throttled: false });
         assert_eq!(plan(12), RestartPlan { at: Time::from_millis(32), is_throttled: false });
         assert_eq!(plan(33), RestartPlan { at: Time::from_millis(73), is_throttled: false });
+
         // The fifth restart waits until the first has left the window.
         assert_eq!(plan(80), RestartPlan { at: Time::from_millis(4_000), is_throttled: true });
         assert_eq!(plan(4_001), RestartPlan { at: Time::from_millis(4_011), is_throttled: true });

@@ -34,9 +34,11 @@ impl FailureStreaks {
             |streak: &Streak| streak.start == of && streak.up_since.is_none_or(|up| now.since(up) < STABLE_UPTIME);
         let failures = self.0.remove(key).filter(goes_on).map_or(0, |streak| streak.failures) + 1;
         invariant!(failures <= limit.max(1), "a streak of failures has passed its limit");
+
         if failures < limit {
             self.0.insert(key.clone(), Streak { start: of, failures, up_since: None });
         }
+
         failures >= limit
     }
 

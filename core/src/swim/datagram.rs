@@ -82,6 +82,7 @@ impl<'a> Datagram<'a> {
         if bytes.len() > MAX_DATAGRAM_LEN {
             return Err(Malformed);
         }
+
         let mut reader = Reader(bytes);
         let header = reader.header()?;
         let body = bytes.len() - reader.0.len();
@@ -90,12 +91,14 @@ impl<'a> Datagram<'a> {
         } else {
             u16::from_be_bytes(reader.array()?)
         };
+
         for _ in 0..count {
             reader.update()?;
         }
         if !reader.0.is_empty() {
             return Err(Malformed);
         }
+
         let RawMessage(tag, third, number) = header.message;
         let vouched = third.filter(|_| tag == FORWARDED_ACK);
         Ok(Self {
@@ -138,6 +141,7 @@ impl<'a> Datagram<'a> {
         let mut bytes = Vec::with_capacity(self.bytes.len());
         bytes.extend_from_slice(&self.bytes[..self.updates_offset]);
         bytes.put_u16(left);
+
         let mut from = self.updates_offset + 2;
         for range in dropped {
             bytes.extend_from_slice(&self.bytes[from..range.start]);
@@ -153,10 +157,12 @@ pub(super) fn encode_datagram(sender: &Id, to: &Id, message: Message<Id>, update
     let header = Header { src: sender.clone(), src_incarnation: 0, dst: to.clone(), message };
     let mut bytes = Vec::new();
     put_header(&header, &mut bytes);
+
     if let Some(update) = update {
         bytes.put_u16(1);
         put_member(&update, &mut bytes);
     }
+
     bytes
 }
 
@@ -239,6 +245,7 @@ fn put_header(header: &Header<Id>, buf: &mut impl BufMut) {
     put_id(&header.src, buf);
     buf.put_u16(header.src_incarnation);
     put_id(&header.dst, buf);
+
     let (tag, number) = match &header.message {
         Message::Ping(number) => (PING, Some(*number)),
         Message::Ack(number) => (ACK, Some(*number)),
@@ -252,10 +259,12 @@ fn put_header(header: &Header<Id>, buf: &mut impl BufMut) {
         Message::Broadcast => (9, None),
         Message::TurnUndead => (10, None),
     };
+
     buf.put_u8(tag);
     if let Some(number) = number {
         buf.put_u8(number);
     }
+
     if let Some((id, number)) = third_party(&header.message) {
         put_id(id, buf);
         buf.put_u8(number);
@@ -326,6 +335,7 @@ impl<'a> Reader<'a> {
         if len == 0 || len > most {
             return Err(Malformed);
         }
+
         let text = core::str::from_utf8(self.take(len)?).map_err(|_| Malformed)?;
         if text.chars().any(char::is_control) {
             Err(Malformed)
@@ -341,6 +351,7 @@ impl<'a> Reader<'a> {
         if boot > Boot::MAX {
             return Err(Malformed);
         }
+
         let generation = u32::from_be_bytes(self.array()?);
         let len = u16::from_be_bytes(self.array()?);
         let addr = self.text(len.into(), MAX_ADDR_LEN)?;

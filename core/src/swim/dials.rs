@@ -68,6 +68,7 @@ impl Dials {
         if dial.is_own_address || dial.in_flight {
             return;
         }
+
         match dial.timer {
             Some((due, _)) if due <= at => return,
             Some(ticket) => queue.cancel(ticket),
@@ -91,6 +92,7 @@ impl Dials {
             dial.in_flight = false;
             dial.failures = dial.failures.saturating_add(1);
         }
+
         if !wanted || dial.is_own_address {
             dial.failures = 0;
             if !dial.is_seed {
@@ -98,6 +100,7 @@ impl Dials {
             }
             return false;
         }
+
         dial.in_flight = true;
         dial.timer = Some(queue.push(now + DIAL_TIMEOUT, Due::Dial(addr.clone())));
         true
@@ -114,10 +117,12 @@ impl Dials {
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.in_flight = false;
         dial.failures = dial.failures.saturating_add(1);
+
         let failures = dial.failures;
         if let Some(ticket) = dial.timer.take() {
             queue.cancel(ticket);
         }
+
         let wait = wait.unwrap_or_else(|| self.backoff(failures));
         self.schedule_at(addr, now + wait, queue);
     }
@@ -139,6 +144,7 @@ impl Dials {
             // Cap the failure count instead of resetting it: a link that keeps closing must not be reopened in a tight
             // loop.
             dial.failures = dial.failures.min(2);
+
             if let Some(ticket) = dial.timer.take() {
                 queue.cancel(ticket);
             }
@@ -169,6 +175,7 @@ impl Dials {
         let lasted = lifetime >= self.max_backoff;
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.failures = if lasted { 0 } else { dial.failures.saturating_add(1) };
+
         if lasted || dial.failures == 1 {
             self.schedule_at(addr, now, queue);
         } else {
@@ -182,6 +189,7 @@ impl Dials {
         if self.is_seed(addr) {
             return self.schedule_at(addr, now + self.max_backoff, queue);
         }
+
         let idle = |dial: &Dial| !dial.is_own_address && !dial.in_flight && dial.timer.is_none();
         if self.dials.get(addr).is_some_and(idle) {
             self.dials.remove(addr);

@@ -60,6 +60,7 @@ impl FailureDetector {
         let silence = self.config.keepalive * 3 * self.timeout_factor();
         let is_large = self.names.linked().nth(MAX_KEEPALIVE_LINKS).is_some();
         self.has_pinged |= is_large;
+
         let checks_all = !self.suspects.is_empty() && (self.timeout_factor() == 1 || self.has_silent_suspect());
         let Self { names, swim, config, now, suspects, .. } = self;
         let half = config.keepalive / 2;
@@ -68,6 +69,7 @@ impl FailureDetector {
             let Some(link) = &mut name.link else { continue };
             let boot = link.boot;
             let member = || Member { node: node.clone(), boot };
+
             let silent_since = if link.pinged_at.is_some() {
                 link.waiting_since
             } else {
@@ -77,6 +79,7 @@ impl FailureDetector {
                 silent.push(member());
                 continue;
             }
+
             let is_due = |last| now.since(last) + half > config.keepalive;
             let pings = match link.pinged_at {
                 // An open link loses no ping, so repeats stretch with the timeout.
@@ -84,6 +87,7 @@ impl FailureDetector {
                 Some(last) => is_due(last) && link.waiting_since.is_some_and(|since| now.since(since) >= half),
                 None => is_large,
             };
+
             if pings || ((link.owes_keepalive || !link.peer_pings) && is_due(link.sent_at)) {
                 facts
                     .push(Fact::Send { to: member(), message: if pings { Message::Ping } else { Message::Keepalive } });
@@ -91,14 +95,17 @@ impl FailureDetector {
                 link.pinged_at = pings.then_some(*now).or(link.pinged_at);
                 link.owes_keepalive = false;
             }
+
             // Start waiting for a frame from the peer. Always do so if the peer does not ping, because such a peer
             // would not notice that its own frames are lost.
             let is_doubted = checks_all || suspects.binary_search(node).is_ok();
             if pings || !link.peer_pings || name.up_incarnation.is_none() || is_doubted {
                 link.waiting_since.get_or_insert(*now);
             }
+
             let is_down = name.up_incarnation.is_none() && !name.id.has_left();
             link.ticks_down = if is_down { link.ticks_down.wrapping_add(1) } else { 0 };
+
             let is_turn = link.ticks_down.is_power_of_two() || link.ticks_down.is_multiple_of(MAX_ANNOUNCE_TICKS);
             if is_down && (is_turn || !is_large) {
                 // The peer is linked but considered down. Announce this node to it: the exchange that follows makes the
@@ -106,6 +113,7 @@ impl FailureDetector {
                 swim.announce(name.id.clone());
             }
         }
+
         for member in silent {
             self.hang_up(&member, REASON_SILENT, facts);
             if let Some(name) = self.names.get_mut(&member.node) {
@@ -113,6 +121,7 @@ impl FailureDetector {
             }
             self.suspect(&member.node);
         }
+
         self.is_keepalive_scheduled = self.names.linked().next().is_some();
         if self.is_keepalive_scheduled {
             self.timers.push(self.now + half, Due::KeepAlive);

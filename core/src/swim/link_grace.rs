@@ -59,6 +59,7 @@ impl FailureDetector {
         if self.me.node < *node {
             self.dials.schedule_at(&name.id.addr, self.now, &mut self.timers);
         }
+
         if name.link_expected_since.is_none() {
             name.link_expected_since = Some(self.now);
             self.timers.push(self.now + MIN_GRACE, Due::Grace(node.clone()));
@@ -90,6 +91,7 @@ mod tests {
         let mut meeting = LinkPace::default();
         let at = Time::from_millis;
         assert_eq!([1, 4].map(|factor| meeting.grace_until(at(1_000), factor)), [at(1_300), at(2_200)]);
+
         meeting.link_opened(at(1_200), at(1_000));
         assert_eq!([1_000, 5_000].map(|since| meeting.grace_until(at(since), 1)), [at(1_700), at(5_300)]);
         meeting.link_opened(at(9_000), at(1_000));

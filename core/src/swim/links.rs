@@ -34,6 +34,7 @@ impl FailureDetector {
         if self.has_left {
             return;
         }
+
         match event {
             LinkEvent::Up { member, addr, dialled, known } => self.on_link_up(member, addr, dialled, known, facts),
             LinkEvent::Down { member } => {
@@ -47,6 +48,7 @@ impl FailureDetector {
             LinkEvent::Congested { member } => facts.push(Fact::Congested(member)),
             LinkEvent::Drained { member } => facts.push(Fact::Drained(member)),
         }
+
         self.drain_outbox(facts);
         self.report_change(facts);
     }
@@ -58,6 +60,7 @@ impl FailureDetector {
         if self.has_left || known < self.me.boot {
             return;
         }
+
         self.raise_boot(known, facts);
         self.drain_outbox(facts);
         self.report_change(facts);
@@ -105,12 +108,14 @@ impl FailureDetector {
             }
             return;
         }
+
         self.drop_link(&member.node, facts);
         self.dials.record_link_up(&addr, &mut self.timers);
         if let Some(alias) = dialled.as_ref().filter(|dialled| **dialled != addr) {
             self.dials.record_link_up(alias, &mut self.timers);
             self.dials.record_alias(alias, &member.node);
         }
+
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
             // Close the link to this outdated incarnation. The handshake has shown the peer that a later incarnation is
             // known, so it will reconnect with a higher boot number.
@@ -119,6 +124,7 @@ impl FailureDetector {
             self.dials.record_failed_dial(&addr, None, self.now, &mut self.timers);
             return;
         }
+
         match known {
             Some(known) if known > self.me.boot => {
                 facts.push(Fact::Hangup { member, reason: SmolStr::new_static(REASON_BOOT_RAISED) });
@@ -128,6 +134,7 @@ impl FailureDetector {
             Some(known) if known == self.me.boot => self.begin_boot_check(),
             _ => self.confirm_boot(facts),
         }
+
         self.pending_absent_dials
             .retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
         if let Some(name) = self.names.get_mut(&member.node) {
@@ -135,17 +142,20 @@ impl FailureDetector {
             if let Some(since) = name.link_expected_since.take() {
                 self.link_pace.link_opened(self.now, since);
             }
+
             if name.id.addr != addr {
                 name.id.addr = addr;
                 self.has_changed = true;
             }
         }
+
         // Report the peer as alive. `id` has generation 0, so this revives no member that is down, but it makes a new
         // incarnation known at once.
         self.swim.apply(id, 0, State::Alive);
         self.drain_outbox(facts);
         facts.push(Fact::LinkUp(member.clone()));
         self.greet(&member.node);
+
         if !self.is_keepalive_scheduled {
             self.is_keepalive_scheduled = true;
             self.timers.push(self.now + self.config.keepalive / 2, Due::KeepAlive);
@@ -160,6 +170,7 @@ impl FailureDetector {
         if id.boot > Boot::MAX || known.is_some_and(|known| known > Boot::MAX) {
             return Some("a boot is less than 2^62");
         }
+
         if known == Some(Boot::MAX) && self.me.boot < Boot::MAX {
             return Some("a peer knows this name at the highest incarnation");
         }
@@ -169,6 +180,7 @@ impl FailureDetector {
         if !self.learn_name(id) {
             return Some("the cluster is full");
         }
+
         None
     }
 
@@ -177,11 +189,13 @@ impl FailureDetector {
         if self.names.get(&id.node).is_some() {
             return true;
         }
+
         if !self.names.has_room() {
             let Some(other) = self.names.eviction_candidate(self.now) else { return false };
             self.swim.forget(&other);
             self.names.forget(&other);
         }
+
         self.names.learn(id.clone(), self.now);
         self.has_changed = true;
         true
@@ -226,9 +240,11 @@ impl FailureDetector {
     pub(super) fn raise_boot(&mut self, known: Boot, facts: &mut Vec<Fact>) {
         let above = |by: u64| Some(Boot(known.0.checked_add(by)?)).filter(|boot| *boot <= Boot::MAX);
         let Some(boot) = above(1 + self.boot_stride).or_else(|| above(1)) else { return };
+
         self.me.boot = boot;
         self.has_changed = true;
         facts.push(Fact::BootRaised(boot));
+
         let linked: Vec<Member> = self.linked_members().collect();
         for member in linked {
             self.hang_up(&member, REASON_BOOT_RAISED, facts);
@@ -249,6 +265,7 @@ impl FailureDetector {
         for (_, other) in self.names.iter_mut() {
             other.proven_relay.take_if(|relay| relay == node);
         }
+
         let name = self.names.get_mut(node)?;
         let link = name.link.take()?;
         self.has_changed |= name.is_hidden();
@@ -270,6 +287,7 @@ impl FailureDetector {
                 self.dials.stop_dialling(alias, self.now, &mut self.timers);
             }
         }
+
         if self.names.linked().next().is_none() {
             self.dials.hurry_seeds(self.now, &mut self.timers);
         }
@@ -300,6 +318,7 @@ impl FailureDetector {
         if *addr == self.addr {
             return false;
         }
+
         let mut linked = false;
         for (node, name) in self.names.iter().filter(|(_, name)| name.id.addr == *addr) {
             let dials_first = name.link_expected_since.is_some() && *node < self.me.node;
@@ -308,11 +327,13 @@ impl FailureDetector {
             }
             linked |= name.link.is_some();
         }
+
         linked |= self
             .dials
             .last_answerer(addr)
             .and_then(|node| self.names.get(node))
             .is_some_and(|name| name.link.is_some());
+
         !linked && self.dials.is_seed(addr)
     }
 
@@ -329,6 +350,7 @@ impl FailureDetector {
             }
             here.push(node.clone());
         }
+
         match reason {
             // Keep dialling a seed that led to this node itself: it may be a DNS name for all nodes, so another node
             // may answer next time.
@@ -351,12 +373,14 @@ impl FailureDetector {
             }
             DialFailure::Rejected | DialFailure::Duplicate => {}
         }
+
         // The address may have passed to another node, which is linked already.
         let another = node.as_ref().is_some_and(|node| !here.contains(node));
         let alias = reason == DialFailure::Duplicate && (here.is_empty() || another);
         if let Some(node) = node.filter(|_| alias) {
             self.dials.record_alias(addr, &node);
         }
+
         // No back-off while the node's final probes run: the link must reopen before the node is declared down, and
         // before leases expire.
         let is_urgent = reason == DialFailure::Unreachable

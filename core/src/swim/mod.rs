@@ -178,6 +178,7 @@ impl FailureDetector {
         for addr in config.join.iter().filter(|addr| **addr != config.advertise) {
             dials.add_seed(addr, &mut queue);
         }
+
         Self {
             config: config.membership.clone(),
             addr: config.advertise.clone(),
@@ -265,6 +266,7 @@ impl FailureDetector {
                 },
             })
             .collect();
+
         let at = members.partition_point(|other| other.member.node < me.member.node);
         members.insert(at, me);
         members
@@ -290,6 +292,7 @@ impl FailureDetector {
                 self.dials.schedule_retry(&name.id.addr, self.now, &mut self.timers);
             }
         }
+
         changed
     }
 
@@ -309,6 +312,7 @@ impl FailureDetector {
             // over trying to outrank it. A new handshake makes the sender raise its boot instead.
             return self.hang_up(from, links::REASON_SUPERSEDED, facts);
         }
+
         // Datagrams are never forwarded, so the sender must be the link's peer.
         let datagram = Datagram::parse(bytes)
             .ok()
@@ -317,6 +321,7 @@ impl FailureDetector {
             self.refused_datagrams += 1;
             return;
         };
+
         let has_left = self
             .names
             .get(&from.node)
@@ -326,29 +331,35 @@ impl FailureDetector {
             // the next handshake makes it raise its boot.
             return self.hang_up(from, links::REASON_SUPERSEDED, facts);
         }
+
         if datagram.sender.boot > from.boot {
             // The sender raised its boot while this link was being opened, so the link is to an outdated incarnation.
             return self.hang_up(from, links::REASON_BOOT_RAISED, facts);
         }
+
         if let Some(id) = &datagram.probed_member {
             self.names.record_indirect_ack(id.node, id.boot, &from.node, self.now);
         }
+
         let answers = datagram.ack_number();
         if let Some(asked) = answers.and_then(|number| self.names.get_mut(&from.node)?.record_ack(number)) {
             self.health.record_delay(self.now, self.now.since(asked));
         }
+
         let sifted = self.inspect_updates(&datagram);
         if sifted.dropped_updates.is_empty() {
             self.swim.receive(bytes);
         } else {
             self.swim.receive(&datagram.without_updates(&sifted.dropped_updates));
         }
+
         if let Some(next) = sifted.new_identity {
             self.swim.change_identity(next);
             self.announce_soon();
         } else if sifted.must_raise_boot {
             self.raise_boot(self.me.boot, facts);
         }
+
         self.drain_outbox(facts);
         for id in sifted.contested_deaths {
             self.contest_death(&id, facts);
@@ -356,6 +367,7 @@ impl FailureDetector {
         for node in sifted.revived {
             self.gossip_down_to(from, &node, facts);
         }
+
         if sifted.has_suspicion || !self.suspects.is_empty() {
             self.refresh_suspects();
         }
@@ -388,12 +400,14 @@ impl FailureDetector {
         if self.has_left {
             return;
         }
+
         let gone = self.swim.id().departed();
         for (_, name) in self.names.linked() {
             let farewell = foca::Member::new(gone.clone(), 0, State::Down);
             let bytes = datagram::encode_datagram(&gone, &name.id, foca::Message::Gossip, Some(farewell));
             facts.push(Fact::Send { to: name.id.member(), message: Message::Swim(bytes.into()) });
         }
+
         self.has_left = true;
         self.timers.clear();
         facts.push(Fact::MembersChanged);
@@ -408,6 +422,7 @@ impl FailureDetector {
         if !self.has_ticked {
             return;
         }
+
         self.health.record_delay(self.now, late);
         if late > self.config.keepalive * STALL_PERIODS {
             let Self { timers: queue, dials, .. } = self;
@@ -425,6 +440,7 @@ impl FailureDetector {
         if self.swim.outbox.is_empty() {
             return;
         }
+
         let mut outbox = core::mem::take(&mut self.swim.outbox);
         let mut probed = None;
         for (after, timer) in outbox.timers.drain(..) {
@@ -445,11 +461,13 @@ impl FailureDetector {
             };
             self.timers.push(self.now + due.0, due.1);
         }
+
         for at in 0..outbox.events.len() {
             let next = outbox.events.get(at + 1);
             self.apply_foca_event(&outbox.events[at], next, facts);
         }
         outbox.events.clear();
+
         for (to, bytes) in outbox.sends.drain(..) {
             if self.names.record_send(&to.node, to.boot, self.now) {
                 if probed.as_ref() == Some(&to) {
@@ -470,8 +488,10 @@ impl FailureDetector {
                 if name.up_incarnation.is_none_or(|boot| boot == new.boot) {
                     return;
                 }
+
                 name.set_down(self.now);
                 facts.push(Fact::MemberDown(old.member()));
+
                 // If the new incarnation is down already, report no `MemberUp` for it, and so no second `MemberDown`.
                 if !matches!(next, Some(Event::MemberDown(id)) if id == new) {
                     self.came_up(new, facts);
@@ -491,6 +511,7 @@ impl FailureDetector {
             // it applies the goodbye.
             return;
         }
+
         if name.up_incarnation != Some(id.boot) {
             name.set_up(id.boot, self.now);
             facts.push(Fact::MemberUp(id.member()));
@@ -512,6 +533,7 @@ impl FailureDetector {
                 Fact::MemberDown(member)
             });
         }
+
         if name.link.is_none() && !id.has_left() {
             self.dials.schedule_retry(&id.addr, self.now, &mut self.timers);
         }

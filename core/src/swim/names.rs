@@ -133,6 +133,7 @@ impl NodeRecord {
         });
         self.was_linked = true;
         self.fell_silent = false;
+
         self.unanswered_probes.clear();
         self.refused_at = None;
         self.is_link_loss_suspected = false;
@@ -229,10 +230,12 @@ impl NodeTable {
     pub(super) fn record_probe(&mut self, node: &NodeId, bytes: &[u8], now: Time) {
         let number = Datagram::parse(bytes).ok().and_then(|datagram| datagram.ping_number());
         let (Some(number), Some(name)) = (number, self.names.get_mut(node)) else { return };
+
         if name.unanswered_probes.len() == MAX_OPEN_PROBES {
             name.unanswered_probes.remove(0);
         }
         name.unanswered_probes.push((number, now));
+
         if let Some(link) = &mut name.link {
             link.waiting_since.get_or_insert(now);
         }
@@ -279,6 +282,7 @@ impl NodeTable {
                 link.received_at += span;
                 link.waiting_since = link.waiting_since.map(|since| since + span);
             }
+
             for (_, sent) in name.unanswered_probes.iter_mut() {
                 *sent += span;
             }

@@ -25,17 +25,20 @@ impl FailureDetector {
         let Some(target) = self.names.get(&to.node).filter(|name| name.up_incarnation == Some(to.boot)) else {
             return Route::Nowhere;
         };
+
         let open = |failed: &Time| self.now.since(*failed) >= RELAY_BACKOFF;
         let relays = self.names.linked().filter(|(node, name)| {
             name.link.as_ref().map(|link| link.boot) == name.up_incarnation
                 && target.failed_relays.get(*node).is_none_or(open)
                 && may_relay(node)
         });
+
         // Each pair of nodes ranks the relays differently, which spreads the load. The ranking is stable, which keeps a
         // stream on one path.
         let mut pair = [0; 24];
         pair[..8].copy_from_slice(&stable_hash(self.me.node.as_str().as_bytes()).to_le_bytes());
         pair[8..16].copy_from_slice(&target.hash.to_le_bytes());
+
         // Prefer a relay that is known to reach the target, then one that never failed, then the one that failed
         // longest ago. Each failure loses a message, so a node that sends rarely would otherwise take minutes to try
         // all relays.
@@ -47,6 +50,7 @@ impl FailureDetector {
                 stable_hash(&pair),
             )
         });
+
         relay.map_or(Route::Nowhere, |(_, name)| Route::Via(name.id.member()))
     }
 
@@ -63,6 +67,7 @@ impl FailureDetector {
         if self.names.get(&via.node).is_none() {
             return;
         }
+
         if let Some(target) = self.names.get_mut(&to.node) {
             target.failed_relays.insert(via.node.clone(), self.now);
             target.proven_relay.take_if(|proven| *proven == via.node);

@@ -54,6 +54,7 @@ impl FailureDetector {
                 sifted.dropped_updates.push(range);
                 continue;
             }
+
             sifted.has_suspicion |= update.state != State::Alive;
             if update.id.node == self.me.node.as_str() {
                 let own = self.swim.id();
@@ -68,6 +69,7 @@ impl FailureDetector {
                 }
                 continue;
             }
+
             let contested = self.names.get_str(update.id.node).is_some_and(|name| {
                 update.id.node != datagram.sender.node && is_false_death(name, &update, &self.config, self.now)
             });
@@ -85,6 +87,7 @@ impl FailureDetector {
                 sifted.revived.extend(update.id.id().map(|id| id.node));
             }
         }
+
         sifted
     }
 
@@ -98,6 +101,7 @@ impl FailureDetector {
             self.dials
                 .schedule_at(&id.addr, self.now + self.config.redial_max, &mut self.timers);
         }
+
         room
     }
 
@@ -111,10 +115,12 @@ impl FailureDetector {
         {
             return;
         }
+
         name.contested_at = Some(self.now);
         if let Some(link) = &mut name.link {
             link.waiting_since.get_or_insert(self.now);
         }
+
         let bytes = datagram::encode_datagram(self.swim.id(), id, foca::Message::TurnUndead, None);
         if self.names.record_send(&id.node, id.boot, self.now) {
             facts.push(Fact::Send { to: id.member(), message: Message::Swim(bytes.into()) });
@@ -142,6 +148,7 @@ impl FailureDetector {
         {
             return;
         }
+
         name.contested_at = Some(self.now);
         let update = foca::Member::new(name.id.clone(), 0, State::Down);
         let bytes = datagram::encode_datagram(self.swim.id(), &relay, foca::Message::Gossip, Some(update));
@@ -165,6 +172,7 @@ impl FailureDetector {
         if times >= self.timeout_factor() {
             return self.begin_final_probes(id, incarnation, 4, self.config.probe_period / 4);
         }
+
         if self.is_suspect(&id, incarnation) {
             self.timers
                 .push(self.now + self.config.suspicion, Due::SuspicionTimeout { id, incarnation, times: times + 1 });
@@ -196,10 +204,12 @@ impl FailureDetector {
         else {
             return;
         };
+
         name.is_link_loss_suspected = true;
         let rounds = if name.fell_silent { 8 } else { 4 };
         let Some(member) = self.swim.active_member(node) else { return };
         let id = member.id().clone();
+
         let incarnation = member.incarnation();
         self.swim.apply(id.clone(), incarnation, State::Suspect);
         self.swim.gossip();
@@ -228,6 +238,7 @@ impl FailureDetector {
         let suspect = self.is_suspect(&call.id, call.swim_incarnation);
         let factor = self.timeout_factor();
         let Some(name) = self.names.get_mut(&call.id.node) else { return };
+
         name.is_in_final_probes = false;
         if !suspect {
             return;
@@ -235,6 +246,7 @@ impl FailureDetector {
         if has_live_link(name, call.id.boot, self.config.keepalive * 2 * factor, self.now) {
             return self.resend_suspicion(&call.id, call.swim_incarnation, facts);
         }
+
         if let Some((by, _)) = name.last_indirect_ack.clone().filter(|(_, at)| *at >= call.since) {
             // Another member reached the suspect, so the suspect's refutation was lost. Send that member an
             // announcement, because its answer contains the refutation.
@@ -244,6 +256,7 @@ impl FailureDetector {
             self.swim.apply(call.id, call.swim_incarnation, State::Down);
             return self.refresh_suspects();
         }
+
         name.is_in_final_probes = true;
         self.request_indirect_probes(&call, facts);
         let next = FinalProbes { rounds_left: call.rounds_left - 1, ..call };
@@ -272,14 +285,17 @@ impl FailureDetector {
         if name.fell_silent {
             return self.suspect(node);
         }
+
         name.refused_at = Some(self.now);
         let member = Member { node: node.clone(), boot };
         self.suspect(node);
+
         for (other, name) in self.names.linked().filter(|(_, name)| name.up_incarnation.is_some()) {
             let Some(link) = &name.link else { continue };
             let to = Member { node: other.clone(), boot: link.boot };
             facts.push(Fact::Send { to, message: Message::Refused { member: member.clone() } });
         }
+
         self.drain_outbox(facts);
         self.count_refusals(node);
     }
@@ -290,6 +306,7 @@ impl FailureDetector {
         if self.has_left || !self.is_up(from) || !self.is_up(member) || *member == self.me {
             return;
         }
+
         if let Some(name) = self.names.get_mut(&member.node).filter(|name| name.link.is_none()) {
             name.refusal_reports.insert(from.node.clone(), self.now);
             self.count_refusals(&member.node);
@@ -308,6 +325,7 @@ impl FailureDetector {
         else {
             return;
         };
+
         let recent = |at: &Time| self.now.since(*at) < self.refusal_ttl();
         let gone = |name: &NodeRecord| name.link.is_none() && name.refused_at.as_ref().is_some_and(recent);
         let mut witnesses = 0;
@@ -319,11 +337,13 @@ impl FailureDetector {
                 witnesses += 1;
                 name.refusal_reports.get(other).is_some_and(recent) || gone(witness)
             });
+
         // Without other members, or if they are all gone too, the evidence must be a refusal of this node's own dial.
         let witnessed = gone(name) || (witnesses > 0 && name.refusal_reports.values().any(recent));
         if !unanimous || !witnessed {
             return;
         }
+
         if let Some(member) = self.swim.active_member(node) {
             let id = member.id().clone();
             let incarnation = member.incarnation();

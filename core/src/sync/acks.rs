@@ -78,6 +78,7 @@ impl OwedAcks {
             carried.push(WireAck { to: node.clone(), epoch, number });
             false
         });
+
         carried
     }
 
@@ -131,6 +132,7 @@ fn prompt_members(
     if !awaited {
         return Prompt::Nobody;
     }
+
     let ready = peers
         .values()
         .filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has_member(&peer.member));

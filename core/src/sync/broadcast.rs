@@ -73,12 +73,14 @@ impl Synchronizer {
             self.broadcast_pace.record(step.now);
             self.broadcast(step, own, peers, outbox);
         }
+
         if self.deferred_acks_at().is_some_and(|at| at <= step.now) {
             self.expedite_acks();
         }
         if !outbox.is_empty() {
             return;
         }
+
         invariant!(outbox.batch_count() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
         self.acks.send(step, peers);
     }
@@ -96,6 +98,7 @@ impl Synchronizer {
             let awaited = outbox.is_awaited();
             let mut batches = outbox.take();
             self.acks.attach_to_batch(step.now, own, peers, &mut batches, awaited);
+
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
                 self.log_position += u64::from(gossip);
@@ -104,6 +107,7 @@ impl Synchronizer {
                 spread(step, own, peers, &Arc::new(batch), bytes, op);
             }
         }
+
         for node in self.awaiting_listing.clone() {
             if let Some(peer) = peers.get_mut(&node) {
                 self.list_rows(step, own, peer, outbox.op());
@@ -145,6 +149,7 @@ impl Synchronizer {
         let Some(channel) = peers.channel_mut(to) else { return };
         let mut only = Outbox::of(own.config);
         add(&mut only);
+
         for (batch, bytes) in only.take() {
             channel.push(step, &Arc::new(Batch { log: self.log_position, ..batch }), bytes, outbox.op());
         }
@@ -185,6 +190,7 @@ impl Synchronizer {
         // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
         self.stream_epoch = self.stream_epoch.max(above.min(u32::MAX / 2)) + 1;
         self.awaiting_listing.insert(peer.member.node.clone());
+
         let out = peer
             .channel
             .outbound
@@ -201,6 +207,7 @@ impl Synchronizer {
         {
             self.refill_opening(own, out, Outbox::of(own.config), from);
         }
+
         while let Some((batch, bytes, last)) = channel.outbound.as_mut().and_then(Outbound::next_opening) {
             channel.push(step, &batch, bytes, if last { op } else { 0 });
         }
@@ -244,11 +251,13 @@ impl Synchronizer {
         self.send_opening(step, own, &mut peer.channel, op);
         let Some(out) = peer.channel.outbound.as_mut().filter(|out| !out.is_opening()) else { return };
         let Some(from) = out.listing_from() else { return };
+
         let mut part = Outbox::of(own.config);
         out.unfit_reports_cursor = out
             .unfit_reports_cursor
             .take()
             .and_then(|from| own.placement.list_unfit(own, from, &mut part));
+
         let most = if out.unfit_reports_cursor.is_some() {
             0
         } else {
@@ -263,6 +272,7 @@ impl Synchronizer {
             last = sequence;
             count += 1;
         }
+
         let complete = count < most;
         if complete {
             // Add the phase so that the batch is never empty: the end of the listing must be sent even if there is no
@@ -272,6 +282,7 @@ impl Synchronizer {
                 part.set_mark(mark);
             }
         }
+
         let mut batches = part.take();
         let end = batches.len().saturating_sub(1);
         for (at, (batch, _)) in batches.iter_mut().enumerate() {
@@ -282,12 +293,14 @@ impl Synchronizer {
                 batch.token = own.quorum.highest_token();
             }
         }
+
         for (batch, bytes) in batches {
             peer.channel.push(step, &Arc::new(batch), bytes, op);
         }
         if let Some(out) = &mut peer.channel.outbound {
             out.set_listing_cursor((!complete).then_some(last));
         }
+
         if complete {
             self.awaiting_listing.remove(&peer.member.node);
         }

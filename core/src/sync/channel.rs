@@ -172,6 +172,7 @@ impl Channel {
         if let Some((epoch, expected @ 1..)) = hello.position {
             self.round_trip.acknowledged(now, (epoch, expected - 1));
         }
+
         self.outbound
             .as_mut()
             .zip(hello.position)
@@ -214,6 +215,7 @@ impl Channel {
         if out.is_stuck() {
             return false;
         }
+
         let batches = out.resend_oldest(step.now);
         self.send(step, batches);
         true
@@ -239,6 +241,7 @@ impl Channel {
         if !out.ack(epoch, number, peer_position, step.now) {
             return false;
         }
+
         self.round_trip.acknowledged(step.now, (epoch, number));
         let batches = out.continue_resend(number);
         self.slow &= !out.has_caught_up();
@@ -264,6 +267,7 @@ impl Channel {
             }
             _ => {}
         }
+
         arrival
     }
 

@@ -72,6 +72,7 @@ pub(crate) fn answer_pull(
     if incarnations_digest != presence.incarnations().digest() {
         context.names = names;
     }
+
     let body = if root == registry.digest(with_metadata) {
         HubMessage::Same { round, context }
     } else {
@@ -91,6 +92,7 @@ pub(crate) fn differing_ranges(registry: &Registry, theirs: &[u64], with_metadat
             _ => ranges.push((first, last)),
         }
     }
+
     ranges
 }
 
@@ -113,12 +115,14 @@ pub(crate) fn list_range(
     });
     let later = part.unseen.split_off(fits.count());
     part.seen.extend(later.iter().map(|(dot, _)| *dot));
+
     // The metadata of a winning start always fits. That of a dormant start may have to wait until the start wins.
     let mut bytes = 0;
     part.metadata.retain(|(.., metadata)| {
         bytes += metadata.size();
         bytes <= LISTING_BYTES + limits::SPEC
     });
+
     let mut table = OriginTable::default();
     let dots = part.seen.iter().map(|dot| table.dot(registry, *dot)).collect();
     let entries = part.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
@@ -157,6 +161,7 @@ impl Synchronizer {
             .sync_interval()
             .max(Duration::from_millis(1));
         self.sync_at = now + sync_interval + late;
+
         let accepted = membership
             .peers
             .iter()
@@ -173,6 +178,7 @@ impl Synchronizer {
             accepted.rotate_left(first);
             accepted.truncate(MAX_COMPARISONS);
         }
+
         for (node, ()) in choose(accepted, &membership.me.node, now.0, recipients.unwrap_or(usize::MAX)) {
             self.pulls.enqueue(&node);
         }
@@ -224,6 +230,7 @@ impl Synchronizer {
                     is_referenced,
                     names_of(registry, is_referenced),
                 );
+
                 cover_starts_at(registry, &mut context, from);
                 let context = if sabotaged!(membership.config(), ForgetRemoval) {
                     WireContext::default()
@@ -233,6 +240,7 @@ impl Synchronizer {
                 HubMessage::PullRange { round, from, to, context }
             }
         };
+
         self.pulls.set_timeout(peer, to.channel.resend_timeout());
         step.send(&to.member, body);
     }
@@ -262,6 +270,7 @@ impl Synchronizer {
         if let Some(range) = asked.ranges.front_mut() {
             range.0 = range.0.max(taken.to + 1);
         }
+
         if taken.still_unseen > 0 {
             // The starts that came without specs are the last ones, so request the end of the range again.
             let from = listing.entries.iter().map(|entry| Key::new(&entry.spec.id).hash).max();
@@ -269,6 +278,7 @@ impl Synchronizer {
                 .ranges
                 .push_front((from.unwrap_or(first).clamp(first, taken.to), taken.to));
         }
+
         taken.still_unseen == 0 || taken.still_unseen != taken.unseen_before
     }
 
@@ -280,6 +290,7 @@ impl Synchronizer {
             self.pulls.complete(&round);
             return round.context;
         }
+
         self.pulls.put_back(round, now);
         None
     }

@@ -43,9 +43,11 @@ pub(super) fn wire_context<'a>(
     let only = known.is_abridged().then(|| known.names().chain(open).chain(named).collect());
     let tagged = |(incarnation, seen): (Option<u16>, WireSeen)| (incarnation.is_some_and(&wanted), seen);
     let mut seen: Vec<(bool, WireSeen)> = entries(registry, MAX_DOTS_AFTER_GAP, only).map(tagged).collect();
+
     if seen.len() > limits::BATCH || seen.iter().map(|(_, seen)| size(seen)).sum::<usize>() > MAX_CONTEXT_BYTES {
         let rank = |node: &NodeId| stable_hash(node.as_str().as_bytes()) ^ stable_hash(&round.to_le_bytes());
         seen.sort_by_cached_key(|(wanted, seen)| (!wanted, rank(&seen.origin.node), seen.origin.clone()));
+
         let most = MAX_CONTEXT_BYTES / 2 / 9 / seen.len();
         let mut bytes = 0;
         seen.retain_mut(|(_, seen)| {
@@ -55,6 +57,7 @@ pub(super) fn wire_context<'a>(
         });
         seen.truncate(limits::BATCH);
     }
+
     let seen = seen.into_iter().map(|(_, seen)| seen).collect();
     WireContext { seen, lives: presence.incarnations().digest(), names: Vec::new() }
 }
@@ -76,6 +79,7 @@ pub(crate) fn whole_context(presence: &Presence, registry: &Registry) -> VecDequ
         lives: incarnations_digest,
         names: names.to_vec(),
     });
+
     let mut parts: VecDeque<WireContext> = parts.collect();
     let mut part = parts.pop_back().unwrap_or_default();
     let mut bytes = 0;
@@ -90,11 +94,13 @@ pub(crate) fn whole_context(presence: &Presence, registry: &Registry) -> VecDequ
                 parts.push_back(full);
                 bytes = 0;
             }
+
             bytes += size(&seen);
             part.seen.push(seen);
             next = later.next();
         }
     }
+
     parts.push_back(part);
     parts
 }
@@ -115,6 +121,7 @@ pub(crate) fn entries<'a>(
             .collect(),
         None => context.all_closed().collect(),
     };
+
     let closed = closed.into_iter().map(|(node, boot)| {
         let origin = Member { node: node.clone(), boot };
         (None, WireSeen { origin, upto: ALL_STARTS, beyond: Vec::new() })
@@ -167,11 +174,13 @@ impl Synchronizer {
         if seen.upto >= Dot::COUNTER_END {
             return;
         }
+
         let Some(origin) = registry.intern_origin(&seen.origin) else { return };
         context.insert_upto(origin, seen.upto);
         for &counter in seen.beyond.iter().filter(|counter| **counter < Dot::COUNTER_END) {
             context.insert(Dot::new(origin, counter));
         }
+
         if seen.origin.node == me.node && seen.origin.boot == presence.start_boot() {
             // This node may have forgotten its own starts, if it restarted without a disk and under the same
             // incarnation number. Never reuse their counters.

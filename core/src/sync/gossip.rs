@@ -46,6 +46,7 @@ pub(super) fn spread(
     } else {
         usize::MAX
     };
+
     let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listing_complete);
     let by_gossip = peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
     for Peer { channel, .. } in peers.values_mut() {
@@ -56,6 +57,7 @@ pub(super) fn spread(
             _ => channel.push(step, batch, bytes, op),
         }
     }
+
     if by_gossip {
         forward(step, own, peers, own.me, reached_so_far(own.view, &[&own.me.node]), batch, &own.me.node);
     }
@@ -80,6 +82,7 @@ pub(crate) fn receive_rumor(
         Arrival::Gap => peer.channel.inbound().would_buffer(number),
         _ => false,
     };
+
     if news {
         let (view, bits) = reached;
         let known = (view == own.view.hash())
@@ -93,6 +96,7 @@ pub(crate) fn receive_rumor(
         }
         forward(step, own, peers, origin, reached, batch, &from.node);
     }
+
     Some((epoch, number))
 }
 
@@ -115,6 +119,7 @@ fn forward(
     for (_, (at, _)) in &chosen {
         reached.add(*at);
     }
+
     let view = own.view.hash();
     let reached = Bytes::from(reached.into_bytes());
     for (_, (_, to)) in chosen {
@@ -138,6 +143,7 @@ fn gossip_targets(
         let most = own.config.synchronization.recipients().unwrap_or(0);
         return choose(candidates, &own.me.node, change, most);
     };
+
     let open: Vec<_> = candidates
         .iter()
         .filter_map(|(node, _)| members.get_key_value(node))
@@ -155,5 +161,6 @@ fn reached_so_far(view: &View, nodes: &[&NodeId]) -> Reached {
             reached.add(at);
         }
     }
+
     reached
 }

@@ -200,6 +200,7 @@ impl Outbox {
     ) {
         let bytes = id.as_str().len() + reason.len() + if round.is_some() { 33 } else { 24 };
         self.reserve(bytes, self.open_batch.unreadable.len() + self.open_batch.failing.len());
+
         let failure = WireFailure { id: id.clone(), dot: self.origin_table.dot(registry, dot), reason };
         match round {
             Some(round) => self.open_batch.failing.push((failure, round)),
@@ -265,8 +266,10 @@ impl Outbox {
         if self.bytes == 0 {
             return;
         }
+
         let mut batch = mem::take(&mut self.open_batch);
         batch.origins = mem::take(&mut self.origin_table).into_members();
+
         let origins: usize = batch.origins.iter().map(|member| member.node.as_str().len() + 10).sum();
         let bytes = mem::take(&mut self.bytes) + origins + 16;
         self.closed_bytes += bytes;
@@ -364,6 +367,7 @@ mod tests {
             let dots: Vec<Dot> = starts.iter().map(|origin| Dot::new(*origin, 1)).collect();
             outbox.add_stop(&registry, &ChildId::new("c").unwrap(), &dots);
         }
+
         let batches = outbox.take();
         assert!(batches.iter().all(|(batch, _)| batch.origins.len() <= limits::BATCH));
         assert_eq!(batches.iter().map(|(batch, _)| batch.origins.len()).sum::<usize>(), origins.len());

@@ -153,6 +153,7 @@ impl Pulls {
             Some(round) if round.context.is_some() || round.blocks_until() <= now => round.closes_gap = false,
             _ => drop(self.take(peer)),
         }
+
         self.peers_with_gaps.insert(peer.clone());
         self.newly_met.insert(peer.clone());
         self.rechecked_view = None;
@@ -266,13 +267,16 @@ impl Pulls {
                 self.restart(&peer);
             }
         }
+
         let next = self.next_queue_index()?;
         let closes_gap = self.peers_with_gaps.contains(&self.queue[next]);
         if !(closes_gap && decides) && self.unanswered().any(|round| round.blocks_until() > now) {
             return None;
         }
+
         let peer = self.queue.shift_remove_index(next)?;
         self.number = self.number.wrapping_add(1);
+
         let round = Comparison {
             peer: peer.clone(),
             number: self.series.get_mut(&peer).map_or(self.number, ComparisonSeries::begin),
@@ -285,6 +289,7 @@ impl Pulls {
             closes_gap,
             is_parked: false,
         };
+
         self.comparisons.insert(peer.clone(), round);
         Some(peer)
     }
@@ -321,6 +326,7 @@ impl Pulls {
             self.queue.shift_remove(peer);
             self.deferred.insert(peer.clone());
         }
+
         defers
     }
 
@@ -348,6 +354,7 @@ impl Pulls {
         let Some(round) = self.comparison_numbered(peer, number).filter(|round| round.context.is_none()) else {
             return false;
         };
+
         round.context = Some(context);
         round.ranges = ranges.into();
         round.is_parked = is_parked;
@@ -374,6 +381,7 @@ impl Pulls {
         if round.closes_gap {
             self.peers_with_gaps.remove(&round.peer);
         }
+
         match self.series.get_mut(&round.peer).map(ComparisonSeries::end) {
             Some(true) => _ = self.series.remove(&round.peer),
             Some(false) => self.enqueue(&round.peer),
@@ -408,10 +416,12 @@ impl Pulls {
                      takeovers here may wait for its answer, so check its load and its link"
                 );
             }
+
             round.asked_at = now;
             round.is_retry = true;
             round.peer.clone()
         });
+
         repeated.collect()
     }
 
@@ -456,6 +466,7 @@ mod tests {
         pulls.note_gap(Time::ZERO, &peer);
         pulls.begin(Time::ZERO, true);
         pulls.note_gap(Time::ZERO + SILENCE_TIMEOUT, &peer);
+
         for is_left in [true, false] {
             let round = pulls.take(&peer).unwrap();
             pulls.complete(&round);
@@ -472,9 +483,11 @@ mod tests {
         pulls.begin(Time::ZERO, true);
         assert!(!pulls.defer(&peer, 1, &[Registry::bucket_range(0)]), "the difference is small");
         assert!(!pulls.defer(&peer, 2, &[(0, u64::MAX)]), "the answer belongs to another comparison");
+
         pulls.enqueue(&peer);
         assert!(pulls.defer(&peer, 1, &[(0, u64::MAX)]));
         assert_eq!((pulls.begin(Time::ZERO, true), pulls.deadline()), (None, None));
+
         pulls.resume(&peer);
         assert_eq!(pulls.begin(Time::ZERO, true), Some(peer.clone()));
         assert!(pulls.comparison_with(&peer).unwrap().closes_gap && pulls.deferred().next().is_none());
@@ -493,6 +506,7 @@ mod tests {
         let [first, second, routine] = ["n1", "n2", "n3"].map(|name| NodeId::new(name).unwrap());
         pulls.enqueue_series(&first, 3);
         pulls.enqueue_series(&second, 3);
+
         let mut now = Time::ZERO;
         let mut numbers = [Vec::new(), Vec::new()];
         for _ in 0..10 {
@@ -501,6 +515,7 @@ mod tests {
             while pulls.begin(now, true).is_some() {
                 now += SILENCE_TIMEOUT;
             }
+
             end(&mut pulls, &routine);
             numbers[1].extend(end(&mut pulls, &second));
             numbers[0].extend(end(&mut pulls, &first));
@@ -513,6 +528,7 @@ mod tests {
         let mut pulls = Pulls::default();
         let peer = NodeId::new("n1").unwrap();
         pulls.enqueue_series(&peer, 2);
+
         let mut numbers = Vec::new();
         while pulls.begin(Time::ZERO, true).is_some() {
             match pulls.comparison_with(&peer).unwrap().number {

@@ -52,6 +52,7 @@ pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, sender: &NodeId, salt: u64
             (stable_hash(&text), node, value)
         })
         .collect();
+
     ranked.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     ranked.truncate(most);
     ranked.into_iter().map(|(_, node, value)| (node, value)).collect()
@@ -73,6 +74,7 @@ mod tests {
         reached.add(0);
         reached.add(9);
         reached.add(1_000);
+
         let reached = Reached::from_wire(&reached.into_bytes(), 10).unwrap();
         assert_eq!((0..12).filter(|at| reached.has(*at)).collect::<Vec<_>>(), [0, 9]);
         assert_eq!(Reached::from_wire(&[0; 3], 10), None);
@@ -84,10 +86,12 @@ mod tests {
             let members = names(100);
             let mut reached = Reached::empty(100);
             reached.add(0);
+
             let mut senders = vec![(0, reached)];
             let mut steps = 0;
             let mut received = [false; 100];
             received[0] = true;
+
             while !senders.is_empty() {
                 steps += 1;
                 let mut next = Vec::new();
@@ -97,6 +101,7 @@ mod tests {
                     for (_, at) in chosen.iter() {
                         reached.add(*at);
                     }
+
                     for (_, at) in chosen {
                         if !core::mem::replace(&mut received[at], true) {
                             next.push((at, reached.clone()));
@@ -105,6 +110,7 @@ mod tests {
                 }
                 senders = next;
             }
+
             let reached = received.iter().filter(|received| **received).count();
             assert!(reached >= 90 && steps <= 12, "salt {salt}: {reached} of 100 in {steps} steps");
         }

@@ -31,8 +31,10 @@ pub(crate) fn save_part(membership: &Membership, registry: &Registry, saving: &m
     } else {
         context
     };
+
     let listing = registry.listing(from, to, &Context::default(), LISTING_BYTES, membership.config().saved_part_len());
     saving.next_hash = listing.to.checked_add(1);
+
     let mut table = OriginTable::default();
     let entries = listing.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
     let assigns = table.attachments_to_wire(registry, listing.assigned, listing.metadata);
@@ -70,10 +72,12 @@ impl Synchronizer {
         if part.hub != config.id {
             return Err(RestoreError::OtherHub { hub: config.id.clone(), of: part.hub.clone() });
         }
+
         let (from, to) = part.range;
         if from > to || (from != 0 && from != self.next_restore_hash) {
             return Err(RestoreError::OutOfOrder { begins: from, expected: self.next_restore_hash });
         }
+
         self.next_restore_hash = to.wrapping_add(1);
         Ok(())
     }
@@ -84,6 +88,7 @@ impl Synchronizer {
         if range.0 == 0 {
             self.restored_context.clear();
         }
+
         if !self.restored_context.ends_with(&context.seen) {
             self.restored_context.append(&mut context.seen);
         }

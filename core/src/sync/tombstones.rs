@@ -51,6 +51,7 @@ impl Tombstones {
                 removed.push(dot);
             }
         }
+
         removed
     }
 

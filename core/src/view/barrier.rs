@@ -96,6 +96,7 @@ impl View {
             *deadline = now + config.barrier_timeout;
             *extra_timeouts += 1;
         }
+
         stretches
     }
 
@@ -122,6 +123,7 @@ impl View {
                 late.push(node);
             }
         }
+
         (late, next.map(|deadline| OverdueMarks { awaited, deadline, probe }))
     }
 

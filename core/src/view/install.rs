@@ -30,6 +30,7 @@ pub(crate) fn eligible_members(topology: &Topology, quorum: &Quorum) -> Members 
             members.insert(member.node.clone(), seat);
         }
     }
+
     let mine = ViewMember {
         boot: topology.me.boot,
         phase: topology.phase,
@@ -64,6 +65,7 @@ impl View {
         let acted = |node: &NodeId| peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.pause.clone_from(pause);
+
         let before = self.epoch;
         let was_held = self.is_mark_held();
         let nodes = (peers.expected_count(now) + 1).max(self.members.len());
@@ -77,6 +79,7 @@ impl View {
             .filter(|node| !members.contains_key(*node))
             .cloned()
             .collect();
+
         self.install(members, deadline);
         self.debouncer.note_view_change(now, hold_times, stage, &gone);
         if self.is_mark_held() {
@@ -85,6 +88,7 @@ impl View {
             self.choose_epoch(self.highest_marked_epochs(peers));
         }
         invariant!(self.epoch > before || was_held || before == MAX_EPOCH, "[epochs] a new view has an old epoch");
+
         if meets {
             reached!(SidesMeet);
             self.break_continuity(deadline);
@@ -143,6 +147,7 @@ impl View {
             marked.any_members = marked.any_members.max(mark.number);
             marked.same_members = marked.same_members.max(if mark.view == view { mark.number } else { 0 });
         }
+
         marked
     }
 
@@ -219,6 +224,7 @@ impl View {
                 step.emit_hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
             }
         }
+
         let join = |node| HookEvent::PostNodeJoin { node };
         let leave = |node| HookEvent::PostNodeLeave { node };
         announce_owners(step, self.members(), (&joined, join), (&departed, leave));
@@ -241,6 +247,7 @@ fn announce_owners(
     for member in departed.iter().filter(is_back) {
         step.emit_hook(leave(member.clone()));
     }
+
     for member in joined.iter() {
         step.emit_hook(join(member.clone()));
     }

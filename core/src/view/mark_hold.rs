@@ -72,17 +72,20 @@ impl MarkDebouncer {
             *self = Self::default();
             return;
         };
+
         for node in gone {
             if self.gone_members.len() < 2 {
                 self.gone_members.insert(node.clone());
             }
         }
+
         let is_close = self.burst_until.replace(now + quiet).is_some_and(|until| now < until);
         let since = if let Some(MarkHold::Timed { since, .. }) = self.hold {
             since
         } else {
             now
         };
+
         self.hold = match stage {
             JoinStage::Joining => Some(MarkHold::WhileJoining),
             _ if self.gone_members.len() == 1 => None,
@@ -134,6 +137,7 @@ mod tests {
             stage,
             &gone,
         );
+
         debouncer.deadline().map(|until| until.0 / 1_000)
     }
 

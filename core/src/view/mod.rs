@@ -310,28 +310,34 @@ impl View {
         if ring != before {
             self.ring = ring;
         }
+
         if sabotaged!(self.defect, MissLeader) {
             self.leaderless = self.leader().is_some_and(|leader| !members.contains_key(leader));
         }
+
         if sabotaged!(self.defect, RingInJoinOrder) {
             self.join_order.retain(|node| self.ring.weight(node).is_some());
             self.join_order
                 .extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
         }
+
         if matches!(self.distribution, Distribution::Custom(_)) {
             self.candidates = members.iter().filter(|(_, seat)| seat.can_own()).map(candidate).collect();
         }
         self.shards.spread(&self.ring, &members);
         self.hash = hash_of(&members, self.pause.as_ref());
+
         if self.is_mark_held() {
             self.merged_view_count += 1;
         } else {
             self.epoch = (self.epoch + 1).min(MAX_EPOCH);
         }
+
         self.members = members;
         self.own_ring_index = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;
         self.barrier = Barrier::until(deadline);
+
         if before != self.ring {
             self.ring_history.push(self.ring.clone());
         }
@@ -371,6 +377,7 @@ impl View {
         self.barrier = Barrier::until(self.barrier.deadline);
         self.is_continuity_broken = false;
         self.possibly_running.clear();
+
         let ranges = match self.ring_history.first() {
             Some(last) if self.has_full_history => self.ranges_moved_since(last, children),
             _ => alloc::vec![(0, u64::MAX)],
@@ -402,10 +409,12 @@ impl View {
                 .take(self.wanted_copy_count().min(self.join_order.len()))
                 .collect();
         }
+
         let copies = self.wanted_copy_count();
         if sabotaged!(self.defect, IgnoreMapping) {
             return self.ring_owners(subject, copies);
         }
+
         let Some(assigned) = subject.assigned else { return self.owners_by_distribution(subject, copies) };
         let mut owners = self.owners_among(&assigned.nodes, subject.required_labels(), copies);
         if owners.len() < copies {
@@ -416,6 +425,7 @@ impl View {
                 }
             }
         }
+
         owners
     }
 
@@ -441,6 +451,7 @@ impl View {
         if candidates.is_empty() {
             return Owners::new();
         }
+
         let nodes = strategy.owners(spec, &candidates, self.wanted_copy_count().min(candidates.len()));
         self.owners_among(&nodes, subject.required_labels(), candidates.len())
     }
@@ -452,6 +463,7 @@ impl View {
             if owners.len() == copies {
                 break;
             }
+
             let Some((node, seat)) = self.members.get_key_value(node) else { continue };
             if seat.can_own()
                 && requires.is_none_or(|labels| seat.attributes.labels.cover(labels))
@@ -460,6 +472,7 @@ impl View {
                 owners.push(node);
             }
         }
+
         owners
     }
 
@@ -470,6 +483,7 @@ impl View {
                 .get(*node)
                 .is_some_and(|seat| seat.attributes.labels.cover(requires))
         };
+
         let first = self.shards.diverted_to(subject);
         let others = self
             .ring
@@ -493,6 +507,7 @@ impl View {
                 .is_some_and(|seat| seat.can_own() && !seat.attributes.cordoned)
                 && subject.required_labels().is_none_or(fits)
         };
+
         match self.distribution {
             Distribution::ConsistentHashing => self.ring.owners(subject.hash, usize::MAX).filter(takes).collect(),
             _ => self.members.keys().filter(takes).collect(),
@@ -519,6 +534,7 @@ impl View {
         if sabotaged!(self.defect, MissLeader) && self.leaderless {
             return None;
         }
+
         let owning = self.members.iter().filter(|(_, seat)| seat.can_own());
         owning
             .min_by_key(|(node, seat)| (seat.attributes.seniority, *node))
@@ -541,6 +557,7 @@ impl View {
         if !self.is_placed_by_ring(subject) {
             return self.owners(subject).contains(&&self.me);
         }
+
         match self.wanted_copy_count() {
             1 => self.ring.owner_index(subject.hash) == Some(mine),
             copies => self.ring.owners(subject.hash, copies).any(|node| *node == self.me),
@@ -598,18 +615,22 @@ fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
         let ViewMember { boot, attributes, .. } = seat;
         // Writing to a String cannot fail.
         let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), seat.phase as u8);
+
         // Include the version, so that announcements of an old view do not count when attributes change and then change
         // back.
         let _ = write!(text, "/{}/{}/{}", attributes.version, attributes.weight, attributes.seniority);
         let _ = write!(text, "/{}/{}", u8::from(attributes.cordoned), attributes.term);
+
         for label in attributes.labels.iter() {
             let _ = write!(text, "/{}:{label}", label.len());
         }
         text.push(';');
     }
+
     if let Some(Pause { version, by, paused }) = pause {
         let _ = write!(text, "{version}/{by}/{}", u8::from(*paused));
     }
+
     stable_hash(text.as_bytes())
 }
 

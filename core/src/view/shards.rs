@@ -47,6 +47,7 @@ impl Shards {
         if self.older_nodes.iter().any(|node| members.contains_key(node)) {
             return;
         }
+
         let mut hosts: SmallMap<(&SmolStr, &str), BTreeSet<&NodeId>> = SmallMap::new();
         for (node, seat) in members {
             for label in seat.attributes.labels.iter() {
@@ -55,6 +56,7 @@ impl Shards {
                 }
             }
         }
+
         for ((label, kind), hosts) in hosts {
             self.spreads
                 .insert(label.clone(), Spread::new(ring, kind, |node| hosts.contains(node)));

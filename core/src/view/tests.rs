@@ -101,6 +101,7 @@ fn brief_change_of_home_ends_continuity() {
     let mut view = view(&config(), plain(&["a"]));
     view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
+
     let mine = child_of(&view, "a");
     let theirs = child_of(&view, "b");
     view.install(plain(&["a"]), Time::ZERO);
@@ -147,6 +148,7 @@ fn many_incomplete_views_end_continuity() {
     let idle = |weight| member_with(|seat| seat.attributes.weight = weight);
     let mut view = view(&config(), plain(&["a"]));
     view.set_complete(&ChildSummary::Many);
+
     for changes in 1..=MAX_RING_HISTORY {
         assert!(view.was_home_all_along(1), "after {} changes", changes - 1);
         let mut members = plain(&["a"]);
@@ -164,6 +166,7 @@ fn complete_view_clears_possibly_running() {
     let mut view = view(&config(), plain(&["a"]));
     view.note_possibly_running(&key("x"));
     assert!(view.is_possibly_running(&key("x")) && !view.is_possibly_running(&key("y")));
+
     view.set_complete(&ChildSummary::Many);
     view.note_possibly_running(&key("y"));
     view.reopen(Time::from_millis(90_000));
@@ -177,14 +180,17 @@ fn ring_fills_in_for_missing_pinned_nodes() {
     let mut members = plain(&["a", "b", "c"]);
     members.insert(name("d"), member_with(|seat| seat.attributes.draining = true));
     members.insert(name("e"), member_with(|seat| seat.phase = Phase::Leaving));
+
     // Each case: the pinned nodes, the owners with one copy, and the owners with two copies.
     type Nodes = &'static [&'static str];
+
     let cases: [(Nodes, Nodes, Nodes); 4] = [
         (&["c", "b"], &["c"], &["c", "b"]),
         (&["c", "c", "a"], &["c"], &["c", "a"]),
         (&["d", "e", "f", "b"], &["b"], &["b", "*"]),
         (&["f"], &["*"], &["*", "*"]),
     ];
+
     for (nodes, one, two) in cases {
         let assigned = given("a", nodes, false);
         for (config, owners) in [(config(), one), (copies(Factor::Copies(2)), two)] {
@@ -204,6 +210,7 @@ fn ring_fills_in_for_missing_pinned_nodes() {
             assert_eq!(view.owner(&subject), view.owners(&subject).first().copied());
         }
     }
+
     let everywhere = view(&copies(Factor::ClusterSize), members);
     assert_eq!((everywhere.wanted_copy_count(), everywhere.owners(&child(1)).len()), (3, 3));
     assert!(everywhere.is_owner(&child(1)));
@@ -218,18 +225,21 @@ fn placement_respects_labels_and_cordons() {
     );
     let spec = alloc::sync::Arc::new(spec.requires(["gpu"]));
     let picky = Subject { spec: Some(&spec), ..child(1) };
+
     let gpu = |cordoned| {
         member_with(|seat| {
             seat.attributes.labels = ["gpu"].into_iter().collect();
             seat.attributes.cordoned = cordoned;
         })
     };
+
     let mut members = plain(&["a", "b"]);
     members.extend([
         (name("c"), gpu(false)),
         (name("d"), gpu(true)),
         (name("e"), member_with(|seat| seat.phase = Phase::Joining)),
     ]);
+
     let assigned = given("a", &["a", "d"], false);
     for distribution in [Distribution::ConsistentHashing, Distribution::Guided] {
         let view = view(&HubConfig { distribution, ..config() }, members.clone());
@@ -239,6 +249,7 @@ fn placement_respects_labels_and_cordons() {
         assert_eq!(takers, ["a", "b", "c"]);
         assert_eq!(names(&view.owners(&Subject { assigned: Some(&assigned), ..picky })), ["d"]);
     }
+
     let by_ring = view(&config(), members.clone());
     assert!(["c", "d"].contains(&by_ring.owner(&picky).unwrap().as_str()));
     assert!(by_ring.is_owner(&child_of(&by_ring, "a")) && !by_ring.is_owner(&picky));
@@ -254,6 +265,7 @@ fn leader_is_the_most_senior_owner() {
             seat.attributes.draining = draining;
         })
     };
+
     let members = [("a", old(3, false)), ("b", old(2, false)), ("c", old(2, false)), ("d", old(1, true))];
     let view = view(&config(), members.into_iter().map(|(node, seat)| (name(node), seat)).collect());
     assert_eq!(view.leader(), Some(&name("b")));
@@ -276,6 +288,7 @@ fn view_hash_covers_member_attributes() {
         |seat| seat.attributes.term = 1,
         |seat| seat.attributes.labels = ["x"].into_iter().collect(),
     ];
+
     let hash =
         |special: fn(&mut ViewMember)| view(&config(), Members::from_iter([(name("a"), member_with(special))])).hash();
     let hashes: BTreeSet<u64> = specials.iter().map(|special| hash(*special)).collect();
@@ -301,21 +314,26 @@ fn members_converge_on_a_fresh_epoch() {
     view.install(plain(&["a", "b"]), Time::ZERO);
     view.choose_epoch(HighestMarkedEpochs { same_members: 0, any_members: 7 });
     assert_eq!(view.epoch(), 8);
+
     let hash = view.hash();
     let mark = |number| Mark { view: hash, number, ballot: 0 };
     assert!(view.is_marked_by(mark(8)) && !view.is_marked_by(mark(7)));
     assert!(!view.is_marked_by(Mark { view: 1, ..mark(8) }));
+
     view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a"]), Time::ZERO);
     view.install(plain(&["a", "b"]), Time::ZERO);
     view.choose_epoch(HighestMarkedEpochs { same_members: 8, any_members: 9 });
     assert_eq!(view.epoch(), 10, "an earlier mark of this set is not reused");
+
     view.set_complete(&ChildSummary::Many);
     view.follow_epoch(12, Time::ZERO);
     assert_eq!((view.epoch(), view.is_complete()), (12, false));
+
     view.install(plain(&["a"]), Time::ZERO);
     view.choose_epoch(HighestMarkedEpochs { same_members: 15, any_members: u64::MAX });
     assert_eq!(view.epoch(), 15);
+
     view.install(plain(&["a", "b"]), Time::ZERO);
     view.choose_epoch(HighestMarkedEpochs { same_members: 0, any_members: u64::MAX });
     assert_eq!(view.epoch(), MAX_EPOCH);

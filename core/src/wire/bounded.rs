@@ -54,6 +54,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
         if claimed > MAX {
             return Err(Error::invalid_length(claimed, &self));
         }
+
         let mut list = Vec::new();
         while let Some(element) = elements.next_element()? {
             if list.len() == MAX {
@@ -61,6 +62,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
             }
             list.push(element);
         }
+
         Ok(list)
     }
 }
@@ -172,6 +174,7 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
                     return Err(Error::custom("a key stands twice in metadata"));
                 }
             }
+
             Ok(if map.is_empty() { Metadata::new() } else { map.into_iter().collect() })
         }
     }

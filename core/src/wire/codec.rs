@@ -81,10 +81,12 @@ pub(crate) fn encode_versioned(
 ) -> Result<(), EncodeError> {
     let start = out.len();
     out.push(version::first_byte(version));
+
     let result = encode_body(message, limits::FRAME - 1, out);
     if result.is_err() {
         out.truncate(start);
     }
+
     result
 }
 
@@ -103,6 +105,7 @@ pub(crate) fn framed(
 ) -> Result<(), EncodeError> {
     let start = out.len();
     out.extend_from_slice(&[0; PREFIX]);
+
     let prefix = encode(out)
         .and_then(|()| prefix(out.len() - start - PREFIX).map_err(|_| EncodeError::TooLarge))
         .inspect_err(|_| out.truncate(start))?;
@@ -118,6 +121,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     if bytes.len() > limits::FRAME {
         return Err(DecodeError::TooLarge(bytes.len()));
     }
+
     let (&first, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     let version = version::of_first_byte(first).ok_or(DecodeError::Version(first))?;
     let message: Message = decode_body(body)?;
@@ -125,6 +129,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
         return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
     }
+
     Ok(message.restored())
 }
 

@@ -72,6 +72,7 @@ impl FrameReader {
     pub fn rest_of_frame(&mut self, least: usize) -> Option<impl BufMut + '_> {
         let len = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize;
         check(len, self.limit).ok()?;
+
         let missing = (PREFIX + len)
             .checked_sub(self.buffer.len())
             .filter(|missing| *missing >= least.max(1))?;
@@ -96,6 +97,7 @@ impl FrameReader {
             self.failed = Some(error);
             self.buffer = BytesMut::new();
         }
+
         frame
     }
 
@@ -119,6 +121,7 @@ impl FrameReader {
         if self.buffer.len() < PREFIX + len {
             return Ok(None);
         }
+
         self.buffer.advance(PREFIX);
         Ok(Some(self.buffer.split_to(len).freeze()))
     }

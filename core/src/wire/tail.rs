@@ -49,9 +49,11 @@ pub(crate) fn encode_frame(
     let large = tail(&mut message).and_then(|payload| Some((length_prefix(payload.len())?, mem::take(payload))));
     let start = out.len();
     codec::encode_frame(version, &message, out)?;
+
     let Some((length, payload)) = large else { return Ok(None) };
     out.pop();
     out.extend(length);
+
     let prefix = prefix(out.len() - start - PREFIX + payload.len()).inspect_err(|_| out.truncate(start));
     out[start..start + PREFIX].copy_from_slice(&prefix.map_err(|_| EncodeError::TooLarge)?);
     Ok(Some(payload))
@@ -71,6 +73,7 @@ fn decode_large(frame: &Bytes) -> Option<Message> {
     let (at, _) = heads.find(|(at, bytes)| {
         length_prefix(frame.len() - at - LENGTH_PREFIX_LEN).is_some_and(|length| length == *bytes)
     })?;
+
     // Try the head with a payload of one byte, which fails if those bytes only look like a length. The length of an
     // empty payload could complete a number that has begun in the head.
     let mut message = codec::decode(&[&frame[..at], &[1, 0]].concat()).ok()?;
@@ -142,6 +145,7 @@ mod tests {
                 damaged[at] ^= 0x81;
                 assert!(codec::decode(&damaged) == decode(&damaged.into()), "byte {at}");
             }
+
             let (head, rest) = frame.split_at(frame.len() - MIN_ZERO_COPY_LEN - LENGTH_PREFIX_LEN);
             for extra in [&[0][..], &[1], &[2], &[251], &[251, 0], &[251, 1], &[252, 0, 0, 0], &[252, 1, 0]] {
                 let padded = [head, extra, rest].concat();

@@ -195,14 +195,17 @@ impl HubMessage {
                 batch.acks = Vec::new();
                 batch.failing = Vec::new();
             }
+
             if version < METADATA_SINCE && !batch.metadata.is_empty() {
                 batch.to_mut().metadata.clear();
             }
             if version < UNREADABLE_SINCE && !batch.unreadable.is_empty() {
                 batch.to_mut().unreadable.clear();
             }
+
             if let Cow::Owned(batch) = batch { Some(Arc::new(batch)) } else { None }
         };
+
         Some(match self {
             HubMessage::Batch { epoch, number, batch } => {
                 HubMessage::Batch { epoch: *epoch, number: *number, batch: older(batch)? }
@@ -244,6 +247,7 @@ impl Message {
         if version < PINGS_SINCE && matches!(self, Message::Ping) {
             return Some(Cow::Owned(Message::Keepalive));
         }
+
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
@@ -252,6 +256,7 @@ impl Message {
             HubMessage::TracedCall { .. } => version < TRACES_SINCE,
             _ => false,
         };
+
         let call = is_converted.then(|| body.as_call()).flatten();
         let older = call
             .map(|call| call.into_message(version))
@@ -264,6 +269,7 @@ impl Message {
         if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut message {
             *body = older;
         }
+
         Some(Cow::Owned(message))
     }
 

@@ -23,6 +23,7 @@ fn migrate(world: &mut World, child: &ChildId, to: &str) {
 fn moving(way: &str, lost: &HandoverStep) -> (World, ChildId) {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("migration", way)]));
     world.states = Some(BTreeMap::new());
+
     let child = (0..)
         .map(|at| id(format!("c{at}")))
         .find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
@@ -33,6 +34,7 @@ fn moving(way: &str, lost: &HandoverStep) -> (World, ChildId) {
         .as_mut()
         .unwrap()
         .insert((child.clone(), node("n1")), "work".into());
+
     world.loses = Some(match lost {
         HandoverStep::Commit => |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }),
         _ => |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }),
@@ -60,6 +62,7 @@ fn state_is_not_merged_into_its_own_descendant() {
     world.partition(&["n1"], &["n2", "n3"]);
     migrate(&mut world, &child, "n3");
     assert_eq!((world.count("n3"), received_states(&world)), (1, 2));
+
     world.heal();
     world.run_for(5_000);
     world.assert_converged(1);

@@ -19,20 +19,24 @@ proptest! {
 /// false if the move has fewer steps.
 fn run_move_steps(pair: &mut Pair, steps: usize) -> bool {
     const MOMENT: Duration = Duration::from_millis(2);
+
     let mut idle = 0;
     for step in 0..steps {
         while !pair.is_busy() {
             idle += 1;
+
             // Long enough for the deferred acknowledgements, which are steps of the move too.
             if idle > 35 {
                 return false;
             }
+
             for side in 0..2 {
                 pair.next(Next::Late(side, MOMENT));
             }
         }
         pair.next(Next::Step(step % 2));
     }
+
     true
 }
 
@@ -52,6 +56,7 @@ fn moves_survive_interruption_at_each_step() {
                     if !run_move_steps(&mut pair, steps) {
                         break;
                     }
+
                     broken_off[usize::from(strategy)] += every;
                     pair.next(event);
                     for next in order.iter() {

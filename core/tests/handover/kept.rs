@@ -35,6 +35,7 @@ fn kept_state_returns_when_its_target_leaves() {
         moving.state(1, b"state", Vec::new());
         moving.old(ENDED);
         moving.new_copy(ChildEvent::Started);
+
         let from = moving.from.clone();
         let to = moving.to.clone();
         let way = (node(&from), node(&to));
@@ -45,6 +46,7 @@ fn kept_state_returns_when_its_target_leaves() {
             moving.child(&to, sequence, ChildEvent::StateTaken { result: Ok(()) });
             moving.world.cut.remove(&way);
         }
+
         moving.input(&to, HubInput::Leave);
         moving.run();
         moving.take_effects();
@@ -69,16 +71,19 @@ impl Partitioned {
             .find(|name| *name != moving.from && *name != moving.to)
             .unwrap()
             .to_owned();
+
         let [old, taker, cut_off] = [&moving.from, &moving.to, &third].map(|name| moving.world.member(name).unwrap());
         moving.partition(&[&old, &taker], &[&cut_off]);
         moving.run();
         moving.child(&third, 1, ChildEvent::Started);
+
         let fails = if before { moving.from.clone() } else { third.clone() };
         for sequence in 1..3 {
             moving.child(&fails, sequence, ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
             moving.wait(1_000);
             moving.child(&fails, sequence + 1, ChildEvent::Started);
         }
+
         moving.request_move();
         Self { moving, third }
     }
@@ -104,15 +109,18 @@ fn abandoned_transfer_frees_its_buffer_budget() {
         apart.moving.child(&from, 3, state(vec![7; len]));
         apart.moving.child(&from, 3, ENDED);
         apart.heal(&[from.clone(), to.clone()]);
+
         let Partitioned { mut moving, third } = apart;
         moving.run();
         moving.child(&third, 1, state(vec![7; len]));
         moving.child(&third, 1, ENDED);
+
         // The first state is offered, but its node is lost before the transfer completes.
         moving.drops_acks = true;
         let sequence = moving.world.hubs[&node(&to)].local().next().unwrap().1;
         moving.child(&to, sequence, ChildEvent::Started);
         moving.take_effects();
+
         let [old, taker, other] = [&from, &to, &third].map(|name| moving.world.member(name).unwrap());
         moving.partition(&[&old], &[&taker, &other]);
         moving.drops_acks = false;
@@ -132,18 +140,22 @@ fn kept_state_merges_into_higher_token_copy() {
     apart.moving.child(&from, 1, state(b"state".to_vec()));
     apart.moving.child(&from, 1, ENDED);
     apart.moving.wait(5_000);
+
     // The move's target is lost, and the node that was cut off is back.
     apart.heal(std::slice::from_ref(&from));
+
     let Partitioned { mut moving, third } = apart;
     let [old, taker] = [&from, &to].map(|name| moving.world.member(name).unwrap());
     moving.partition(&[&old], &[&taker]);
     moving.run();
     assert_eq!(moving.take_effects().last().unwrap(), "new: give 5 merge");
+
     // A late rejection of the earlier handover offer must not count as the answer to the merge offer.
     let step = HandoverStep::Taken(Err("the instance was given another state".into()));
     let body = HubMessage::Handover { id: id("c"), source: 1, to: 3, attempt: 1, step };
     moving.input(&from, HubInput::Message { from: moving.world.member(&third).unwrap(), body });
     assert_eq!(moving.world.hubs[&node(&from)].migrations(), 1, "the state is still kept");
+
     moving.child(&third, 3, ChildEvent::StateTaken { result: Ok(()) });
     moving.child(&third, 3, state(b"both states".to_vec()));
     moving.child(&third, 3, ENDED);
@@ -165,14 +177,17 @@ fn merged_unacknowledged() -> (Moving, [Member; 2]) {
     moving.partition(&[&both[0]], &[&both[1]]);
     moving.run();
     moving.child(&to, 1, ChildEvent::Started);
+
     meet(&mut moving, &both);
     moving.run();
     moving.child(&to, 1, state(b"state".to_vec()));
     moving.child(&to, 1, ENDED);
     assert_eq!(moving.take_effects().last().unwrap(), "old: give 5 merge");
+
     moving.partition(&[&both[0]], &[&both[1]]);
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.take_effects(), ["new: start standby"]);
+
     (moving, both)
 }
 
@@ -189,6 +204,7 @@ fn failed_take_back_causes_no_second_merge() {
     moving.new_copy(ChildEvent::StateTaken { result: Err("no".into()) });
     moving.new_copy(ENDED);
     assert_eq!(moving.take_effects(), ["new: give 5", "new: stop NotNeeded"]);
+
     meet(&mut moving, &both);
     moving.run();
     assert_eq!((moving.take_effects(), moving.world.hubs[&both[1].node].migrations()), (vec![], 0));
@@ -198,6 +214,7 @@ fn failed_take_back_causes_no_second_merge() {
 fn no_take_back_beside_a_serving_copy() {
     let (mut moving, both) = merged_unacknowledged();
     meet(&mut moving, &both);
+
     // The standby comes up after its node has learned of the other node's copy, but before any placement decision has
     // arrived.
     let is_known = |moving: &Moving| {
@@ -206,6 +223,7 @@ fn no_take_back_beside_a_serving_copy() {
             .lookup(&id("c"))
             .is_some_and(|found| !found.placements.is_empty())
     };
+
     while !is_known(&moving) {
         match moving.world.wires.pop_front() {
             Some((from, to, body)) => moving.input(to.node.as_str(), HubInput::Message { from, body }),
@@ -217,6 +235,7 @@ fn no_take_back_beside_a_serving_copy() {
             }
         }
     }
+
     moving.new_copy(ChildEvent::Started);
     moving.new_copy(ENDED);
     assert!(matches!(&moving.take_effects()[..], [only] if only.starts_with("new: stop")));
@@ -233,11 +252,13 @@ fn standby_restarts_when_kept_state_never_arrives() {
     moving.drops_acks = true;
     moving.new_copy(ChildEvent::Started);
     moving.take_effects();
+
     let [old, taker] = [&moving.from, &moving.to].map(|name| moving.world.member(name).unwrap());
     moving.partition(&[&old], &[&taker]);
     moving.run();
     moving.seen.retain(|(name, _)| name == taker.node.as_str());
     assert_eq!(moving.take_effects(), ["new: stop NotNeeded"]);
+
     moving.new_copy(ENDED);
     assert_eq!(moving.take_effects(), ["new: start"]);
 }

@@ -117,6 +117,7 @@ fn first_majority_serves_and_waits_for_the_others() {
         connect(&mut world, &ALL[..3]);
         world.run_for(4_000);
         assert_eq!(on(&world, &ALL), early, "{way}");
+
         connect(&mut world, &ALL[..4]);
         world.run_for(4_000);
         heal(&mut world, CHILDREN);
@@ -132,6 +133,7 @@ fn late_members_children_are_taken_over() {
     connect(&mut world, &ALL[..4]);
     world.run_for(12_000);
     assert_eq!((world.live.len(), children_without_state(&world)), (CHILDREN, late.clone()));
+
     heal(&mut world, CHILDREN);
     assert_eq!((lost(&world), children_without_state(&world)), (late.len(), late));
 }
@@ -157,6 +159,7 @@ fn state_is_dropped_after_an_unseen_takeover() {
     world.partition(&ALL[..4], &["n5"]);
     world.run_for(10_000);
     assert_eq!(children_without_state(&world), taken, "a majority that never locked waits only for the fence");
+
     world.failing_snapshots.extend(taken.iter().cloned());
     cut_all(&mut world, 4_000);
     world.failing_snapshots.clear();
@@ -174,6 +177,7 @@ fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
     world.partition(&ALL[..4], &["n5"]);
     world.run_for(10_000);
     assert!(world.hubs["n1"].is_settled() && !world.hubs["n2"].is_settled());
+
     world.crash("n1");
     world.heal();
     world.run_for(12_000);
@@ -193,6 +197,7 @@ fn takeover_of_one_child_spares_the_others() {
     world.run_for(12_000);
     migrate(&mut world, &id("c1"), "n1");
     assert_eq!(on(&world, &ALL), [id("c1")]);
+
     heal(&mut world, 2);
     assert_eq!((children_without_state(&world), lost(&world)), (vec![id("c1")], 1));
 }
@@ -205,6 +210,7 @@ fn takeover_that_never_came_up_loses_no_state() {
     world.partition(&ALL[..4], &["n5"]);
     world.run_for(12_000);
     assert!(world.hubs.values().any(|hub| hub.starting_len() > 0));
+
     world.start_duration = Duration::ZERO;
     heal(&mut world, CHILDREN);
     assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0));
@@ -230,6 +236,7 @@ fn lock_during_the_restart_keeps_the_states() {
     connect(&mut world, &ALL);
     world.run_for(1_500);
     assert!(world.hubs.values().map(|hub| hub.starting_len()).sum::<usize>() == CHILDREN);
+
     world.start_duration = Duration::ZERO;
     world.later.clear();
     cut_all(&mut world, 12_000);
@@ -266,6 +273,7 @@ fn moves_under_way_keep_their_states() {
         |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }),
         UNSEEN,
     ];
+
     for (way, (stage, loses)) in MIGRATIONS
         .into_iter()
         .flat_map(|way| (0..).zip(stages).map(move |it| (way, it)))
@@ -277,6 +285,7 @@ fn moves_under_way_keep_their_states() {
             .as_mut()
             .unwrap()
             .insert((child.clone(), node("n5")), newest.clone());
+
         cut_all(&mut world, 10_000);
         world.loses = None;
         connect(&mut world, &ALL[..3]);
@@ -304,10 +313,12 @@ fn snapshot_and_stop_share_the_stop_timeout() {
     let mut world = working(MIGRATIONS[0]);
     let count = world.count("n5");
     let hub = world.hubs.get_mut("n5").unwrap();
+
     let locked = world.now + Duration::from_secs(4);
     let mut tick = |after| {
         let mut effects = Effects::new();
         hub.step(locked + Duration::from_millis(after), HubInput::Tick, &mut effects);
+
         let deadline = |effect| match effect {
             Effect::TakeState { deadline, .. } => Some(("take", deadline.as_millis())),
             Effect::Stop { deadline, why: StopReason::Locked, .. } => Some(("stop", deadline.as_millis())),
@@ -315,12 +326,14 @@ fn snapshot_and_stop_share_the_stop_timeout() {
         };
         effects.into_iter().filter_map(deadline).collect::<Vec<_>>()
     };
+
     assert_eq!(
         [0, 2_499, 2_600].map(&mut tick),
         [vec![("take", 2_500); count], vec![], vec![("stop", 2_400); count]]
     );
     // A snapshot may still arrive, until its instance has ended.
     assert_eq!(hub.lost_states(), 0);
+
     for sequence in hub.local().map(|(_, sequence)| sequence).collect::<Vec<_>>() {
         let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
         hub.step(locked + Duration::from_secs(5), HubInput::Child { sequence, event }, &mut Effects::new());
@@ -334,11 +347,13 @@ fn unprovable_states_are_reported() {
         let mut world = World::with(&[], config(&[("partition", partition), ("migration", MIGRATIONS[0])]));
         world.max_protocol = max_protocol;
         world.states = Some(BTreeMap::new());
+
         for name in ALL.iter() {
             world.join(name, 1, *name == "n1");
         }
         world.run_for(15_000);
         world.start_ok("n1", CHILDREN);
+
         let count = world.count("n5");
         world.partition(&ALL[..4], &["n5"]);
         world.run_for(4_000);

@@ -23,6 +23,7 @@ fn stopping_copy_acknowledges_a_merged_state() {
     let from = moving.from.clone();
     let other = moving.world.member(&moving.to).unwrap();
     moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
+
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
     let offer = HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token } };
@@ -30,12 +31,14 @@ fn stopping_copy_acknowledges_a_merged_state() {
         let body = HubMessage::Handover { id: id("c"), source: 90, to: 1, attempt: 7, step };
         moving.input(&from, HubInput::Message { from: other.clone(), body });
     };
+
     send_step(&mut moving, offer.clone());
     send_step(&mut moving, HandoverStep::Chunk { offset: 0, bytes: "lost".into() });
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(2_000);
     moving.state(2, b"state with what was lost", Vec::new());
     assert_eq!(moving.take_effects().last().unwrap(), "old: stop Moved");
+
     send_step(&mut moving, offer);
     let taken =
         |body: &HubMessage| matches!(body, HubMessage::Handover { source: 90, step: HandoverStep::Taken(Ok(())), .. });
@@ -49,14 +52,17 @@ fn standby_presumed_dead_is_stopped() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     moving.world.cut.insert((node(&from), node(&to)));
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+
     let lost = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(lost.clone()));
     moving.wait(100);
     assert_eq!(moving.take_effects().last().unwrap(), "old: serve");
+
     moving.world.cut.clear();
     moving.input(&from, HubInput::MemberUp(lost));
     moving.wait(3_000);
@@ -69,23 +75,28 @@ fn standby_presumed_dead_is_stopped() {
 fn presumed_dead_copy_has_its_state_merged() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     moving.world.cut.insert((node(&from), node(&to)));
     moving.state(1, b"state", Vec::new());
+
     let old = moving.world.member(&from).unwrap();
     moving.input(&to, HubInput::MemberDown(old.clone()));
     moving.run();
     // The standby is restarted: it never received the state, and may have read the child's external data too early.
     assert_eq!(moving.take_effects().last().unwrap(), "new: stop NotNeeded");
+
     moving.new_copy(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.run();
     assert_eq!(moving.take_effects(), ["new: start"]);
+
     moving.new_copy(ChildEvent::Started);
     moving.world.cut.clear();
     moving.input(&to, HubInput::MemberUp(old));
     moving.run();
     assert_eq!(moving.take_effects(), [format!("old: stop {:?}", StopReason::Superseded)]);
+
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_000);
     assert_eq!(moving.take_effects(), ["new: give 5 merge"]);
@@ -97,6 +108,7 @@ fn cast_to_pid_skips_the_successor() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects().last().unwrap(), "old: take");
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0]
@@ -111,6 +123,7 @@ fn cast_to_pid_skips_the_successor() {
         moving.input(at, request);
         moving.run();
     }
+
     moving.state(1, b"state", Vec::new());
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(1_000);
@@ -135,11 +148,13 @@ fn work_done_after_a_snapshot_is_merged() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
+
     let way = (node(&moving.to), node(&moving.from));
     moving.world.cut.insert(way);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     while_partitioned(&mut moving, |_| {});
     assert_eq!(moving.take_effects().last().unwrap(), "old: take");
+
     moving.state(2, b"state and more", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_000);
@@ -154,8 +169,10 @@ fn job_finishing_during_move_is_not_restarted() {
         let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
         moving.request_move();
         assert_eq!(moving.take_effects(), ["old: stop Moved"]);
+
         moving.old(ChildEvent::Exited { reason: ExitReason::Normal });
         moving.wait(1_000);
+
         let goes_on = restart == Restart::Permanent;
         assert_eq!(moving.take_effects(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
         assert!(
@@ -176,6 +193,7 @@ fn old_copy_failure_spares_the_successor() {
     moving.request_move();
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects(), ["new: start", "old: stop Moved"]);
+
     moving.old(ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
     moving.wait(1_000);
     assert_eq!(moving.take_effects(), [""; 0]);
@@ -189,6 +207,7 @@ fn temporary_child_failing_during_move_ends() {
         let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
         moving.request_move();
         assert_eq!(moving.take_effects(), ["old: stop Moved"]);
+
         moving.old(ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
         moving.wait(1_000);
         let goes_on = restart != Restart::Temporary;
@@ -201,10 +220,12 @@ fn temporary_child_failing_during_move_ends() {
 fn merge_waits_for_a_busy_receiver() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
     while_partitioned(&mut moving, |moving| moving.new_copy(ChildEvent::Started));
+
     let taken = moving.take_effects();
     let loser = taken.iter().find(|word| word.ends_with("take")).unwrap()[..3].to_owned();
     let at = if loser == "old" { moving.from.clone() } else { moving.to.clone() };
     moving.busy = true;
+
     let sequence = moving.world.hubs[&node(&at)].local().next().unwrap().1;
     moving.child(&at, sequence, ChildEvent::State { attempt: 1, state: Ok("state".into()), queued: Vec::new() });
     moving.child(&at, sequence, ChildEvent::Exited { reason: ExitReason::Shutdown });
@@ -212,6 +233,7 @@ fn merge_waits_for_a_busy_receiver() {
     moving.busy = false;
     moving.take_effects();
     moving.wait(1_000);
+
     let winner = if loser == "old" { "new" } else { "old" };
     assert_eq!(moving.take_effects(), [format!("{winner}: give 5 merge")]);
 }
@@ -245,9 +267,11 @@ fn failing_move_backs_off() {
 fn copy_resumes_when_target_is_lost() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], cold());
     assert_eq!(moving.take_effects(), ["old: take"]);
+
     let from = moving.from.clone();
     let lost = moving.world.member(&moving.to).unwrap();
     moving.input(&from, HubInput::MemberDown(lost));
+
     let state = ChildEvent::State { attempt: 1, state: Ok("state".into()), queued: Vec::new() };
     moving.input(&from, HubInput::Child { sequence: 1, event: state });
     assert_eq!(moving.take_effects(), ["old: serve"]);
@@ -260,6 +284,7 @@ fn standby_ends_although_abort_is_lost() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
+
     let from = node(&moving.from);
     let to = node(&moving.to);
     moving.world.cut.extend([(from.clone(), to.clone()), (to, from)]);
@@ -277,12 +302,14 @@ fn undelivered_offer_does_not_block_a_move() {
     let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
     let at = moving.from.clone();
     moving.world.start_ok_named("n1", "d", 20);
+
     let (full, its) = moving
         .world
         .live
         .iter()
         .find(|((name, on), _)| *name != id("c") && on.as_str() == at)
         .unwrap();
+
     let full = full.0.clone();
     let its = *its;
     let others = ["n1", "n2", "n3"].into_iter().filter(|name| *name != at);
@@ -291,6 +318,7 @@ fn undelivered_offer_does_not_block_a_move() {
         .collect::<Vec<_>>()
         .try_into()
         .unwrap();
+
     let token = Token { lineage: 0, counter: 1, node: one.node.clone(), boot: one.boot };
     let offers = |moving: &mut Moving, from: &process_hub_core::id::Member, name, to, len| {
         let step = HandoverStep::Offer { len, checksum: 1, why: StateUse::Merge { token: token.clone() } };
@@ -299,6 +327,7 @@ fn undelivered_offer_does_not_block_a_move() {
     };
     offers(&mut moving, &other, full, its, 3 << 20);
     offers(&mut moving, &one, id("c"), 1, 1 << 20);
+
     let lost = |moving: &mut Moving, gone: &process_hub_core::id::Member| {
         moving.input(&at, HubInput::MemberDown(gone.clone()));
     };
@@ -306,6 +335,7 @@ fn undelivered_offer_does_not_block_a_move() {
     offers(&mut moving, &other, id("c"), 1, 2 << 20);
     moving.input(&at, HubInput::MemberUp(one));
     moving.wait(5_000);
+
     moving.take_effects();
     moving.request_move();
     moving.wait(5_000);
@@ -337,6 +367,7 @@ fn hanging_start_does_not_block_other_moves() {
     };
     let mut world = World::with(&["n1"], config);
     world.start_ok("n1", 60);
+
     world.start_duration = Duration::from_secs(1_000_000);
     world.join("n2", 1, false);
     world.run_for(500);
@@ -355,33 +386,40 @@ fn successor_does_not_repeat_a_merge() {
     let mut names = (0..).map(|at| format!("c{at}"));
     let child = names.find(|name| owner(&world, name) == Some(node("n1")) && owner(&apart, name) == Some(node("n2")));
     let child = child.unwrap();
+
     world.states = Some(BTreeMap::new());
     world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
     world.partition(&["n1"], &["n2", "n3"]);
     world.run_for(2_000);
+
     // Restart the owner's copy, so that it has the higher fencing token of the two copies.
     for _ in 0..3 {
         world.exit("n1", &child, ExitReason::Error("again".into()));
         world.run_for(500);
     }
     assert_eq!(world.live.len(), 2);
+
     for state in world.states.iter_mut().flat_map(|states| states.values_mut()) {
         *state = "done".into();
     }
+
     // Drop n1's acknowledgement of the merge, so that n2 goes on keeping the state.
     world.loses = Some(|from, to, body| {
         let taken = matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. });
         taken && (from.as_str(), to.as_str()) == ("n1", "n2")
     });
     world.heal();
+
     let merged = |world: &World| world.received_states.keys().filter(|(at, _)| at.as_str() == "n1").count();
     assert_eq!(merged(&world), 1);
+
     let act = Steer::Migrate { id: id(&child), to: node("n3"), timeout: Duration::from_secs(20) };
     world.request("n1", Request::Steer { hub: hub_id(), act });
     world.run_for(400);
     world.loses = None;
     world.run_for(5_000);
     assert_eq!(world.live.keys().map(|(_, at)| at.as_str()).collect::<Vec<_>>(), ["n3"]);
+
     let last = world.live.values().next().unwrap();
     assert_eq!(
         world.received_states[&(node("n3"), *last)],
@@ -400,9 +438,11 @@ fn hello_does_not_complete_a_pending_stop() {
         .unwrap();
     world.start_duration = Duration::from_secs(10);
     world.hangs.insert(id(&child));
+
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&child)], options });
     world.run_for(100);
+
     // Build a hello from n1 that will arrive after the stop.
     let mut hello = None;
     let n1 = world.member("n1").unwrap();
@@ -410,17 +450,20 @@ fn hello_does_not_complete_a_pending_stop() {
     let mut other = Hub::new(world.config.clone(), n1.clone(), true, world.now).unwrap();
     let mut effects = Effects::new();
     other.step(world.now, HubInput::MemberUp(n2.clone()), &mut effects);
+
     for effect in effects {
         if let Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(sent_hello), .. }), .. } = effect {
             hello = Some(Box::new(Hello { answer: true, ..*sent_hello }));
         }
     }
+
     world.next += 1;
     let stop = RequestId(world.next);
     let request = Request::Stop { hub: hub_id(), ids: vec![id(&child)], options: StopOptions::default() };
     world.input("n1", HubInput::Request { id: stop, request });
     world.input("n1", HubInput::Tick);
     assert!(!world.wires.is_empty());
+
     world.wires.push_back((n1, n2, HubMessage::Hello(hello.unwrap())));
     world.run();
     assert!(world.live.contains_key(&(id(&child), node("n2"))));

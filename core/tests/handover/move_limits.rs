@@ -17,15 +17,19 @@ fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
     let mut world = World::with(names, config);
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", children);
+
     for (_, state) in world.states.iter_mut().flatten() {
         *state = Bytes::from_static(b"state");
     }
+
     world.start_duration = Duration::from_secs(5);
     world.join("late", 1, false);
     world.run_for(300_000);
     world.assert_converged(children);
+
     let states = world.states.as_ref().unwrap();
     assert_eq!(world.live.keys().filter(|copy| states[copy].is_empty()).count(), 0, "states were lost");
+
     world.count("late")
 }
 
@@ -50,12 +54,14 @@ fn refused_snapshot_does_not_block_other_moves() {
     let config = HubConfig { migration, concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut both = World::new(&["n1", "n2"]);
     both.start_ok("n1", 60);
+
     let moving: Vec<_> = both
         .live
         .keys()
         .filter(|(_, at)| at.as_str() == "n2")
         .map(|(id, _)| id.clone())
         .collect();
+
     let mut world = World::with(&["n1"], config);
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", 60);
@@ -99,6 +105,7 @@ fn unreplaced_copy_blocks_no_other_move() {
     let mut world = World::with(&["n1", "n2", "n3", "n4"], settings);
     world.start_ok("n1", 60);
     world.start_duration = Duration::from_millis(10);
+
     for name in ["n1", "n2"] {
         world.request(name, steer(Steer::Drain { deadline: Duration::from_secs(60) }));
     }

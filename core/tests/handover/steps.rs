@@ -70,6 +70,7 @@ impl Moving {
         let now = self.world.now;
         let Some(hub) = self.world.hubs.get_mut(&node(name)) else { return };
         hub.step(now, input, &mut effects);
+
         let me = self.world.member(name).unwrap();
         for effect in effects {
             match effect {
@@ -99,12 +100,14 @@ impl Moving {
                     self.world.wires.push_back((to, from, none));
                     continue;
                 }
+
                 if !self.world.cut.contains(&(from.node.clone(), to.node.clone())) {
                     let to = to.node.as_str().to_owned();
                     self.input(&to, HubInput::Message { from, body });
                 }
                 continue;
             }
+
             let Some(due) = self.world.due_hubs() else { return };
             for name in due {
                 self.input(name.as_str(), HubInput::Tick);
@@ -152,6 +155,7 @@ impl Moving {
             let side = if name == self.from { "old" } else { "new" };
             words.push(format!("{side}: {word}"));
         }
+
         words
     }
 
@@ -200,6 +204,7 @@ fn config_rejects_handover_with_replication() {
         model: process_hub_core::config::Model::ActiveActive,
         signal: process_hub_core::config::Signal::None,
     };
+
     for migration in [hot(), cold()] {
         let config = HubConfig { migration, redundancy: redundancy.clone(), ..HubConfig::new(hub_id()) };
         let error = config.check().unwrap_err().to_string();
@@ -213,10 +218,12 @@ fn hot_swap_goes_step_by_step() {
     assert_eq!(moving.take_effects(), ["new: start standby"]);
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects(), ["old: take"]);
+
     moving.state(1, b"state", Vec::new());
     assert_eq!(moving.take_effects(), ["new: give 5"]);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.take_effects(), ["new: serve", "old: stop Moved"]);
+
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_000);
     assert_eq!(moving.take_effects(), [""; 0]);
@@ -229,10 +236,12 @@ fn cold_swap_stops_before_it_starts() {
     assert_eq!(moving.take_effects(), ["old: take"]);
     moving.state(1, b"state", Vec::new());
     assert_eq!(moving.take_effects(), ["old: stop Moved"]);
+
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     assert_eq!(moving.take_effects(), ["new: start standby"]);
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects(), ["new: give 5"]);
+
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.take_effects(), ["new: serve"]);
     moving.wait(1_000);
@@ -247,24 +256,30 @@ fn kept_state_outlasts_failed_standbys() {
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.take_effects();
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
     assert_eq!(moving.take_effects(), ["old: start standby"]);
+
     moving.child(&from, 2, ChildEvent::StartFailed { reason: "not now".into() });
     assert_eq!(moving.take_effects(), ["old: start standby"]);
     moving.child(&from, 3, ChildEvent::Started);
     assert_eq!(moving.take_effects(), ["old: give 5"]);
+
     moving.child(&from, 3, ChildEvent::StateTaken { result: Err("not now".into()) });
     assert_eq!(moving.take_effects(), ["old: stop NotNeeded"]);
+
     moving.child(&from, 3, ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_100);
     assert_eq!(moving.take_effects(), ["old: start standby"]);
+
     moving.child(&from, 4, ChildEvent::Started);
     moving.child(&from, 4, ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.take_effects(), ["old: give 5", "old: serve"]);
+
     moving.wait(1_000);
     assert_eq!(moving.world.hubs[&node(&from)].migrations(), 0);
 }
@@ -330,11 +345,13 @@ fn kept_state_expires_despite_retries() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
+
     for _ in 0..400 {
         moving.wait(100);
         let Some((_, sequence)) = moving.world.hubs[&node(&from)].local().next() else { continue };
@@ -366,6 +383,7 @@ fn remote_call_reaches_a_resumed_copy() {
         .into_iter()
         .find(|name| *name != from && *name != to)
         .unwrap();
+
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
     moving.call(caller, "x");
@@ -373,6 +391,7 @@ fn remote_call_reaches_a_resumed_copy() {
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(10_000);
     moving.take_effects();
+
     let gone = moving.world.member(&to).unwrap();
     for name in [&*from, caller] {
         moving.input(name, HubInput::MemberDown(gone.clone()));
@@ -388,6 +407,7 @@ fn refused_snapshot_resumes_and_retries() {
     moving.take_effects();
     moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
     assert_eq!(moving.take_effects(), ["old: serve"]);
+
     moving.wait(1_100);
     assert_eq!(moving.take_effects(), ["old: take"]);
 }
@@ -400,11 +420,14 @@ fn a_late_answer_changes_nothing() {
     moving.take_effects();
     moving.wait(5_100);
     assert_eq!(moving.take_effects(), ["old: serve"]);
+
     let queued = vec![Queued { call: None, payload: "late".into() }];
     moving.state(1, b"state", queued);
     assert_eq!(moving.take_effects(), ["old: deliver late"]);
+
     moving.wait(1_100);
     assert_eq!(moving.take_effects(), ["old: take"], "a second attempt begins");
+
     moving.state(1, b"state", Vec::new());
     assert_eq!(moving.take_effects(), [""; 0], "the snapshot of the cancelled attempt is ignored");
     moving.state(2, b"state", Vec::new());
@@ -418,14 +441,17 @@ fn messages_wait_and_follow() {
     let from = moving.from.clone();
     let to = moving.to.clone();
     moving.take_effects();
+
     let here = moving.call(&from, "here");
     let there = moving.call(&to, "there");
     assert_eq!(moving.take_effects(), [""; 0], "the old copy is handed nothing");
+
     let queued = vec![Queued { call: None, payload: "cast".into() }];
     moving.state(1, b"state", queued);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     let wanted = moving.take_effects();
     assert_eq!(wanted[..3], ["new: give 5", "new: serve", "old: stop Moved"]);
+
     let mut delivered: Vec<&str> = wanted[3..].iter().map(String::as_str).collect();
     delivered.sort_unstable();
     assert_eq!(delivered, ["new: deliver cast", "new: deliver here", "new: deliver there"]);
@@ -436,6 +462,7 @@ fn messages_wait_and_follow() {
 fn a_frozen_childs_backlog_is_bounded_in_bytes() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
+
     let from = moving.from.clone();
     let large: &str = "x".repeat(limits::PAYLOAD).leak();
     let calls: Vec<_> = (0..limits::BACKLOG_BYTES / 16 / limits::PAYLOAD)
@@ -451,6 +478,7 @@ fn a_frozen_childs_backlog_is_bounded_in_bytes() {
 fn slow_move_is_aborted() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
+
     let from = moving.from.clone();
     moving.call(&from, "x");
     moving.state(1, b"state", Vec::new());
@@ -465,14 +493,17 @@ fn old_copy_stays_frozen_on_unknown_outcome() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     moving.take_effects();
     moving.world.cut.insert((node(&from), node(&to)));
+
     let taken = ChildEvent::StateTaken { result: Ok(()) };
     moving.new_copy(taken);
     moving.wait(3_000);
     assert_eq!(moving.take_effects(), [""; 0], "it stays frozen");
+
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.wait(100);
@@ -489,10 +520,12 @@ fn queued_calls_expire_after_retention() {
         }
         other => other,
     };
+
     for retention in [2, 8] {
         let mut moving = Moving::new(hot(Duration::from_secs(retention)));
         moving.new_copy(ChildEvent::Started);
         moving.state(1, b"state", Vec::new());
+
         let from = moving.from.clone();
         let to = moving.to.clone();
         let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0]
@@ -500,10 +533,12 @@ fn queued_calls_expire_after_retention() {
             .clone();
         let call = moving.call_to(&from, Target::Pid(id("c"), pid), "x");
         moving.world.cut.insert((node(&from), node(&to)));
+
         moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
         moving.take_effects();
         moving.wait(retention * 1_000 - 100);
         assert!(!moving.world.replies.contains_key(&call), "{retention} s are not over");
+
         moving.wait(200);
         let reply = moving.world.replies.remove(&call);
         assert_eq!(reply, Some(Reply::Call(Err(CallError::NotFound(id("c"))))), "it was not handled");
@@ -516,6 +551,7 @@ fn oversized_or_corrupt_state_is_rejected() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.take_effects();
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     let source = moving.world.member(&from).unwrap();
@@ -525,17 +561,21 @@ fn oversized_or_corrupt_state_is_rejected() {
         moving.input(&to, HubInput::Message { from: from.clone(), body });
         moving.run();
     };
+
     let offer = |len: u64| HandoverStep::Offer { len, checksum: 1, why: StateUse::Handover };
     send_step(&mut moving, &source, offer(limits::STATE as u64 + 1));
     send_step(&mut moving, &source, HandoverStep::Commit);
     send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "x".into() });
+
     let stranger = Member { node: node("n9"), boot: Boot(1) };
     send_step(&mut moving, &stranger, offer(1));
     assert_eq!(moving.take_effects(), [""; 0]);
+
     send_step(&mut moving, &source, offer(4));
     send_step(&mut moving, &source, HandoverStep::Chunk { offset: 2, bytes: "te".into() });
     send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "state".into() });
     assert_eq!(moving.take_effects(), [""; 0], "parts that do not fit are dropped");
+
     send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "stat".into() });
     assert_eq!(moving.take_effects(), [format!("new: stop {:?}", StopReason::NotNeeded)], "its checksum is wrong");
 }
@@ -546,6 +586,7 @@ fn oversized_or_corrupt_state_is_rejected() {
 fn snapshot_waits_for_a_pending_merge() {
     let mut moving = Moving::new(hot());
     moving.take_effects();
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     let other = moving.world.member(&to).unwrap();
@@ -564,12 +605,15 @@ fn snapshot_waits_for_a_pending_merge() {
         }
         moving.run();
     };
+
     offer(&mut moving, 90);
     assert_eq!(moving.take_effects(), ["old: give 4 merge"]);
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects(), [""; 0], "a snapshot would lack the pending merge");
+
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.take_effects(), ["old: take"]);
+
     offer(&mut moving, 91);
     moving.state(1, b"state", Vec::new());
     offer(&mut moving, 92);
@@ -582,6 +626,7 @@ fn snapshot_waits_for_a_pending_merge() {
 fn concurrent_merge_offers_are_queued() {
     let mut moving = Moving::new(hot());
     moving.take_effects();
+
     let from = moving.from.clone();
     let to = moving.to.clone();
     let other = moving.world.member(&to).unwrap();
@@ -591,17 +636,21 @@ fn concurrent_merge_offers_are_queued() {
         moving.input(&from, HubInput::Message { from: other.clone(), body });
         moving.run();
     };
+
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
     let offer = |source| HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token: token(source) } };
     let chunk = HandoverStep::Chunk { offset: 0, bytes: "lost".into() };
     send_step(&mut moving, 90, offer(90));
+
     for source in [91, 92, 91] {
         send_step(&mut moving, source, offer(source));
         send_step(&mut moving, source, chunk.clone());
     }
     assert_eq!(moving.take_effects(), [""; 0], "each waits until the first has come");
+
     send_step(&mut moving, 90, chunk.clone());
     assert_eq!(moving.take_effects(), ["old: give 4 merge"]);
+
     for source in [91, 92] {
         moving.old(ChildEvent::StateTaken { result: Ok(()) });
         send_step(&mut moving, source, chunk.clone());

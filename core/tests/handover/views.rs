@@ -20,8 +20,10 @@ fn early_standby_serves_once_view_completes() {
     world.start_ok("n1", 60);
     world.start_duration = Duration::from_millis(500);
     world.join("n3", 1, false);
+
     let (new, old): (Vec<_>, Vec<_>) = world.live.clone().into_iter().partition(|((_, at), _)| at.as_str() == "n3");
     assert!(!new.is_empty());
+
     // The old copies fail while their successors are still starting.
     for ((child, at), _) in old
         .into_iter()
@@ -29,11 +31,13 @@ fn early_standby_serves_once_view_completes() {
     {
         world.exit(at.as_str(), child.as_str(), ExitReason::Error("it fails".into()));
     }
+
     world.run();
     world.held_links.insert(direction("n1", "n3"));
     world.request("n2", steer(Steer::Labels(["new"].into_iter().collect())));
     world.run_for(1_000);
     assert!(!world.hubs["n3"].is_settled(), "it waits for n1");
+
     world.release();
     world.run_for(5_000);
     world.assert_converged(60);
@@ -53,6 +57,7 @@ fn two_that_were_apart() -> World {
 fn state_merges_once_despite_raised_boot() {
     let mut world = two_that_were_apart();
     assert_eq!(world.live.len(), 40);
+
     // The acknowledgements are lost, so n1 offers its states again.
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }));
     world.heal();
@@ -61,6 +66,7 @@ fn state_merges_once_despite_raised_boot() {
     world.loses = None;
     world.run_for(5_000);
     world.assert_converged(20);
+
     let at_n2 = world.received_states.iter().filter(|((at, _), _)| at.as_str() == "n2");
     let times: Vec<usize> = at_n2.map(|(_, times)| *times).collect();
     assert!(!times.is_empty() && times.iter().all(|times| *times == 1), "{times:?}");
@@ -76,6 +82,7 @@ fn rejected_state_is_never_reported_delivered() {
     world.run_for(50);
     world.loses = None;
     world.run_for(5_000);
+
     let count_hooks = |kind| world.hooks.iter().filter(|(_, event)| event.kind() == kind).count();
     assert_eq!(count_hooks(HookKind::HandoverDelivered), 0);
     assert!(count_hooks(HookKind::MigrationFailed) > 0);

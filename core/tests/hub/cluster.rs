@@ -19,9 +19,11 @@ fn one_node_starts_calls_and_stops() {
     let result = world.start_ok("n1", 3);
     assert_eq!(result.status, Status::Ok);
     assert_eq!(result.nodes().map(NodeId::as_str).collect::<Vec<_>>(), ["n1", "n1", "n1"]);
+
     world.assert_converged(3);
     world.call("n1", "c1").unwrap();
     assert_eq!(world.call("n1", "nobody"), Err(CallError::NotFound(id("nobody"))));
+
     let stopped = world.stop("n1", &["c1", "nobody"]);
     assert_eq!(stopped.stopped, [(id("c1"), vec![node("n1")])]);
     assert_eq!(stopped.errors[0].reason, ChildFailure::NotFound);
@@ -33,17 +35,21 @@ fn fourth_node_takes_only_its_share() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n2", 1_000);
     world.assert_converged(1_000);
+
     for name in ["n1", "n2", "n3"] {
         assert!((250..420).contains(&world.count(name)), "{name}: {}", world.count(name));
         world.call(name, "c7").unwrap();
     }
+
     let before = world.live.clone();
     let starts = world.starts;
     world.join("n4", 1, false);
     world.assert_converged(1_000);
+
     let moved = world.starts - starts;
     assert_eq!(moved, world.count("n4"), "only the joiner starts children");
     assert!((180..330).contains(&moved), "{moved}");
+
     let stayed = world
         .live
         .iter()
@@ -56,11 +62,13 @@ fn fourth_node_takes_only_its_share() {
 fn dead_nodes_children_restart_elsewhere() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 300);
+
     let lost = world.count("n2");
     let starts = world.starts;
     world.crash("n2");
     world.assert_converged(300);
     assert_eq!(world.starts - starts, lost);
+
     world.join("n2", 2, false);
     world.assert_converged(300);
 }
@@ -71,8 +79,10 @@ fn stop_during_partition_survives_the_heal() {
     world.start_ok("n1", 200);
     world.partition(&["n1", "n2"], &["n3", "n4"]);
     assert_eq!(world.live.len(), 400, "each side serves all");
+
     world.stop("n1", &["c1", "c2", "c3"]);
     assert_eq!(world.start("n4", vec![spec("new")], StartOptions::default()).unwrap().status, Status::Ok);
+
     world.heal();
     world.run_for(2_000);
     world.assert_converged(198);
@@ -110,6 +120,7 @@ fn batches_are_refused_continued_or_rolled_back() {
     let again = world.start("n1", vec![spec("c0"), spec("x")], StartOptions::default());
     assert_eq!(again, Err(StartError::AlreadyStarted(vec![id("c0")])));
     assert_eq!(world.start("n1", vec![], StartOptions::default()), Err(StartError::NoChildren));
+
     let lenient = StartOptions { check_existing: false, ..StartOptions::default() };
     let mixed = world
         .start("n2", vec![spec("c0"), spec("x"), spec("x")], lenient.clone())
@@ -117,12 +128,15 @@ fn batches_are_refused_continued_or_rolled_back() {
     let reasons: Vec<_> = mixed.errors.iter().map(|failure| failure.reason.clone()).collect();
     assert_eq!(reasons, [ChildFailure::AlreadyStarted, ChildFailure::AlreadyStarted]);
     assert_eq!(mixed.cids().map(ChildId::as_str).collect::<Vec<_>>(), ["x"]);
+
     world.broken.insert(id("bad"));
     let failed = world.start("n1", vec![spec("bad"), spec("good")], lenient.clone()).unwrap();
     assert_eq!(failed.errors[0].reason, ChildFailure::StartFailed("broken".into()));
     assert_eq!(failed.started.len(), 1);
+
     world.run_for(1_000);
     world.assert_converged(4);
+
     let rollback = StartOptions { on_failure: OnFailure::Rollback, ..lenient };
     let undone = world.start("n2", vec![spec("bad"), spec("fine")], rollback).unwrap();
     assert!(undone.rollback);
@@ -139,6 +153,7 @@ fn restart_rules_are_honoured() {
         spec("u").restart(Restart::Transient),
         spec("x").restart(Restart::Temporary),
     ];
+
     world.start("n1", children, StartOptions::default()).unwrap();
     for (child, reason) in [
         ("p", ExitReason::Normal),
@@ -148,6 +163,7 @@ fn restart_rules_are_honoured() {
     ] {
         world.exit("n1", child, reason);
     }
+
     world.run();
     world.assert_converged(2);
     let left: Vec<_> = world.live.keys().map(|(id, _)| id.as_str().to_owned()).collect();
@@ -161,6 +177,7 @@ fn a_leaving_node_hands_over_and_is_done() {
     world.input("n2", HubInput::Leave);
     world.run();
     assert_eq!(world.count("n2"), 0);
+
     let gone = world.member("n2").unwrap();
     world.hubs.remove("n2");
     for name in ["n1", "n3"] {
@@ -196,10 +213,12 @@ fn start_waits_for_all_batch_acks() {
         "n1",
         HubInput::Request { id: request, request: Request::Start { hub: hub_id(), children, options } },
     );
+
     while world.wires.is_empty() {
         world.now += Duration::from_millis(1);
         world.input("n1", HubInput::Tick);
     }
+
     let sent = world.wires.len();
     let mut batches = 0;
     world.wires.retain(|(_, _, body)| {
@@ -207,13 +226,16 @@ fn start_waits_for_all_batch_acks() {
         batches < 2
     });
     assert!(batches > 1 && world.wires.len() < sent, "it takes several");
+
     world.run();
     assert_eq!(world.live.len(), 4);
     assert!(!world.replies.contains_key(&request), "n2 has half of it");
+
     // Wait for n1 to resend the lost batches. That takes up to four seconds, because n1 allows for a large batch still
     // being on its way over a slow link.
     world.run_for(4_500);
     assert!(world.replies.contains_key(&request));
+
     world.replies.clear();
     world.assert_converged(4);
 }
@@ -238,17 +260,20 @@ fn hello(world: &World) -> process_hub_core::internals::Hello {
 fn child_declared_in_incomplete_view_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ghost = Member { node: node("n3"), boot: Boot(1) };
+
     // n3 enters the view but never marks it, so the view stays incomplete.
     for name in ["n1", "n2"] {
         world.input(name, HubInput::MemberUp(ghost.clone()));
         let body = HubMessage::Hello(Box::new(hello(&world)));
         world.input(name, HubInput::Message { from: ghost.clone(), body });
     }
+
     world.run();
     let children = (0..60).map(|at| spec(format!("c{at}"))).collect();
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children, options });
     assert!(world.live.len() < 60, "some belong to n3 for the moment");
+
     for name in ["n1", "n2"] {
         world.down(name, &ghost);
     }
@@ -264,6 +289,7 @@ fn interim_owner_prevents_a_second_copy() {
     let mut world = World::new(&["n1", "n2"]);
     let ring = |names: &[&str]| process_hub_core::hashing::Ring::new(names.iter().map(|name| (node(name), 1)));
     let two = ring(&["n1", "n2"]);
+
     let three = ring(&["n1", "n2", "n3"]);
     let owned = |child: &ChildId| {
         let hash = process_hub_core::hashing::stable_hash(child.as_str().as_bytes());
@@ -274,16 +300,20 @@ fn interim_owner_prevents_a_second_copy() {
         let options = StartOptions { wait: false, ..StartOptions::default() };
         Request::Start { hub: hub_id(), children: vec![spec(child.as_str())], options }
     };
+
     // n3 joins. n2's confirmation of the new view does not reach n1, so n1 never considers that view complete.
     world.cut.insert((node("n2"), node("n1")));
     world.join("n3", 1, false);
     world.run_for(500);
+
     // n3's messages stop reaching n1 too, and n3 starts the child.
     world.cut.insert((node("n3"), node("n1")));
     world.request("n2", start(&child));
     assert!(world.live.contains_key(&(child.clone(), node("n3"))));
+
     // n3 begins to leave. Only its hello reaches n1, as if by another route.
     world.input("n3", HubInput::Leave);
+
     let hub = &world.hubs[&node("n3")];
     let hello = process_hub_core::internals::Hello {
         config: hub.config().digest(),
@@ -297,14 +327,17 @@ fn interim_owner_prevents_a_second_copy() {
         memory: process_hub_core::internals::WireMemory::default(),
         known: None,
     };
+
     let from = world.member("n3").unwrap();
     world.input("n1", HubInput::Message { from, body: HubMessage::Hello(Box::new(hello)) });
     // n1 owns the child again, and a caller on n1 starts it too.
     assert_eq!(world.hubs[&node("n1")].owner(&child), Some(&node("n1")));
+
     world.next += 1;
     world.input("n1", HubInput::Request { id: RequestId(world.next), request: start(&child) });
     world.input("n1", HubInput::Tick);
     assert!(!world.live.contains_key(&(child.clone(), node("n1"))), "two copies in a connected cluster");
+
     world.cut.clear();
     world.run_for(5_000);
     world.replies.clear();
@@ -317,11 +350,13 @@ fn interim_owner_prevents_a_second_copy() {
 fn joiner_tokens_exceed_those_of_stopped_copies() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 20);
+
     let gone: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
     let names: Vec<&str> = gone.iter().map(String::as_str).collect();
     world.stop("n1", &names);
     world.join("n2", 1, false);
     world.start_ok_named("n1", "d", 20);
+
     let lookups = (0..20).filter_map(|at| world.hubs[&node("n2")].registry().lookup(&id(format!("d{at}"))));
     let tokens: Vec<u64> = lookups
         .flat_map(|found| found.placements)
@@ -361,14 +396,17 @@ fn a_finished_job_ends_all_its_concurrent_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ways = [("n1", "n2"), ("n2", "n1")].map(|(one, other)| (node(one), node(other)));
     world.held_links.extend(ways);
+
     for name in ["n1", "n2"] {
         let job = ChildSpec { restart: Restart::Temporary, ..spec("job") };
         let options = StartOptions { wait: false, ..StartOptions::default() };
         world.request(name, Request::Start { hub: hub_id(), children: vec![job], options });
     }
+
     world.release();
     world.run_for(1_000);
     assert_eq!(world.live.len(), 1);
+
     let (child, at) = world.live.keys().next().unwrap().clone();
     world.exit(at.as_str(), child.as_str(), ExitReason::Normal);
     world.run_for(1_000);
@@ -386,11 +424,14 @@ fn stops_spread_however_large_the_context() {
     world.crash("n1");
     world.loses = None;
     world.run_for(5_000);
+
     let known = world.hubs[&node("n2")].registry().len();
     assert!((600..3_000).contains(&known), "{known}");
+
     world.join("n3", 1, false);
     world.run_for(2_000);
     world.partition(&["n2"], &["n3"]);
+
     let ids: Vec<ChildId> = world.hubs[&node("n2")].registry().iter().map(|(id, _)| id.clone()).collect();
     world.request("n2", Request::Stop { hub: hub_id(), ids, options: Default::default() });
     world.run_for(1_000);
@@ -411,13 +452,16 @@ fn slow_listing_keeps_member_in_view() {
     world.partition(&["n1"], &["n2"]);
     world.run_for(2_000);
     assert_eq!(world.live.len(), 24_000);
+
     world.batch_interval = Duration::from_millis(600);
     world.heal();
+
     // Allow a minute for the lists of copies to arrive, and another for the orders that stop the duplicates.
     for _ in 0..120 {
         world.run_for(1_000);
         assert!(world.hubs.values().all(|hub| hub.view().len() == 2), "a slow member was left out");
     }
+
     world.batch_interval = Duration::ZERO;
     world.replies.clear();
     assert_eq!(world.live.len(), 12_000);
@@ -431,6 +475,7 @@ fn stops_after_heal_apply_in_slices() {
     world.start_ok("n1", 20_000);
     world.partition(&["n1"], &["n2"]);
     world.run_for(2_000);
+
     let ids: Vec<ChildId> = world.hubs[&node("n1")].registry().iter().map(|(id, _)| id.clone()).collect();
     world.request("n1", Request::Stop { hub: hub_id(), ids, options: Default::default() });
     world.run_for(1_000);
@@ -448,10 +493,12 @@ fn stops_after_heal_apply_in_slices() {
 fn large_rollback_runs_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
     world.broken.insert(id("c7"));
+
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
     let children = (0..20_000).map(|at| spec(format!("c{at}"))).collect();
     let result = world.start("n1", children, options).unwrap();
     assert_eq!((result.started.len(), result.errors.len(), result.rollback), (19_999, 1, true));
+
     world.replies.clear();
     world.assert_converged(0);
     assert!(world.most_effects < 9 * limits::SLICE, "{}", world.most_effects);
@@ -466,12 +513,14 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
     let gone = world.member("n3").unwrap();
     world.hubs.remove(&gone.node);
     world.live.retain(|(_, at), _| *at != gone.node);
+
     for name in ["n1", "n2"] {
         world.down(name, &gone);
         for _ in 0..20 {
             world.input(name, HubInput::Tick);
         }
     }
+
     // Deliver messages until n2's confirmation of the view without n3 reaches n1. n1 then begins to start the children
     // that it inherits from n3.
     while let Some((from, to, body)) = world.wires.pop_front() {
@@ -482,13 +531,16 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
             break;
         }
     }
+
     let ghost = Member { node: node("n4"), boot: Boot(1) };
     world.input("n1", HubInput::MemberUp(ghost.clone()));
+
     let body = HubMessage::Hello(Box::new(hello(&world)));
     world.input("n1", HubInput::Message { from: ghost.clone(), body });
     for _ in 0..20 {
         world.input("n1", HubInput::Tick);
     }
+
     world.down("n1", &ghost);
     world.run_for(60_000);
     world.replies.clear();

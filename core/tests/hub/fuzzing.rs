@@ -21,6 +21,7 @@ fn random_runs_under_a_majority_run_children_and_move_states() {
         let mut draw = Draw::new(&bytes);
         let mut cluster = Cluster::new(config("majority:3"), 3);
         assert_eq!(cluster.reached(), Reached::default(), "only the acts count");
+
         if number % 2 == 1 {
             cluster = cluster.with_forged_messages();
         }
@@ -28,6 +29,7 @@ fn random_runs_under_a_majority_run_children_and_move_states() {
         cluster.finish();
         cluster.reached()
     };
+
     let runs: Vec<Reached> = (0..crate::size(30, 1_000)).map(play).collect();
     let percent = |count: fn(&Reached) -> usize| 100 * runs.iter().filter(|run| count(run) > 0).count() / runs.len();
     let children = percent(|run| run.instances);
@@ -61,6 +63,7 @@ fn a_failure_shrinks_to_the_acts_that_cause_it() {
     let words = failure.to_string();
     println!("{words}");
     assert!(failure.message().contains("a state has moved") && failure.acts().len() <= 10);
+
     for part in ["3 nodes form a cluster with", "partition = majority", "is asked to start c", "s pass."] {
         assert!(words.contains(part), "{part}");
     }
@@ -92,6 +95,7 @@ fn a_panic_prints_its_acts_before_the_fuzzer_ends_the_process() {
         assert!(shrink(&[], target).is_some());
         target(&[0; 4]);
     }
+
     let name = std::thread::current().name().unwrap().to_owned();
     let mut command = Command::new(std::env::current_exe().unwrap());
     let output = command
@@ -111,12 +115,14 @@ fn a_panic_prints_its_acts_before_the_fuzzer_ends_the_process() {
 fn the_cluster_size_may_fall_under_a_rule_without_leases() {
     let mut draw = Draw::new(include_bytes!("../../../fuzz/seeds/core_sequence/size_falls"));
     draw.config();
+
     let mut host = Host::in_hub(config("divergence"), &mut draw);
     let mut sizes = Vec::new();
     // The first act's link knows the node's boot. Without an earlier link, the node would suspect that the boot is
     // reused.
     let member = Member { node: name("n4"), boot: Boot(1 << 40) };
     host.step(Input::Link(LinkEvent::Up { member, addr: "n4".into(), dialled: None, known: None }));
+
     while draw.act(&mut host) {
         sizes.push(host.node.hub(&hub()).unwrap().cluster_size());
     }

@@ -75,8 +75,10 @@ fn rows_of_a_joining_member_are_ignored() {
     let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
     let mut handle = |input| hub.step(now, input, &mut Effects::new());
     handle(HubInput::MemberUp(from.clone()));
+
     let hello = hello(&config, Phase::Joining);
     handle(HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) });
+
     let id = ChildId::new("c").unwrap();
     let row = WireRow {
         id: id.clone(),
@@ -87,12 +89,14 @@ fn rows_of_a_joining_member_are_ignored() {
         role: Role::Active,
         state: RowState::Running,
     };
+
     let batch = Batch {
         origins: vec![from.clone()],
         rows: vec![row],
         snapshot: Snapshot::Last,
         ..Batch::default()
     };
+
     let body = HubMessage::Batch { epoch: 1, number: 0, batch: batch.into() };
     handle(HubInput::Message { from, body });
     assert_eq!(hub.registry().lookup(&id), None);
@@ -109,12 +113,14 @@ fn rows_per_member_are_capped() {
     let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
     let mut effects = Effects::new();
     hub.step(now, HubInput::MemberUp(from.clone()), &mut effects);
+
     let hello = hello(&config, Phase::Ready);
     hub.step(
         now,
         HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) },
         &mut effects,
     );
+
     let role = Role::Active;
     let state = RowState::Running;
     let row = |sequence: u64| WireRow {
@@ -126,6 +132,7 @@ fn rows_per_member_are_capped() {
         role,
         state,
     };
+
     let batches = (limits::ROWS / limits::BATCH + 3) as u64;
     for number in 0..batches {
         let first = number * limits::BATCH as u64 + 1;
@@ -137,6 +144,7 @@ fn rows_per_member_are_capped() {
         hub.step(now, HubInput::Message { from: from.clone(), body }, &mut effects);
         assert!(effects.len() <= 16 * limits::BATCH, "{} effects", effects.len());
     }
+
     let runs = |sequence: usize| hub.registry().lookup(&ChildId::new(format!("c{sequence}")).unwrap()).is_some();
     // The limit has one batch of slack, because a batch lists new rows before removed ones.
     let most = limits::ROWS + limits::BATCH;
@@ -155,6 +163,7 @@ fn a_members_own_attributes_override_relayed_ones() {
     let of = |version, weight| hello(Attributes { version, weight, ..Attributes::default() });
     let direct = |body| HubInput::Message { from: honest.clone(), body };
     let relayed = |body| HubInput::Relayed { origin: honest.clone(), body };
+
     let view_after = |messages: &[HubInput]| {
         let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
         for input in [&[HubInput::MemberUp(honest.clone())], messages].concat() {
@@ -162,6 +171,7 @@ fn a_members_own_attributes_override_relayed_ones() {
         }
         hub.view_hash()
     };
+
     let honest_view = view_after(&[direct(of(2, 3))]);
     assert_ne!(view_after(&[relayed(of(u64::MAX, 9))]), honest_view, "nothing else is known of it");
     assert_eq!(view_after(&[relayed(of(u64::MAX, 9)), direct(of(2, 3))]), honest_view, "the direct hello wins");
@@ -185,6 +195,7 @@ fn only_hub_members_vote_on_forgetting() {
         for node in ["n2", "n3", "n4", "n5"] {
             step_at(1, HubInput::MemberUp(member(node)));
         }
+
         for node in listening {
             step_at(
                 1,
@@ -194,6 +205,7 @@ fn only_hub_members_vote_on_forgetting() {
                 },
             );
         }
+
         let known = WireLife { member: member("n1"), mints: Boot(1), forgotten: true };
         let forgotten = Hello { known: Some(known), ..hello(&config, Phase::Ready) };
         for at in [1, 500, 1_500, 3_500] {

@@ -45,6 +45,7 @@ impl Net {
         let node = Node::new(config, Boot(boot), boot).unwrap();
         let handshake = HandshakeConfig::new(node.member().clone(), addr, "c", &Cookie::new(cookie).unwrap()).unwrap();
         self.started += 1;
+
         let links = Links::new(handshake, [self.started; 32]);
         self.processes.insert(addr.into(), Process { node, links, events: Vec::new() });
     }
@@ -90,12 +91,14 @@ impl Net {
             if let Input::Link(event) = &input {
                 events.push(event.clone());
             }
+
             let mut effects = Effects::new();
             node.step(now, input, &mut effects);
             for effect in effects {
                 drop(links.apply(now, node, effect));
             }
         }
+
         let mut written = Vec::new();
         links.write(now, |link, bytes| {
             let Some(to) = self.streams.get(&(addr.into(), link)).filter(|_| !self.full.contains(addr)) else {
@@ -105,11 +108,13 @@ impl Net {
             written.push((to.clone(), bytes[..len].to_vec()));
             len
         });
+
         let jobs: Vec<Socket> = std::iter::from_fn(|| links.socket()).collect();
         for ((to, link), bytes) in written {
             let Process { node, links, .. } = self.processes.get_mut(&to).unwrap();
             links.received(node, link, &bytes);
         }
+
         for job in jobs {
             match job {
                 Socket::Close(link) => self.close(&(addr.into(), link)),
@@ -124,6 +129,7 @@ impl Net {
             ("balancer", _) => self.balanced.remove(0),
             _ => to,
         };
+
         match self
             .processes
             .get_mut(to)
@@ -224,15 +230,18 @@ fn a_joiner_that_reaches_itself_through_a_balancer_looks_further() {
     let mut net = Net { balanced: [["b"; 15].as_slice(), &["a"]].concat(), ..Net::default() };
     net.start("a", "a", 5, SECRET, &[]);
     net.start("b", "b", 5, SECRET, &["balancer"]);
+
     let Process { node, links, .. } = net.processes.get_mut("b").unwrap();
     let request = Request::open_hub(config(&[]));
     let mut effects = Effects::new();
     node.step(net.now, Input::Request { id: RequestId(1), request }, &mut effects);
+
     for effect in effects {
         drop(links.apply(net.now, node, effect));
     }
     net.run_for(2_500);
     assert_eq!(net.up("b"), 2, "the search would end without the cluster");
+
     net.run_for(10_000);
     assert_eq!((net.processes["b"].node.hub(&hub_id()).unwrap().phase(), net.streams.len()), (Phase::Ready, 2));
 }
@@ -243,11 +252,13 @@ fn congestion_and_drain_are_reported_once() {
     net.full.insert("a".into());
     net.flood("a", "b");
     net.run_for(10);
+
     let seen = |net: &Net| {
         let congested = net.saw("a", |event| matches!(event, LinkEvent::Congested { .. }));
         (congested, net.saw("a", |event| matches!(event, LinkEvent::Drained { .. })))
     };
     assert_eq!(seen(&net), (1, 0));
+
     net.full.clear();
     net.run_for(10);
     assert_eq!(seen(&net), (1, 1));
@@ -268,9 +279,11 @@ fn unauthenticated_links_are_limited_and_closed() {
     let Process { node, links, .. } = net.processes.get_mut("a").unwrap();
     let strangers: Vec<LinkId> = std::iter::from_fn(|| links.accepted(net.now, node)).take(1_000).collect();
     assert_eq!(strangers.len(), 128);
+
     links.received(node, strangers[0], b"GET / HTTP/1.1\r\n");
     links.write(net.now, |_, bytes| bytes.len());
     assert_eq!((links.socket(), links.socket()), (Some(Socket::Close(strangers[0])), None));
+
     links.write(links.next_timeout().unwrap(), |_, bytes| bytes.len());
     assert_eq!(std::iter::from_fn(|| links.socket()).count(), 127);
 }

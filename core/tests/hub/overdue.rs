@@ -86,8 +86,10 @@ fn unanswered_start_call_and_alter_are_listed() {
     let mut host = open(&[], []);
     host.ask(start(vec![spec("c")]));
     assert_overdue_until_answered(&mut host, Awaited::Start, 30);
+
     host.ask(call());
     assert_overdue_until_answered(&mut host, Awaited::Deliver, 30);
+
     host.step(Input::Altering { hub: hub_id(), wanted: true });
     host.ask(start(vec![spec("altered")]));
     assert_overdue_until_answered(&mut host, Awaited::Alter, 10);
@@ -98,6 +100,7 @@ fn child_that_always_has_some_call_is_not_listed() {
     let mut host = open(&[], []);
     host.ask(start(vec![spec("c")]));
     host.quiet(Duration::from_secs(1));
+
     for _ in 0..40 {
         host.ask(call());
         assert_eq!(overdue_after(&mut host, 2), []);
@@ -176,9 +179,11 @@ fn inputs_that_fit_nothing_are_named() {
         for _ in 0..3 {
             host.node.step(host.now, input.clone(), &mut Effects::new());
         }
+
         let found: Vec<_> = host.node.breaches().iter().map(|breach| (breach.kind, breach.times)).collect();
         assert_eq!(found, Vec::from_iter(kind.map(|kind| (kind, 3))), "{input:?}");
     }
+
     let host = open(&[], [Input::Disk { hub: other, last: None }]);
     assert!(
         host.node.breaches()[0]

@@ -33,12 +33,14 @@ fn documented_walks_match_the_code() {
     let page = read("../../docs/internals/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
     assert_eq!(walks.len(), 8);
+
     for walk in walks {
         let stations: Vec<&str> = walk
             .lines()
             .filter(|line| line.starts_with(|first: char| first.is_ascii_digit()))
             .collect();
         assert!(stations.len() >= 3, "{walk}");
+
         let mut caller = None;
         for station in &stations {
             let (names, words) = station.split_once(": ").unwrap();
@@ -47,11 +49,13 @@ fn documented_walks_match_the_code() {
             if words.starts_with("later") {
                 caller = None;
             }
+
             for function in names {
                 let previous = caller.replace(body(file, function));
                 assert!(previous.is_none_or(|body| calls(&body, function)), "{function} is not called: {station}");
             }
         }
+
         // A walk's last name is its result: an effect, a queue or a callback.
         let result = stations.last().unwrap().rsplit('`').nth(1).unwrap();
         assert!(caller.is_some_and(|body| body.contains(result)), "the walk does not end in {result}");
@@ -75,6 +79,7 @@ fn asserted(path: &Path) -> BTreeSet<String> {
             .flat_map(|entry| asserted(&entry.unwrap().path()))
             .collect();
     }
+
     let source = std::fs::read_to_string(path).unwrap();
     source
         .split("invariant!(")

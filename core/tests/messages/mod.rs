@@ -91,6 +91,7 @@ fn batch() -> Batch {
 /// A batch with one grant of each kind.
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
+
     let to = member("n2").node;
     let claim = Stamp { sequence: 5, state: RowState::Running, role: Role::Active };
     let acts = [
@@ -104,6 +105,7 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
         Act::Promote,
         Act::Demote,
     ];
+
     let ends = [Stopped, Moved, Superseded, RolledBack, Locked, Leaving, NotNeeded].map(Act::End);
     let grants = acts.into_iter().chain(ends).map(Some).chain([None]).map(|act| {
         let id = child("c1");
@@ -111,6 +113,7 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
         let claim = Some(claim);
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
+
     Batch {
         origins: vec![member("n1"), member("n2")],
         grants: grants.collect(),
@@ -233,6 +236,7 @@ fn bodies() -> Vec<HubMessage> {
         reply: true,
         payload: Bytes::from_static(b"add 3"),
     };
+
     vec![
         HubMessage::Hello(Box::new(hello())),
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
@@ -354,6 +358,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         Message::Ping,
         Message::Part { offset: 65_536, bytes: Bytes::from_static(&[1, 2, 3]), is_last: true },
     ];
+
     messages.extend(bodies().into_iter().map(|body| Message::Hub { hub: hub(), body }));
     messages.into_iter().map(|message| (name(&message), message)).collect()
 }

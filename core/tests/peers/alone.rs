@@ -29,6 +29,7 @@ fn world(names: &[&str], config: HubConfig, protocol: u16) -> World {
     for (at, name) in names.iter().enumerate() {
         world.join(name, boot(1).0, at == 0);
     }
+
     world
 }
 
@@ -106,10 +107,12 @@ fn the_earlier_of_two_lone_starts_wins() {
 fn without_handover_children_that_stay_keep_their_instance() {
     let mut world = world(&["n1", "n2"], config(&[]), 4);
     populate(&mut world);
+
     let before = world.live.clone();
     begin_alone(&mut world);
     start_again(&mut world);
     meet(&mut world);
+
     for (copy, sequence) in world.live.iter().filter(|((_, at), _)| *at != node("n3")) {
         assert_eq!(before.get(copy), Some(sequence), "{copy:?}");
     }
@@ -125,12 +128,14 @@ fn running_instances_win_over_restored_ones() {
     {
         let mut world = world(names, config(&[("migration", way)]), 4);
         populate(&mut world);
+
         let mut saving = world.hubs["n1"].begin_saving();
         let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
         begin_alone(&mut world);
         world.request("n3", Request::Restore { hub: hub_id(), part });
         world.run_for(11_000);
         assert_eq!(world.count("n3"), 2 * COUNT);
+
         meet(&mut world);
         assert!(children_without_state(&world).is_empty(), "{way}, {names:?}: {:?}", children_without_state(&world));
     }
@@ -145,12 +150,14 @@ fn a_founders_instances_win_over_takeovers() {
         world.join(name, boot(2).0, false);
         world.run_for(1_000);
     }
+
     let on_n1 = |world: &World| {
         let mut live = world.live.clone();
         live.retain(|(_, at), _| *at == node("n1"));
         live
     };
     let before = on_n1(&world);
+
     world.partition(&["n1", "n2"], &["n3"]);
     world.run_for(1_000);
     meet(&mut world);

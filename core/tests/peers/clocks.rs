@@ -15,6 +15,7 @@ fn return_with(boot: u64) -> (bool, String) {
         world.start_ok_named("n1", prefix, 1);
         world.crash("n1");
     }
+
     world.request("n3", steer(Steer::Forget { node: node("n1") }));
     let away = world.hubs.remove("n3").unwrap();
     world.join("n1", boot, true);
@@ -22,6 +23,7 @@ fn return_with(boot: u64) -> (bool, String) {
     world.start_ok_named("n1", "new", 1);
     world.crash("n1");
     world.hubs.insert(node("n3"), away);
+
     let text = warnings_during(|| {
         world.heal();
         world.run_for(1_000);

@@ -30,6 +30,7 @@ fn only_datagrams_of_members_are_delivered() {
     let message = || HubInput::Message { from: from.clone(), body: HubMessage::Datagram { payload: payload.clone() } };
     let delivery = Effect::Datagram { hub: hub_id(), from: node("n1"), payload: payload.clone() };
     assert_eq!(effects(&mut world, "n2", message()), std::slice::from_ref(&delivery));
+
     world.down("n2", &from);
     assert!(!effects(&mut world, "n2", message()).contains(&delivery));
 }

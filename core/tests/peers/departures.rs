@@ -61,13 +61,16 @@ fn leave_waits_until_a_replacement_counts() {
     open(&mut net, &NAMES[..3], &founding("majority:3"));
     net.ask("n1", start(children(6)));
     assert_eq!(leave_together(&mut net, &["n1"]), ["n1"]);
+
     let id = try_leave(&mut net, "n2", 60);
     net.0.run(3 * SECOND);
     assert_eq!((net.reply("n2", id), hub(&net, "n2").readiness()), (None, Err(NotReady::NeededForQuorum)));
     assert_eq!(hub(&net, "n2").local_len() + hub(&net, "n3").local_len(), 6);
+
     // The replacement has a new name, so the quorum is now three of four nodes, and n2 is still needed.
     open(&mut net, &["n4"], &config(&[("partition", "majority:3")]));
     assert_eq!(net.reply("n2", id), None);
+
     let at = net.index("n1");
     let mut again = NodeConfig::new(node("n1"), "n1");
     again.join = vec!["n3".into()];
@@ -83,11 +86,13 @@ fn leave_waits_until_a_replacement_counts() {
 fn needed_node_stays_and_is_ready_again() {
     let mut net = majority(3);
     net.0.kill(0);
+
     // n2 has not noticed n1's crash yet. It must not count n1, which does not answer, towards the quorum that would
     // remain.
     let id = try_leave(&mut net, "n2", 9);
     net.0.run(5 * SECOND);
     assert_eq!(net.reply("n2", id), None);
+
     net.0.run(2 * SECOND);
     let Some(Reply::Stayed(Stayed::Quorum(needed))) = net.reply("n2", id) else { panic!("it has left") };
     let words = "hub `h` needs 2 nodes for its quorum, and would keep 1 without this one (absent: n1)";
@@ -144,6 +149,7 @@ fn forced_leave_answers_a_waiting_one() {
     let waiting = try_leave(&mut net, "n2", 60);
     assert_eq!(net.ask("n2", Request::Leave { deadline: 5 * SECOND }), Reply::Left(0));
     assert_eq!(net.reply("n2", waiting), Some(Reply::Left(0)));
+
     net.0.run(SECOND);
     assert_eq!(leave_together(&mut net, &["n3"]), ["n3"], "a lost quorum keeps no node");
 }
@@ -165,6 +171,7 @@ fn margin_counts_the_nodes_that_may_fail() {
         let mut world = World::with(&NAMES, founding(partition));
         world.run_for(2_000);
         assert_eq!(world.hubs["n1"].margin().unwrap().spare(), spare, "{partition}");
+
         world.crash("n5");
         let margin = world.hubs["n1"].margin().unwrap();
         assert_eq!((margin.spare(), &margin.absent), (after_loss, &vec![node("n5")]), "{partition}");

@@ -30,19 +30,23 @@ fn members(net: &Net, at: &str) -> Vec<String> {
 fn member_is_dropped_once_all_hubs_have_forgotten_it() {
     let mut net = Net::new(&["n1", "n2", "n3", "n4"]);
     let other = HubId::new("other").unwrap();
+
     // n4 runs no hub.
     for name in ["n1", "n2", "n3"] {
         net.request(name, Request::open_hub(config(&[])));
         net.request(name, Request::open_hub(HubConfig { id: other.clone(), ..config(&[]) }));
     }
+
     net.0.run(Duration::from_secs(5));
     net.0.kill(2);
     net.0.kill(3);
     net.0.run(Duration::from_secs(5));
     assert_eq!([net.ask("n1", forget("n3")), net.ask("n1", forget("n4"))], [DONE, DONE]);
+
     net.0.run(Duration::from_millis(100));
     assert_eq!([members(&net, "n1"), members(&net, "n2")], [["n1", "n2", "n3"]; 2]);
     assert_eq!(net.ask("n2", Request::Steer { hub: other, act: Steer::Forget { node: node("n3") } }), DONE);
+
     net.0.run(Duration::from_millis(100));
     assert_eq!([members(&net, "n1"), members(&net, "n2")], [["n1", "n2"]; 2]);
 }
@@ -51,6 +55,7 @@ fn member_is_dropped_once_all_hubs_have_forgotten_it() {
 fn node_forgotten_while_leaving_stops_its_children() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 12);
+
     let n3 = world.member("n3").unwrap();
     world.down("n1", &n3);
     world.down("n2", &n3);
@@ -58,6 +63,7 @@ fn node_forgotten_while_leaving_stops_its_children() {
     world.input("n3", HubInput::Leave);
     world.run();
     assert!(world.count("n3") > 0);
+
     world.input("n1", HubInput::MemberUp(n3.clone()));
     world.input("n2", HubInput::MemberUp(n3));
     world.run_for(100);
@@ -113,13 +119,16 @@ fn more_names_than_a_message_holds_come_and_go() {
         }
         world.run_for(sync);
         assert_eq!(world.hubs["n2"].crowded().map(|crowded| crowded.absent.len()), Some(PODS), "round {round}");
+
         // Stop all children except the first pod's, which outlives its pod.
         let ids = names[1..].iter().map(id).collect();
         world.request("n2", Request::Stop { hub: hub_id(), ids, options: StopOptions::default() });
+
         for name in &names {
             assert_eq!(ask(&mut world, "n1", forget(name)), Some(DONE), "{name}");
         }
         world.run_for(2 * sync);
+
         for hub in world.hubs.values() {
             let incarnations = hub.registry().lives();
             let open = if round == 0 { PODS } else { round + 1 };
@@ -153,6 +162,7 @@ fn more_names_than_a_message_holds_come_and_go() {
                 restore(&mut world, at, pod(&format!("pod-{at_pod}-{round}")));
             }
         }
+
         world.run_for(15_000);
         world.assert_converged(ROUNDS);
         assert_eq!(world.hubs[at].crowded(), None, "old disks revive no name");

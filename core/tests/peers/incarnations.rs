@@ -18,6 +18,7 @@ fn member(name: &str, boot: u64) -> Member {
 fn sent_after(hub: &mut Hub, input: HubInput) -> Vec<HubMessage> {
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), input, &mut effects);
+
     let body = |effect| match effect {
         Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => Some(body),
         _ => None,
@@ -60,6 +61,7 @@ fn batches(sent_after: &[HubMessage]) -> Vec<&Batch> {
             batches.push(batch);
         }
     }
+
     batches
 }
 
@@ -71,12 +73,14 @@ fn starts_below_a_closed_boot_are_renamed() {
     let request = Request::Start { hub: HubId::new("h").unwrap(), children, options: StartOptions::default() };
     sent_after(&mut hub, HubInput::Request { id: RequestId(1), request });
     sent_after(&mut hub, HubInput::MemberUp(member("n2", 3)));
+
     let hello = hello(&hub);
     let asked = receive(&mut hub, hello);
     let round = asked.iter().find_map(|body| match body {
         HubMessage::Pull { round, .. } => Some(*round),
         _ => None,
     });
+
     // n2 reports that it has seen all starts of n1 up to and including boot 9, and that none is still declared.
     let seen = vec![WireSeen { origin: member("n1", 9), upto: u64::MAX, beyond: vec![] }];
     let context = WireContext { seen, ..WireContext::default() };
@@ -87,6 +91,7 @@ fn starts_below_a_closed_boot_are_renamed() {
     else {
         panic!("the hub pulls the range that differs: {asked:?}");
     };
+
     receive(
         &mut hub,
         HubMessage::Listing {
@@ -101,6 +106,7 @@ fn starts_below_a_closed_boot_are_renamed() {
         },
     );
     assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");
+
     let sent = sent_after(&mut hub, HubInput::Tick);
     let changes = batches(&sent).into_iter().find(|batch| !batch.stops.is_empty()).unwrap();
     let boot = |origin: u16| changes.origins[usize::from(origin)].boot;
@@ -131,6 +137,7 @@ fn third_party_cannot_remove_live_member() {
         incarnation(u64::MAX, 1, false),
         incarnation(1, 9, false),
     ];
+
     for claimed in claims {
         let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1", 5), true, Time::ZERO).unwrap();
         let met = member("n3", 1);

@@ -22,12 +22,14 @@ fn last_ready_node_waits_for_joiner() {
     world.join("n2", 1, false);
     world.input("n1", HubInput::Leave);
     world.run();
+
     for _ in 0..1_000 {
         if world.hubs["n1"].local_len() + world.hubs["n1"].in_flight() == 0 {
             break;
         }
         world.run_for(50);
     }
+
     world.crash("n1");
     world.run_for(5_000);
     world.assert_converged(40);
@@ -43,15 +45,18 @@ impl TwoJoin {
     fn new() -> Self {
         let mut world = World::new(&["n1"]);
         world.start_ok("n1", 5);
+
         let joining = ["n2", "n3"].map(|name| Member { node: node(name), boot: Boot(1) });
         for me in &joining {
             let hub = Hub::new(world.config.clone(), me.clone(), false, world.now).unwrap();
             world.hubs.insert(me.node.clone(), hub);
         }
+
         let [n2, n3] = joining;
         let options = StartOptions::default();
         let start = Request::Start { hub: hub_id(), children: vec![spec("c4")], options };
         world.input("n2", HubInput::Request { id: RequestId(700), request: start });
+
         let n1 = world.member("n1").unwrap();
         Self { world, all: [n1, n2, n3] }
     }
@@ -103,10 +108,12 @@ fn partly_connected_joiner_delays_no_restart() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 40);
     world.run_for(1_000);
+
     let [n1, n3] = ["n1", "n3"].map(|name| world.member(name).unwrap());
     let n4 = Member { node: node("n4"), boot: Boot(1) };
     let hub = Hub::new(world.config.clone(), n4.clone(), false, world.now).unwrap();
     world.hubs.insert(n4.node.clone(), hub);
+
     for met in [n1, n3] {
         world.input("n4", HubInput::MemberUp(met.clone()));
         world.input(met.node.as_str(), HubInput::MemberUp(n4.clone()));
@@ -114,8 +121,10 @@ fn partly_connected_joiner_delays_no_restart() {
         let knows = |hub: &Hub| hub.view().contains(&n4);
         assert!(knows(&world.hubs["n4"]) && knows(&world.hubs[met.node.as_str()]));
     }
+
     let restarted = world.hubs["n3"].local_len();
     let starts = world.starts;
+
     for (child, _) in world.live.clone().into_keys().filter(|(_, host)| *host == node("n3")) {
         world.exit("n3", child.as_str(), ExitReason::Error("broken".into()));
     }

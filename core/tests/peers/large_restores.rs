@@ -40,6 +40,7 @@ fn restore(world: &mut World, part: &SavedPart) -> bool {
 fn restarted_alone() -> (World, Vec<SavedPart>) {
     let mut world = running();
     let parts = save(&world, "n1");
+
     for name in ["n1", "n2"] {
         world.crash(name);
     }
@@ -65,12 +66,14 @@ fn stale_member_revives_nothing_during_a_restore() {
     let stopped: Vec<String> = (0..COUNT).step_by(4).map(|at| format!("c{at}")).collect();
     world.partition(&["n1"], &["n2"]);
     world.stop("n1", &stopped.iter().map(String::as_str).collect::<Vec<_>>());
+
     let parts = save(&world, "n1");
     world.crash("n1");
     world.cut.clear();
     world.steps_left = Some(0);
     world.join("n1", 2, false);
     assert!(restore(&mut world, &parts[0]));
+
     world.steps_left = None;
     for part in &parts[1..] {
         world.run_for(4_000);
@@ -78,6 +81,7 @@ fn stale_member_revives_nothing_during_a_restore() {
     }
     world.run_for(100);
     assert_eq!(world.hubs["n1"].view().len(), 2, "the node joins at once");
+
     world.run_for(20_000);
     world.assert_converged(COUNT - stopped.len());
 }
@@ -87,6 +91,7 @@ fn broken_restore_does_not_hold_the_hub() {
     for is_rejected in [true, false] {
         let (mut world, parts) = restarted_alone();
         assert!(restore(&mut world, &parts[0]));
+
         if is_rejected {
             assert!(!restore(&mut world, &parts[2]));
         } else {

@@ -16,21 +16,25 @@ use crate::world::{World, hub_id, id, node, spec};
 fn leaving_joiner_rejects_pending_requests() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 3);
+
     let before = world.live.clone();
     let me = Member { node: node("n2"), boot: Boot(7) };
     let hub = Hub::new(world.config.clone(), me.clone(), false, world.now).unwrap();
     world.hubs.insert(me.node.clone(), hub);
     world.input("n2", HubInput::Tick);
+
     let other = world.member("n1").unwrap();
     world.input("n2", HubInput::MemberUp(other));
     world.input("n1", HubInput::MemberUp(me));
     let start = Request::Start { hub: hub_id(), children: vec![spec("c2")], options: StartOptions::default() };
     world.input("n2", HubInput::Request { id: RequestId(901), request: start });
+
     let stop = Request::Stop { hub: hub_id(), ids: vec![id("c1")], options: StopOptions::default() };
     world.input("n2", HubInput::Request { id: RequestId(902), request: stop });
     world.input("n2", HubInput::Leave);
     assert_eq!(world.replies.remove(&RequestId(901)), Some(Reply::Start(Err(StartError::Leaving))));
     assert_eq!(world.replies.remove(&RequestId(902)), Some(Reply::Stop(Err(StopError::Leaving))));
+
     world.run();
     world.run_for(12_000);
     assert_eq!(world.live, before, "running children are untouched");
@@ -48,15 +52,18 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
             .unwrap();
         world.start_duration = Duration::from_secs(5);
         world.run_for(100);
+
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
         world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&theirs)], options });
         world.run_for(100);
+
         for at in 0..broadcasts {
             let options = StartOptions { wait: false, ..StartOptions::default() };
             let request = Request::Start { hub: hub_id(), children: vec![spec(format!("y{at}"))], options };
             world.input("n1", HubInput::Request { id: RequestId(800 + at), request });
             world.input("n1", HubInput::Tick);
         }
+
         let me = world.member("n1").unwrap();
         world.input("n1", HubInput::Close);
         world.run();
@@ -78,6 +85,7 @@ fn leaving_node_rolls_back_open_starts() {
     let theirs: Vec<String> = theirs.take(2).collect();
     world.start("n1", vec![spec(&theirs[1])], StartOptions::default()).unwrap();
     world.start_duration = Duration::from_secs(2);
+
     let options = StartOptions {
         on_failure: OnFailure::Rollback,
         check_existing: false,
@@ -85,9 +93,11 @@ fn leaving_node_rolls_back_open_starts() {
     };
     let children = theirs.iter().map(spec).collect();
     let asked = world.request("n1", Request::Start { hub: hub_id(), children, options });
+
     world.input("n1", HubInput::Leave);
     world.run_for(1_000);
     assert!(!world.hubs["n1"].has_left());
+
     world.run_for(4_000);
     assert!(world.hubs["n1"].has_left());
     assert!(matches!(&world.replies[&asked], Reply::Start(Ok(StartOutcome::Done(result))) if result.rollback));
@@ -140,17 +150,21 @@ fn crash_during_leave_loses_no_child() {
             world.start_ok("n2", 6);
             world.steps_left = Some(steps);
             world.input("n1", HubInput::Leave);
+
             while world.steps_left != Some(0) && world.hubs["n1"].local_len() + world.hubs["n1"].in_flight() > 0 {
                 world.run_for(50);
             }
+
             let was_over = world.steps_left != Some(0);
             world.steps_left = None;
             world.crash("n1");
             world.run_for(20_000);
             world.assert_converged(6);
+
             if was_over {
                 break;
             }
+
             steps += 1;
         }
         assert!(steps > 20, "{steps}");
@@ -168,23 +182,28 @@ fn locked_node_leaves_once_joiner_has_synced() {
     );
     world.start_ok("n1", 20);
     world.config.first_start = false;
+
     for name in ["n2", "n3", "n4", "n5"].iter() {
         world.crash(name);
     }
     world.run_for(20_000);
     assert_eq!(world.live.len(), 0, "it is locked");
+
     world.held_links.insert((node("n1"), node("n2")));
     world.join("n2", 2, false);
     world.input("n1", HubInput::Leave);
     world.run_for(1_000);
     assert!(!world.hubs["n1"].has_left(), "no other node has the declared children");
+
     world.release();
     world.run_for(2_000);
     assert!(world.hubs["n1"].has_left());
+
     world.crash("n1");
     for name in ["n3", "n4", "n5"].iter() {
         world.join(name, 2, false);
     }
+
     world.join("n1", 2, false);
     world.run_for(60_000);
     world.assert_converged(20);

@@ -36,6 +36,7 @@ impl Net {
             .filter(|other| **other != name)
             .map(|other| (*other).into())
             .collect();
+
         let mut host = Host::new(config, seed);
         host.hangs.insert(id(HANGS));
         host
@@ -110,11 +111,13 @@ fn node_with_a_reused_boot_starts_nothing_until_it_has_raised_it() {
         net.open_with(name, config(&[]));
     }
     net.ask("n1", start(children(12)));
+
     let boot = net.node("n3").member().boot;
     net.0.kill(2);
     net.0.run(Duration::from_secs(5));
     net.0.replace(2, Net::host("n3", &names, 7));
     net.request("n3", Request::open_hub(config(&[])));
+
     for _ in 0..2_000 {
         net.0.run(Duration::from_millis(1));
         let hub = net.node("n3").hub(&hub_id()).unwrap();
@@ -174,14 +177,17 @@ fn leave_deadline_rolls_back_open_starts() {
     let mut net = Net::new(&["n1", "n2"]);
     net.open("n1");
     net.open("n2");
+
     let timeout = Duration::from_secs(60);
     let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
     let start = Request::Start { hub: hub_id(), children: vec![spec("c"), spec(HANGS)], options };
     let start = net.request("n1", start);
+
     net.0.run(Duration::from_secs(1));
     assert_eq!((net.hosts("c"), net.hosts(HANGS)), (vec!["n1", "n2"], vec!["n1", "n2"]));
     assert!(matches!(net.ask("n1", Request::Leave { deadline: Duration::from_secs(5) }), Reply::Left(_)));
     assert!(matches!(net.reply("n1", start), Some(Reply::Start(_))));
+
     net.0.run(Duration::from_secs(10));
     assert_eq!((net.0.machines[1].live().count(), net.0.machines[1].killed), (0, 0));
 }
@@ -193,6 +199,7 @@ fn a_rollback_at_the_leave_deadline_reaches_a_slow_peer() {
     net.open("n1");
     net.open("n2");
     net.0.pause(1, Duration::from_millis(1_200));
+
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
     net.request("n1", Request::Start { hub: hub_id(), children: vec![spec("c"), spec(HANGS)], options });
     net.0.run(Duration::from_millis(600));

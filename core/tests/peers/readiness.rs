@@ -17,15 +17,18 @@ fn readiness(world: &World, name: &str) -> Result<(), NotReady> {
 fn node_is_ready_after_syncing() {
     let mut world = World::new(&["n1"]);
     assert_eq!(readiness(&world, "n1"), Ok(()));
+
     world.start_ok("n1", 40);
     world
         .anti_entropy_delays
         .insert((node("n1"), node("n2")), Duration::from_millis(50));
     world.join("n2", 1, false);
     assert_eq!(readiness(&world, "n2"), Err(NotReady::Comparing));
+
     world.run_for(5_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Ok(())));
     assert_eq!(world.hubs["n2"].registry().len(), 40);
+
     world.input("n2", HubInput::Leave);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Err(NotReady::Leaving)));
 }
@@ -52,6 +55,7 @@ fn readiness_survives_membership_changes() {
         world.join(name, 1, false);
         assert!(others.iter().all(|other| readiness(&world, other).is_ok()));
     }
+
     world.crash("n3");
     assert!(["n1", "n2"].iter().all(|other| readiness(&world, other).is_ok()));
 }
@@ -62,9 +66,11 @@ fn node_without_quorum_reports_locked() {
     let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(2_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Ok(())));
+
     world.crash("n2");
     world.run_for(5_000);
     assert_eq!(readiness(&world, "n1"), Err(NotReady::Locked));
+
     world.join("n2", 2, false);
     world.run_for(12_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Ok(())));
@@ -78,16 +84,20 @@ fn readiness_distinguishes_locked_from_joining() {
     let mut world = World::with(&[], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.join("n1", 1, false);
     assert_eq!(readiness(&world, "n1"), Err(NotReady::Locked));
+
     world.join("n2", 1, false);
     world.run_for(12_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Err(NotReady::Locked), Err(NotReady::Locked)));
+
     world.join("n3", 1, false);
     assert_eq!(readiness(&world, "n3"), Err(NotReady::Joining));
     world.run_for(15_000);
     assert!(["n1", "n2", "n3"].iter().all(|name| readiness(&world, name).is_ok()));
+
     world.crash("n3");
     world.join("n3", 2, false);
     assert_eq!(readiness(&world, "n3"), Err(NotReady::Comparing));
+
     world.run_for(15_000);
     assert!(["n1", "n2", "n3"].iter().all(|name| readiness(&world, name).is_ok()));
 }
@@ -98,11 +108,13 @@ fn missing_custom_strategy_prevents_readiness() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration: custom_migration(), ..HubConfig::new(hub_id()) });
     world.run_for(1_000);
     world.crash("n2");
+
     let before = world.config.clone();
     world.config = HubConfig::new(hub_id());
     world.join("n2", 2, false);
     world.run_for(20_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Err(NotReady::ConfigMismatch)));
+
     world.config = before;
     world.crash("n2");
     world.join("n2", 3, false);

@@ -16,10 +16,12 @@ use std::time::Duration;
 fn joining_node_queues_requests_until_synced() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 5);
+
     let n1 = world.member("n1").unwrap();
     let n2 = Member { node: node("n2"), boot: Boot(1) };
     let hub = Hub::new(world.config.clone(), n2.clone(), false, world.now).unwrap();
     world.hubs.insert(n2.node.clone(), hub);
+
     let options = StartOptions::default();
     let start = world.request("n2", Request::Start { hub: hub_id(), children: vec![spec("c4")], options });
     let options = StopOptions::default();
@@ -28,20 +30,24 @@ fn joining_node_queues_requests_until_synced() {
         let to = Target::Child(id(child));
         world.request("n2", Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout: Duration::from_secs(5) })
     });
+
     world.input("n1", HubInput::MemberUp(n2));
     world.input("n2", HubInput::MemberUp(n1));
     world.run();
+
     let answers = calls.map(|call| world.replies.remove(&call));
     let not_found = CallError::NotFound(id("nobody"));
     assert_eq!(answers, [Some(Reply::Call(Ok("hi".into()))), Some(Reply::Call(Err(not_found)))]);
     let existing = StartError::AlreadyStarted(vec![id("c4")]);
     assert_eq!(world.replies.remove(&start), Some(Reply::Start(Err(existing))));
+
     match world.replies.remove(&stop) {
         Some(Reply::Stop(Ok(StopOutcome::Done(result)))) => assert_eq!(result.errors, []),
         other => panic!("{other:?}"),
     }
     assert!(!world.live.keys().any(|(child, _)| *child == id("c3")));
     assert_eq!(world.hooks_of(HookKind::ChildSuperseded), []);
+
     world.run_for(1_000);
     world.assert_converged(4);
 }
@@ -51,12 +57,14 @@ fn joining_node_queues_requests_until_synced() {
 fn two_joiners_alone_start_nothing() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 20);
+
     let joining = ["n2", "n3"].map(|name| Member { node: node(name), boot: Boot(1) });
     for me in &joining {
         let hub = Hub::new(world.config.clone(), me.clone(), false, world.now).unwrap();
         world.hubs.insert(me.node.clone(), hub);
         world.cut.extend([(node("n1"), me.node.clone()), (me.node.clone(), node("n1"))]);
     }
+
     let all = [&joining[..], &[world.member("n1").unwrap()]].concat();
     for (at, other) in all
         .iter()
@@ -64,8 +72,10 @@ fn two_joiners_alone_start_nothing() {
     {
         world.input(at.node.as_str(), HubInput::MemberUp(other.clone()));
     }
+
     world.run_for(1_000);
     assert!(world.live.keys().all(|(_, at)| *at == node("n1")), "{:?}", world.live);
+
     world.cut.clear();
     world.run_for(10_000);
     assert_eq!(world.hooks_of(HookKind::ChildSuperseded), []);
@@ -78,6 +88,7 @@ fn two_joiners_alone_start_nothing() {
 fn restored_children_wait_beside_mismatched_members() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration: custom_migration(), ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
+
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
     let members = ["n1", "n2"].map(|name| world.member(name).unwrap());
@@ -86,14 +97,17 @@ fn restored_children_wait_beside_mismatched_members() {
     world
         .hubs
         .insert(n3.node.clone(), Hub::new(config, n3.clone(), false, world.now).unwrap());
+
     for member in &members {
         world.input("n3", HubInput::MemberUp(member.clone()));
         world.input(member.node.as_str(), HubInput::MemberUp(n3.clone()));
     }
+
     let restored = world.request("n3", Request::Restore { hub: hub_id(), part });
     assert_eq!(world.replies.remove(&restored), Some(Reply::Restored(Ok(()))));
     world.run_for(30_000);
     assert_eq!((world.live.len(), world.count("n3")), (30, 0));
+
     world.crash("n1");
     world.crash("n2");
     world.run_for(3_000);
@@ -107,12 +121,14 @@ fn restored_first_node_waits_for_peers() {
     for returns in [false, true] {
         let mut world = World::new(&["n1", "n2"]);
         world.start_ok("n1", 10);
+
         let save = |world: &World, at: &str| {
             let mut saving = world.hubs[at].begin_saving();
             Request::Restore { hub: hub_id(), part: Box::new(world.hubs[at].save_part(&mut saving).unwrap()) }
         };
         let older = save(&world, "n1");
         world.stop("n2", &["c1", "c2"]);
+
         let newer = save(&world, "n2");
         world.crash("n1");
         world.crash("n2");
@@ -120,6 +136,7 @@ fn restored_first_node_waits_for_peers() {
         world.request("n1", older);
         world.run_for(5_000);
         assert_eq!(world.live.len(), 0);
+
         if returns {
             world.join("n2", 2, false);
             world.request("n2", newer);
@@ -140,9 +157,11 @@ fn late_hub_does_not_delay_leave() {
     ask(1, Request::open_hub(HubConfig::new(hub_id())));
     ask(2, Request::Leave { deadline: Duration::from_secs(60) });
     ask(3, Request::open_hub(HubConfig::new(HubId::new("late").unwrap())));
+
     for now in 3..1_000 {
         at.step(Time::from_millis(now), Input::Tick, &mut effects);
     }
+
     let left = |effect: &Effect| matches!(effect, Effect::Reply { reply: Reply::Left(0), .. });
     assert!(effects.iter().any(left));
 }
@@ -154,18 +173,22 @@ fn restored_together() -> World {
     world.start_ok("n1", 30);
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
+
     for name in names.iter() {
         world.crash(name);
     }
     world.starts = 0;
     world.steps_left = Some(0);
+
     for name in names {
         world.join(name, 2, false);
         world.request(name, Request::Restore { hub: hub_id(), part: part.clone() });
     }
+
     world.steps_left = None;
     world.run_for(1_000);
     assert_eq!(world.starts, 0);
+
     world
 }
 
@@ -204,13 +227,16 @@ fn grace_lasts_while_any_disk_names_a_missing_node() {
     };
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 10);
+
     let older = save(&world, "n1");
     world.join("n3", 1, false);
+
     let newer = save(&world, "n2");
     for name in ["n1", "n2", "n3"].iter() {
         world.crash(name);
     }
     world.steps_left = Some(0);
+
     for (name, disk) in [("n1", older), ("n2", newer)] {
         world.join(name, 2, false);
         world.request(name, disk);
@@ -218,6 +244,7 @@ fn grace_lasts_while_any_disk_names_a_missing_node() {
     world.steps_left = None;
     world.run_for(9_000);
     assert_eq!(world.live.len(), 0);
+
     world.run_for(2_000);
     world.assert_converged(10);
 }

@@ -25,6 +25,7 @@ impl Net {
         for name in names.iter() {
             net.add(name, join, hub);
         }
+
         net
     }
 
@@ -173,6 +174,7 @@ fn a_quorum_serves_despite_an_obstacle() {
     let mut net = Net::new(&["n1"], &["n1", SEED], &hub);
     net.repeat(&look_up_failed(), 5);
     assert_eq!(net.readiness(1), Err(NotReady::LookUpFailed), "`Locked` would let a script restart the next node");
+
     for name in ["n2", "n3"].iter() {
         net.add(name, &["n1", SEED], &hub);
     }
@@ -185,12 +187,14 @@ fn an_empty_node_leaves_at_once_in_every_phase_of_joining() {
     for millis in (0..30).chain([100, 600, 1_500]).chain(2_995..3_010) {
         let mut net = Net::new(&["n1", "n2"], &["n1"], &config(&[]));
         net.0.run(Duration::from_millis(millis));
+
         let leave = net.0.with(2, |host, now| {
             host.run_to(now);
             host.ask(Request::TryLeave { hub: None, deadline: Duration::from_secs(15), guards_last_copies: true })
         });
         net.0.run(Duration::from_millis(300));
         assert_eq!(net.0.machines[2].replies.get(&leave), Some(&Reply::Left(0)), "after {millis} ms");
+
         net.0.kill(2);
         net.run(7);
         assert_eq!(net.readiness(1), Ok(()), "after {millis} ms");
@@ -204,6 +208,7 @@ fn weak_signs_of_a_cluster_extend_the_search() {
         (SearchEvent::Silent { at: SEED.into() }, 9),
         (SearchEvent::BrokeOff { at: SEED.into() }, 21),
     ];
+
     for (sign, seconds) in signs {
         let mut net = Net::new(&["n1"], &[SEED], &config(&[]));
         net.all(&Input::Search(sign.clone()));
@@ -224,6 +229,7 @@ fn a_node_yields_its_name_unless_a_peer_has_accepted_the_higher_boot() {
         let taken = Input::Search(SearchEvent::NameTaken { holder, addr: "other".into(), by });
         net.repeat(&taken, 7);
         assert_eq!(net.0.machines[1].node.name_taken(), None, "the other process may have just ended");
+
         net.repeat(&taken, 2);
         assert_eq!(net.0.machines[1].node.name_taken().is_some(), yields, "{names:?} {boot}");
     }

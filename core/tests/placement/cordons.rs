@@ -27,9 +27,11 @@ fn steer(world: &mut World, at: &str, act: Steer) -> Option<Result<Steered, Stee
 fn drain_without_target_nodes_is_rejected() {
     let mut world = World::new(&["n1", "n2"]);
     assert_eq!(steer(&mut world, "n2", Steer::Weight(0)), Some(Ok(Steered::Done)));
+
     world.run_for(1_000);
     world.start_ok("n1", 10);
     assert_eq!(world.count("n1"), 10);
+
     let drained = steer(&mut world, "n1", Steer::Drain { deadline: Duration::from_secs(5) });
     world.run_for(6_000);
     assert_eq!((drained, world.live.len()), (Some(Err(SteerError::NoTargetNodes)), 10));
@@ -44,6 +46,7 @@ fn move_to_node_lacking_labels_is_rejected() {
     world
         .start("n1", vec![spec("c").requires(["gpu"])], StartOptions::default())
         .unwrap();
+
     let act = Steer::Migrate { id: id("c"), to: node("n2"), timeout: Duration::from_secs(5) };
     let moved = steer(&mut world, "n2", act);
     assert!(matches!(moved, Some(Err(_))), "{moved:?}");
@@ -60,6 +63,7 @@ fn start_does_not_wait_for_cordoned_node() {
     let mut world = World::with(&["n1", "n2"], copies(Model::ActiveActive));
     steer(&mut world, "n1", Steer::Cordon);
     world.run_for(1_000);
+
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
     let result = world
         .start("n2", (0..10).map(|at| spec(format!("c{at}"))).collect(), options)
@@ -72,16 +76,19 @@ fn sole_copy_is_active_despite_cordoned_owner() {
     let mut world = World::with(&["n1", "n2"], copies(Model::ActivePassive));
     steer(&mut world, "n1", Steer::Cordon);
     world.run_for(1_000);
+
     let options = StartOptions { wait: false, ..StartOptions::default() };
     let children = (0..10).map(|at| spec(format!("c{at}"))).collect();
     world.request("n2", Request::Start { hub: hub_id(), children, options });
     world.run_for(5_000);
+
     let registry = world.hubs["n2"].registry();
     let active = |at: &usize| {
         let found = registry.lookup(&id(format!("c{at}"))).unwrap();
         found.placements.iter().any(|copy| copy.role == Role::Active)
     };
     assert_eq!((0..10).filter(active).count(), 10);
+
     steer(&mut world, "n1", Steer::Uncordon);
     world.run_for(3_000);
     assert_eq!((world.count("n1"), world.count("n2")), (10, 10));
@@ -100,13 +107,16 @@ fn exit_after_snapshot_keeps_child_declared() {
             world
                 .start("n1", vec![spec("c").restart(restart)], StartOptions::default())
                 .unwrap();
+
             let from = world.live.keys().next().unwrap().1.clone();
             let to = node(if from == node("n1") { "n2" } else { "n1" });
             steer(&mut world, "n1", Steer::Migrate { id: id("c"), to: to.clone(), timeout: Duration::from_secs(60) });
+
             let sequence = world.live[&(id("c"), to.clone())];
             let state = Ok(Bytes::from_static(b"state"));
             let given = ChildEvent::State { attempt: 1, state, queued: Vec::new() };
             world.input(from.as_str(), HubInput::Child { sequence: 1, event: given });
+
             let taken = HubInput::Child { sequence, event: ChildEvent::StateTaken { result: Ok(()) } };
             if late {
                 world.run();
@@ -114,10 +124,12 @@ fn exit_after_snapshot_keeps_child_declared() {
                 let (by, _, body) = world.wires.pop_front().unwrap();
                 world.input(from.as_str(), HubInput::Message { from: by, body });
             }
+
             world.exit(from.as_str(), "c", ExitReason::Normal);
             world.run();
             world.input(to.as_str(), taken);
             world.run_for(3_000);
+
             let found = world.hubs[&from].registry().lookup(&id("c")).expect("it is declared");
             let pids: Vec<_> = found
                 .placements
@@ -142,6 +154,7 @@ fn draining_node_keeps_children_without_target() {
     steer(&mut world, "n2", Steer::Cordon);
     world.run_for(120_000);
     assert!(world.live.len() >= 39 && world.count("n1") > 10, "{} live", world.live.len());
+
     steer(&mut world, "n2", Steer::Uncordon);
     world.run_for(60_000);
     assert_eq!((world.count("n1"), world.count("n2")), (0, 40));
@@ -155,15 +168,18 @@ fn moved_child_stays_without_another_target() {
     steer(&mut world, "n2", Steer::Weight(0));
     world.run_for(1_000);
     world.start_ok("n1", 30);
+
     for at in 0..30 {
         let act = Steer::Migrate { id: id(format!("c{at}")), to: node("n3"), timeout: Duration::from_secs(5) };
         steer(&mut world, "n1", act);
     }
     world.run_for(1_000);
     assert_eq!(world.count("n3"), 30);
+
     world.crash("n3");
     world.run_for(1_000);
     assert_eq!(world.count("n1"), 30);
+
     for act in [Steer::Cordon, Steer::Weight(1)] {
         steer(&mut world, "n2", act);
     }
@@ -180,10 +196,12 @@ fn moved_copies_are_replaced_independently() {
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 200);
     world.start_duration = Duration::from_millis(50);
+
     for name in ["n4", "n5", "n6", "n7"] {
         world.join(name, 1, false);
         world.run_for(500);
     }
+
     let begun = world.now;
     while !world.hubs.values().all(Hub::is_settled) {
         world.run_for(100);
@@ -196,10 +214,12 @@ fn moved_copies_are_replaced_independently() {
 fn waiting_child_can_migrate_to_cordoned_owner() {
     let mut world = World::new(&["n1"]);
     steer(&mut world, "n1", Steer::Cordon);
+
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec("c")], options });
     world.run_for(1_000);
     assert_eq!(world.count("n1"), 0);
+
     let act = Steer::Migrate { id: id("c"), to: node("n1"), timeout: Duration::from_secs(5) };
     assert!(matches!(steer(&mut world, "n1", act.clone()), Some(Ok(Steered::Migrated(_)))));
     assert_eq!(steer(&mut world, "n1", act), Some(Err(SteerError::SameNode { id: id("c"), node: node("n1") })));

@@ -21,10 +21,12 @@ fn cluster(config: HubConfig, max_protocol: u16) -> (World, String) {
     world.options.move_after_failures.insert(spec("c0").kind, 3);
     world.max_protocol = max_protocol;
     world.states = Some(BTreeMap::new());
+
     for name in NAMES.iter() {
         world.join(name, 1, *name == "n1");
     }
     world.start_ok("n1", 1);
+
     let first = place(&world);
     (world, first)
 }
@@ -60,8 +62,10 @@ fn child_moves_at_its_limit_and_every_node_explains_why() {
         let (mut world, first) = cluster(HubConfig { migration, ..HubConfig::new(hub_id()) }, PROTOCOL);
         fail(&mut world, 2);
         assert_eq!(place(&world), first);
+
         fail(&mut world, 1);
         assert_ne!(place(&world), first);
+
         world.assert_converged(1);
         for hub in world.hubs.values() {
             let Rule::Avoiding { avoided, .. } = hub.explain(&id("c0")).unwrap().rule else { panic!("no reason") };
@@ -97,6 +101,7 @@ fn child_that_fails_everywhere_backs_off_and_finds_the_repaired_node() {
         world.run_for(39_000);
         // One node's back-off allows about ten starts in four seconds.
         assert!((30..=330).contains(&world.starts), "{} starts", world.starts);
+
         world.failing.remove(repaired);
         world.run_for(30_000);
         assert_eq!(place(&world), repaired);
@@ -118,6 +123,7 @@ fn serving_copy_stays_when_its_owner_cannot_run_it_even_under_a_cordon() {
     let (mut world, first) = plain();
     world.request(&first, steer(Steer::Drain { deadline: Duration::from_secs(5) }));
     world.run_for(1_000);
+
     let second = place(&world);
     let copies = world.live.clone();
     world.request(&second, steer(Steer::Cordon));
@@ -134,6 +140,7 @@ fn old_failures_do_not_hold_up_a_drain() {
     for name in others(&first) {
         world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
     }
+
     world.request(&first, steer(Steer::Drain { deadline: Duration::from_secs(5) }));
     world.run_for(1_000);
     assert_ne!(place(&world), first);
@@ -145,6 +152,7 @@ fn state_survives_a_move_to_a_node_where_the_child_fails() {
         let config = HubConfig { migration: migration.with_handover(), ..HubConfig::new(hub_id()) };
         let (mut world, first) = cluster(config, PROTOCOL);
         let broken = node(others(&first)[0]);
+
         world.states.as_mut().unwrap().insert((id("c0"), node(&first)), "work".into());
         world.failing.insert(broken.clone());
         world.request("n1", steer(Steer::Migrate { id: id("c0"), to: broken, timeout: Duration::from_secs(5) }));
@@ -162,10 +170,12 @@ fn child_with_only_a_precondition_leaves_a_last_resort_that_fails() {
         world.join(name, 1, *name == "n1");
     }
     world.start_ok("n1", 1);
+
     for name in NAMES {
         world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
     }
     world.run_for(1_000);
+
     for _ in 0..4 {
         let before = place(&world);
         fail(&mut world, 1);
@@ -181,20 +191,24 @@ fn repaired_node_gets_a_try_although_it_once_failed_its_precondition() {
         let migrate = Steer::Migrate { id: id("c0"), to: node(second), timeout: Duration::from_secs(5) };
         world.request("n1", steer(migrate));
         world.run_for(1_000);
+
         if is_down {
             // The second restart is delayed, so the reports come while no copy serves.
             fail(&mut world, 1);
             world.exit(second, "c0", ExitReason::Error("no disk".into()));
             assert!(world.live.is_empty());
         }
+
         for name in others(second) {
             world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
         }
+
         world
             .failing
             .extend(others(second).into_iter().filter(|name| *name != repaired).map(node));
         world.run_for(61_000);
         assert_eq!(place(&world), second);
+
         fail(&mut world, 3);
         assert_eq!(place(&world), repaired);
     }

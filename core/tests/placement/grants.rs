@@ -24,6 +24,7 @@ fn guided() -> (World, ChildId) {
             ..HubConfig::new(hub_id())
         },
     );
+
     let mut children = (0..).map(|at| id(format!("c{at}")));
     let child =
         children.find(|child| process_hub_core::hashing::stable_hash(child.as_str().as_bytes()).is_multiple_of(3));
@@ -49,6 +50,7 @@ fn conflicting_mappings_never_run_together() {
     start_on(&mut world, "n3", &child, "n3");
     start_on(&mut world, "n2", &child, "n2");
     assert_eq!(hosts(&world), ["n3"]);
+
     world.release();
     assert_eq!(hosts(&world), ["n2"]);
 }
@@ -61,6 +63,7 @@ fn home_waits_for_withdrawal_ack() {
     world.request("n1", Request::Stop { hub: hub_id(), ids: vec![child.clone()], options: StopOptions::default() });
     start_on(&mut world, "n1", &child, "n3");
     assert_eq!(world.starts, 0, "n2 may have obeyed");
+
     world.release();
     assert_eq!(hosts(&world), ["n3"]);
 }
@@ -71,6 +74,7 @@ fn lost_grant_is_sent_again() {
     world.cut.insert(direction("n1", "n2"));
     start_on(&mut world, "n3", &child, "n2");
     assert_eq!(world.starts, 0);
+
     world.cut.clear();
     world.input("n1", HubInput::Message { from: world.member("n2").unwrap(), body: HubMessage::Resync { epoch: 9 } });
     world.run();
@@ -85,6 +89,7 @@ fn new_stream_with_pending_grant_raises_epoch() {
     let (mut world, child) = guided();
     world.held_links.insert(direction("n1", "n2"));
     start_on(&mut world, "n1", &child, "n2");
+
     let highest_mark = |world: &World| {
         let marks = world.held_messages.iter().filter_map(|(.., body)| match body {
             HubMessage::Batch { batch, .. } => batch.installed,
@@ -92,6 +97,7 @@ fn new_stream_with_pending_grant_raises_epoch() {
         });
         marks.map(|mark| mark.number).max()
     };
+
     let restart_stream = |world: &mut World, at: &str| {
         world.input(at, HubInput::Message { from: world.member("n1").unwrap(), body: HubMessage::Resync { epoch: 9 } });
         world.run();
@@ -99,6 +105,7 @@ fn new_stream_with_pending_grant_raises_epoch() {
     };
     let repeated = restart_stream(&mut world, "n3");
     assert!(repeated.is_some() && restart_stream(&mut world, "n2") > repeated);
+
     world.release();
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
@@ -116,11 +123,13 @@ fn renamed_starts_are_granted_again() {
         world.run_for(120_000);
         world.crash("n1");
     }
+
     let me = Member { node: node("n1"), boot: Boot(5) };
     world
         .hubs
         .insert(node("n1"), Hub::new(world.config.clone(), me, true, world.now).unwrap());
     world.request("n1", start(children(20)));
+
     world
         .anti_entropy_delays
         .insert(direction("n2", "n1"), Duration::from_millis(200));
@@ -135,11 +144,13 @@ fn a_child_restarts_while_its_home_is_silent() {
     let (mut world, child) = guided();
     start_on(&mut world, "n2", &child, "n2");
     world.held_links.insert(direction("n1", "n2"));
+
     while !world.live.is_empty() {
         world.exit("n2", &child, ExitReason::Killed);
         world.run();
     }
     assert_eq!((world.starts, world.hubs["n2"].local_len()), (2, 0), "the second restart waits");
+
     world.run_for(1_100);
     assert_eq!(hosts(&world), ["n2"]);
 }
@@ -154,15 +165,18 @@ fn standby_with_stale_token_is_replaced() {
         moving.state(1, b"state", Vec::new());
         moving.world.cut.extend(back.then(|| direction(&moving.from, &moving.to)));
         moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+
         if !back {
             moving.old(ended());
             std::mem::swap(&mut moving.from, &mut moving.to);
             moving.request_move();
         }
     }
+
     // `Commit` was lost, and now the standby fails. The next standby starts just as the source resumes.
     moving.world.cut.clear();
     moving.take_effects();
+
     // Force a new view epoch. That cancels the order to hand over, so the node that sent the order need not withdraw it
     // and wait for an acknowledgement.
     let source = moving.from.clone();

@@ -17,6 +17,7 @@ fn draining(config: HubConfig) -> (World, usize) {
     world.input("n1", HubInput::HandlerLimits { starts: Duration::ZERO, moves: Duration::from_secs(10) });
     let count = world.count("n1");
     assert!(count > 1);
+
     drain(&mut world);
     (world, count)
 }

@@ -48,13 +48,16 @@ fn guided_child_stays_when_target_is_lost() {
     let mut world =
         World::with(&["n1", "n2", "n3"], HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) });
     world.start("n1", vec![spec("a")], mapped("a", &["n1"])).unwrap();
+
     for other in ["n1", "n3"] {
         world.cut.insert((node("n2"), node(other)));
         world.cut.insert((node(other), node("n2")));
     }
+
     let request = ask(&mut world, "n3", migrate("a", "n2", 10));
     world.run_for(500);
     assert_eq!(hosts(&world, "a"), ["n1"]);
+
     world.crash("n2");
     world.run_for(12_000);
     assert_eq!(hosts(&world, "a"), ["n1"], "{:?}", world.replies.get(&request));
@@ -83,6 +86,7 @@ fn simultaneous_drains_lose_no_child() {
         let act = Steer::Drain { deadline: Duration::from_secs(5) };
         world.input(at, HubInput::Request { id: RequestId(number), request: Request::Steer { hub: hub_id(), act } });
     }
+
     world.run();
     world.run_for(10_000);
     assert_eq!(world.live.len(), 20);
@@ -98,6 +102,7 @@ fn draining_node_keeps_copies_when_peer_leaves() {
         world.start_ok("n1", 20);
         world.run_for(1_000);
         assert_eq!(world.live.len(), 40);
+
         let act = if weightless {
             Steer::Weight(0)
         } else {
@@ -121,12 +126,14 @@ fn one_duplicate_survives_without_owners() {
         world.partition(&["n1"], &["n2"]);
         world.run_for(2_000);
         assert_eq!(world.live.len(), 40);
+
         ask(&mut world, "n1", Steer::Weight(0));
         ask(&mut world, "n2", Steer::Weight(0));
         world.hooks.clear();
         world.heal();
         world.run_for(10_000);
         assert_eq!(world.live.len(), 20, "{migration:?}");
+
         let superseded = world
             .hooks
             .iter()
@@ -147,10 +154,12 @@ fn one_replica_survives_without_owners() {
         let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
         world.start_ok("n1", 20);
         assert_eq!(world.live.len(), 40);
+
         ask(&mut world, "n2", Steer::Weight(0));
         ask(&mut world, "n1", Steer::Drain { deadline: Duration::from_secs(5) });
         world.run_for(10_000);
         assert_eq!(world.live.len(), 20, "{model:?}");
+
         let superseded = world
             .hooks
             .iter()
@@ -170,11 +179,13 @@ fn lost_lease_grant_barely_delays_drain() {
     world.run_for(2_000);
     world.start_ok("n1", 20);
     assert!(world.count("n3") > 0);
+
     world.loses = Some(|from, to, body| {
         (from.as_str(), to.as_str()) == ("n2", "n3") && matches!(body, HubMessage::LeaseGrant { .. })
     });
     ask(&mut world, "n3", Steer::Drain { deadline: Duration::from_secs(5) });
     assert!(world.count("n3") > 0, "not all have confirmed that it owns nothing");
+
     world.loses = None;
     world.run_for(1_000);
     assert_eq!((world.count("n3"), world.live.len()), (0, 20));
@@ -188,6 +199,7 @@ fn copies_skip_all_cordoned_nodes() {
     world.run_for(1_000);
     world.start_ok("n3", 40);
     world.run_for(5_000);
+
     let counts = ["n1", "n2", "n3", "n4"].map(|name| world.count(name));
     assert_eq!(counts, [0, 0, 40, 40]);
 }
@@ -198,15 +210,18 @@ fn joining_node_rejects_pause() {
     ask(&mut world, "n1", Steer::Pause);
     ask(&mut world, "n1", Steer::Resume);
     world.run_for(1_000);
+
     let me = Member { node: node("n3"), boot: Boot(7) };
     let hub = Hub::new(world.config.clone(), me.clone(), false, world.now).unwrap();
     world.hubs.insert(me.node.clone(), hub);
     world.input("n3", HubInput::Tick);
+
     for other in ["n1", "n2"] {
         let member = world.member(other).unwrap();
         world.input("n3", HubInput::MemberUp(member));
         world.input(other, HubInput::MemberUp(me.clone()));
     }
+
     let request = Request::Steer { hub: hub_id(), act: Steer::Pause };
     world.input("n3", HubInput::Request { id: RequestId(901), request });
     world.run();
@@ -225,11 +240,13 @@ fn move_completes_when_target_learns_last() {
     world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
     world.cut.insert((node("n1"), node("n2")));
     ask(&mut world, "n1", migrate(&child, "n2", 60));
+
     let mut waited = 0;
     while world.hubs["n2"].owner(&id(&child)) != Some(&node("n2")) && waited < 600 {
         world.run_for(50);
         waited += 1;
     }
+
     world.cut.clear();
     world.run_for(3_000);
     assert_eq!(hosts(&world, &child), ["n2"]);
@@ -240,6 +257,7 @@ fn pause_applies_under_autonomous_migration() {
     let mut world =
         World::with(&["n1", "n2"], HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
+
     let before = world.live.clone();
     ask(&mut world, "n1", Steer::Pause);
     world.run_for(1_000);
@@ -256,6 +274,7 @@ fn guided_move_keeps_absent_node_mapped() {
         let mut world = World::with(&["n1", "n2", "n3"], config);
         world.start("n1", vec![spec("a")], mapped("a", &["n1", "n2", "n3"])).unwrap();
         assert_eq!(hosts(&world, "a").len(), 3);
+
         world.crash("n3");
         world.run_for(1_000);
         ask(&mut world, "n1", migrate("a", "n2", 5));
@@ -275,10 +294,12 @@ fn guided_child_stays_on_draining_node() {
     let mut world = World::with(&["n1", "n2"], config);
     world.states = Some(Default::default());
     world.start("n1", vec![spec("a")], mapped("a", &["n1"])).unwrap();
+
     let request = ask(&mut world, "n1", Steer::Drain { deadline: Duration::from_secs(5) });
     world.run_for(6_000);
     assert_eq!(hosts(&world, "a"), ["n1"]);
     assert_eq!(world.replies.get(&request), Some(&Reply::Steered(Ok(Steered::Drained(1)))));
+
     ask(&mut world, "n1", migrate("a", "n2", 5));
     world.run_for(1_000);
     assert_eq!(hosts(&world, "a"), ["n2"]);
@@ -288,6 +309,7 @@ fn guided_child_stays_on_draining_node() {
 #[test]
 fn failed_copy_restarts_beside_cordoned_copy() {
     use process_hub_core::ExitReason;
+
     let mut world = World::with(&["n1", "n2", "n3"], copies(2, Model::ActiveActive));
     let child = (0..)
         .map(|at| format!("x{at}"))
@@ -295,12 +317,14 @@ fn failed_copy_restarts_beside_cordoned_copy() {
         .unwrap();
     world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
     ask(&mut world, "n1", Steer::Cordon);
+
     ask(&mut world, "n1", Steer::Drain { deadline: Duration::from_secs(5) });
     world.run_for(2_000);
     ask(&mut world, "n2", Steer::Cordon);
     ask(&mut world, "n1", Steer::Undrain);
     world.run_for(2_000);
     assert_eq!(hosts(&world, &child), ["n2", "n3"]);
+
     world.exit("n3", &child, ExitReason::Error("broken".into()));
     world.run_for(60_000);
     assert_eq!(hosts(&world, &child), ["n2", "n3"]);
@@ -318,16 +342,19 @@ fn stalled_merge_is_retried() {
     world.partition(&["n1"], &["n2"]);
     world.run_for(2_000);
     assert_eq!(world.live.len(), 2);
+
     let large = Bytes::from(vec![7; 3 << 20]);
     for state in world.states.as_mut().unwrap().values_mut() {
         *state = large.clone();
     }
+
     world.loses = Some(
         |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Chunk { offset, .. }, .. } if *offset >= 1 << 20),
     );
     world.heal();
     world.run_for(3_000);
     assert!(world.received_states.is_empty());
+
     world.loses = None;
     world.run_for(5_000);
     assert_eq!((world.live.len(), world.received_states.values().sum::<usize>()), (1, 1));
@@ -344,6 +371,7 @@ fn pause_stops_unneeded_standbys() {
     world.join("n3", 1, false);
     world.run_for(200);
     assert!(world.live.len() > 20);
+
     ask(&mut world, "n1", Steer::Pause);
     world.run_for(5_000);
     assert_eq!(world.live.len(), 20);
@@ -360,6 +388,7 @@ fn briefly_lost_member_causes_no_duplicates() {
     world.join("n3", 1, false);
     world.run_for(5_000);
     assert_eq!(world.count("n3"), 0);
+
     let back = world.member("n1").unwrap();
     world.loses =
         Some(|from, to, body| from.as_str() == "n1" && to.as_str() == "n3" && matches!(body, HubMessage::Batch { .. }));
@@ -381,6 +410,7 @@ fn completed_move_survives_operator_node_restart() {
     });
     ask(&mut world, "n3", migrate("a", "n1", 10));
     assert_eq!(hosts(&world, "a"), ["n1"]);
+
     // The restarted n3 synchronizes with n2, which missed the move. n3's messages reach n1 and n4 only later.
     world.loses = Some(|from, to, body| {
         let asks = matches!(body, HubMessage::Pull { .. } | HubMessage::PullRange { .. });
@@ -388,10 +418,12 @@ fn completed_move_survives_operator_node_restart() {
         ["n1", "n4"].contains(&to.as_str()) && ["n2", "n3"].contains(&from.as_str()) && (asks || is_batch_of_n3)
     });
     world.crash("n3");
+
     for other in ["n1", "n4"] {
         world.cut.insert((node("n3"), node(other)));
         world.cut.insert((node(other), node("n3")));
     }
+
     world.join("n3", 2, false);
     world.cut.clear();
     world.run_for(2_000);

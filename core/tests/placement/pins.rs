@@ -37,6 +37,7 @@ impl World {
         if !self.replies.contains_key(&request) {
             self.run_for(11_000);
         }
+
         match self.replies.remove(&request) {
             Some(Reply::Steered(reply)) => reply,
             other => panic!("{other:?}"),
@@ -71,15 +72,18 @@ fn guided_start_needs_a_valid_mapping() {
         error(&mut world, mapped(&[("a", &["n1"]), ("b", &["n1", "n2"])])),
         StartError::ChildReplicationMismatch { id: id("b"), nodes: 2, copies: 1 }
     );
+
     world.assert_converged(0);
     let mut ring = World::new(&["n1"]);
     let refused = ring
         .start("n1", children(), mapped(&[("a", &["n1"]), ("b", &["n1"])]))
         .unwrap_err();
     assert!(matches!(refused, StartError::InvalidChildMapping(_)), "{refused}");
+
     let redundancy = Redundancy::replication(2);
     let mut twice = HubConfig { redundancy, ..guided() };
     twice.id = hub_id();
+
     if twice.check().is_ok() {
         let mut world = World::with(&["n1", "n2"], twice);
         let refused = error(&mut world, mapped(&[("a", &["n1", "n1"]), ("b", &["n1", "n2"])]));
@@ -95,29 +99,36 @@ fn guided_children_wait_for_their_nodes() {
         .start("n2", vec![spec("a"), spec("b"), spec("c"), spec("d")], options)
         .unwrap();
     assert_eq!(result.status, Status::Ok);
+
     world.assert_converged(4);
     let expected = [("a", "n1"), ("b", "n2"), ("c", "n3"), ("d", "n3")].map(|(child, at)| (id(child), node(at)));
     assert_eq!(world.hosts(), expected.clone().into());
+
     // Guided children do not fail over when their node crashes.
     world.crash("n3");
     world.run_for(3_000);
     assert_eq!(world.hosts(), expected[..2].iter().cloned().collect());
+
     let explained = world.hubs[&node("n1")].explain(&id("c")).unwrap();
     assert_eq!(explained.rule, Rule::Mapping(vec![node("n3")]));
     assert_eq!(explained.obstacles, [Obstacle::NoOwner]);
+
     // A late joiner learns the mapping, and a restarted node starts the children that are mapped to it.
     world.join("n4", 1, false);
     world.run_for(3_000);
     assert_eq!(world.hubs[&node("n4")].explain(&id("c")).unwrap().rule, Rule::Mapping(vec![node("n3")]));
+
     world.join("n3", 2, false);
     world.run_for(3_000);
     assert_eq!(world.hosts(), expected.into());
     world.assert_converged(4);
+
     // A child that is mapped to an absent node waits until that node joins.
     let waiting = StartOptions { wait: false, ..mapped(&[("e", &["n9"])]) };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec("e")], options: waiting });
     world.run_for(1_000);
     assert_eq!(world.host_of("e"), []);
+
     world.join("n9", 1, false);
     world.run_for(3_000);
     assert_eq!(world.host_of("e"), [node("n9")]);
@@ -145,16 +156,19 @@ fn load_balancer_spreads_by_capacity_without_reshuffling() {
         world.input(name, HubInput::Load(sample));
         world.run();
     }
+
     world.start_ok("n2", 210);
     world.assert_converged(210);
     for (name, expected) in [("n1", 100), ("n2", 100), ("n3", 10)] {
         assert!(world.count(name).abs_diff(expected) <= 12, "{name}: {}", world.count(name));
     }
+
     let before = world.hosts();
     world.join("n4", 1, false);
     world.run_for(2_000);
     assert_eq!(world.hosts(), before);
     world.assert_converged(210);
+
     // Children that are started one at a time are spread too.
     for at in 0..30 {
         world
@@ -169,14 +183,17 @@ fn load_balancer_spreads_by_capacity_without_reshuffling() {
 fn load_balancer_survives_loss_of_leader() {
     let mut world = World::with(&["n1", "n2", "n3"], balanced());
     world.start_ok("n2", 90);
+
     let before = world.hosts();
     world.crash("n1");
     world.run_for(2_000);
     world.assert_converged(90);
+
     for (child, at) in world.hosts() {
         assert!(before[&child] == at || before[&child] == node("n1"), "{child} was moved from {}", before[&child]);
     }
     assert!(world.count("n2") > 30 && world.count("n3") > 30);
+
     // n2 is now the oldest member, so it leads and places new children.
     world.start_ok_named("n3", "new", 20);
     world.join("n1", 2, false);
@@ -189,6 +206,7 @@ fn load_balancer_survives_loss_of_leader() {
 fn migrated_child_stays_until_node_is_lost() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 30);
+
     let home = world.host_of("c7")[0].clone();
     let away = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home).unwrap();
     let other = ["n1", "n2", "n3"]
@@ -198,18 +216,22 @@ fn migrated_child_stays_until_node_is_lost() {
     let moved = world.migrate(other, "c7", away);
     assert!(matches!(moved, Ok(Steered::Migrated(pid)) if pid.node == node(away)));
     assert_eq!(world.host_of("c7"), [node(away)]);
+
     world.assert_converged(30);
     let explained = world.hubs[&home].explain(&id("c7")).unwrap();
     assert!(matches!(explained.rule, Rule::Assigned { nodes, .. } if nodes == [node(away)]));
     assert_eq!(explained.obstacles, []);
+
     // A join moves the new node's share of the children, but not the pinned child.
     world.join("n4", 1, false);
     world.run_for(1_000);
     assert_eq!(world.host_of("c7"), [node(away)]);
+
     world.assert_converged(30);
     world.crash(away);
     world.run_for(1_000);
     assert_ne!(world.host_of("c7"), [node(away)]);
+
     world.assert_converged(30);
     let errors = [
         (world.migrate(other, "nobody", other), SteerError::NotFound(id("nobody"))),
@@ -218,6 +240,7 @@ fn migrated_child_stays_until_node_is_lost() {
     for (got, wanted) in errors {
         assert_eq!(got, Err(wanted));
     }
+
     let at = world.host_of("c7")[0].clone();
     let same = Err(SteerError::SameNode { id: id("c7"), node: at.clone() });
     assert_eq!(world.migrate(other, "c7", at.as_str()), same);
@@ -227,6 +250,7 @@ fn migrated_child_stays_until_node_is_lost() {
 fn a_stopped_child_takes_its_assignment_with_it() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 1);
+
     let home = world.host_of("c0")[0].clone();
     let away = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home).unwrap();
     world.migrate("n2", "c0", away).unwrap();
@@ -243,8 +267,10 @@ fn cordoned_node_keeps_children_but_gains_none() {
     let before = world.hosts();
     assert_eq!(world.steer("n2", Steer::Cordon), Ok(Steered::Done));
     assert_eq!(world.hosts(), before);
+
     world.start_ok_named("n1", "new", 60);
     world.assert_converged(120);
+
     let on_n2 = |world: &World| -> BTreeSet<ChildId> {
         world
             .live
@@ -255,18 +281,22 @@ fn cordoned_node_keeps_children_but_gains_none() {
     };
     assert!(on_n2(&world).iter().all(|child| before.get(child) == Some(&node("n2"))));
     assert_eq!(on_n2(&world).len(), before.values().filter(|at| **at == node("n2")).count());
+
     // The cordoned node does not take over the children of a crashed node either.
     world.crash("n3");
     world.run_for(2_000);
     world.assert_converged(120);
     assert!(on_n2(&world).iter().all(|child| before.get(child) == Some(&node("n2"))));
+
     // If all nodes are cordoned, a new child waits.
     world.steer("n1", Steer::Cordon).unwrap();
+
     let waiting = StartOptions { wait: false, ..StartOptions::default() };
     let request = Request::Start { hub: hub_id(), children: vec![spec("stuck")], options: waiting };
     world.request("n1", request);
     world.run_for(1_000);
     assert_eq!(world.host_of("stuck"), []);
+
     world.steer("n2", Steer::Uncordon).unwrap();
     world.run_for(1_000);
     assert_eq!(world.host_of("stuck").len(), 1);
@@ -277,20 +307,25 @@ fn cordoned_node_keeps_children_but_gains_none() {
 fn drained_node_empties_and_can_be_undrained() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 60);
+
     let drain = || Steer::Drain { deadline: Duration::from_secs(5) };
     assert_eq!(world.steer("n2", drain()), Ok(Steered::Drained(0)));
     assert_eq!(world.count("n2"), 0);
     assert_eq!(world.hubs[&node("n1")].view().len(), 3);
     assert_eq!(world.steer("n2", drain()), Err(SteerError::Draining));
+
     // A drained node still accepts requests, but runs none of the new children.
     world.start_ok_named("n2", "new", 30);
     assert_eq!(world.count("n2"), 0);
+
     world.assert_converged(90);
     assert_eq!(world.migrate("n1", "c1", "n2"), Err(SteerError::NotAMember(node("n2"))));
     assert_eq!(world.steer("n2", Steer::Undrain), Ok(Steered::Done));
+
     world.run_for(1_000);
     assert!(world.count("n2") > 15, "{}", world.count("n2"));
     world.assert_converged(90);
+
     // The last node that can run children cannot be drained.
     world.steer("n1", drain()).unwrap();
     world.steer("n3", drain()).unwrap();
@@ -304,19 +339,23 @@ fn pause_blocks_moves_but_not_failover() {
     world.start_ok("n1", 60);
     let before = world.hosts();
     assert_eq!(world.steer("n3", Steer::Pause), Ok(Steered::Done));
+
     world.join("n4", 1, false);
     world.run_for(1_000);
     assert_eq!(world.hosts(), before);
+
     let moved = before
         .keys()
         .find(|child| world.hubs[&node("n1")].owner(child) == Some(&node("n4")))
         .unwrap();
     let explained = world.hubs[&node("n4")].explain(moved).unwrap();
     assert!(explained.obstacles.contains(&Obstacle::Paused), "{explained:?}");
+
     world.crash("n2");
     world.run_for(2_000);
     assert_eq!(world.live.len(), 60);
     assert_eq!(world.steer("n4", Steer::Resume), Ok(Steered::Done));
+
     world.run_for(2_000);
     world.assert_converged(60);
 }
@@ -328,10 +367,12 @@ fn heal_while_paused_leaves_one_copy() {
     world.partition(&["n1", "n2"], &["n3", "n4"]);
     world.run_for(2_000);
     assert_eq!(world.live.len(), 120);
+
     world.steer("n1", Steer::Pause).unwrap();
     world.heal();
     world.run_for(3_000);
     assert_eq!(world.live.len(), 60);
+
     world.steer("n3", Steer::Resume).unwrap();
     world.run_for(2_000);
     world.assert_converged(60);
@@ -341,11 +382,13 @@ fn heal_while_paused_leaves_one_copy() {
 fn plan_predicts_actual_moves() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 200);
+
     let join = Change::Join { node: node("n4"), weight: 1, labels: Vec::new() };
     let plan = world.hubs[&node("n2")].plan(&join).unwrap();
     let before = world.hosts();
     world.join("n4", 1, false);
     world.run_for(2_000);
+
     let after = world.hosts();
     let moved: BTreeSet<&ChildId> = before.keys().filter(|child| before[*child] != after[*child]).collect();
     assert_eq!(plan.moves.iter().map(|planned| &planned.id).collect::<BTreeSet<_>>(), moved);
@@ -355,6 +398,7 @@ fn plan_predicts_actual_moves() {
             .iter()
             .all(|planned| planned.to == [node("n4")] && planned.from == [before[&planned.id].clone()])
     );
+
     let leave = world.hubs[&node("n2")].plan(&Change::Leave(node("n1"))).unwrap();
     assert_eq!(leave.total as usize, after.values().filter(|at| **at == node("n1")).count());
     let unknown_leaver = Change::Leave(node("n9"));
@@ -404,6 +448,7 @@ fn weights_and_labels_move_children_while_they_run() {
 fn coordinator_restart_cancels_its_move() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 20);
+
     let home = world.host_of("c7")[0].clone();
     let others: Vec<&str> = ["n1", "n2", "n3", "n4"].into_iter().filter(|name| node(name) != home).collect();
     let mover = others[0];
@@ -411,10 +456,12 @@ fn coordinator_restart_cancels_its_move() {
     // Cut both directions, so that `deaf` never acknowledges the move, even if it learns of it through a third node.
     world.cut.insert((node(mover), node(deaf)));
     world.cut.insert((node(deaf), node(mover)));
+
     let act = Steer::Migrate { id: id("c7"), to: node(mover), timeout: Duration::from_secs(60) };
     world.request(mover, Request::Steer { hub: hub_id(), act });
     let explanation = world.hubs[others[2]].explain(&id("c7")).unwrap();
     assert!(matches!(&explanation.rule, Rule::Ring { .. }), "{explanation:?}");
+
     world.crash(mover);
     world.cut.clear();
     world.join(mover, 2, false);
@@ -429,6 +476,7 @@ fn coordinator_restart_cancels_its_move() {
 fn unacknowledged_move_is_cancelled() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 20);
+
     let home = world.host_of("c7")[0].clone();
     let away = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != home).unwrap();
     let deaf = ["n1", "n2", "n3"]
@@ -437,9 +485,11 @@ fn unacknowledged_move_is_cancelled() {
         .unwrap();
     world.cut.insert((node(away), node(deaf)));
     world.cut.insert((node(deaf), node(away)));
+
     let act = Steer::Migrate { id: id("c7"), to: node(away), timeout: Duration::from_millis(500) };
     assert_eq!(world.steer(away, act), Err(SteerError::Unanswered(id("c7"))));
     assert_eq!(world.host_of("c7"), [home]);
+
     world.cut.clear();
     world.run_for(20_000);
     world.assert_converged(20);
@@ -454,13 +504,16 @@ fn move_waits_until_target_sees_old_copy() {
     let home = world.host_of("c7")[0].clone();
     let others: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|name| node(name) != home).collect();
     world.stop(others[0], &["c7"]);
+
     // From here on the owner's messages do not reach the move's target. The target's messages still reach all nodes.
     world.cut.insert((home.clone(), node(others[0])));
     let start = StartOptions { wait: false, ..StartOptions::default() };
     world.request(others[1], Request::Start { hub: hub_id(), children: vec![spec("c7")], options: start });
+
     let act = Steer::Migrate { id: id("c7"), to: node(others[0]), timeout: Duration::from_secs(10) };
     world.request(others[1], Request::Steer { hub: hub_id(), act });
     assert!(!world.host_of("c7").contains(&node(others[0])), "the target has not seen the copy on {home} yet");
+
     world.cut.clear();
     world.run_for(20_000);
     assert_eq!(world.host_of("c7"), [node(others[0])]);
@@ -492,11 +545,13 @@ fn double_loss_locks_without_starting_children() {
         },
     );
     world.start_ok("n1", 20);
+
     let lost = ["n1", "n2"].map(|name| HubInput::MemberDown(world.member(name).unwrap()));
     let mut effects = Effects::new();
     let hub = world.hubs.get_mut("n3").unwrap();
     hub.step_all(world.now, lost, &mut effects);
     assert!(hub.is_locked());
+
     let started: Vec<Effect> = effects
         .into_iter()
         .filter(|effect| matches!(effect, Effect::Start { .. }))
@@ -512,6 +567,7 @@ fn a_mapping_arrives_no_later_than_its_start() {
     for args in [0, 10, 20, 30] {
         let mut world = World::with(&["n1", "n2"], guided());
         world.held_links.insert((node("n1"), node("n2")));
+
         let names: Vec<String> = (0..4_000).map(|at| format!("c{at}")).collect();
         let children = names
             .iter()
@@ -520,6 +576,7 @@ fn a_mapping_arrives_no_later_than_its_start() {
         let mapping = names.iter().map(|name| (id(name), vec![node("n2")])).collect();
         let options = StartOptions { wait: false, child_mapping: Some(mapping), ..StartOptions::default() };
         world.request("n1", Request::Start { hub: hub_id(), children, options });
+
         let sent = world.held_messages.iter().filter_map(|(_, _, body)| match body {
             HubMessage::Batch { batch, .. } => Some(batch),
             _ => None,

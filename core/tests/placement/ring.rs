@@ -43,17 +43,20 @@ fn agrees_with_brute_force(old: &Ring, new: &Ring, random: &[u64]) -> Result<(),
         let touching = pair[0].to + 1 == pair[1].from;
         prop_assert!(!touching || (pair[0].old, pair[0].new) != (pair[1].old, pair[1].new), "coalesced: {pair:?}");
     }
+
     for hash in probes(&ranges, random) {
         let was = old.owner(hash).cloned();
         let is = new.owner(hash).cloned();
         let at = ranges.partition_point(|range| range.to < hash);
         let range = ranges.get(at).filter(|range| range.from <= hash);
         prop_assert_eq!(range.is_some(), was != is, "{} moves from {:?} to {:?}", hash, was, is);
+
         if let Some(range) = range {
             prop_assert_eq!(range.old.map(|at| old.nodes()[at].clone()), was);
             prop_assert_eq!(range.new.map(|at| new.nodes()[at].clone()), is);
         }
     }
+
     Ok(())
 }
 
@@ -70,14 +73,17 @@ proptest! {
         for (node, weight) in &shuffled {
             one_by_one = one_by_one.with(node, *weight);
         }
+
         let reordered = Ring::new(shuffled);
         prop_assert_eq!(&at_once, &reordered);
         prop_assert_eq!(&at_once, &one_by_one);
+
         for hash in random {
             prop_assert_eq!(at_once.owner_index(hash), reordered.owner_index(hash));
             prop_assert_eq!(at_once.owner_index(hash), one_by_one.owner_index(hash));
             prop_assert!(at_once.owners(hash, 9).eq(one_by_one.owners(hash, 9)));
         }
+
         // Compare the whole rings, not just samples. `moved` returns early for rings with the same nodes and weights,
         // so add a node of weight 0 to one ring.
         let marker = node("other");
@@ -126,6 +132,7 @@ proptest! {
         let joiner = node("joiner");
         let with = without.with(&joiner, 1);
         prop_assert!(!moved(&without, &with).is_empty());
+
         for range in moved(&without, &with) {
             prop_assert_eq!(range.new.map(|at| &with.nodes()[at]), Some(&joiner));
         }
@@ -156,6 +163,7 @@ proptest! {
         let is = other.unwrap_or(was);
         let ranges = moved_owners(&old, was, &new, is);
         prop_assert!(ranges.windows(2).all(|pair| pair[0].1 < pair[1].0 && pair[0].1 + 1 < pair[1].0));
+
         let whole = (old != new || was != is) && ranges == [(0, u64::MAX)];
         let ends = ranges.iter().take(100).flat_map(|(from, to)| [*from, *to, from.wrapping_sub(1), to.wrapping_add(1)]);
         for hash in random.into_iter().chain(ends).chain([0, u64::MAX]) {
@@ -213,6 +221,7 @@ fn heavy_ring_depends_only_on_its_set() {
     let ring = one_by_one(&mut all.iter());
     assert_eq!(ring, one_by_one(&mut all.iter().rev()));
     assert_eq!(ring, Ring::new(all));
+
     let shares = shares(&ring, 24_000);
     assert!(shares.values().all(|share| (1_600..2_400).contains(share)), "{shares:?}");
 }
@@ -232,6 +241,7 @@ fn an_empty_ring_owns_nothing() {
     assert!(empty.is_empty());
     assert_eq!((empty.owner(7), empty.owners(7, 3).count()), (None, 0));
     assert_eq!(moved(&empty, &empty), []);
+
     let idle = empty.with(&node("idle"), 0);
     assert!(idle.is_empty() && idle.nodes().len() == 1 && idle != empty);
     let first = empty.with(&node("n1"), 1);
@@ -264,6 +274,7 @@ fn long_owner_lists_report_the_whole_ring() {
     let eleven = twelve.without(&node("n3"));
     assert_ne!(moved_owners(&twelve, 8, &eleven, 8), all);
     assert_eq!(moved_owners(&twelve, 9, &eleven, 9), all);
+
     let three = ring_of(&["a", "b", "c"]);
     let two = ring_of(&["a", "b"]);
     assert_eq!(moved_owners(&three, 2, &two, 2), all);
@@ -355,6 +366,7 @@ fn golden_file_is_written_on_request() {
     if std::env::var_os("UPDATE_GOLDEN").is_none() {
         return;
     }
+
     let sets = ["n1", "n1 n2 n3", "alpha beta gamma delta", "n1 n2*2 n3*0 n4*3", "a b c d e f g h i j"];
     let ids =
         ["c1", "c2", "counter-1", "counter-2", "user/42", "größe", "日本", "x", "child_17", "session:0001", "zz", "-"];

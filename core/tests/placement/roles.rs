@@ -16,12 +16,14 @@ const CHILDREN: usize = 40;
 fn started(model: Model, signal: Signal) -> World {
     let mut config = HubConfig::new(hub_id());
     config.redundancy = Redundancy::Replication { factor: Factor::Copies(2), model, signal };
+
     let mut world = World::with(&["n1", "n2", "n3"], config);
     let children = (0..CHILDREN).map(|at| spec(format!("c{at}"))).collect();
     let result = world
         .start("n1", children, process_hub_core::request::StartOptions::default())
         .unwrap();
     assert_eq!((result.errors.len(), result.started.len(), world.live.len()), (0, CHILDREN, 2 * CHILDREN));
+
     world
 }
 
@@ -45,6 +47,7 @@ fn roles(world: &World) -> BTreeMap<(String, String), Role> {
             .map(move |(at, role)| ((id.to_string(), at), role))
             .collect::<Vec<_>>()
     });
+
     placements.collect()
 }
 
@@ -57,6 +60,7 @@ fn active_active_signals_follow_the_setting() {
     for signal in SIGNALS {
         let world = started(Model::ActiveActive, signal);
         assert_eq!(has_role(&world, Role::Active), 2 * CHILDREN);
+
         let expected = if matches!(signal, Signal::Active | Signal::All) {
             2 * CHILDREN
         } else {
@@ -77,6 +81,7 @@ fn active_passive_always_signals_the_active_copy() {
         let signals = role_signals(&world);
         let roles = roles(&world);
         assert_eq!((has_role(&world, Role::Active), has_role(&world, Role::Passive)), (CHILDREN, CHILDREN));
+
         for (copy, role) in &roles {
             let received = signals.get(copy).map_or(&[][..], Vec::as_slice);
             match (role, signal) {
@@ -84,6 +89,7 @@ fn active_passive_always_signals_the_active_copy() {
                 (Role::Passive, Signal::Passive | Signal::All) => assert_eq!(received, [Role::Passive], "{signal:?}"),
                 (Role::Passive, Signal::None | Signal::Active) => assert_eq!(received, [], "{signal:?}: {copy:?}"),
             }
+
             let promotions = received.iter().filter(|word| **word == Role::Active).count();
             assert_eq!(promotions, usize::from(*role == Role::Active), "{signal:?}: {copy:?} is notified once");
         }
@@ -103,11 +109,13 @@ fn failover_always_signals_promotions() {
             .map(|(copy, _)| &copy.0)
             .collect();
         assert!(orphans.len() > 3);
+
         world.roles.clear();
         world.crash("n2");
         let after = roles(&world);
         let signals = role_signals(&world);
         assert_eq!((has_role(&world, Role::Active), has_role(&world, Role::Passive)), (CHILDREN, CHILDREN));
+
         let mut promoted = 0;
         for (copy, role) in &after {
             let received = signals.get(copy).map_or(&[][..], Vec::as_slice);
@@ -128,6 +136,7 @@ fn failover_always_signals_promotions() {
                 Role::Passive => assert_eq!(received, [], "{signal:?}: {copy:?}"),
             }
         }
+
         assert_eq!(promoted, orphans.len(), "{signal:?}");
         assert!(
             after

@@ -43,6 +43,7 @@ fn ring_of(weights: &[u32]) -> Ring {
 #[test]
 fn the_spread_is_even_and_a_join_moves_few_shards() {
     const SETS: usize = 20;
+
     let mut fullest = 0;
     let mut moved = BTreeMap::<usize, f64>::new();
     for set in 0..SETS {
@@ -57,9 +58,11 @@ fn the_spread_is_even_and_a_join_moves_few_shards() {
             before = after;
         }
     }
+
     let fullest = fullest as f64 / 256.0;
     let mean = moved.values().sum::<f64>() / 49.0;
     let costly: Vec<(usize, f64)> = moved.into_iter().filter(|(_, times)| *times > 2.0).collect();
+
     println!("the fullest node has {fullest:.2} times the mean; a join moves {mean:.2} times the necessary shards");
     println!("the joins that move more than twice the necessary shards: {costly:.1?}");
     assert!(fullest <= 1.25 && mean <= 1.5, "{fullest}, {mean}");
@@ -113,6 +116,7 @@ fn hosting(label: &str) -> World {
     for name in NODES {
         world.request(name, steer(Steer::Offer { labels: [label].into_iter().collect(), on: true }));
     }
+
     world.run_for(1_000);
     world
         .start("n1", shards().map(|shard| spec(shard).requires([label])).collect(), StartOptions::default())
@@ -134,10 +138,12 @@ fn rest(world: &mut World) -> (usize, usize) {
 fn shards_follow_the_ring_while_an_older_node_is_a_member() {
     let mut world = hosting(LABEL);
     assert_eq!(rest(&mut world), (40, 256));
+
     world.max_protocol = 5;
     world.join("old", 1, false);
     assert_eq!(rest(&mut world), (44, 260));
     assert_eq!(world.hubs["n1"].plan(&Change::Leave(node("old"))).unwrap().total, 4);
+
     world.crash("old");
     assert_eq!(rest(&mut world), (40, 264));
 }

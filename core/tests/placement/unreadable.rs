@@ -68,10 +68,12 @@ fn new_stream_lists_all_reports_ahead_of_the_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let children: Vec<ChildId> = (0..limits::SLICE + 50).map(|at| id(format!("c{at}"))).collect();
     world.start_ok("n1", children.len());
+
     for child in &children {
         world.input("n2", HubInput::Unreadable { id: child.clone(), reason: "no such kind".into() });
     }
     world.run_for(1_000);
+
     // Only the listing can bring the reports to n3.
     world.loses = Some(|from, to, body| {
         let is_change = matches!(body, HubMessage::Batch { batch, .. } if batch.snapshot == Snapshot::Not && !batch.unreadable.is_empty());
@@ -79,6 +81,7 @@ fn new_stream_lists_all_reports_ahead_of_the_starts() {
     });
     world.join("n3", 1, false);
     world.run_for(100);
+
     for id in children {
         let request = world.request("n3", steer(Steer::Migrate { id, to: node("n2"), timeout: Duration::ZERO }));
         let reply = world.replies.remove(&request);
@@ -115,6 +118,7 @@ fn kept_state_returns_when_spec_is_unreadable() {
             .as_mut()
             .unwrap()
             .insert((child.clone(), node("n1")), "work".into());
+
         let id = child.clone();
         let to = node("n2");
         world.request("n1", steer(Steer::Migrate { id, to, timeout: Duration::from_secs(60) }));
@@ -157,11 +161,13 @@ fn healed_under_custom(migration: Migration) -> World {
     world.states = Some(BTreeMap::new());
     world.partition(&["n2"], &["n1", "n3"]);
     world.start_ok("n3", 8);
+
     for state in world.states.as_mut().unwrap().values_mut() {
         *state = "work".into();
     }
     world.failing.insert(node("n2"));
     world.heal();
+
     for at in 0..8 {
         cannot_read(&mut world, "n2", &id(format!("c{at}")));
     }
@@ -192,6 +198,7 @@ fn load_balancer_replaces_an_owner_that_cannot_read() {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 9);
     assert!(world.count("n2") > 0);
+
     world.failing.insert(node("n2"));
     for (child, _) in world.live.clone().into_keys().filter(|(_, host)| *host == node("n2")) {
         cannot_read(&mut world, "n2", &child);

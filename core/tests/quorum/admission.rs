@@ -47,12 +47,14 @@ fn uncounted_node_asks_once_per_round() {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(60_000);
     world.crash("n3");
+
     // Only n1's lease grants reach n3. Answers from one member are not enough for n3 to recover its quorum state.
     world.loses = Some(|from, to, body| {
         from.as_str() == "n2" && to.as_str() == "n3" && matches!(body, HubMessage::LeaseGrant { .. })
     });
     world.join("n3", 2, false);
     world.input("n3", HubInput::Leave);
+
     let before = world.messages;
     world.run_for(60_000);
     assert!(world.messages - before < 2_000, "{} messages", world.messages - before);

@@ -30,12 +30,14 @@ fn short_cuts_end_no_child() {
     let mut world = founded("majority:5", &NAMES, false);
     let live = world.live.clone();
     let before = locks(&world);
+
     for pause in (0..=400).step_by(50) {
         world.run_for(500 + pause);
         world.cut = all_links().map(|(from, to)| direction(from, to)).collect();
         world.run_for(2_550);
         reconnect(&mut world);
     }
+
     world.run_for(1_000);
     assert_eq!((locks(&world), &world.live), (before, &live));
 }
@@ -73,12 +75,14 @@ fn late_request_of_a_leaver_delays_no_view() {
     let mut world = founded("majority:5", &NAMES, false);
     world.held_links.insert(direction("n5", "n1"));
     world.run_for(400);
+
     let asks = |body: &HubMessage| matches!(body, HubMessage::LeaseAsk { .. });
     let (from, _, body) = world.held_messages.iter().find(|(.., body)| asks(body)).cloned().unwrap();
     world.release();
     world.input("n5", HubInput::Leave);
     world.run_for(500);
     assert!(world.hubs.remove("n5").unwrap().has_left());
+
     world.input("n1", HubInput::Message { from: from.clone(), body });
     for name in &NAMES[..4] {
         world.input(name, HubInput::MemberLeft(from.clone()));

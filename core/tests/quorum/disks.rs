@@ -36,6 +36,7 @@ fn node_without_a_disk_waits_out_the_fence() {
     world.join("n2", 20, false);
     world.run_for(8_900);
     assert_eq!(serving(&world), ["n1", "n3"]);
+
     world.run_for(300);
     assert_eq!(serving(&world), NAMES);
 }
@@ -50,6 +51,7 @@ fn two_of_three_with_disks_serve() {
         world.join("n2", 20, false);
         world.run_for(9_200);
         assert_eq!(serving(&world), ["n1", "n2"], "{rule}");
+
         world.assert_converged(30);
         let after = tokens(&world, "n1").into_iter().min();
         assert!(after > before && after.map(|token| token.lineage) == before.map(|token| token.lineage));
@@ -68,6 +70,7 @@ fn restarted_node_waits_out_its_earlier_grants() {
     world.join("n2", 20, false);
     world.run_for(8_900);
     assert_eq!((world.count("n1"), world.count("n2")), (0, 0));
+
     world.run_for(600);
     assert_eq!(world.count("n1") + world.count("n2"), 30);
 }
@@ -83,6 +86,7 @@ fn tokens_grow_across_a_restart_of_the_common_member() {
         world.raise("n3", world.member("n3").unwrap().boot.0 + 2);
     }
     world.run_for(10_000);
+
     let before = tokens(&world, "n2").into_iter().max();
     world.crash("n3");
     world.crash("n2");
@@ -122,6 +126,7 @@ fn promises_under_another_rule_are_ignored() {
     for name in NAMES {
         world.crash(name);
     }
+
     world.config.set("partition", "majority:2").unwrap();
     world.join("n1", 20, false);
     world.join("n2", 20, false);

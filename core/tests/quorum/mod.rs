@@ -20,6 +20,7 @@ fn founded(rule: &str, names: &[&str], with_disks: bool) -> World {
     for (at, name) in names.iter().enumerate() {
         world.join(name, 10, at == 0);
     }
+
     world.config.first_start = false;
     world.run_for(1_000);
     world.start_ok(names[0], 30);
@@ -32,6 +33,7 @@ fn leave(world: &mut World, name: &str) {
     world.input(name, HubInput::Leave);
     world.run_for(500);
     assert!(world.hubs[name].has_left(), "{name}");
+
     world.hubs.remove(name);
     for other in world.hubs.keys().cloned().collect::<Vec<_>>() {
         world.input(other.as_str(), HubInput::MemberLeft(gone.clone()));

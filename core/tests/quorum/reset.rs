@@ -27,6 +27,7 @@ impl Restarted {
     fn new() -> Self {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
         config.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: true };
+
         let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
         let mut restarted = Self { hub, now: Time::from_millis(1) };
         for name in ["n2", "n3"] {
@@ -41,6 +42,7 @@ impl Restarted {
                 restarted.receive(name, HubMessage::Same { round, context: WireContext::default() });
             }
         }
+
         restarted.advance_time(20);
         restarted
     }
@@ -64,6 +66,7 @@ impl Restarted {
     fn sent_after(&mut self, input: HubInput) -> Vec<HubMessage> {
         let mut effects = Effects::new();
         self.hub.step(self.now, input, &mut effects);
+
         let body = |effect| match effect {
             Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => Some(body),
             _ => None,
@@ -104,16 +107,19 @@ fn loss_expires_on_time_after_restart() {
     let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
     let mut n1 = Restarted { hub, now: Time::from_millis(1_000) };
     n1.sent_after(HubInput::MemberUp(member("n2")));
+
     let lost = WireLoss { node: NodeId::new("n3").unwrap(), ago: 28_500_000 };
     let names = vec![lost.node.clone()];
     let hello = n1.hello(Phase::Ready, WireMemory { names, losses: vec![lost], ..WireMemory::default() });
     n1.receive("n2", hello);
+
     let sent = n1.sent_after(HubInput::MemberUp(member("n4")));
     let ago = sent.iter().find_map(|body| match body {
         HubMessage::Hello(hello) => hello.memory.losses.first().map(|loss| loss.ago),
         _ => None,
     });
     assert_eq!(ago, Some(28_500_000));
+
     n1.advance_time(2);
     let sent = n1.sent_after(HubInput::MemberUp(member("n5")));
     assert!(
@@ -150,6 +156,7 @@ fn reset_is_repeated_to_the_incarnations_that_it_was_for() {
     let request = Request::ResetClusterSize { hub: hub_id(), size: 4 };
     n1.sent_after(HubInput::Request { id: RequestId(1), request });
     n1.sent_after(HubInput::MemberUp(member("n4")));
+
     let hello = n1.hello(Phase::Joining, WireMemory::default());
     n1.receive("n4", hello);
     for (asker, is_repeated) in [("n2", true), ("n4", false)] {
@@ -182,12 +189,15 @@ fn only_names_that_were_members_can_be_lost() {
     let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
     let mut n1 = Restarted { hub, now: Time::from_millis(1_000) };
     n1.sent_after(HubInput::MemberUp(member("n2")));
+
     let hello = n1.hello(Phase::Ready, WireMemory::default());
     n1.receive("n2", hello);
+
     let losses = (0..100)
         .map(|at| WireLoss { node: NodeId::new(format!("x{at}")).unwrap(), ago: 0 })
         .collect();
     n1.receive("n2", HubMessage::Memory(WireMemory { losses, ..WireMemory::default() }));
+
     let sent = n1.sent_after(HubInput::MemberUp(member("n4")));
     assert!(
         sent.iter()
@@ -201,9 +211,11 @@ fn ballot_never_wraps_around() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
     config.partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     config.first_start = true;
+
     let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
     let mut n1 = Restarted { hub, now: Time::from_millis(1) };
     n1.sent_after(HubInput::MemberUp(member("n2")));
+
     let hello = n1.hello(Phase::Ready, WireMemory::default());
     let asked = n1.receive("n2", hello);
     for body in asked {
@@ -211,6 +223,7 @@ fn ballot_never_wraps_around() {
             n1.receive("n2", HubMessage::Same { round, context: WireContext::default() });
         }
     }
+
     let installed = Some(Mark { view: n1.hub.view_hash(), number: 100, ballot: u64::MAX });
     let batch = Batch {
         installed,
@@ -218,6 +231,7 @@ fn ballot_never_wraps_around() {
         phase: Some(Phase::Ready),
         ..Batch::default()
     };
+
     let sent = n1.receive("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
     let ballots = sent.iter().filter_map(|body| match body {
         HubMessage::LeaseAsk { ballot, .. } => Some(*ballot),
@@ -242,6 +256,7 @@ fn unadmitted_node_sustains_no_lease() {
     let config = HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 30);
+
     // n4 is asked to leave before it has received the declared children.
     world.loses =
         Some(|_, to, body| to.as_str() == "n4" && matches!(body, HubMessage::Same { .. } | HubMessage::Digests { .. }));
@@ -250,6 +265,7 @@ fn unadmitted_node_sustains_no_lease() {
     world.input("n4", HubInput::Leave);
     world.run_for(1_000);
     assert!(world.count("n1") > 0 && world.count("n4") == 0);
+
     // Cut n1 and n4 off from n2 and n3, without any node noticing.
     for (one, other) in [("n1", "n2"), ("n1", "n3"), ("n4", "n2"), ("n4", "n3")] {
         world.cut.insert((node(one), node(other)));

@@ -47,6 +47,7 @@ fn node_that_came_and_went_no_longer_counts() {
 fn comparison_brings_a_missed_leaver() {
     let mut world = founded("majority:3", &FIVE[..3], false);
     add(&mut world, "n4", 10);
+
     let gone = world.member("n4").unwrap();
     world.input("n4", HubInput::Leave);
     world.run_for(500);
@@ -84,6 +85,7 @@ fn forgotten_names_no_longer_count() {
         let before = locks(&world);
         world.crash("n4");
         world.crash("n5");
+
         // Make the requests in the hardest way: before the new view is complete, and not through the first member (n1),
         // which is the node that shrinks the quorum.
         forget(&mut world, "n3", "n4");
@@ -116,10 +118,12 @@ fn forgotten_nodes_cannot_return_as_a_quorum() {
     forget(&mut world, "n1", "n5");
     world.run_for(10_000);
     world.partition(&FIVE[..2], &FIVE[2..]);
+
     world.join("n4", 20, false);
     world.join("n5", 20, false);
     world.run_for(40_000);
     assert_eq!(serving(&world), ["n1", "n2"]);
+
     world.heal();
     world.run_for(15_000);
     assert_eq!(serving(&world), FIVE);
@@ -133,6 +137,7 @@ fn forgetting_frees_a_fixed_place() {
     world.join("n4", 10, false);
     world.run_for(15_000);
     assert_eq!(serving(&world), ["n1", "n2"]);
+
     forget(&mut world, "n2", "n3");
     world.run_for(3_000);
     assert_eq!(serving(&world), ["n1", "n2", "n4"]);
@@ -159,12 +164,14 @@ fn two_newcomers_cannot_outvote_the_members() {
     world.join("n4", 10, false);
     world.join("n5", 10, false);
     world.run_for(8_900);
+
     world.loses = Some(|from, to, body| {
         let is_old = ["n2", "n3"].contains(&to.as_str());
         let is_new = !["n2", "n3"].contains(&from.as_str());
         let reads = matches!(body, HubMessage::LeaseAsk { known, .. } if known.size == 3);
         is_old && is_new && !reads
     });
+
     world.run_for(300);
     world.partition(&["n1", "n4", "n5"], &["n2", "n3"]);
     world.run_for(30_000);

@@ -37,6 +37,7 @@ fn instantly_finished_job_counts_as_started() {
         let mut world = World::new(&["n1", "n2"]);
         let job = child_owned_by(&world, "n2");
         world.start_duration = Duration::from_millis(10);
+
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
         let request = ask(&mut world, ChildSpec { restart, ..spec(&job) }, options);
         let sequence = world.live[&(id(&job), node("n2"))];
@@ -44,6 +45,7 @@ fn instantly_finished_job_counts_as_started() {
         let at = world.later[0].0;
         world.later.push((at, node("n2"), done));
         world.run_for(1_000);
+
         let result = answer(&mut world, request).unwrap();
         assert_eq!((result.status, result.errors.as_slice(), result.rollback), (Status::Ok, [].as_slice(), false));
         assert_eq!(result.started.len(), 1);
@@ -60,14 +62,17 @@ fn early_finished_replica_counts_as_started() {
         let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
         let job = ChildSpec { restart: Restart::Transient, ..spec("job") };
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
+
         // n2's copies are slow, and n1's are not.
         if asked == "n1" {
             world.held_links.insert((node("n2"), node("n1")));
         } else {
             world.start_duration = Duration::from_millis(100);
         }
+
         let children = vec![job, spec("other")];
         let request = world.request(asked, Request::Start { hub: hub_id(), children, options });
+
         if asked == "n2" {
             let slow = world.later.extract_if(.., |(_, at, _)| *at == node("n2")).collect::<Vec<_>>();
             world.run_for(100);
@@ -76,9 +81,11 @@ fn early_finished_replica_counts_as_started() {
                     .map(|(at, name, event)| (at + Duration::from_secs(1), name, event)),
             );
         }
+
         world.exit("n1", "job", ExitReason::Normal);
         world.release();
         world.run_for(2_000);
+
         let result = answer(&mut world, request).unwrap();
         assert_eq!((result.status, result.errors.as_slice(), result.rollback), (Status::Ok, [].as_slice(), false));
         assert_eq!(world.live.keys().filter(|(child, _)| *child == id("other")).count(), 2);
@@ -96,12 +103,14 @@ fn job_finishing_during_lock_or_leave_ends() {
         let job = child_owned_by(&world, "n1");
         world.hangs.insert(id(&job));
         ask(&mut world, spec(&job).restart(Restart::Temporary), StartOptions::default());
+
         if leaves {
             world.input("n1", HubInput::Leave);
         } else {
             world.partition(&["n1"], &["n2", "n3"]);
             assert!(world.hubs.values().all(Hub::is_locked));
         }
+
         world.exit("n1", &job, ExitReason::Normal);
         world.heal();
         world.run_for(10_000);
@@ -125,11 +134,13 @@ fn start_before_first_quorum_succeeds_immediately() {
 fn rolled_back_batch_reports_failure() {
     let mut world = World::new(&["n1", "n2"]);
     world.cut.insert((node("n1"), node("n2")));
+
     let child = child_owned_by(&world, "n1");
     let timeout = Duration::from_secs(1);
     let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
     let request = ask(&mut world, spec(child), options);
     world.run_for(2_000);
+
     let result = answer(&mut world, request).unwrap();
     assert_eq!((result.status, result.errors.len(), result.rollback, world.live.len()), (Status::Error, 1, true, 0));
 }
@@ -141,10 +152,12 @@ fn leaving_members_ack_is_not_durable() {
     world.input("n2", HubInput::Leave);
     world.run_for(100);
     world.cut.insert((node("n1"), node("n3")));
+
     let child = child_owned_by(&world, "n1");
     let request = ask(&mut world, spec(child), StartOptions::default());
     world.run_for(200);
     assert_eq!(answer(&mut world, request), None);
+
     world.cut.clear();
     world.run_for(2_000);
     assert_eq!(answer(&mut world, request).unwrap().status, Status::Ok);
@@ -162,13 +175,16 @@ fn paused_start_completes_with_enough_copies() {
     let child = names
         .find(|name| all.hubs["n1"].owners(&id(name)).contains(&&node("n4")))
         .unwrap();
+
     world.request("n1", Request::Steer { hub: hub_id(), act: Steer::Pause });
     world.run_for(500);
     world.start_duration = Duration::from_secs(3);
+
     let request = ask(&mut world, spec(child), StartOptions::default());
     world.run_for(1_000);
     world.join("n4", 1, false);
     world.run_for(4_000);
+
     let result = answer(&mut world, request).unwrap();
     assert_eq!((result.status, result.started[0].1.len()), (Status::Ok, 2));
 }
@@ -181,6 +197,7 @@ fn finished_job_spares_a_later_start() {
     for (restart, takes) in [(Restart::Temporary, 0), (Restart::Transient, 0), (Restart::Temporary, 200)] {
         let mut world = World::new(&["n1", "n2", "n3"]);
         world.start_duration = Duration::from_millis(takes);
+
         let job = child_owned_by(&world, "n1");
         let here = (id(&job), node("n1"));
         let start = |job: &str| Request::Start {
@@ -189,15 +206,18 @@ fn finished_job_spares_a_later_start() {
             options: StartOptions::default(),
         };
         world.request("n2", start(&job));
+
         let first = world.live[&here];
         world.held_links.insert((node("n2"), node("n1")));
         world.request("n2", Request::Stop { hub: hub_id(), ids: vec![id(&job)], options: StopOptions::default() });
         world.request("n3", start(&job));
         world.run_for(takes);
+
         if world.live.get(&here) == Some(&first) {
             world.exit("n1", here.0.as_str(), ExitReason::Normal);
             world.run();
         }
+
         world.release();
         world.run_for(1_000);
         assert!(world.live.get(&here).is_some_and(|sequence| *sequence != first), "{restart:?}, {takes}");
@@ -215,12 +235,14 @@ fn unseen_start_is_not_considered_stopped() {
         let children = vec![ChildSpec { args: vec![arg].into(), ..spec(&child) }];
         Request::Start { hub: hub_id(), children, options: StartOptions::default() }
     };
+
     world.held_links.insert((node("n2"), node("n3")));
     world.request("n2", start(2));
     world.request("n3", start(3));
     world.release();
     world.run_for(1_000);
     world.assert_converged(1);
+
     let spec = world.hubs["n1"].registry().lookup(&id(&child)).unwrap().spec.unwrap();
     assert_eq!(spec.args[0], 2, "the first one is carried out");
 }

@@ -20,6 +20,7 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     let mut effects = Effects::new();
     let input = HubInput::Message { from: from.clone(), body };
     world.hubs.get_mut(host).unwrap().step(world.now, input, &mut effects);
+
     effects
         .into_iter()
         .filter(|effect| matches!(effect, Effect::Deliver { .. }))
@@ -62,13 +63,16 @@ fn duplicate_after_reconnect_is_not_delivered() {
 fn waiting_call_is_sent_after_reconnect() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 1);
+
     let host = world.live.keys().next().unwrap().1.clone();
     let caller = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != host).unwrap();
     let member = world.member(host.as_str()).unwrap();
     world.input(caller, HubInput::MemberDown(member.clone()));
+
     let asked = RequestId(77);
     call(&mut world, caller, asked);
     assert!(!world.replies.contains_key(&asked), "no copy is reachable");
+
     world.input(caller, HubInput::MemberUp(member));
     world.run_for(1);
     assert!(matches!(world.replies.get(&asked), Some(Reply::Call(Ok(_)))), "{:?}", world.replies.get(&asked));
@@ -85,12 +89,14 @@ fn call(world: &mut World, caller: &str, asked: RequestId) {
 fn call_to_congested_node_fails_immediately() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
+
     let host = world.live.keys().next().unwrap().1.clone();
     let caller = if host == node("n1") { "n2" } else { "n1" };
     let member = world.member(host.as_str()).unwrap();
     world.input(caller, HubInput::Congested(member.clone()));
     call(&mut world, caller, RequestId(77));
     assert_eq!(world.replies.get(&RequestId(77)), Some(&Reply::Call(Err(CallError::Overloaded(id("c0"))))));
+
     world.input(caller, HubInput::Drained(member));
     call(&mut world, caller, RequestId(78));
     world.run();
@@ -102,6 +108,7 @@ fn call_to_congested_node_fails_immediately() {
 fn reply_from_outside_the_view_counts() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
+
     let host = world.live.keys().next().unwrap().1.clone();
     let caller = if host == node("n1") { "n2" } else { "n1" };
     world.cut.insert((host.clone(), node(caller)));
@@ -110,6 +117,7 @@ fn reply_from_outside_the_view_counts() {
     world.join("n3", 1, false);
     world.run_for(6_000);
     assert!(!world.hubs[caller].view().iter().any(|member| member.node == host), "it was left out");
+
     let from = world.member(host.as_str()).unwrap();
     for number in 1..4 {
         let body = HubMessage::CallReply { number, reply: Ok("y".into()) };
@@ -124,10 +132,12 @@ fn reply_from_outside_the_view_counts() {
 fn queued_call_survives_raised_boot() {
     let mut moving = Moving::new(cold());
     assert_eq!(moving.take_effects(), ["old: take"]);
+
     let from = moving.from.clone();
     let call = moving.call(&from, "hi");
     let before = moving.world.member(&from).unwrap();
     moving.input(&from, HubInput::Raised(Member { boot: Boot(9), ..before }));
+
     let stop = Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() };
     moving.input(&from, HubInput::Request { id: RequestId(1_000), request: stop });
     moving.wait(1_000);
@@ -143,23 +153,28 @@ fn services_answer_in_a_locked_hub() {
     world.join("old", 1, false);
     world.run_for(100);
     assert!(world.hubs["n1"].is_locked());
+
     let ask = |world: &mut World, name: &str| {
         let to = Target::Pid(id("echo"), Pid::services(node(name)));
         let request = Request::Call { hub: hub_id(), to, payload: "x".into(), timeout: Duration::from_secs(5) };
         let request = world.request("n1", request);
+
         world.run();
         world.loses = None;
         world.run_for(2_000);
         world.replies[&request].clone()
     };
+
     for name in ["n1", "n2"] {
         assert_eq!(ask(&mut world, name), Reply::Call(Ok("x".into())));
     }
+
     for name in ["old", "absent"] {
         assert_eq!(ask(&mut world, name), Reply::Call(Err(CallError::NotFound(id("echo")))));
     }
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Call { .. }));
     assert_eq!(ask(&mut world, "n2"), Reply::Call(Ok("x".into())), "a lost call is sent again");
+
     world.input("n1", HubInput::Congested(world.member("n2").unwrap()));
     assert_eq!(ask(&mut world, "n2"), Reply::Call(Err(CallError::Overloaded(id("echo")))));
 }

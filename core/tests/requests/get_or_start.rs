@@ -42,6 +42,7 @@ fn ask(world: &mut World, at: &str, spec: ChildSpec) -> RequestId {
             request: Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(2) },
         },
     );
+
     id
 }
 
@@ -63,6 +64,7 @@ fn concurrent_callers_start_one_instance() {
     let mut world = settled();
     let requests: Vec<_> = NODES.iter().cycle().take(9).map(|at| ask(&mut world, at, spec("c"))).collect();
     world.run_for(100);
+
     let outcomes: Vec<_> = requests
         .into_iter()
         .map(|request| outcome(&mut world, request).unwrap())
@@ -154,6 +156,7 @@ fn a_lost_starter_is_replaced() {
     let mut world = settled();
     let child = child_of(&world, "n2");
     let request = ask(&mut world, "n1", spec(&child));
+
     world.crash("n2");
     world.run_for(1_000);
     assert_eq!(outcome(&mut world, request), Ok(GetOrStartOutcome::Started));
@@ -197,12 +200,14 @@ fn a_repeated_frame_does_not_undo_a_stop() {
     let mut world = settled();
     let child = child_of(&world, "n2");
     ask(&mut world, "n1", spec(&child));
+
     let frame = world
         .wires
         .back()
         .cloned()
         .filter(|(_, _, body)| matches!(body, HubMessage::StartOnce { .. }))
         .unwrap();
+
     world.run_for(100);
     world.stop("n1", &[child.as_str()]);
     world.wires.push_back(frame);
@@ -217,6 +222,7 @@ fn a_cancelled_request_is_answered_once() {
     let request = ask(&mut world, "n1", spec(&child));
     world.input("n1", HubInput::Cancel(request));
     assert_eq!(outcome(&mut world, request), Err(GetOrStartError::Timeout(child)));
+
     world.input("n1", HubInput::Cancel(request));
     world.run_for(3_000);
     assert!(!world.replies.contains_key(&request));
@@ -239,6 +245,7 @@ fn closing_the_hub_answers_every_caller() {
         ask(&mut world, "n1", spec(child))
     });
     world.input("n1", HubInput::Close);
+
     for request in requests {
         assert_eq!(outcome(&mut world, request), Err(GetOrStartError::UnknownHub(hub_id())));
     }

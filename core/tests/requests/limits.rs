@@ -38,9 +38,11 @@ fn node_joins_during_large_open_start() {
         .map(|at| large(&format!("c{at}"), 12 << 10).requires(["gpu"]))
         .collect();
     let begun = world.now;
+
     // No node has the required label, so the request stays open.
     let request = Request::Start { hub: hub_id(), children, options: StartOptions::default() };
     let request = world.request("n1", request);
+
     world.join("n3", 1, false);
     world.run_for(1_000);
     assert!(!world.replies.contains_key(&request), "still open after {:?}", world.now.since(begun));
@@ -74,15 +76,18 @@ fn delayed_stop_reports_its_true_outcome() {
     world.start_ok("n1", 3);
     silence(&mut world, "n1", "n2");
     fill(&mut world, "n1", 60);
+
     let in_vain = [false, true].map(|wait| stop(&mut world, vec![id("c1")], wait, 1));
     let later = stop(&mut world, vec![id("c2")], false, 60);
     assert!(in_vain.iter().chain([&later]).all(|stop| !world.replies.contains_key(stop)));
+
     world.run_for(1_500);
     for stop in in_vain {
         let reply = world.replies.remove(&stop).unwrap();
         assert!(matches!(reply, Reply::Stop(Err(StopError::Overloaded(_)))), "{reply:?}");
     }
     assert!(world.hubs["n1"].registry().lookup(&id("c1")).is_some());
+
     world.cut.clear();
     world.run_for(15_000);
     assert_eq!(world.replies.remove(&later), Some(Reply::Stop(Ok(StopOutcome::Initiated))));
@@ -102,12 +107,15 @@ fn begun_stop_completes_after_timeout() {
     world.start("n1", children, StartOptions::default()).unwrap();
     silence(&mut world, "n1", "n2");
     fill(&mut world, "n1", 30);
+
     let stop = stop(&mut world, (0..16_000).map(name).collect(), true, 1);
     world.run_for(1_500);
+
     let left = world.hubs["n1"].registry().len();
     assert!((31..16_030).contains(&left), "{left}");
     let Some(Reply::Stop(Ok(StopOutcome::Done(result)))) = world.replies.remove(&stop) else { panic!("no answer") };
     assert_eq!((result.status, result.errors.len()), (Status::Error, 16_000));
+
     world.cut.clear();
     world.run_for(15_000);
     assert!(world.hubs.values().all(|hub| hub.registry().len() == 30));
@@ -119,14 +127,17 @@ fn begun_start_completes_despite_slow_member() {
     for wait in [false, true] {
         let mut world = World::new(&["n1", "n2"]);
         silence(&mut world, "n1", "n2");
+
         let children = (0..5_000).map(|at| large(&format!("c{at}"), 1 << 10)).collect();
         let options = StartOptions { wait, timeout: Duration::from_secs(1), ..StartOptions::default() };
         let start = world.request("n1", Request::Start { hub: hub_id(), children, options });
         // Even with `wait: false`, the reply comes only once all children are declared.
         assert_eq!(world.replies.remove(&start), None);
+
         world.run_for(1_500);
         let timed_out = |reply: &Reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Error);
         assert_eq!(world.replies.remove(&start).as_ref().map(timed_out), Some(true));
+
         world.cut.clear();
         world.run_for(15_000);
         world.assert_converged(5_000);
@@ -138,6 +149,7 @@ fn begun_start_completes_despite_slow_member() {
 fn thousands_of_concurrent_moves_complete() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 7_000);
+
     let mut begun = Vec::new();
     let mut at = 0;
     for name in ["n1", "n2"] {
@@ -148,6 +160,7 @@ fn thousands_of_concurrent_moves_complete() {
             .map(|(child, _)| child.clone());
         let some: Vec<ChildId> = others.skip(at).take(2_200).collect();
         at += 2_200;
+
         for child in some {
             world.next += 1;
             let act = Steer::Migrate { id: child, to: node("n3"), timeout: Duration::from_secs(30) };
@@ -156,6 +169,7 @@ fn thousands_of_concurrent_moves_complete() {
             begun.push(RequestId(world.next));
         }
     }
+
     world.run_for(40_000);
     let moved = |id: &RequestId| matches!(world.replies.get(id), Some(Reply::Steered(Ok(Steered::Migrated(_)))));
     assert_eq!(begun.iter().filter(|id| moved(id)).count(), 4_400);
@@ -169,16 +183,19 @@ fn send_stops_for_incarnations(world: &mut World, at: &str, incarnations: &[Memb
     let now = world.now;
     let to = world.member(at).unwrap();
     world.next += 1;
+
     let me = Member { node: node("x"), boot: Boot(world.next) };
     let mut hub = Hub::new(world.config.clone(), me.clone(), false, now).unwrap();
     let mut effects = Effects::new();
     hub.step(now, HubInput::MemberUp(to), &mut effects);
     world.input(at, HubInput::MemberUp(me.clone()));
+
     for effect in effects {
         if let Effect::Send { message: Packet(Message::Hub { body, .. }), .. } = effect {
             world.input(at, HubInput::Message { from: me.clone(), body });
         }
     }
+
     for (number, incarnations) in incarnations.chunks(1_000).enumerate() {
         let stop = |origin: u16| {
             let dots = counters.iter().map(|counter| WireDot { origin, counter: *counter }).collect();
@@ -189,6 +206,7 @@ fn send_stops_for_incarnations(world: &mut World, at: &str, incarnations: &[Memb
         let body = HubMessage::Batch { epoch: 1, number: number as u64, batch };
         world.input(at, HubInput::Message { from: me.clone(), body });
     }
+
     world.input(at, HubInput::MemberDown(me));
     world.run();
 }
@@ -205,6 +223,7 @@ fn stopped_with_many_incarnations() -> World {
     world.join("n3", 1, false);
     world.start_ok("n3", 20);
     world.partition(&["n1", "n3"], &["n2"]);
+
     let all: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
     world.stop("n1", &all.iter().map(String::as_str).collect::<Vec<_>>());
     world
@@ -235,6 +254,7 @@ fn stop_survives_restart_of_all_witnesses() {
         world.partition(&["n1", "n3"], &["n2"]);
         world.run_for(120_000);
     }
+
     world.heal();
     world.run_for(60_000);
     assert_eq!(world.live.len(), 0, "{:?}", world.live);
@@ -251,6 +271,7 @@ fn a_context_fits_into_a_message() {
         .collect();
     let counters: Vec<u64> = (0..600).map(|at| 100_000 + 2 * at).collect();
     send_stops_for_incarnations(&mut world, "n1", &incarnations, &counters);
+
     // `World` encodes every message that it delivers, so an oversized context would fail here.
     world.join("n2", 1, false);
     world.run_for(1_000);

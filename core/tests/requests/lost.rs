@@ -28,6 +28,7 @@ impl Pair {
         world.max_protocol = host_speaks;
         world.join("n2", 1, false);
         world.run_for(500);
+
         let mut names = (0..).map(|count| format!("c{count}"));
         let child = names
             .find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")))
@@ -55,6 +56,7 @@ impl Pair {
         while let Some((from, to, body)) = self.world.wires.pop_front() {
             self.world.input(to.node.as_str(), HubInput::Message { from, body });
         }
+
         for (at, event) in self.world.events.drain(..) {
             assert!(matches!(event, HubInput::Child { event: ChildEvent::Replied { .. }, .. }), "{event:?}");
             self.handled += 1;
@@ -121,6 +123,7 @@ fn a_call_in_progress_outlasts_its_link() {
     pair.relink();
     pair.deliver();
     assert_eq!(pair.outcome(call), None);
+
     pair.settle();
     assert_eq!((pair.outcome(call), pair.handled), (Some(Ok("x".into())), 1));
 }
@@ -144,9 +147,11 @@ fn a_slow_reply_is_not_sent_twice() {
     pair.reply();
     pair.world.held_links.insert(direction("n2", "n1"));
     pair.world.run_for(3_000);
+
     let held = |wanted: fn(&HubMessage) -> bool| pair.world.held_messages.iter().filter(|held| wanted(&held.2)).count();
     assert!(held(|body| matches!(body, HubMessage::CallReport(_))) > 1);
     assert_eq!(held(|body| matches!(body, HubMessage::CallReply { .. })), 1);
+
     pair.world.release();
     assert_eq!(pair.outcome(call), Some(Ok("x".into())));
 }
@@ -159,6 +164,7 @@ fn a_loss_that_no_link_shows_is_found_within_a_second() {
         let call = pair.call("x".into());
         pair.world.run_for(1_200);
         assert_eq!(pair.outcome(call), None);
+
         pair.world.cut.clear();
         pair.world.run_for(1_000);
         assert_eq!(pair.outcome(call), Some(Ok("x".into())));
@@ -170,6 +176,7 @@ fn a_reply_that_was_not_kept_fails_at_once() {
     let mut pair = Pair::started(4);
     let large = Bytes::from(vec![7; limits::PAYLOAD]);
     let calls = [(); 4].map(|()| pair.call(large.clone()));
+
     pair.deliver();
     pair.reply();
     pair.relink();
@@ -183,6 +190,7 @@ fn a_raised_boot_repeats_no_call() {
     let mut pair = Pair::started(4);
     let call = pair.call("x".into());
     pair.deliver();
+
     let before = pair.world.member("n1").unwrap();
     let raised = Member { boot: Boot(9), ..before.clone() };
     pair.world
@@ -190,6 +198,7 @@ fn a_raised_boot_repeats_no_call() {
         .get_mut("n1")
         .unwrap()
         .step(pair.world.now, HubInput::Raised(raised.clone()), &mut Effects::new());
+
     pair.world.down("n2", &before);
     pair.world.input("n2", HubInput::MemberUp(raised));
     pair.world.run_for(1_000);
@@ -204,6 +213,7 @@ fn a_call_to_an_older_node_fails_with_its_link() {
     let later = pair.world.now + Duration::from_secs(1);
     pair.world.hubs["n1"].clone().step(later, HubInput::Tick, &mut effects);
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Send { .. })), "{effects:?}");
+
     pair.relink();
     assert_eq!(pair.outcome(call), pair.gone());
 }
@@ -221,6 +231,7 @@ fn get_or_start_outlasts_its_link() {
                 .iter()
                 .any(|(.., body)| matches!(body, HubMessage::StartOnce { .. }))
         );
+
         pair.relink();
         pair.world.run_for(50);
         assert_eq!(pair.world.replies.get(&asked), Some(&Reply::GetOrStart(Ok(GetOrStartOutcome::Started))));
@@ -233,11 +244,13 @@ fn a_lost_decision_is_sent_again() {
     let mut pair = Pair::new(4);
     pair.world.broken.insert(id(&pair.child));
     pair.world.loses = Some(|_, _, body| matches!(body, HubMessage::CallReply { .. }));
+
     let request = Request::GetOrStart { hub: hub_id(), spec: spec(&pair.child), timeout: Duration::from_secs(60) };
     let asked = pair.world.request("n1", request);
     pair.world.loses = None;
     pair.relink();
     pair.world.run();
+
     let reply = pair.world.replies.get(&asked);
     assert!(
         matches!(reply, Some(Reply::GetOrStart(Err(error))) if error.to_string().contains("broken")),

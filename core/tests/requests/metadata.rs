@@ -94,6 +94,7 @@ fn the_last_change_wins_restarts_nothing_and_outlasts_comparisons_and_all_nodes(
         change(&mut world, at, set("tag", at)).unwrap();
         assert_eq!((agreed(&world), world.starts), (tag(at), 1));
     }
+
     for name in NODES {
         world.crash(name);
         world.join(name, 2, false);
@@ -109,6 +110,7 @@ fn the_sides_of_a_partition_merge_key_by_key() {
     change(&mut world, "n1", remove("tag").set("left", "1").set("x", "a").set("y", "b")).unwrap();
     change(&mut world, "n2", set("right", "2").set("x", "b").set("y", "a")).unwrap();
     world.heal();
+
     let with = |x, y| Metadata::new().with("left", "1").with("right", "2").with("x", x).with("y", y);
     assert!([with("a", "b"), with("b", "a")].contains(&agreed(&world)));
 }
@@ -122,6 +124,7 @@ fn a_change_neither_revives_a_stopped_child_nor_reaches_its_next_start() {
     world.heal();
     world.assert_converged(0);
     assert_eq!(change(&mut world, "n3", set("tag", "blue")), Err(MetadataError::NotFound(id("c"))));
+
     start(&mut world);
     assert_eq!(agreed(&world), tag("red"));
 }
@@ -147,6 +150,7 @@ fn a_silent_member_leaves_a_change_unconfirmed() {
 fn a_new_stream_repeats_an_open_change() {
     let mut world = cluster();
     world.cut.insert(direction("n1", "n3"));
+
     let request = begin(&mut world, "n1", set("tag", "blue"));
     world.cut.clear();
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Listing { .. }));
@@ -163,6 +167,7 @@ fn a_minority_confirms_no_change() {
     world.run_for(30_000);
     start(&mut world);
     world.cut.extend([direction("n1", "n2"), direction("n1", "n3")]);
+
     let request = begin(&mut world, "n1", set("tag", "blue"));
     world.partition(&["n1"], &["n2", "n3"]);
     assert_eq!(answer(&mut world, request), Err(MetadataError::Unconfirmed(id("c"))));
@@ -177,6 +182,7 @@ fn limits_hold_for_one_change_and_for_merged_changes() {
     for large in [set("a", &half).set("b", &half), many] {
         assert!(matches!(change(&mut world, "n1", large), Err(MetadataError::TooLarge { .. })));
     }
+
     world.partition(&["n1"], &["n2", "n3"]);
     change(&mut world, "n1", set("a", &half)).unwrap();
     change(&mut world, "n2", set("b", &half)).unwrap();
@@ -189,11 +195,13 @@ fn removals_take_bounded_room_and_stay_when_an_outdated_node_returns() {
     let mut world = cluster();
     change(&mut world, "n1", set("0", "")).unwrap();
     world.partition(&["n3"], &["n1", "n2"]);
+
     for key in 0..1_000 {
         change(&mut world, "n1", remove(&key.to_string()).set(&(key + 1).to_string(), "")).unwrap();
     }
     world.heal();
     assert_eq!(agreed(&world), tag("red").with("1000", ""));
+
     let mut bytes = Vec::new();
     saved(&world).encode(&mut bytes).unwrap();
     assert!(bytes.len() < 20 * limits::METADATA_KEYS, "{}", bytes.len());
@@ -226,12 +234,15 @@ fn changed_metadata_is_saved_recorded_and_restored() {
     let print = world.hubs["n1"].saved_print();
     change(&mut world, "n2", remove("tag").set("room", "é")).unwrap();
     assert_ne!(world.hubs["n1"].saved_print(), print);
+
     let mut file = files::begin_children("default").unwrap();
     files::write_part(&saved(&world), &mut file).unwrap();
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/data/changed-metadata.phsaved");
     if std::env::var_os("UPDATE_GOLDEN").is_some() && !std::fs::exists(path).unwrap() {
         std::fs::write(path, &file).unwrap();
     }
+
     for file in [file, std::fs::read(path).unwrap()] {
         let mut world = World::new(&["n9"]);
         for part in files::read_children(&file).unwrap().1.into_iter().chain([before.clone()]) {
@@ -262,6 +273,7 @@ proptest! {
                 world.release();
             }
         }
+
         world.release();
         world.run_for(100_000);
         prop_assert!(agreed(&world).size() <= limits::METADATA && agreed(&world).tag() == Some("red"));
@@ -285,6 +297,7 @@ fn restarted_without_n3(protocol: u16, from_disk: bool) -> World {
     world.max_protocol = newest;
     start(&mut world);
     world.crash("n3");
+
     if from_disk {
         let part = saved(&world).into();
         world = World::new(&[]);
@@ -294,11 +307,13 @@ fn restarted_without_n3(protocol: u16, from_disk: bool) -> World {
         world.run_for(120_000);
         return world;
     }
+
     for name in ["n1", "n2"] {
         world.crash(name);
         world.join(name, 2, false);
         world.run_for(40_000);
     }
+
     world
 }
 
@@ -329,6 +344,7 @@ fn each_node_reports_a_new_value_once() {
         change(&mut world, at, set("tag", "blue")).unwrap();
     }
     world.run_for(40_000);
+
     for at in NODES {
         let events = world.hooks_on(at, |event| event.kind() == HookKind::ChildMetadataChanged);
         let [HookEvent::ChildMetadataChanged { id: child, metadata, .. }] = &events[..] else { panic!("{events:?}") };
@@ -343,6 +359,7 @@ fn a_leaving_node_changes_a_child_until_the_child_has_moved() {
     let host = NODES.into_iter().find(|name| world.count(name) == 1).unwrap();
     world.held_links.extend(NODES.map(|to| direction(host, to)));
     world.input(host, HubInput::Leave);
+
     let request = begin(&mut world, host, set("tag", "blue"));
     world.release();
     assert_eq!(answer(&mut world, request), Ok(()));
@@ -365,6 +382,7 @@ fn a_child_that_started_with_300_keys_can_remove_one() {
     });
     assert!(warnings.contains("too many keys"), "{warnings}");
     assert!(matches!(change(&mut world, "n1", set("more", "")), Err(MetadataError::TooLarge { .. })));
+
     change(&mut world, "n1", remove("0")).unwrap();
     world.join("n4", 1, false);
     assert_eq!((agreed(&world), on(&world, "n4")), (keys(1), keys(1)));

@@ -40,6 +40,7 @@ fn stop_waits_for_earlier_starts_copy() {
     world.request("n1", start(&child, true));
     world.hangs.insert(id(&child));
     assert_eq!(world.stop("n1", &[&child]).status, Status::Error);
+
     world.request("n1", start(&child, false));
     let result = world.stop("n1", &[&child]);
     assert_eq!((result.status, world.live.len()), (Status::Error, 1), "{result:?}");
@@ -54,14 +55,17 @@ fn stop_ahead_of_earlier_row(world: &mut World) -> (String, RequestId) {
         ids: vec![id(&child)],
         options: StopOptions { wait, ..StopOptions::default() },
     };
+
     world.hangs.insert(id(&child));
     world.held_links.insert((node("n2"), node("n1")));
     for request in [start(&child, false), stop(false), start(&child, false)] {
         world.request("n1", request);
     }
+
     let second = world.request("n1", stop(true));
     world.release();
     assert_eq!((world.live.len(), world.replies.get(&second)), (1, None));
+
     (child, second)
 }
 
@@ -94,11 +98,13 @@ fn new_start_resets_restart_backoff() {
     let mut world = World::with(&["n1", "n2"], config);
     let child = child_owned_by(&world, "n2");
     world.request("n1", start(&child, true));
+
     for _ in 0..2 {
         world.exit("n2", &child, ExitReason::Error("failed".into()));
         world.run_for(1_000);
     }
     assert_eq!(world.live.len(), 0, "it is held back for a while");
+
     let stop = Request::Stop {
         hub: hub_id(),
         ids: vec![id(&child)],
@@ -115,18 +121,22 @@ fn failed_concurrent_starts_leave_nothing() {
     let mut world = World::new(&["n1", "n2"]);
     let child = child_owned_by(&world, "n1");
     world.broken.insert(id(&child));
+
     // Make the instance ignore a stop while it is starting, so that it still reports a failed start.
     world.hangs.insert(id(&child));
     world.start_duration = Duration::from_millis(100);
     world.held_links.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
+
     let requests = ["n1", "n2"].map(|at| world.request(at, start(&child, true)));
     world.release();
     world.run_for(15_000);
+
     let failures = requests.map(|request| match world.replies.remove(&request) {
         Some(Reply::Start(Ok(StartOutcome::Done(result)))) => result.errors[0].reason.clone(),
         other => panic!("{other:?}"),
     });
     assert!(failures.contains(&ChildFailure::Superseded), "{failures:?}");
+
     let before = world.starts;
     world.run_for(60_000);
     assert_eq!(world.starts, before);
@@ -140,6 +150,7 @@ fn start_completing_at_deadline_is_consistent() {
     let mut world = World::new(&["n1", "n2"]);
     let child = child_owned_by(&world, "n1");
     world.cut.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
+
     let timeout = Duration::from_secs(5);
     let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
     let request = world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&child)], options });
@@ -148,6 +159,7 @@ fn start_completing_at_deadline_is_consistent() {
     world.now += Duration::from_secs(6);
     world.run();
     world.run_for(1_000);
+
     match world.replies.remove(&request) {
         Some(Reply::Start(Ok(StartOutcome::Done(result)))) => {
             assert_eq!(result.status == Status::Ok, world.count("n1") == 1, "{result:?}");
@@ -162,15 +174,18 @@ fn start_completing_at_deadline_is_consistent() {
 fn job_started_again(finishes: bool) -> Vec<ChildFailure> {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.run_for(500);
+
     let child = child_owned_by(&world, "n2");
     let job = || {
         let children = vec![spec(&child).restart(Restart::Temporary)];
         Request::Start { hub: hub_id(), children, options: StartOptions::default() }
     };
+
     world.held_links.insert((node("n2"), node("n1")));
     if !finishes {
         world.held_links.extend([(node("n1"), node("n2")), (node("n3"), node("n2"))]);
     }
+
     let first = world.request("n1", job());
     if finishes {
         world.exit("n2", &child, ExitReason::Normal);
@@ -179,12 +194,14 @@ fn job_started_again(finishes: bool) -> Vec<ChildFailure> {
         world.request("n3", Request::Stop { hub: hub_id(), ids: vec![id(&child)], options: StopOptions::default() });
     }
     world.request("n3", job());
+
     // `n2` learns of the stop before the start.
     world
         .held_messages
         .make_contiguous()
         .sort_by_key(|(from, ..)| from.node == node("n1"));
     world.release();
+
     match world.replies.remove(&first) {
         Some(Reply::Start(Ok(StartOutcome::Done(result)))) => result.errors.into_iter().map(|it| it.reason).collect(),
         other => panic!("{other:?}"),

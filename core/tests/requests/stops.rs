@@ -14,9 +14,11 @@ fn stop_unacknowledged(goes: fn(process_hub_core::id::Member) -> HubInput) -> (V
     world.start_ok("n1", 1);
     let (host, other) = if world.count("n1") == 1 { ("n1", "n2") } else { ("n2", "n1") };
     world.cut.insert(direction(host, other));
+
     let stop =
         world.request(host, Request::Stop { hub: hub_id(), ids: vec![id("c0")], options: StopOptions::default() });
     assert!(world.live.is_empty() && !world.replies.contains_key(&stop));
+
     world.input(host, goes(world.member(other).unwrap()));
     world.run();
     match world.replies.remove(&stop) {

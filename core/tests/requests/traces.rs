@@ -27,6 +27,7 @@ fn call(payload: &'static str, trace: Trace) -> HubInput {
         timeout: Duration::from_secs(30),
         trace,
     };
+
     HubInput::Request { id: RequestId(1_000 + payload.len() as u64), request }
 }
 
@@ -44,6 +45,7 @@ fn delivered(moving: &mut Moving) -> Vec<String> {
             _ => None,
         };
     }
+
     lines.sort();
     lines
 }
@@ -53,11 +55,13 @@ fn traces_outlast_a_handover_and_its_failure() {
     for state in [Ok("state".into()), Err("not now".into())] {
         let mut moving = Moving::new(hot());
         moving.new_copy(ChildEvent::Started);
+
         let from = moving.from.clone();
         let to = moving.to.clone();
         moving.input(&from, call("here", trace("a=1")));
         moving.input(&to, call("there", trace("a=2")));
         moving.call(&to, "plain");
+
         let moves = state.is_ok();
         moving.old(ChildEvent::state(1, state, vec![QueuedMessage::new(None, "cast".into(), Some(trace("a=3")))]));
         if moves {
@@ -83,6 +87,7 @@ fn older_members_get_plain_calls() {
     world.max_protocol = 3;
     world.join("n2", 1, false);
     world.start_ok("n1", 16);
+
     let child = world.live.keys().find(|(_, node)| node.as_str() == "n2").unwrap().0.clone();
     let request =
         Request::TracedCast { hub: hub_id(), to: Target::Child(child), payload: "x".into(), trace: trace("") };
@@ -103,6 +108,7 @@ fn a_malformed_context_is_dropped_from_its_message() {
         (WireTrace { state: "a=\n".into(), ..good.clone() }, "x in none"),
         (WireTrace { state: vec![b'a'; 513].into(), ..good }, "x in none"),
     ];
+
     for (number, (wire, expected)) in (1..).zip(cases) {
         let trace = Arc::new(wire);
         let body =
@@ -117,6 +123,7 @@ fn headers_are_read_as_the_w3c_specifies() {
     let read = |header: &str| TraceContext::parse(header, "").map(|context| context.to_string());
     assert_eq!(read(HEADER).as_deref(), Some(HEADER));
     assert_eq!(read(&format!("01{}-more", &HEADER[2..])).as_deref(), Some(HEADER));
+
     let malformed = [
         String::new(),
         HEADER.to_uppercase(),
@@ -127,6 +134,7 @@ fn headers_are_read_as_the_w3c_specifies() {
         HEADER.replace("b7", "é"),
         HEADER.replace("b7", "+7"),
     ];
+
     for header in malformed {
         assert_eq!(read(&header), None, "{header}");
     }

@@ -25,9 +25,11 @@ pub(super) fn running(config: HubConfig) -> World {
     world.states = Some(BTreeMap::new());
     world.run_for(1_000);
     world.start_ok("n1", COUNT);
+
     for ((id, _), state) in world.states.iter_mut().flatten() {
         *state = Bytes::from(id.to_string());
     }
+
     world
 }
 
@@ -55,6 +57,7 @@ pub(super) fn restart(world: &mut World, name: &str, config: &HubConfig) {
     world.input(name, HubInput::Leave);
     world.run_for(2_000);
     assert!(world.hubs[name].has_left(), "{name}");
+
     world.crash(name);
     world.config = config.clone();
     world.join(name, boot, false);
@@ -88,6 +91,7 @@ fn rolling_restart_applies_and_reverts_settings() {
                 assert!(tokens(&world).iter().all(|(id, token)| *token >= before[id]), "{change:?}");
             }
             assert_effective(&world, to);
+
             world.assert_converged(COUNT);
             assert_states_are_kept(&world);
         }
@@ -117,6 +121,7 @@ fn set_changes_all_nodes_without_restarts() {
     {
         world.hooks.clear();
         assert_eq!(set(&mut world, NODES[at % 3], name, value), Ok(()), "{name} {value}");
+
         wanted.set(name, value).unwrap();
         world.run_for(20_000);
         assert_effective(&world, &wanted);
@@ -173,6 +178,7 @@ fn new_quorum_locks_minority_until_removed() {
     world.run_for(12_000);
     assert_eq!((world.count("n1"), world.count("n2") + world.count("n3")), (0, COUNT));
     assert_eq!(set(&mut world, "n1", "partition", "divergence"), Err(SteerError::Hindered(Hindrance::Locked)));
+
     set(&mut world, "n2", "partition", "divergence").unwrap();
     world.heal();
     world.run_for(2_000);
@@ -221,6 +227,7 @@ fn invalid_set_suggests_a_remedy() {
         assert!(error.contains(words), "{error}");
     }
     assert_eq!(world.hooks_of(HookKind::SettingsChanged), []);
+
     set(&mut world, "n1", "partition", "majority:3").unwrap();
     assert!(
         set(&mut world, "n1", "lease", "1ms")
@@ -237,9 +244,11 @@ fn isolated_node_does_not_impose_settings() {
     let mut world = running(old.clone());
     restart(&mut world, "n1", &new);
     assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::OtherWishes(vec![node("n2"), node("n3")])));
+
     world.partition(&["n1"], &["n2", "n3"]);
     world.run_for(10_000);
     assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::MembersLost(vec![node("n2"), node("n3")])));
+
     world.heal();
     world.run_for(2_000);
     assert_effective(&world, &old);
@@ -256,9 +265,11 @@ fn lone_starter_adopts_cluster_settings() {
                 .into_iter()
                 .flat_map(|other| [(node("n4"), node(other)), (node(other), node("n4"))]),
         );
+
         world.join("n4", 1, true);
         world.run_for(1_000);
         assert_eq!(world.hubs["n4"].readiness(), Ok(()));
+
         world.heal();
         world.run_for(20_000);
         assert_effective(&world, &config(&[("migration", ours)]));
@@ -294,15 +305,18 @@ fn change_waits_for_lost_older_member() {
         .hubs
         .entry(node("n3"))
         .and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
+
     for name in ["n1", "n2"] {
         restart(&mut world, name, &new);
     }
     world.partition(&["n3"], &["n1", "n2"]);
     world.run_for(10_000);
     assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::MembersLost(vec![node("n3")])));
+
     world.heal();
     world.run_for(2_000);
     assert_effective(&world, &old);
+
     world.assert_converged(COUNT);
     restart(&mut world, "n3", &new);
     assert_effective(&world, &new);
@@ -326,6 +340,7 @@ fn placement_waits_until_change_reaches_all() {
     set(&mut world, "n1", "redundancy", "replication:2").unwrap();
     world.run_for(1_000);
     assert_eq!((world.hubs["n1"].settings().behind, world.live.len()), (vec![node("n3")], COUNT));
+
     world.loses = None;
     world.run_for(2_000);
     assert_effective(&world, &config(&[("redundancy", "replication:2")]));
@@ -367,6 +382,7 @@ fn disabling_handover_completes_pending_moves() {
             world.join("n4", 1, false);
             world.run_for(100);
             assert!(world.hubs["n4"].migrations() > 0);
+
             set(&mut world, "n1", "migration", to).unwrap();
             world.run_for(3_000);
             world.assert_converged(COUNT);

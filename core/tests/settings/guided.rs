@@ -22,12 +22,14 @@ fn with_stale_pins(migration: &str) -> World {
         } else {
             &["n4"]
         };
+
         for to in away {
             world
                 .request("n1", steer(Steer::Migrate { id: id.clone(), to: node(to), timeout: Duration::from_secs(5) }));
         }
     }
     assert_eq!(world.count("n4"), COUNT);
+
     world.crash("n4");
     world.run_for(1_000);
     world
@@ -51,6 +53,7 @@ fn children_are_mapped_to_where_they_run() {
 fn stale_pin_is_replaced_by_new_home() {
     let mut world = with_stale_pins("cold");
     let before = world.live.clone();
+
     // Hold these links back, so that no view completes under `guided` before n5 has joined.
     world
         .held_links
@@ -58,6 +61,7 @@ fn stale_pin_is_replaced_by_new_home() {
     set(&mut world, "n2", "distribution", "guided").unwrap();
     world.join("n5", 1, false);
     world.run_for(100);
+
     world.release();
     world.run_for(20_000);
     assert_eq!(world.live, before);
@@ -73,6 +77,7 @@ fn stale_pin_is_replaced_via_joiner() {
     world.held_links.extend([direction("n2", "n1"), direction("n2", "n3")]);
     set(&mut world, "n2", "distribution", "guided").unwrap();
     assert_eq!(world.hubs["n1"].config().distribution, Distribution::Guided);
+
     world.loses = None;
     world.release();
     world.run_for(20_000);
@@ -86,6 +91,7 @@ fn guided_rollout_waits_for_last_node() {
         (running(config(&[("distribution", "load-balancer")])), 1),
         (running(config(&[("redundancy", "replication:3")])), 3),
     ];
+
     for (mut world, copies) in worlds {
         world.config.set("distribution", "guided").unwrap();
         for name in ["n1", "n2"] {
@@ -117,6 +123,7 @@ fn partitioned_node_pins_nothing_to_itself() {
     } else {
         "n1"
     };
+
     world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(5) }));
     world.partition(&["n1", "n2"], &["n3"]);
     set(&mut world, "n1", "distribution", "guided").unwrap();
@@ -156,6 +163,7 @@ fn stale_pin_is_replaced_after_a_restart_of_all() {
 fn stale_pin_is_replaced_if_its_stand_in_is_lost() {
     let mut world = with_stale_pins("cold");
     assert!(world.count("n3") > 0);
+
     world.held_links.insert(direction("n2", "n3"));
     world.held_links.insert(direction("n1", "n3"));
     set(&mut world, "n2", "distribution", "guided").unwrap();
@@ -174,6 +182,7 @@ fn pin_to_a_present_node_becomes_its_mapping() {
     } else {
         "n2"
     };
+
     world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(5) }));
     set(&mut world, "n1", "distribution", "guided").unwrap();
     world.crash(to);

@@ -62,12 +62,14 @@ fn an_order_outlasts_rolls_without_disks() {
     let mut world = running(config(&[]));
     set(&mut world, "n1", HOT.0, HOT.1).unwrap();
     set(&mut world, "n2", GOSSIP.0, GOSSIP.1).unwrap();
+
     for _ in 0..2 {
         roll(&mut world, &config(&[]));
         assert_effective(&world, &config(&[HOT, GOSSIP]));
     }
     world.assert_converged(COUNT);
     assert_states_are_kept(&world);
+
     let settings = world.hubs["n3"].settings();
     assert_eq!(settings.ordered, [HOT.0, GOSSIP.0]);
     assert_eq!(settings.overridden["n1"], [(HOT.0.into(), "cold".into()), (GOSSIP.0.into(), "pubsub".into())]);
@@ -83,6 +85,7 @@ fn a_changed_configuration_ends_an_order() {
         roll(&mut world, &config(&[changed]));
         assert_effective(&world, &config(&[changed, GOSSIP]));
         assert_eq!(world.hubs["n1"].settings().ordered, [GOSSIP.0]);
+
         roll(&mut world, &config(&[]));
         assert_effective(&world, &config(&[GOSSIP]));
     }
@@ -93,6 +96,7 @@ fn a_withdrawn_order_returns_to_the_configuration() {
     let mut world = running(config(&[("migration", "hot:handover")]));
     set(&mut world, "n1", "migration", "cold").unwrap();
     set(&mut world, "n1", "redundancy", "replication:2").unwrap();
+
     for (name, words) in [("migration", "withdraw that order first"), ("colour", "not a shared setting")] {
         assert!(unset(&mut world, name).unwrap_err().to_string().contains(words), "{name}");
     }
@@ -100,6 +104,7 @@ fn a_withdrawn_order_returns_to_the_configuration() {
         unset(&mut world, name).unwrap();
         world.run_for(2_000);
     }
+
     assert_effective(&world, &config(&[HOT]));
     assert!(
         world
@@ -127,10 +132,12 @@ fn orders_outlast_a_restart_of_all_nodes() {
         set(&mut world, "n1", name, value).unwrap();
         world.run_for(1_000);
     }
+
     crash_all(&mut world);
     world.join("n2", 2, false);
     assert_eq!(world.hubs["n2"].settings().effective, config(&[majority, lease, HOT]).shared_fields());
     assert!(world.hubs["n2"].is_locked());
+
     world.disks.insert(node("n3"), None);
     boot(&mut world, &["n3", "n1"], 2, &config(&[]));
     assert_effective(&world, &config(&[majority, lease, HOT]));
@@ -142,12 +149,15 @@ fn a_changed_configuration_applies_at_a_restart_of_all_nodes() {
     set(&mut world, "n1", HOT.0, HOT.1).unwrap();
     set(&mut world, "n1", GOSSIP.0, GOSSIP.1).unwrap();
     crash_all(&mut world);
+
     let autonomous = ("migration", "autonomous");
     boot(&mut world, &["n1", "n2"], 2, &config(&[autonomous]));
     assert_effective(&world, &config(&[autonomous, GOSSIP]));
+
     // A node that returns with the earlier configuration and its old disk adopts the settings of the running members.
     boot(&mut world, &["n3"], 2, &config(&[]));
     assert_effective(&world, &config(&[autonomous, GOSSIP]));
+
     restart_all(&mut world, 3, &config(&[]));
     assert_effective(&world, &config(&[GOSSIP]));
 }
@@ -162,8 +172,10 @@ fn a_lone_node_with_a_disk_does_not_impose_its_configuration() {
             .into_iter()
             .flat_map(|other| [(node("n3"), node(other)), (node(other), node("n3"))]),
     );
+
     boot(&mut world, &["n3"], 2, &config(&[("migration", "autonomous")]));
     assert_eq!(world.hubs["n3"].readiness(), Ok(()));
+
     world.heal();
     world.run_for(20_000);
     assert_effective(&world, &config(&[HOT]));
@@ -192,6 +204,7 @@ fn steering_and_its_end_outlast_a_restart() {
         for act in acts {
             command(&mut world, "n2", act).unwrap();
         }
+
         let steered = world.hubs["n1"].steering();
         assert_ne!(steered, before);
         restart_all(&mut world, number, &config(&[]));
@@ -209,6 +222,7 @@ fn offered_labels_outlast_an_operator_but_no_restart() {
             .map(ToString::to_string)
             .collect()
     };
+
     let offer = |label, on| Steer::Offer { labels: [label].into_iter().collect(), on };
     for act in
         [offer("db", true), offer("gpu", true), Steer::Labels(["ssd"].into_iter().collect()), offer("gpu", false)]
@@ -216,6 +230,7 @@ fn offered_labels_outlast_an_operator_but_no_restart() {
         command(&mut world, "n2", act).unwrap();
     }
     assert_eq!(labels(&world), ["db", "ssd"]);
+
     restart_all(&mut world, 2, &config(&[]));
     assert_eq!(labels(&world), ["ssd"]);
 }
@@ -245,10 +260,12 @@ fn commands_are_answered_once_they_are_saved() {
         let mut world = with_disks();
         world.stuck_disks.insert(node("n1"));
         let request = world.request("n1", steer(act.clone()));
+
         // A confirmation of a write that was never requested counts for nothing.
         world.input("n1", HubInput::Persisted(u64::MAX));
         world.run_for(4_000);
         assert_eq!(world.replies.get(&request), None, "{act:?}");
+
         world.run_for(2_000);
         assert_eq!(world.replies[&request], Reply::Steered(Err(SteerError::NotSaved)), "{act:?}");
     }

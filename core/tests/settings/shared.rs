@@ -23,6 +23,7 @@ fn waiting(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
     assert_eq!(world.hooks_of(HookKind::ConfigMismatch), []);
     let settings = world.hubs["n1"].settings();
     assert_eq!(settings.effective, config(one).shared_fields());
+
     for hub in world.hubs.values() {
         assert_eq!((hub.view().len(), hub.readiness()), (3, Ok(())));
         assert_eq!(
@@ -31,6 +32,7 @@ fn waiting(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
         );
     }
     assert!(settings.waiting.keys().all(|node| node.as_str() == "n3"));
+
     settings
         .waiting
         .into_values()
@@ -110,6 +112,7 @@ fn older_build_needs_all_settings_equal() {
         let mut effects = Effects::new();
         hub.step(world.now, HubInput::MemberUp(world.member("n1").unwrap()), &mut effects);
         world.input("n1", HubInput::MemberUp(me.clone()));
+
         let hello = effects.into_iter().find_map(|effect| match effect {
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => Some(hello),
             _ => None,
@@ -118,6 +121,7 @@ fn older_build_needs_all_settings_equal() {
         hello.terms.all.truncate(HubConfig::SETTINGS.len());
         hello.terms = hello.terms.all.into();
         world.input("n1", HubInput::Message { from: me, body: HubMessage::Hello(hello) });
+
         let mismatches = world.hooks_of(HookKind::ConfigMismatch);
         let names = |(at, event): &(NodeId, HookEvent)| match event {
             HookEvent::ConfigMismatch { fields, .. } => (at.to_string(), fields.clone()),
@@ -137,6 +141,7 @@ fn rolling_local_change_loses_no_child() {
         world.start_ok("n1", 50);
         world.config = config(&[("migration", way), ("max_restarts", "5"), ("stop_timeout", "1s")]);
         world.config.barrier_timeout = Duration::from_secs(1);
+
         for name in ["n1", "n2", "n3"] {
             world.input(name, HubInput::Leave);
             world.run_for(2_000);

@@ -80,9 +80,11 @@ fn instance_starts_with_altered_spec() {
     let effects = start(&mut hub);
     assert_eq!(hooks(&effects), ["pre_children_start", "child_data_alter"]);
     assert_eq!(started(&effects), []);
+
     let other = spec("c").metadata(Metadata::new().with("tag", "x"));
     assert_eq!(started(&altered(&mut hub, 2, other.clone())), std::slice::from_ref(&other));
     assert_eq!(started(&altered(&mut hub, 3, other)), [], "only the first answer counts");
+
     let effects = give(&mut hub, 4, HubInput::Child { sequence: 1, event: ChildEvent::Started });
     assert_eq!(hooks(&effects), ["post_children_start", "child_registered"]);
     let declared = hub.registry().lookup(&ChildId::new("c").unwrap()).unwrap().spec.unwrap();
@@ -103,6 +105,7 @@ fn invalid_altered_spec_is_ignored() {
 fn handlers_that_hang_are_not_waited_for() {
     let mut hub = hub(true);
     start(&mut hub);
+
     let at = Time::from_millis(1) + Duration::from_secs(5);
     assert!(hub.next_timeout().is_some_and(|wake| wake <= at));
     assert_eq!(started(&give(&mut hub, 5_000, HubInput::Tick)), []);
@@ -115,12 +118,14 @@ fn handlers_that_hang_are_not_waited_for() {
 fn stop_during_alter_prevents_start() {
     let mut hub = hub(true);
     start(&mut hub);
+
     let ids = vec![ChildId::new("c").unwrap()];
     let request = Request::Stop { hub: hub_id(), ids, options: StopOptions::default() };
     let effects = give(&mut hub, 2, HubInput::Request { id: RequestId(2), request });
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Stop { .. })), "there is nothing to end");
     let replies = effects.iter().filter(|effect| matches!(effect, Effect::Reply { .. })).count();
     assert_eq!(replies, 2, "the start and the stop are answered: {effects:?}");
+
     let failed = effects.iter().any(|effect| {
         matches!(effect, Effect::Hook { event: HookEvent::PostChildrenStart { children }, .. }
             if children[0].outcome.is_err())
@@ -135,6 +140,7 @@ fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<Chil
     let children: Vec<ChildSpec> = (0..20).map(|n| spec(&format!("c{n}"))).collect();
     let request = Request::Start { hub: hub_id(), children: children.clone(), options: StartOptions::default() };
     give(hub, 1, HubInput::Request { id: RequestId(1), request });
+
     let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(2) };
     let effects = give(hub, 2, HubInput::MemberUp(other.clone()));
     let sent_hello = effects.iter().find_map(|effect| match effect {
@@ -143,6 +149,7 @@ fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<Chil
         }
         _ => None,
     });
+
     // n2 reuses this node's hello. Its batch shows that it has just become ready or, with `Snapshot::Part`, that it
     // was ready all along.
     let hello = HubMessage::Hello(Box::new(Hello { phase, minted: other.boot, ..*sent_hello.unwrap() }));
@@ -150,6 +157,7 @@ fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<Chil
     for body in [hello, HubMessage::Batch { epoch: 1, number: 0, batch }] {
         give(hub, 3, HubInput::Message { from: other.clone(), body });
     }
+
     children
 }
 

@@ -35,6 +35,7 @@ fn join_and_loss_fire_hooks_in_order() {
     world.start_ok("n1", 60);
     world.hooks.clear();
     world.join("n3", 1, false);
+
     let joined = member("n3", 1);
     let nodes = vec![node("n3")];
     let up = [
@@ -43,18 +44,21 @@ fn join_and_loss_fire_hooks_in_order() {
         HookEvent::PostRedistribution { event: TopologyChange::NodeUp, nodes: nodes.clone() },
         HookEvent::PostNodeJoin { node: joined.clone() },
     ];
+
     for name in ["n1", "n2"] {
         assert_eq!(world.hooks_on(name, of_kinds(&VIEW)), up, "{name}");
     }
     world.assert_converged(60);
     world.hooks.clear();
     world.crash("n3");
+
     let down = [
         HookEvent::PreNodeLeave { node: joined.clone() },
         HookEvent::PreRedistribution { event: TopologyChange::NodeDown, nodes: nodes.clone() },
         HookEvent::PostRedistribution { event: TopologyChange::NodeDown, nodes },
         HookEvent::PostNodeLeave { node: joined },
     ];
+
     for name in ["n1", "n2"] {
         assert_eq!(world.hooks_on(name, of_kinds(&VIEW)), down, "{name}");
     }
@@ -68,11 +72,13 @@ fn redistribution_hooks_enclose_the_moves() {
     world.start_ok("n1", 60);
     world.hooks.clear();
     world.join("n2", 1, false);
+
     let moves = [HookKind::PreRedistribution, HookKind::PreChildrenRedistribution, HookKind::PostRedistribution];
     let fired = world.hooks_on("n1", of_kinds(&moves));
     let kinds: Vec<_> = fired.iter().map(HookEvent::kind).collect();
     assert_eq!((kinds.first(), kinds.last()), (Some(&moves[0]), Some(&moves[2])));
     assert!(kinds[1..kinds.len() - 1].iter().all(|kind| *kind == moves[1]) && kinds.len() > 2, "{kinds:?}");
+
     let moved = fired.iter().map(|event| match event {
         HookEvent::PreChildrenRedistribution { event, node: to, children } => {
             assert_eq!((*event, to), (Some(TopologyChange::NodeUp), &node("n2")));
@@ -90,6 +96,7 @@ fn leaving_node_fires_leave_hooks() {
     world.hooks.clear();
     world.input("n2", HubInput::Leave);
     world.run();
+
     let nodes = vec![node("n2")];
     let down = [
         HookEvent::PreNodeLeave { node: member("n2", 1) },
@@ -97,6 +104,7 @@ fn leaving_node_fires_leave_hooks() {
         HookEvent::PostRedistribution { event: TopologyChange::NodeDown, nodes },
         HookEvent::PostNodeLeave { node: member("n2", 1) },
     ];
+
     assert_eq!(world.hooks_on("n1", of_kinds(&VIEW)), down);
     assert_eq!(world.count("n1"), 20);
 }
@@ -119,13 +127,16 @@ fn losing_copy_fires_superseded_hook() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
     world.partition(&["n1"], &["n2"]);
+
     let before = world.live.clone();
     assert_eq!(before.len(), 2);
     assert_eq!(world.hooks_of(HookKind::ChildSuperseded), []);
+
     world.heal();
     world.assert_converged(1);
     let (at, pid, winner) = superseded(&world);
     assert_eq!(before.get(&(id("c0"), at.clone())), Some(&pid.sequence));
+
     let left = &world.hubs[&at].registry().lookup(&id("c0")).unwrap().placements[0];
     assert_ne!(left.pid.node, at);
     assert_eq!(winner.as_ref(), Some(&left.token));
@@ -138,8 +149,10 @@ fn losing_declaration_fires_superseded_hook() {
     world.partition(&["n1"], &["n2"]);
     world.start_ok("n1", 1);
     world.start_ok("n2", 1);
+
     let before = world.live.clone();
     assert_eq!(before.len(), 2);
+
     world.heal();
     world.assert_converged(1);
     let (at, pid, _) = superseded(&world);
@@ -194,6 +207,7 @@ fn restart_intensity_fires_once_and_delays() {
     config.restart_window = Duration::from_secs(4);
     let mut world = World::with(&["n1", "n2"], config);
     world.start_ok("n1", 1);
+
     let host = world.live.keys().next().unwrap().1.to_string();
     let fail = |world: &mut World| {
         world.exit(&host, "c0", ExitReason::Error("boom".into()));
@@ -203,9 +217,11 @@ fn restart_intensity_fires_once_and_delays() {
         fail(&mut world);
         assert_eq!((world.hooks_of(HookKind::RestartIntensityReached), world.live.len()), (vec![], 1));
     }
+
     fail(&mut world);
     let reached = vec![(node(&host), HookEvent::RestartIntensityReached { id: id("c0") })];
     assert_eq!((world.hooks_of(HookKind::RestartIntensityReached), world.live.len()), (reached.clone(), 0));
+
     world.run_for(4_000);
     assert_eq!(world.hooks_of(HookKind::RestartIntensityReached), reached);
     world.assert_converged(1);
@@ -220,6 +236,7 @@ fn config_mismatch_hook_fires_once() {
     world.config.max_restarts = 7;
     world.join("n2", 1, false);
     world.run_for(30_000);
+
     let fields = |ours: [&str; 2], theirs: [&str; 2]| {
         ["redundancy", "migration"]
             .into_iter()
@@ -227,6 +244,7 @@ fn config_mismatch_hook_fires_once() {
             .map(|(at, name)| (name.into(), ours[at].into(), theirs[at].into()))
             .collect::<Vec<_>>()
     };
+
     let one = ["singularity", "custom own v1"];
     let other = ["replication:3", "hot"];
     let expected = vec![

@@ -42,11 +42,13 @@ fn idle(world: &mut World, pid: &Pid) {
 #[test]
 fn monitors_before_and_after_an_end_get_its_reason_once() {
     use EndReason::{Failed, Finished, Idle, Moved, Stopped};
+
     for expected in [Stopped, Finished, Failed("broken".into()), Idle, Moved] {
         let (mut world, child, pid) = pair(7);
         let early = ["n1", "n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
         world.run_for(3_000);
         assert_eq!(early.map(|monitor| reason(&world, monitor)), [None, None, None]);
+
         match &expected {
             Stopped => drop(world.stop("n1", &[&child])),
             Finished => world.exit("n2", &child, ExitReason::Normal),
@@ -54,6 +56,7 @@ fn monitors_before_and_after_an_end_get_its_reason_once() {
             Idle => idle(&mut world, &pid),
             _ => world.input("n2", HubInput::Leave),
         }
+
         world.run_for(100);
         let late = ["n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
         world.crash("n2");
@@ -69,6 +72,7 @@ fn instances_of_a_lost_node_are_lost_even_if_its_successor_has_their_numbers() {
     let early = watch(&mut world, "n1", &child, &pid);
     world.crash("n2");
     assert_eq!(reason(&world, early), Some(EndReason::Lost));
+
     world.join("n2", 6, false);
     let late = ["n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
     world.run_for(1_100);
@@ -80,10 +84,12 @@ fn a_node_that_has_raised_its_boot_reports_reasons() {
     let (mut world, child, _) = pair(7);
     world.raise("n2", 9);
     world.run_for(1_000);
+
     let pid = world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0]
         .pid
         .clone();
     assert_eq!(pid.boot, Boot(5));
+
     let monitor = watch(&mut world, "n1", &child, &pid);
     world.stop("n1", &[&child]);
     assert_eq!(reason(&world, monitor), Some(EndReason::Stopped));
@@ -96,6 +102,7 @@ fn a_lost_reason_is_asked_for_again() {
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Ended { .. }));
     world.stop("n1", &[&child]);
     assert_eq!(reason(&world, monitor), None);
+
     world.loses = None;
     world.run_for(1_100);
     assert_eq!(reason(&world, monitor), Some(EndReason::Stopped));
@@ -107,14 +114,17 @@ fn a_pid_that_overtakes_its_row_is_not_reported() {
     world.held_links.insert(direction("n2", "n1"));
     world.exit("n2", &child, ExitReason::Normal);
     world.run();
+
     let pid = world.hubs["n2"].registry().lookup(&id(&child)).unwrap().placements[0]
         .pid
         .clone();
     let monitor = watch(&mut world, "n1", &child, &pid);
+
     world.run_for(2_500);
     world.release();
     world.run_for(2_500);
     assert_eq!(reason(&world, monitor), None);
+
     world.stop("n1", &[&child]);
     assert_eq!(reason(&world, monitor), Some(EndReason::Stopped));
 }
@@ -127,6 +137,7 @@ fn a_mass_stop_keeps_the_reasons_of_all_watched_instances() {
         |world: &mut World| Vec::from_iter(started.iter().map(|(id, pids)| watch(world, "n1", id.as_str(), &pids[0])));
     let early = watch_all(&mut world);
     world.stop("n2", &Vec::from_iter(started.iter().map(|(id, _)| id.as_str())));
+
     let late = watch_all(&mut world);
     let count =
         |all: &[RequestId], wanted| all.iter().filter(|it| reason(&world, **it).as_ref() == Some(wanted)).count();
@@ -153,6 +164,7 @@ fn cancelling_ends_one_monitor_and_closing_ends_all() {
         (&world.replies[&first], reason(&world, second)),
         (&Reply::Ended(Err(MonitorError::Cancelled)), None)
     );
+
     world.input("n1", HubInput::Close);
     assert_eq!(reason(&world, second), Some(EndReason::Lost));
 }
@@ -164,6 +176,7 @@ fn an_idle_child_stays_while_it_has_a_call_or_defers_its_move() {
     let timeout = Duration::from_secs(1);
     let request = Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout };
     world.input("n2", HubInput::Request { id: RequestId(99), request });
+
     for (limit, left) in [(Duration::ZERO, 10), (timeout, 10), (Duration::ZERO, 9)] {
         world.input("n2", HubInput::DeferMove { sequence: pid.sequence, limit });
         idle(&mut world, &pid);
@@ -192,6 +205,7 @@ fn idle_removals_cause_one_warning_in_each_partition() {
             .matches("lost=n1")
             .count()
     };
+
     for _ in 0..2 {
         assert_eq!(remove_two(&mut world), 0);
         world.partition(&["n1"], &["n2"]);
@@ -205,6 +219,7 @@ fn a_moved_watch_passes_over_the_loss_of_an_instance_that_came_back() {
     let (mut world, child, pid) = pair(8);
     let copy = |world: &World| world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0].clone();
     let from = WatchFrom::Mark((&copy(&world).token).into());
+
     // The cordon keeps n1 from starting a duplicate.
     world.request("n1", steer(Steer::Cordon));
     world.partition(&["n1"], &["n2"]);
@@ -212,13 +227,16 @@ fn a_moved_watch_passes_over_the_loss_of_an_instance_that_came_back() {
     world.heal();
     world.run_for(1_000);
     assert_eq!(copy(&world).pid, pid);
+
     world.request("n1", steer(Steer::Uncordon));
     world.input("n2", HubInput::Leave);
     world.run_for(1_000);
     world.crash("n2");
+
     let watch = world.request("n1", Request::Watch { hub: hub_id(), id: id(&child), from });
     world.run_for(3_000);
     assert_eq!(reason(&world, watch), None);
+
     world.stop("n1", &[&child]);
     assert_eq!(reason(&world, watch), Some(EndReason::Stopped));
 }

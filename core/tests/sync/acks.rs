@@ -36,6 +36,7 @@ fn frames_in(world: &mut World, millis: u64) -> usize {
         world.now += Duration::from_micros(500);
         world.run();
     }
+
     world.messages - before
 }
 
@@ -93,11 +94,13 @@ fn lone_start_takes_at_most_five_frames_and_defers_the_rest() {
 fn starts_one_after_another_take_fewer_than_five_frames_each() {
     let mut world = idle(World::new(&NODES));
     let before = world.messages;
+
     for at in 0..100 {
         frames_of(&mut world, start(vec![spec(format!("c{at}"))]));
         frames_in(&mut world, 3);
     }
     frames_in(&mut world, DELAY);
+
     let frames = world.messages - before;
     assert!((400..450).contains(&frames) && in_flight(&world) == 0, "{frames}");
 }
@@ -121,6 +124,7 @@ fn hub_with_an_older_member_or_gossip_defers_nothing() {
         assert_eq!((&batch.prompt, batch.acks.len()), (&Prompt::All, 0));
         false
     });
+
     for world in [mixed, World::with(&NODES, config(&[("synchronization", "gossip")]))] {
         let mut world = idle(world);
         for owner in NODES {
@@ -133,6 +137,7 @@ fn hub_with_an_older_member_or_gossip_defers_nothing() {
 fn quorum_acknowledges_a_start_at_once() {
     let mut world = World::with(&["n1", "n2", "n3", "n4", "n5"], config(&[("partition", "majority:5")]));
     world.run_for(30_000);
+
     let mut world = idle(world);
     for owner in NODES {
         frames_of_start(&mut world, owner);
@@ -157,10 +162,12 @@ fn superseded_start_waits_for_no_deferred_acknowledgement() {
     let mut world = idle(World::new(&NODES));
     // n1 has made more starts, so its next one loses.
     frames_of_start(&mut world, "n1");
+
     let child = child_on(&world, "n3");
     world.held_links.extend([direction("n2", "n1"), direction("n3", "n1")]);
     world.request("n2", start(vec![child.clone()]));
     frames_in(&mut world, START_TIME);
+
     let request = world.request("n1", start(vec![child]));
     world.release();
     let Some(Reply::Start(Ok(StartOutcome::Done(result)))) = world.replies.get(&request) else { panic!("no answer") };
@@ -181,6 +188,7 @@ fn full_window_waits_for_no_deferred_acknowledgement() {
     let mut world = idle(World::new(&NODES));
     // Nobody sends a row, which could carry an acknowledgement.
     world.start_duration = Duration::from_secs(1);
+
     let kind = spec("c").kind;
     let large = |at| ChildSpec::new(id(format!("c{at}")), kind.clone(), vec![0; 32 << 10]);
     for at in 0..300 {
@@ -207,10 +215,12 @@ fn nearest_member_is_asked_for_the_acknowledgement() {
     for far in ["n2", "n3"] {
         let mut world = idle(World::new(&NODES));
         world.rates.insert(direction(far, "n1"), 500);
+
         // A stop times all members.
         world.start_ok("n1", 1);
         world.stop("n1", &["c0"]);
         world.run_for(200);
+
         for _ in 0..5 {
             frames_of_start(&mut world, "n1");
         }
@@ -238,6 +248,7 @@ fn resent_batch_is_acknowledged_at_once() {
     world.cut.clear();
     frames_in(&mut world, 490);
     assert_eq!(in_flight(&world), 1);
+
     frames_in(&mut world, 15);
     assert_eq!(in_flight(&world), 0);
 }

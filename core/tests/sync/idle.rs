@@ -11,11 +11,13 @@ fn f1_idle_traffic_ignores_child_count() {
         let mut world = World::new(&["n1", "n2", "n3"]);
         world.start_ok("n1", children);
         world.run_for(20_000);
+
         let before = world.bytes;
         world.run_for(60_000);
         world.assert_converged(children);
         (world.bytes - before) / 60
     };
+
     let few = bytes(200);
     let many = bytes(20_000);
     println!("{few} bytes a second with 200 children, {many} with 20,000");

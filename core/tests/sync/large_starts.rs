@@ -28,12 +28,14 @@ fn large_concurrent_starts_are_sent_in_parts() {
         let child = ChildSpec::new(id("c"), Kind::new("k").unwrap(), vec![1; 60 << 10]);
         world.start(name, vec![child], StartOptions::default()).unwrap();
     }
+
     world.heal();
     world.run_for(30_000);
     world.join("late", 1, false);
     world.run_for(5_000);
     world.assert_converged(1);
     assert!(world.hubs.values().all(|hub| hub.registry().declared(&id("c")).count() == 20));
+
     world.stop("late", &["c"]);
     world.run_for(1_000);
     world.assert_converged(0);
@@ -51,6 +53,7 @@ fn large_starts_sync_despite_truncated_context() {
         let child = ChildSpec::new(id("c"), Kind::new("k").unwrap(), vec![1; 60 << 10]);
         world.start(name, vec![child], StartOptions::default()).unwrap();
     }
+
     world.heal();
     world.run_for(30_000);
     world.join("late", 1, false);

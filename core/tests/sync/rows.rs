@@ -22,6 +22,7 @@ fn other() -> Member {
 fn events(hub: &mut Hub, input: HubInput) -> Vec<&'static str> {
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), input, &mut effects);
+
     let key = |effect| match effect {
         Effect::Hook { event, .. } => Some(event.key()),
         _ => None,
@@ -74,6 +75,7 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
         role: Role::Active,
         state: RowState::Running,
     };
+
     let batch = Batch {
         origins: vec![other()],
         starts: vec![WireEntry { dot, spec: Arc::new(spec) }],
@@ -81,6 +83,7 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
         snapshot: Snapshot::Last,
         ..Batch::default()
     };
+
     HubMessage::Batch { epoch, number: 0, batch: Arc::new(batch) }
 }
 
@@ -90,6 +93,7 @@ fn briefly_hidden_instance_is_reported_once() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
+
     for number in 1..=3 {
         // Declare so many children that removing a lost member's rows (the sweep) takes more than one step.
         let entry = |counter| {
@@ -112,6 +116,7 @@ fn new_token_in_listing_is_reported() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     connect_and_list(&mut hub, 1);
+
     let mut changes = |epoch, token| {
         let mut effects = Effects::new();
         let input = HubInput::Message { from: other(), body: listing(epoch, token) };
@@ -147,14 +152,17 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     connect_and_list(&mut hub, 1);
+
     let id = hub.config().id.clone();
     let ids = vec![ChildId::new("c").unwrap()];
     let request = Request::Stop { hub: id, ids: ids.clone(), options: StopOptions::default() };
     events(&mut hub, HubInput::Request { id: RequestId(1), request });
+
     // This node owns the child and had begun to start it. Let that instance start and exit.
     for event in [ChildEvent::Started, ChildEvent::Exited { reason: ExitReason::Shutdown }] {
         events(&mut hub, HubInput::Child { sequence: 1, event });
     }
+
     let dot = WireDot { origin: 0, counter: 1 };
     let next = WireRow {
         id: ids[0].clone(),
@@ -165,17 +173,20 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
         role: Role::Active,
         state: RowState::Running,
     };
+
     let gone = vec![WireGone { id: ids[0].clone(), sequence: 5 }];
     let changes =
         [Batch { gone, ..Batch::default() }, Batch { origins: vec![other()], rows: vec![next], ..Batch::default() }];
     for (number, batch) in (1..).zip(changes).take(1 + usize::from(reports_next)) {
         receive(&mut hub, HubMessage::Batch { epoch: 1, number, batch: Arc::new(batch) });
     }
+
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), HubInput::MemberDown(other()), &mut effects);
     while let Some(now) = hub.next_timeout().filter(|at| *at < Time::from_millis(100)) {
         hub.step(now, HubInput::Tick, &mut effects);
     }
+
     let answer = effects.into_iter().find_map(|effect| match effect {
         Effect::Reply { reply: Reply::Stop(Ok(StopOutcome::Done(result))), .. } => Some(result),
         _ => None,
@@ -207,11 +218,13 @@ fn stale_stream_takes_no_copy_down() {
     };
     let mut hub = Hub::new(config, me, true, Time::ZERO).unwrap();
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
+
     let origins = vec![other()];
     let restarted = vec![6];
     let up = Arc::new(Batch { origins, restarted, log: 1, rows: vec![row("d", 6)], ..Batch::default() });
     let rumor = HubMessage::Rumor { origin: other(), view: 0, told: Bytes::new(), batch: up.clone() };
     assert_eq!(receive(&mut hub, rumor), ["child_registered", "child_pid_updated"]);
+
     let HubMessage::Batch { epoch, number, batch } = listing(2, 1) else { panic!("it is one") };
     let mut batch = Arc::unwrap_or_clone(batch);
     batch.rows.push(WireRow { state: RowState::Starting, ..row("d", 6) });
@@ -269,20 +282,24 @@ fn ended_source_does_not_block_next_transfer() {
     let mut hub =
         Hub::new(HubConfig { migration, ..HubConfig::new(HubId::new("h").unwrap()) }, me, true, Time::ZERO).unwrap();
     connect_and_list(&mut hub, 1);
+
     // The other member is lost and returns. Meanwhile its child has started on this node.
     events(&mut hub, HubInput::MemberDown(other()));
     events(&mut hub, HubInput::Child { sequence: 1, event: ChildEvent::Started });
     connect_and_list(&mut hub, 2);
+
     let c = ChildId::new("c").unwrap();
     let token = Token { lineage: 0, counter: 1, node: other().node, boot: other().boot };
     let offer = |source| {
         let step = HandoverStep::Offer { len: 9, checksum: 1, why: StateUse::Merge { token: token.clone() } };
         HubMessage::Handover { id: c.clone(), source, to: 1, attempt: 1, step }
     };
+
     // Delivers a message, and returns the source instances whose state the hub requests in response.
     let mut asks_for = |body| {
         let mut effects = Effects::new();
         hub.step(Time::from_millis(1), HubInput::Message { from: other(), body }, &mut effects);
+
         let acked = |effect| match effect {
             Effect::Send {
                 message: Packet(Message::Hub { body: HubMessage::Handover { source, step, .. }, .. }),
@@ -290,10 +307,12 @@ fn ended_source_does_not_block_next_transfer() {
             } => matches!(step, HandoverStep::Ack { .. }).then_some(source),
             _ => None,
         };
+
         effects.into_iter().filter_map(acked).collect::<Vec<u64>>()
     };
     assert_eq!(asks_for(offer(5)), [5]);
     assert_eq!(asks_for(offer(6)), [0; 0], "one at a time");
+
     let next = WireRow { sequence: 6, ..row("c", 1) };
     let batch = Arc::new(Batch { origins: vec![other()], log: 1, rows: vec![next], ..Batch::default() });
     assert_eq!(asks_for(HubMessage::Batch { epoch: 2, number: 1, batch }), [6]);
@@ -306,12 +325,14 @@ fn interrupted_listing_removes_no_rows() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     send_hello(&mut hub);
+
     let send_batch =
         |hub: &mut Hub, epoch, number, batch| receive(hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) });
     let HubMessage::Batch { batch, .. } = listing(1, 1) else { panic!("no batch") };
     let listed = |snapshot| Batch { snapshot, ..(*batch).clone() };
     let nothing = |snapshot| Batch { phase: Some(Phase::Ready), snapshot, ..Batch::default() };
     assert_eq!(send_batch(&mut hub, 1, 0, listed(Snapshot::Part)), ["child_registered"]);
+
     for epoch in 2..20 {
         assert_eq!(send_batch(&mut hub, epoch, 0, nothing(Snapshot::Part)), [""; 0]);
     }

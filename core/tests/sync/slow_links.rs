@@ -53,6 +53,7 @@ fn member_stays_while_its_mark_waits_behind_a_backlog() {
     let mut world = with_backlog();
     world.request("n1", steer(Steer::Cordon));
     assert_eq!(until_dropped(&mut world, 90_000, |_, _| ()), None);
+
     world.request("n1", steer(Steer::Uncordon));
     world.rates.clear();
     world.run_for(30_000);
@@ -68,6 +69,7 @@ fn member_stays_while_the_view_waits_behind_a_backlog() {
     world.hooks.clear();
     world.run_for(90_000);
     assert_eq!(world.hooks_of(HookKind::PreNodeLeave), []);
+
     world.assert_converged(50);
     assert_eq!(world.starts, 50);
 }
@@ -109,6 +111,7 @@ fn busy_member_without_a_backlog_must_mark_in_time() {
     let mut world = World::new(&["n1", "n2"]);
     world.held_links.insert(direction("n2", "n1"));
     world.request("n1", steer(Steer::Pause));
+
     let took = until_dropped(&mut world, 2 * BARRIER, |world, now| {
         chatter(world, now);
         pass_without_marks(world, true);
@@ -121,6 +124,7 @@ fn endless_stream_delays_a_view_for_120_timeouts() {
     let mut world = World::with(&["n1", "n2"], config(&[("barrier_timeout", "200ms")]));
     world.held_links.insert(direction("n2", "n1"));
     world.request("n1", steer(Steer::Pause));
+
     let took = until_dropped(&mut world, 30_000, |world, now| {
         chatter(world, now);
         pass_without_marks(world, false);

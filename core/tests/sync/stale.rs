@@ -58,10 +58,12 @@ fn supervisor_restarts_no_stopped_child_after_a_heal() {
         let all: Vec<ChildId> = (0..COUNT).map(|at| id(format!("c{at}"))).collect();
         stop(&mut world, "n2", &all);
         heal_slowly(&mut world);
+
         let before = world.starts;
         for child in own.iter() {
             world.exit("n1", child.as_str(), ExitReason::Killed);
         }
+
         world.run_for(10_000);
         assert_eq!(world.starts, before, "{migration}");
         world.assert_converged(0);
@@ -88,6 +90,7 @@ fn stop_of_a_node_that_is_never_met_stays() {
         world.cut.remove(&direction(one, other));
         world.input(one, HubInput::MemberUp(world.member(other).unwrap()));
     }
+
     world.run();
     stop(&mut world, "n2", &own[..1]);
     world.crash("n2");
@@ -105,6 +108,7 @@ fn stale_member_brings_no_stopped_child_into_a_compared_range() {
     stop(&mut world, "n3", &(0..COUNT).map(|at| id(format!("c{at}"))).collect::<Vec<_>>());
     world.start_ok_named("n3", "other", 1);
     world.loses = Some(|from, _, body| *from == node("n3") && matches!(body, HubMessage::Listing { .. }));
+
     world
         .anti_entropy_delays
         .insert(direction("n2", "n1"), Duration::from_millis(100));
@@ -123,6 +127,7 @@ fn stop_is_not_answered_while_a_lost_node_may_restart_the_child() {
         world.down(other, &lost);
     }
     world.run();
+
     let stop = world.request("n2", Request::Stop { hub: hub_id(), ids: own.clone(), options: StopOptions::default() });
     while !world.replies.contains_key(&stop) {
         world.run_for(50);

@@ -33,6 +33,7 @@ fn encoding_never_changes() {
     let messages = one_of_each();
     let names: Vec<_> = messages.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, expected.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+
     for ((name, message), (_, bytes)) in messages.iter().zip(expected) {
         assert_eq!(hex(&encoded(message)), bytes, "{name}");
         assert_eq!(decode(&encoded(message)).as_ref(), Ok(message), "{name}");
@@ -45,6 +46,7 @@ fn golden_file_is_written_on_request() {
     if std::env::var_os("UPDATE_GOLDEN").is_none() {
         return;
     }
+
     let tests = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut lines = String::new();
     for (name, message) in one_of_each() {
@@ -79,12 +81,14 @@ fn near_messages() -> impl Strategy<Value = Vec<u8>> {
                 2 => bytes.extend_from_slice(&other),
                 _ => {}
             }
+
             for (at, byte) in changes {
                 if !bytes.is_empty() {
                     let at = at.index(bytes.len());
                     bytes[at] = byte;
                 }
             }
+
             bytes
         })
 }
@@ -172,6 +176,7 @@ fn oversized_list_fails_encode_and_decode() {
     let longest = encoded(&digests(limits::BATCH));
     assert!(decode(&longest).is_ok());
     assert!(matches!(decode(&one_more(&longest, limits::BATCH, 0)), Err(DecodeError::Malformed(_))));
+
     let refused = encode(&digests(limits::BATCH + 1), &mut Vec::new());
     assert!(matches!(refused, Err(EncodeError::Unsupported(_))));
 }
@@ -209,6 +214,7 @@ fn oversized_message_fails_to_encode() {
     let swim = |len| Message::Swim(vec![0; len].into());
     assert_eq!(encode(&swim(limits::FRAME), &mut out), Err(EncodeError::TooLarge));
     assert_eq!(out, [1, 2, 3], "nothing stays of it");
+
     let overhead = encoded(&swim(limits::FRAME / 2)).len() - limits::FRAME / 2;
     let largest = encoded(&swim(limits::FRAME - overhead));
     assert_eq!(largest.len(), limits::FRAME);
@@ -311,6 +317,7 @@ fn batch_with_grants_round_trips() {
         let unreadable = failed.clone();
         let batch = Batch { pause, failures, grants, unreadable, ..Batch::default() };
         assert_eq!(batch.changes(), 3);
+
         let batch = batch.into();
         let message = Message::Hub { hub: hub_id(), body: HubMessage::Batch { epoch: 1, number: 2, batch } };
         let mut bytes = Vec::new();

@@ -75,8 +75,10 @@ impl Pair {
                     machine.refusal().map(<[u8]>::to_vec)
                 }
             };
+
             self.sent.extend(answer);
         }
+
         let [initiator, responder] = outcomes.map(|outcome| outcome.unwrap_or(Err(HandshakeError::Over)));
         (initiator, responder)
     }
@@ -98,6 +100,7 @@ fn shared_cookie_authenticates_both_sides() {
     assert_eq!(pair.run(), (Ok(peer("n2", 41)), Ok(peer("n1", 42))));
     assert_eq!(pair.sent.len(), 4);
     assert!(pair.sent.iter().all(|sent| sent.len() < 256));
+
     let late = pair.initiator.handle(&pair.sent[3], |_| None);
     assert_eq!(late, Err(HandshakeError::Over));
     assert_eq!(pair.initiator.refusal(), None);
@@ -108,12 +111,14 @@ fn the_handshakes_bytes_never_change() {
     // Every message contains the version range, so use the range of the release that first wrote the golden file.
     let mut pair = Pair::new(config("n1").versions(2..=2), config("n2").versions(2..=2));
     pair.run().0.unwrap();
+
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/data/handshake.txt");
     let words: String = pair
         .sent
         .iter()
         .map(|sent| sent.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n")
         .collect();
+
     // Regenerate the file only for a deliberate change of protocol.
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(file, &words).unwrap();
@@ -154,6 +159,7 @@ fn cookies_can_be_changed_node_by_node() {
         let (initiator, responder) = Pair::new(initiator, responder).run();
         assert!(initiator.is_ok() && responder.is_ok());
     }
+
     let (initiator, responder) = Pair::new(old(), new()).run();
     assert!(initiator.is_err() && responder.is_err());
 }
@@ -273,6 +279,7 @@ fn authenticated_peer_learns_name_holder() {
 #[test]
 fn misconfiguration_errors_are_flagged() {
     use HandshakeError::{Cluster, Cookie, Limits, Malformed, Myself, Over, Reflected, Refused, SameName, Stranger};
+
     let node = member("n1").node;
     let settings = [
         HandshakeError::Version { ours: 1..=1, theirs: 2..=3 },
@@ -281,6 +288,7 @@ fn misconfiguration_errors_are_flagged() {
         Cookie { node: node.clone() },
         SameName { node, boot: Boot(200) },
     ];
+
     assert!(settings.iter().all(HandshakeError::is_setting));
     assert!(
         ![Stranger, Myself, Reflected, Refused, Malformed("?"), Over]
@@ -295,6 +303,7 @@ fn a_nodes_reflected_messages_do_not_authenticate() {
     let mut pair = Pair::new(config("n1"), config("n2"));
     let hello = pair.sent[0].clone();
     assert_eq!(pair.initiator.handle(&hello, |_| None), Err(HandshakeError::Reflected));
+
     // Reflect the initiator's proof back to it, as if it were the responder's.
     let mut pair = Pair::new(config("n1"), config("n2"));
     let mut proof = vec![];
@@ -313,10 +322,12 @@ fn a_nodes_reflected_messages_do_not_authenticate() {
 fn replayed_session_does_not_authenticate() {
     let mut recorded = Pair::new(config("n1"), config("n2"));
     recorded.run().0.unwrap();
+
     // Replay the initiator's messages to a responder with a fresh nonce.
     let mut replay = Pair::with_nonces(config("n1"), config("n2"), [[1; 32], [3; 32]]);
     let (_, responder) = replay.run_through(|turn, sent| if turn == 2 { recorded.sent[2].clone() } else { sent });
     assert_eq!(responder, Err(HandshakeError::Cookie { node: member("n1").node }));
+
     // Replay the responder's messages to an initiator with a fresh nonce.
     let mut replay = Pair::with_nonces(config("n1"), config("n2"), [[4; 32], [2; 32]]);
     let (initiator, _) =
@@ -366,6 +377,7 @@ fn any_flipped_bit_fails_handshake() {
                 }
                 sent
             };
+
             let (initiator, responder) = Pair::new(config("n1"), config("n2")).run_through(flip);
             assert!(initiator.is_err(), "bit {at} of turn {turn}");
             assert!(turn == 3 || responder.is_err(), "bit {at} of turn {turn}");
@@ -397,8 +409,10 @@ fn strangers_are_refused_without_an_answer() {
         assert_eq!(responder.handle(sent, |_| None), Err(HandshakeError::Stranger));
         assert_eq!(responder.refusal(), None);
     }
+
     let mut responder = Handshake::responder(config("n1"), [1; 32]);
     assert_eq!(responder.handle(&[b'P'; HANDSHAKE_LIMIT], |_| None), Err(HandshakeError::Stranger));
+
     let mut responder = Handshake::responder(config("n1"), [1; 32]);
     let long = vec![b'P'; HANDSHAKE_LIMIT + 1];
     assert!(matches!(responder.handle(&long, |_| None), Err(HandshakeError::Malformed(_))));
@@ -476,6 +490,7 @@ fn node_name_must_match_certificate() {
     assert!(initiator.is_ok() && responder.is_ok());
     let refused = HandshakeError::Certificate { node: member("n2").node };
     assert!(refused.is_setting(), "the operator must see this error");
+
     let refused = Err(refused);
     for names in [&["n3"][..], &[]] {
         assert_eq!(Pair::new(certified(names), config("n2")).run().0, refused);

@@ -43,6 +43,7 @@ fn after(inputs: impl IntoIterator<Item = Input>) -> Vec<Effect> {
         effects = Effects::new();
         node.step(Time::ZERO, input, &mut effects);
     }
+
     effects.drain().collect()
 }
 
@@ -51,6 +52,7 @@ fn only_complete_messages_are_handled() {
     let ping = encoded(&Message::Ping);
     let first = || part(0, &ping[..1], false);
     let last = || part(1, &ping[1..], true);
+
     let is_answered =
         |effects: Vec<Effect>| matches!(effects[..], [Effect::Send { message: Packet(Message::Keepalive), .. }]);
     assert!(is_answered(after([first(), last()])));

@@ -35,6 +35,7 @@ fn check_released(version: u16, fixture: &str) {
             || version <= 7 && name == "hub.call_with_terms"
             || version == 2 && name == "hub.batch.unreadable"
     };
+
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
         let mut bytes = Vec::new();
         let written = encode_in(version, &message, &mut bytes);
@@ -66,6 +67,7 @@ fn older_versions_omit_new_fields_of_batches() {
             ]
         })
     };
+
     let cases = [
         (2, "unreadable", "grants"),
         (2, "failing", "grants"),
@@ -75,6 +77,7 @@ fn older_versions_omit_new_fields_of_batches() {
         (2, "acks", "grants"),
         (4, "acks", "unreadable"),
     ];
+
     let cases = cases.into_iter().flat_map(|(older, new, old)| {
         let [new, old] = [new, old].map(|name| ways(batch(&format!("hub.batch.{name}"))));
         new.zip(old).map(move |(new, old)| (older, new, old))
@@ -86,6 +89,7 @@ fn older_versions_omit_new_fields_of_batches() {
             bytes
         });
         assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
+
         newest[0] = previous[0];
         assert!(
             decode(&newest)
@@ -102,6 +106,7 @@ fn older_versions_omit_state_ids_traces_terms_pings_and_listed_metadata() {
     let mut bytes = Vec::new();
     encode_in(7, &named("hub.call_with_terms"), &mut bytes).unwrap();
     assert_eq!(decode(&bytes), Ok(named("hub.traced_call")));
+
     for version in [2, 3] {
         for (new, old) in [
             ("hub.handover.offer_with_id", "hub.handover.offer"),
@@ -150,6 +155,7 @@ fn max_protocol_must_be_supported() {
         let mut options = HubOptions::default();
         let mut effects = Effects::new();
         options.max_protocol = max_protocol;
+
         let request = Request::OpenHub(HubConfig::new(hub_id()).into(), options);
         held.step(Time::ZERO, Input::Request { id: RequestId(1), request }, &mut effects);
         match effects.into_iter().last() {
@@ -157,6 +163,7 @@ fn max_protocol_must_be_supported() {
             other => panic!("{other:?}"),
         }
     };
+
     let refused = open(PROTOCOL + 1).unwrap_err().to_string();
     assert!(
         refused.contains("max_protocol") && refused.contains(&format!("versions 2 to {PROTOCOL}")),

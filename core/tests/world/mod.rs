@@ -167,9 +167,11 @@ impl World {
             disks: BTreeMap::new(),
             stuck_disks: BTreeSet::new(),
         };
+
         for (at, name) in names.iter().enumerate() {
             world.join(name, 1, at == 0);
         }
+
         world
     }
 
@@ -189,11 +191,13 @@ impl World {
         };
         let mut hub = hub.unwrap();
         hub.set_options(self.options.clone());
+
         let hub = hub.with_max_protocol(self.max_protocol);
         let others: Vec<Member> = self.hubs.keys().filter_map(|other| self.member(other.as_str())).collect();
         self.joined.insert(me.node.clone(), me.clone());
         self.hubs.insert(me.node.clone(), hub);
         self.input(name, HubInput::Tick);
+
         for other in others {
             self.input(name, HubInput::MemberUp(other.clone()));
             self.input(other.node.as_str(), HubInput::MemberUp(me.clone()));
@@ -207,8 +211,10 @@ impl World {
             .entry(node(name))
             .or_default()
             .step(hub, self.now, input, |output, _| outputs.push(output));
+
         let effects = outputs.iter().filter(|output| !matches!(output, Output::Ended(_)));
         self.most_effects = self.most_effects.max(effects.count());
+
         let Some(me) = self.member(name) else { return };
         for output in outputs {
             match output {
@@ -237,6 +243,7 @@ impl World {
                 let fails = self.broken.contains(&spec.id) || self.failing.contains(&at);
                 let copy = (spec.id.clone(), at);
                 self.starts += 1;
+
                 if !fails {
                     if let Some(states) = &mut self.states {
                         states.insert(copy.clone(), Bytes::new());
@@ -269,6 +276,7 @@ impl World {
             Effect::Reply { id, reply } => assert!(self.replies.insert(id, reply).is_none(), "answered twice"),
             _ => {}
         }
+
         None
     }
 
@@ -305,19 +313,23 @@ impl World {
                 Some(steps) => *steps -= 1,
                 None => {}
             }
+
             let now = self.now;
             for (_, name, input) in self.later.extract_if(.., |(at, ..)| *at <= now) {
                 self.events.push_back((name, input));
             }
+
             if let Some((name, input)) = self.events.pop_front() {
                 self.input(name.as_str(), input);
                 continue;
             }
+
             if let Some((from, to, body)) = self.wires.pop_front() {
                 if self.held_links.contains(&(from.node.clone(), to.node.clone())) {
                     self.held_messages.push_back((from, to, body));
                     continue;
                 }
+
                 if let Some(takes) = self
                     .anti_entropy_delays
                     .get(&(from.node.clone(), to.node.clone()))
@@ -326,18 +338,21 @@ impl World {
                     self.later.push((self.now + *takes, to.node, HubInput::Message { from, body }));
                     continue;
                 }
+
                 let way = (from.node.clone(), to.node.clone());
                 let takes = match self.rates.get(&way) {
                     Some(rate) => Duration::from_secs(encoded(&body) as u64) / *rate,
                     None if matches!(body, HubMessage::Batch { .. }) => self.batch_interval,
                     None => Duration::ZERO,
                 };
+
                 if !takes.is_zero() {
                     let free = self.link_free_at.entry(way).or_default();
                     *free = (*free).max(self.now) + takes;
                     self.later.push((*free, to.node, HubInput::Message { from, body }));
                     continue;
                 }
+
                 let there = self.member(to.node.as_str()) == Some(to.clone());
                 let lost = self.loses.is_some_and(|loses| loses(&from.node, &to.node, &body));
                 if there && !lost && !self.cut.contains(&(from.node.clone(), to.node.clone())) {
@@ -347,6 +362,7 @@ impl World {
                 }
                 continue;
             }
+
             let Some(due) = self.due_hubs() else { return };
             for name in due {
                 self.input(name.as_str(), HubInput::Tick);
@@ -360,6 +376,7 @@ impl World {
         let now = self.now;
         let next = self.hubs.values().filter_map(Hub::next_timeout).min();
         self.now = next.filter(|at| *at <= now + Duration::from_millis(1))?.max(now);
+
         let due = self
             .hubs
             .iter()
@@ -392,6 +409,7 @@ impl World {
         if !self.replies.contains_key(&id) {
             self.run_for(11_000);
         }
+
         match self.replies.remove(&id) {
             Some(Reply::Start(Ok(StartOutcome::Done(result)))) => Ok(result),
             Some(Reply::Start(Err(error))) => Err(error),
@@ -416,6 +434,7 @@ impl World {
         if !self.replies.contains_key(&request) {
             self.run_for(11_000);
         }
+
         match self.replies.remove(&request) {
             Some(Reply::Stop(Ok(StopOutcome::Done(result)))) => result,
             other => panic!("{other:?}"),
@@ -429,6 +448,7 @@ impl World {
         if !self.replies.contains_key(&request) {
             self.run_for(1_500);
         }
+
         match self.replies.remove(&request) {
             Some(Reply::Call(reply)) => reply.map(|bytes| assert_eq!(bytes, "hi")),
             other => panic!("{other:?}"),
@@ -444,6 +464,7 @@ impl World {
         let Some(before) = self.member(name) else { return };
         let me = Member { boot: Boot(boot), ..before.clone() };
         self.joined.insert(me.node.clone(), me.clone());
+
         let others: Vec<NodeId> = self.hubs.keys().filter(|other| other.as_str() != name).cloned().collect();
         self.input(name, HubInput::Raised(me.clone()));
         for other in others {
@@ -458,6 +479,7 @@ impl World {
         self.hubs.remove(name);
         self.hosts.remove(name);
         self.live.retain(|(_, node), _| node.as_str() != name);
+
         let left: Vec<NodeId> = self.hubs.keys().cloned().collect();
         for other in left {
             self.down(other.as_str(), &gone);
@@ -472,6 +494,7 @@ impl World {
                 self.cut.insert((node(b), node(a)));
             }
         }
+
         let members: Vec<Member> = self.hubs.keys().filter_map(|name| self.member(name.as_str())).collect();
         for (side, others) in [(left, right), (right, left)] {
             for name in side {
@@ -502,12 +525,15 @@ impl World {
             let rows: Vec<_> = hub.registry().iter().map(|(id, lookup)| (id.clone(), lookup)).collect();
             registries.push((name, rows));
         }
+
         for (name, rows) in &registries[1..] {
             let differing = rows.iter().zip(&registries[0].1).find(|(a, b)| a != b);
             assert!(*rows == registries[0].1, "{name} and {} differ: {differing:#?}", registries[0].0);
         }
+
         let rows = &registries[0].1;
         assert_eq!(rows.len(), declared);
+
         let truth: BTreeSet<(ChildId, NodeId, u64)> = self
             .live
             .iter()

@@ -54,6 +54,7 @@ fn processor() -> Duration {
         .take(2)
         .map(|field| field.parse::<u64>().unwrap())
         .sum();
+
     Duration::from_millis(ticks * 10)
 }
 
@@ -94,45 +95,55 @@ async fn nodes(size: usize) -> (Vec<NodeHandle>, Vec<Hub>) {
         hubs.push(hub(&node).await);
         nodes.push(node);
     }
+
     while hubs.iter().any(|hub| hub.members().len() != size) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     (nodes, hubs)
 }
 
 async fn measure(size: usize, count: usize) {
     println!("-- {size} node(s), {count} children");
     let (nodes, hubs) = nodes(size).await;
+
     // Warm-up: a node with addresses to join waits briefly for other nodes before it starts children.
     hubs[0].start_children(specs(count..count + 1)).await.unwrap();
     hubs[0].stop_child(id(&format!("c{count}"))).await.unwrap().unwrap();
+
     let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
     let batch = specs(0..count);
     let meter = Meter::start();
     let result = hubs[0].start_children(batch).timeout(Duration::from_secs(120)).await.unwrap();
     assert!(result.errors().is_empty(), "{:?}", result.errors().first());
+
     meter.print("started in one call, awaited", count);
     drop(result);
     seen(&hubs, count).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let held = ALLOCATED_BYTES.load(Ordering::Relaxed).saturating_sub(before);
     println!("{:<46} {:>8}  bytes a child, all nodes and all copies of the registry", "held", held / count);
     lookups(&hubs[0], count);
     calls(&hubs[0], count).await;
+
     let meter = Meter::start();
     let ids = (0..count).map(|n| id(&format!("c{n}")));
     let result = hubs[0].stop_children(ids).timeout(Duration::from_secs(20)).await.unwrap();
     assert!(result.errors.is_empty(), "{:?}", result.errors.first());
+
     let dropped: u64 = nodes.iter().map(|node| node.stats().messages_dropped).sum();
     println!("{:<46} {dropped:>8}", "messages dropped by full queues");
     meter.print("stopped in one call, awaited", count);
     seen(&hubs, 0).await;
+
     let small = count / 10;
     let batches: Vec<_> = (0..small / 100).map(|n| specs(n * 100..(n + 1) * 100)).collect();
     let meter = Meter::start();
     for batch in batches {
         hubs[0].start_children(batch).await.unwrap();
     }
+
     meter.print("started in calls of 100, one after the other", small);
     for node in nodes {
         node.shutdown().await;
@@ -147,6 +158,7 @@ fn lookups(hub: &Hub, count: usize) {
         found += ids.iter().filter(|id| hub.child(id).pid().is_some()).count();
     }
     meter.print("pid lookups, every child, shuffled", found);
+
     let meter = Meter::start();
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -159,6 +171,7 @@ fn lookups(hub: &Hub, count: usize) {
 async fn calls(hub: &Hub, count: usize) {
     let count = count.min(20_000);
     let meter = Meter::start();
+
     for n in 0..count {
         hub.child(&id(&format!("c{n}")))
             .typed::<Counter>()
@@ -166,6 +179,7 @@ async fn calls(hub: &Hub, count: usize) {
             .await
             .unwrap();
     }
+
     meter.print("calls, one after the other", count);
     let meter = Meter::start();
     let callers: Vec<_> = (0..64)
@@ -178,6 +192,7 @@ async fn calls(hub: &Hub, count: usize) {
             })
         })
         .collect();
+
     for caller in callers {
         caller.await.unwrap();
     }
@@ -192,8 +207,10 @@ async fn monitors(count: usize) {
         .timeout(Duration::from_secs(120))
         .await
         .unwrap();
+
     seen(&hubs, count).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
     let meter = Meter::start();
     let mut monitors = Vec::with_capacity(count);
@@ -201,19 +218,23 @@ async fn monitors(count: usize) {
         let opening = some.iter().map(|(id, _)| hubs[0].monitor(id));
         monitors.extend(futures_util::future::try_join_all(opening).await.unwrap());
     }
+
     meter.print("watched, 100 at a time", count);
     let held = ALLOCATED_BYTES.load(Ordering::Relaxed).saturating_sub(before);
     println!("{:<46} {:>8}  bytes a monitor, all nodes", "held", held / count);
+
     let meter = Meter::start();
     hubs[0]
         .stop_children(started.cids().cloned())
         .timeout(Duration::from_secs(120))
         .await
         .unwrap();
+
     for monitor in monitors {
         assert_eq!(monitor.await, EndReason::Stopped);
     }
     meter.print("stopped in one call, and reported", count);
+
     for node in nodes {
         node.shutdown().await;
     }
@@ -232,12 +253,14 @@ fn main() {
         .enable_all()
         .build()
         .unwrap();
+
     runtime.block_on(async {
         let only = std::env::args().find(|arg| arg == "monitors" || arg == "moves");
         if only.is_none() {
             measure(1, count).await;
             measure(3, count).await;
         }
+
         if only.as_deref() != Some("moves") {
             monitors(count / 10).await;
             monitors(count).await;

@@ -74,23 +74,28 @@ async fn move_with(sort: &str, count: usize) {
         let hub = hub.resource(go.clone()).child::<Porter>().start().await.unwrap();
         nodes.push((node, hub));
     }
+
     until("both are ready", || {
         nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 2)
     })
     .await;
+
     let host = nodes[0].1.get_or_start::<Porter>("p", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
     let hub = &nodes[0].1;
     let to = &nodes[1].1.member().node;
     let porter = ChildRef::with_backpressure(hub.child_ref::<Porter>("p").unwrap()).with_timeout(LONG);
+
     if sort == "watches" {
         let specs = (0..count).map(|n| ChildSpec::of::<Porter>(n.to_string(), ()).unwrap());
         hub.start_children(specs).timeout(LONG).await.unwrap();
     }
+
     let before = ALLOCATED_BYTES.load(Relaxed);
     let meter = Meter::start();
     let mut senders = Vec::new();
     PEAK_BYTES.store(before, Relaxed);
+
     match sort {
         "timers" => porter.call(Load::Timers(count)).await.unwrap(),
         "watches" => porter.call(Load::Watches(count)).await.unwrap(),
@@ -102,6 +107,7 @@ async fn move_with(sort: &str, count: usize) {
             }
         }
     }
+
     wait_until_quiet(&nodes[0].0).await;
     let release = async {
         wait_until_quiet(&nodes[0].0).await;
@@ -109,10 +115,12 @@ async fn move_with(sort: &str, count: usize) {
     };
     tokio::join!(hub.operator().migrate(porter.id(), to, LONG), release).0.unwrap();
     futures_util::future::try_join_all(senders).await.unwrap();
+
     porter.call(Load::Timers(0)).await.unwrap();
     wait_until_quiet(&nodes[1].0).await;
     meter.print(sort, count);
     println!("{:<46} {:>8}  bytes each, at the peak", "held", (PEAK_BYTES.load(Relaxed) - before) / count);
+
     for (node, _) in nodes {
         assert_eq!(node.stats().casts_dropped, 0);
         node.shutdown().await;

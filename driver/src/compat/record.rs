@@ -57,6 +57,7 @@ fn frozen(effects: &driver::Effects) -> Effects {
             other => frozen.extend([other.clone()]),
         }
     }
+
     frozen
 }
 
@@ -106,6 +107,7 @@ mod tests {
         let relayed = internals::Message::Relayed { origin: to.clone(), hub: HubId::new("h").unwrap(), body };
         let mut effects = driver::Effects::new();
         effects.push(driver::Effect::Send { to, lane: Lane::Bulk, message: driver::Packet(relayed) });
+
         let sent = frozen(&effects).into_iter().next();
         let Some(Effect::Send { message: Message::Relayed { body, .. }, .. }) = sent else { panic!("{sent:?}") };
         assert!(matches!(body, HubMessage::Call { sequence: u64::MAX, .. }));

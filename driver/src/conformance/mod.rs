@@ -73,12 +73,14 @@ where
     let mut suite = DutyRunner { timer, failed: Violations::default() };
     let ends = || NODES.map(&node).map(|(transport, addr)| (transport, Addr::new(addr)));
     runtime::check(&mut suite, &runtime).await;
+
     if suite.failed.0.is_empty() {
         transport::check(&mut suite, ends()).await;
     }
     if suite.failed.0.is_empty() {
         nodes::check(&mut suite, &runtime, ends()).await;
     }
+
     if suite.failed.0.is_empty() { Ok(()) } else { Err(suite.failed) }
 }
 
@@ -123,6 +125,7 @@ impl DutyRunner {
             Ok(Err(_)) => "the test has panicked".to_owned(),
             Err(()) => format!("the test still waits after {DUTY_TIMEOUT:?}"),
         };
+
         self.failed.0.push((name, format!("{rule}, but {found}")));
         false
     }

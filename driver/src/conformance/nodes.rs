@@ -51,6 +51,7 @@ pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, runtime: &impl R
     suite
         .check_duty("nodes", rule, run_workload(runtime, &timer, ends, &mut nodes))
         .await;
+
     for node in nodes {
         let _ = unless(timer.sleep(DUTY_TIMEOUT), node.shutdown()).await;
     }
@@ -65,25 +66,30 @@ async fn run_workload<T: Transport>(
     let mut secret = [0; 32];
     runtime.fill(&mut secret);
     let mut config = HubConfig::new(HubId::new("conformance")?);
+
     // A slow machine must not split the cluster.
     config.migration = Migration::hot_swap().with_handover();
     config.barrier_timeout = DUTY_TIMEOUT;
+
     let mut hubs = Vec::new();
     for (name, (transport, addr)) in NODES.into_iter().zip(ends) {
         let mut options = NodeOptions::new(NodeId::new(name)?, addr);
         options.join.extend(nodes.first().map(|first| first.advertises().clone()));
         options.cookies.push(Cookie::new(secret)?);
         options.membership.suspicion = DUTY_TIMEOUT;
+
         let node = crate::start(options, runtime.clone(), transport).await?;
         nodes.push(node.clone());
         hubs.push(node.hub(config.clone()).child::<ByteCounter>().start().await?);
     }
+
     while hubs
         .iter()
         .any(|hub| hub.readiness().is_err() || hub.members().len() < NODES.len())
     {
         timer.sleep(Duration::from_millis(10)).await;
     }
+
     call_all(&hubs[0], 1).await?;
     call_all(&hubs[1], 2).await?;
     let left = nodes[0].leave(DUTY_TIMEOUT / 2).await?;
@@ -99,5 +105,6 @@ async fn call_all(hub: &Hub, nth: usize) -> DutyResult {
         let total = child.call(vec![7; MESSAGE].into()).await?;
         ensure(total == nth * MESSAGE, format_args!("{id} counted {total} bytes in {nth} calls of {MESSAGE}"))
     };
+
     try_join_all((0..CHILDREN).map(call)).await.map(drop)
 }

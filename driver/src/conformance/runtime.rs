@@ -21,6 +21,7 @@ pub(super) async fn check<R: Runtime>(suite: &mut DutyRunner, runtime: &R) {
     let timer = &suite.timer.clone();
     let rule = "`now` must count microseconds, never go back, and be the same in all clones";
     let has_clock = suite.check_duty("clock", rule, clock(runtime, timer)).await;
+
     suite
         .check_duty("wall_clock", "`wall_clock_ms` must count milliseconds", wall_clock(runtime, timer))
         .await;
@@ -29,6 +30,7 @@ pub(super) async fn check<R: Runtime>(suite: &mut DutyRunner, runtime: &R) {
             randomness(runtime)
         })
         .await;
+
     if suite
         .check_duty("spawn", "each spawned task must run, beside all others", spawn(runtime))
         .await
@@ -37,6 +39,7 @@ pub(super) async fn check<R: Runtime>(suite: &mut DutyRunner, runtime: &R) {
             .check_duty("wake_together", "`wake_together` must wake its batch", wake_together(runtime))
             .await;
     }
+
     let rule = "a sleep must end, and not before `now` has reached its time";
     if has_clock && suite.check_duty("sleep", rule, sleep(runtime)).await {
         let rule = "a sleep whose time has passed must end at once, however late it is polled";
@@ -60,6 +63,7 @@ async fn clock(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
             last = now;
         }
     }
+
     let passed = last.since(began);
     ensure(
         (PAUSE / 2..2 * DUTY_TIMEOUT).contains(&passed),
@@ -76,16 +80,19 @@ async fn wall_clock(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
         ensure(before < 1 << 44, format_args!("it shows {before}, which is centuries away"))?;
         timer.sleep(PAUSE).await;
         counted = runtime.wall_clock_ms().saturating_sub(before);
+
         if (PAUSE / 2..2 * DUTY_TIMEOUT).contains(&Duration::from_millis(counted)) {
             return Ok(());
         }
     }
+
     Err(format_args!("it counted {counted} in {PAUSE:?}").into())
 }
 
 fn randomness(runtime: &impl Runtime) -> DutyResult {
     // An odd length shows a generator that fills only whole words.
     const LEN: usize = 37;
+
     let mut seen = BTreeSet::new();
     let mut numbers = BTreeSet::new();
     let mut ones = [0; LEN];
@@ -95,11 +102,13 @@ fn randomness(runtime: &impl Runtime) -> DutyResult {
         runtime.clone().fill(&mut bytes);
         ensure(seen.insert(bytes), "two clones gave the same bytes")?;
         ensure(numbers.insert(runtime.random_u64()), "`random_u64` gave a number twice")?;
+
         for (at, byte) in bytes.into_iter().enumerate() {
             ones[at] = ones[at] | byte;
             zeros[at] = zeros[at] | !byte;
         }
     }
+
     match (0..LEN).find(|at| ones[*at] & zeros[*at] != u8::MAX) {
         Some(at) => Err(format_args!("a bit of byte {at} of {LEN} never changes").into()),
         None => Ok(()),
@@ -120,8 +129,10 @@ async fn spawn(runtime: &impl Runtime) -> DutyResult {
                 }
             });
         }
+
         let _ = done.send(());
     });
+
     ensure(all_done.await.is_ok(), "a task was dropped before its end")
 }
 
@@ -152,6 +163,7 @@ async fn sleep(runtime: &impl Runtime) -> DutyResult {
         let early = at.since(runtime.now());
         ensure(early.is_zero(), format_args!("a sleep of {micros} µs ended {early:?} early"))?;
     }
+
     Ok(())
 }
 
@@ -163,6 +175,7 @@ async fn sleep_past(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
         let has_ended = unless(sleep, async { timer.sleep(PAUSE).await }).await.is_err();
         ensure(has_ended, format_args!("it went on for another {PAUSE:?}"))?;
     }
+
     Ok(())
 }
 

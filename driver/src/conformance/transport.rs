@@ -24,30 +24,35 @@ pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, [(host, addr), (
     {
         return;
     }
+
     suite
         .check_duty("address_in_use", "`listen` must fail at an address in use", net.address_in_use())
         .await;
     suite
         .check_duty("resolve", "`resolve` must find a listener's address", net.resolve())
         .await;
+
     suite
         .check_duty("refusal", "a dial without a listener must be `Refused` or `Unreachable`", net.refusal())
         .await;
     suite
         .check_duty("many_streams", "simultaneous connections must all open, and stay apart", net.many_streams())
         .await;
+
     suite
         .check_duty("order", "a stream must deliver all bytes in order, both ways at once", net.order())
         .await;
     suite
         .check_duty("read_waker", "a read must wake the task that polled the stream last", net.read_waker())
         .await;
+
     suite
         .check_duty("close", "the peer must read a closed stream's last bytes, and then its end", net.close())
         .await;
     suite
         .check_duty("drop", "the peer's read must end when a stream is dropped", net.dropped())
         .await;
+
     let rule = "both ends must have one `exporter`, unique unless zero, and `certified` must name the peer";
     suite.check_duty("channel", rule, net.channel()).await;
 }
@@ -76,6 +81,7 @@ impl<T: Transport> Network<T> {
         let mut dialled = dialled.map_err(|error| DutyError(format!("dialling {addr} failed: {error}")))?;
         dialled.stream.write_u8(hello).await?;
         dialled.stream.flush().await?;
+
         let echo = dialled.stream.read_u8().await?;
         ensure(echo == hello, format_args!("the byte {hello} came back as {echo}"))?;
         Ok(dialled)
@@ -132,6 +138,7 @@ impl<T: Transport> Network<T> {
 
     async fn many_streams(&self) -> DutyResult {
         const STREAMS: u8 = 8;
+
         let mut listener = self.listen(&self.addr).await?;
         let addr = listener.local_addr();
         let answers = async {
@@ -141,6 +148,7 @@ impl<T: Transport> Network<T> {
             }
             Ok(open)
         };
+
         try_join(try_join_all((0..STREAMS).map(|hello| self.dial(&addr, hello))), answers)
             .await
             .map(drop)
@@ -149,6 +157,7 @@ impl<T: Transport> Network<T> {
     async fn order(&self) -> DutyResult {
         // More than the sockets' buffers take, so that writes are partial and have to wait.
         const LEN: usize = 4 << 20;
+
         let ((dialled, accepted), _listener) = self.pair().await?;
         let there = pattern(251, LEN);
         let back = pattern(241, LEN);
@@ -163,6 +172,7 @@ impl<T: Transport> Network<T> {
             .poll(&mut Context::from_waker(Waker::noop()))
             .is_pending();
         ensure(is_pending, "a read has ended although nothing was written")?;
+
         let write = async {
             self.timer.sleep(Duration::from_millis(20)).await;
             dialled.stream.write_u8(4).await?;
@@ -181,6 +191,7 @@ impl<T: Transport> Network<T> {
             drop(stream);
             Ok(())
         };
+
         try_join(write, receive(&mut accepted.stream, &last)).await?;
         match accepted.stream.read_u8().await {
             Err(end) if end.kind() == ErrorKind::UnexpectedEof => Ok(()),
@@ -201,11 +212,13 @@ impl<T: Transport> Network<T> {
             let exporter = dialled.channel.exporter;
             ensure(exporter == accepted.channel.exporter, "the ends have different exporters")?;
             ensure(exporter == [0; 32] || earlier.replace(exporter) != Some(exporter), "two connections share one")?;
+
             for (names, peer) in [dialled.channel.certified, accepted.channel.certified].into_iter().zip(NODES) {
                 let has_peer = names.is_none_or(|names| names.iter().any(|name| name.as_str() == peer));
                 ensure(has_peer, format_args!("{peer} is not certified"))?;
             }
         }
+
         Ok(())
     }
 }
@@ -240,5 +253,6 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin), expected: &[u8]) -> Duty
         ensure(expected[at..].starts_with(&buffer[..len]), format!("the {len} bytes after byte {at} are wrong"))?;
         at += len;
     }
+
     Ok(())
 }

@@ -93,6 +93,7 @@ impl<C: Child> Call<C> {
         {
             return Poll::Ready(Some(answer));
         }
+
         state.caller = Some(cx.waker().clone());
         if mem::take(&mut state.is_slow) {
             Poll::Ready(None)

@@ -97,6 +97,7 @@ impl Routes {
         if Arc::strong_count(&shard.tickets) > 1 {
             return false;
         }
+
         let route = Route { id: id.clone(), child, kind, sequence, mailbox: mailbox.clone() };
         routes.insert_unique(hash, route, |route| self.shard(&route.id).0);
         true

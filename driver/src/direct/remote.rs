@@ -115,6 +115,7 @@ impl Remote {
         if !self.has_routes.load(Ordering::Relaxed) {
             return;
         }
+
         let (hash, shard) = self.shard(id);
         let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
         if let Ok(entry) = routes.find_entry(hash, |route| route.id == *id) {
@@ -175,6 +176,7 @@ impl HubShared {
         if is_other_kind || has_tickets(&shard.call_tickets) || now >= self.routes.usable_until() {
             return None;
         }
+
         let call = Outgoing { to, payload, options };
         let (answer, reply) = oneshot::channel();
         let mut state = shortcut.lock();
@@ -184,9 +186,11 @@ impl HubShared {
             is_due.is_some()
         });
         sent.ok()?;
+
         // The first call of a burst finds no other call open either, but the call before it did.
         let is_alone = state.sent() == 1;
         let was_alone = shortcut.was_only_call.swap(is_alone, Ordering::Relaxed);
+
         drop(state);
         self.ask_for_recall();
         shortcut.flush(&self.node.runtime, (is_alone && was_alone) || is_due == Some(true));
@@ -198,6 +202,7 @@ impl HubShared {
         if self.has_unapplied_endings() || has_tickets(&self.remote.reply_tickets) {
             return false;
         }
+
         let now = self.node.runtime.now();
         let mut state = shortcut.lock();
         let mut is_due = None;
@@ -207,9 +212,11 @@ impl HubShared {
         });
         let is_last = state.delivered() == 0;
         drop(state);
+
         if !is_sent {
             return false;
         }
+
         if let Some(witness) = &self.node.witness {
             let event = ChildEvent::Replied { call: call.clone(), reply: Ok(reply.clone()) };
             witness.input(&Input::Child { hub: self.config.id.clone(), sequence, event });

@@ -18,8 +18,10 @@ fn routes_respect_queued_messages_and_the_lease() {
     let open = || routes.open(&id("c"), (TypeId::of::<Counter>(), 0), 1, &Arc::default());
     let send = |now| routes.send::<Counter, _>(&id("c"), Time(now), Ask::Get, |_, _, _| ());
     routes.serve_until(Time(10));
+
     let queued = send(0).unwrap_err();
     assert!(!open());
+
     drop(queued);
     assert!(open());
     assert!(send(9).is_ok());

@@ -24,6 +24,7 @@ impl Watchdog {
         if watched.len() > 1 {
             return;
         }
+
         drop(watched);
         let watched = self.0.clone();
         let period = runtime.sleep_until(now + PERIOD);

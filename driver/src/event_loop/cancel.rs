@@ -14,12 +14,14 @@ impl Driver {
         if !flag.load(Ordering::Relaxed) || !flag.swap(false, Ordering::Acquire) {
             return;
         }
+
         let dropped = self.callers.iter().filter_map(|(id, caller)| match caller {
             Caller::GetOrStart(hub, answer) if answer.is_closed() => Some((*id, hub.clone())),
             _ => None,
         });
         let mut dropped: Vec<_> = dropped.collect();
         dropped.sort_unstable();
+
         for (id, hub) in dropped {
             self.handle(now, Input::Cancel { hub, id });
         }

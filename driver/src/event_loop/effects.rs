@@ -152,6 +152,7 @@ impl Driver {
         if why == StopReason::Leaving {
             self.count_unplaced(now, &hub, &id);
         }
+
         if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence))
             && !self.is_stateless(&hub, &id)
         {
@@ -190,6 +191,7 @@ impl Driver {
         {
             self.journal.log_missing_handovers(hub.shared(), children);
         }
+
         let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
         match self.node.hub(hub) {
             core if has_no_state => {
@@ -218,6 +220,7 @@ impl Driver {
         if effects.len() < MIN_PREFETCH_EFFECTS {
             return;
         }
+
         let changes = effects.iter().filter_map(|effect| match effect {
             Effect::RegistryChanged { hub, id } => Some((hub, id)),
             _ => None,
@@ -232,27 +235,33 @@ impl Driver {
     fn mirror_child(&mut self, now: Time, id: &HubId, child: &ChildId) {
         let (Some(hub), Some(core)) = (self.children.close_route_to(id, child), self.node.hub(id)) else { return };
         hub.shared().remote.close_route(child);
+
         let view = &hub.shared().view;
         if core.is_locked() {
             view.set_locked(true);
         }
+
         let (lookup, found) = core.lookup_running(child).unzip();
         if lookup.is_none() {
             self.journal.forget_child(id, child);
         }
         self.unseen_children.update(hub, child, lookup.as_ref());
+
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
         self.declared_specs.mirror(core, view, child, spec);
+
         let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
         let RowChange { came_from, new_spec } = view.apply(child, lookup, found == Some(true));
         if let Some(from) = came_from {
             self.journal.record_move_in(now, id, from);
         }
+
         if is_stateless {
             hub.shared().placement_changed.send_replace(());
         }
         #[cfg(feature = "streams")]
         hub.shared().streams.registry_changed(Some(child));
+
         if let Some(spec) = new_spec
             && let Some(unfit) = unfit::check(hub, &spec)
         {
@@ -282,6 +291,7 @@ impl Driver {
         let Some(core) = self.node.hub(id) else { return };
         let members = core.view();
         self.children.install_view(now, id, &members);
+
         if let Some(hub) = self.children.hub(id) {
             hub.shared().routes.serve_until(serves_until(core));
             let shown: Vec<_> = core.registry().shown().collect();
@@ -289,6 +299,7 @@ impl Driver {
             if core.is_locked() {
                 view.set_locked(true);
             }
+
             view.install_members(members.clone(), &shown);
             view.set_wanted_copies(core.copies());
             view.set_locked(core.is_locked());
@@ -297,6 +308,7 @@ impl Driver {
             view.set_settings(core.settings());
             view.set_eligible_owners(core.owning_nodes());
             hub.shared().placement_changed.send_replace(());
+
             #[cfg(feature = "streams")]
             hub.shared().streams.registry_changed(None);
             hub.shared().phase.send_if_modified(|phase| {
@@ -305,6 +317,7 @@ impl Driver {
                 changed
             });
         }
+
         self.check_peers(now);
         self.emit(id, || HubEvent::View(members));
     }
@@ -330,6 +343,7 @@ impl Driver {
         self.unseen_children.close(id);
         self.trials.close(id);
         self.declared_specs.close(id);
+
         let Some(hub) = self.hubs_mut().remove(id) else { return };
         hub.shared().view.close();
         hub.shared().end();
@@ -347,6 +361,7 @@ impl Driver {
         {
             hub.shared().view.record_predecessor(id, pid);
         }
+
         if matches!(event, HookEvent::ConfigMismatch { .. }) {
             self.mismatches.check_now();
         }
@@ -362,6 +377,7 @@ impl Driver {
             if !leaving {
                 self.hook(&hub, HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("shutdown") });
             }
+
             if let Some(hub) = self.children.hub(&hub) {
                 hub.shared().end();
             }

@@ -59,6 +59,7 @@ impl Driver {
             let moves = limits.for_moves();
             self.handle(now, Input::HandlerLimits { hub: id.clone(), starts, moves });
         }
+
         if holds_starts != known.holds_starts {
             self.handle(now, Input::Altering { hub: id.clone(), wanted: holds_starts });
         }
@@ -72,6 +73,7 @@ impl Driver {
             .flat_map(|core| core.owners(&spec.id))
             .cloned()
             .collect();
+
         let arrives = !matches!(self.start_cause(hub, &spec.id, false), StartCause::New | StartCause::Restarted);
         if let Some(hooks) = self.children.hooks(hub) {
             hooks.before_start(NewInstance { sequence, spec, nodes, is_moving_in: arrives });

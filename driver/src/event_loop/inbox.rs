@@ -128,10 +128,12 @@ impl Inbox {
         if let Some(wake) = wake.filter(|_| !due) {
             self.alarm.set(runtime, wake);
         }
+
         let mut was_polled = false;
         poll_fn(|cx| {
             self.has_slept = std::mem::replace(&mut was_polled, true);
             self.ready_channels.driver.register(cx.waker());
+
             let signalled =
                 self.ready_channels.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.channels_without_waker);
             let mut any = false;
@@ -153,17 +155,20 @@ impl Inbox {
                                 self.reports.extract_if(.., |it| matches!(it.report, Report::MonitorDropped(_)));
                             self.dropped_monitors.extend(dropped);
                         }
+
                         received
                     }
                     Source::Links => self.from_links.poll_recv_many(cx, &mut self.session_events, MAX_BATCH),
                     Source::Store => self.from_store.poll_recv_many(cx, &mut self.write_results, MAX_BATCH),
                 };
+
                 // A closed channel is not polled again. Only the store's channel closes, on a node without a store.
                 if matches!(received, Poll::Ready(1..)) {
                     any = true;
                     self.channels_without_waker = self.channels_without_waker | source.bit();
                 }
             }
+
             if !self.dropped_monitors.is_empty() {
                 let rest = self.dropped_monitors.len().saturating_sub(MAX_BATCH);
                 self.reports.extend(self.dropped_monitors.drain(rest..));
@@ -172,12 +177,14 @@ impl Inbox {
                 }
                 any = true;
             }
+
             if any {
                 return Poll::Ready(WakeReason::Inputs);
             }
             if due {
                 return Poll::Ready(WakeReason::Busy);
             }
+
             self.alarm.poll(cx).map(|()| WakeReason::Time)
         })
         .await

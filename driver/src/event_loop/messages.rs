@@ -25,6 +25,7 @@ impl Driver {
                 Err(refusal) => drop(refused.send(refusal)),
             };
         }
+
         self.request(now, request, Caller::Handle(answer));
     }
 

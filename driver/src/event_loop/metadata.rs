@@ -25,12 +25,14 @@ impl DeclaredSpecs {
         if self.0.is_empty() && !core.registry().has_changed_metadata() {
             return;
         }
+
         let key = (core.config().id.clone(), child.clone());
         let before = self.0.remove(&key);
         let Some((declared, current)) = core.registry().declared(child).next().zip(current) else { return };
         if Arc::ptr_eq(declared, current) {
             return;
         }
+
         if before
             .or_else(|| Some(view.declared(child)?.0))
             .is_some_and(|before| Arc::ptr_eq(&before, declared))

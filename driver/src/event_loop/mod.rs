@@ -163,6 +163,7 @@ impl Drop for Driver {
     /// shuts down or user code panics in the driver; other nodes then take over the children.
     fn drop(&mut self) {
         self.children.kill_all();
+
         // A caller that waits to join a hub keeps the hub alive, and would wait forever unless it is woken here.
         let hubs: Vec<Hub> = self.hubs_mut().values().cloned().collect();
         for hub in hubs {
@@ -235,11 +236,13 @@ impl Driver {
                 Time::ZERO
             };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
+
             self.maintained_at = self.read_clock();
             self.note_running(self.maintained_at, wake);
             if inbox.has_slept {
                 self.yielded_at = self.maintained_at;
             }
+
             match woken {
                 WakeReason::Inputs => self.handle_inbox(&mut inbox).await,
                 WakeReason::Time => {}
@@ -249,6 +252,7 @@ impl Driver {
                     self.read_clock();
                 }
             }
+
             self.maintain();
             if self.children.wakeups.len() > 1 || self.maintained_at.since(self.yielded_at) >= MAX_TURN_TIME {
                 self.yield_to_tasks(&mut inbox, self.maintained_at).await;
@@ -268,22 +272,26 @@ impl Driver {
             .longest_turn_us
             .raise_to(now.since(self.maintained_at).as_micros() as u64);
         self.note_running(now, Time::ZERO);
+
         self.handle_urgent();
         self.report_live_peers(now);
         self.continue_restores(now);
         self.tick(now);
         self.maintain_shortcuts(now);
         self.links.flush();
+
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
         if let Some(saver) = &mut self.saver {
             saver.save_due_parts(&self.node, &self.shared.runtime);
         }
+
         if let Some(persister) = &mut self.persister {
             persister.retry_due(now);
         }
         self.maintained_at = self.recent_time();
+
         if self.caches.take_due_chores(self.maintained_at) {
             self.do_chores(self.maintained_at);
         }
@@ -340,6 +348,7 @@ impl Driver {
         if now.since(self.yielded_at) < MAX_TURN_TIME {
             return now;
         }
+
         self.yield_to_tasks(inbox, now).await;
         self.confirm_writes(inbox.take_write_results());
         self.recent_time()
@@ -365,10 +374,12 @@ impl Driver {
         let mut events = take(&mut inbox.session_events);
         let mut reports = take(&mut inbox.reports);
         let mut commands = take(&mut inbox.commands);
+
         for event in events.drain(..) {
             let now = self.maintain_and_yield(inbox).await;
             self.handle_session_event(now, event);
         }
+
         for ChildReport { hub, sequence, report } in reports.drain(..) {
             // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
             // for a handover, and a due timer may resume that child.
@@ -395,10 +406,12 @@ impl Driver {
                 Report::ShortcutUsed => self.shortcuts.schedule_recall(now),
             }
         }
+
         for command in commands.drain(..) {
             let now = self.maintain_and_yield(inbox).await;
             self.command(now, command);
         }
+
         // Keep the buffers.
         inbox.session_events = events;
         inbox.reports = reports;
@@ -436,6 +449,7 @@ impl Driver {
             self.return_unhandled(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
         }
+
         if self.next_timeout().is_some_and(|at| at <= now) {
             self.handle(now, Input::Tick);
         }
@@ -487,6 +501,7 @@ impl Driver {
         {
             self.journal.record_unawaited(hub, children);
         }
+
         self.settings_monitor.requested(&request);
         let id = RequestId(self.next_request);
         self.next_request += 1;
@@ -499,16 +514,19 @@ impl Driver {
             let _ = answer.send(Err(OpenHubError::AlreadyOpen(hub.id().clone())));
             return;
         }
+
         // Register the hub before the core opens it, because the core's first effects may refer to it.
         self.hubs_mut().insert(hub.clone());
         self.children.open(hub.clone());
         if let Some(disk) = self.persister.as_ref().map(|it| it.load(hub.id(), &self.shared.member.node)) {
             self.step(now, disk);
         }
+
         let mut options = self.hub_options.clone();
         options.move_after_failures = hub.shared().health.limits();
         options.reports_room = true;
         options.startup_nodes = hub.shared().startup_nodes;
+
         let request = Request::OpenHub(hub.config().clone().into(), options);
         // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no
         // addresses to join would wrongly appear ready.
@@ -517,6 +535,7 @@ impl Driver {
         self.announce_handlers(now, &hub, handlers::AwaitedHandlers::default());
         self.refresh_settings(now);
         self.begin_restore(now, hub.id());
+
         if let Ok(outcome) = outcome.try_recv() {
             let _ = answer.send(outcome);
         }
@@ -530,6 +549,7 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
+
         // Kill the children, but keep the hubs listed for as long as the node counts as alive, so that a caller can
         // distinguish an ended hub from an unknown one.
         self.children.kill_all();
@@ -538,14 +558,17 @@ impl Driver {
         self.listen_guard = None;
         self.accepted_links.close();
         while self.accepted_links.try_recv().is_ok() {}
+
         let mut listening = true;
         let until = self.now() + FLUSH_TIMEOUT;
         if let Some(saver) = self.saver.take() {
             saver.finish(&self.node, &self.shared.runtime, until).await;
         }
+
         if let Some(persister) = self.persister.take() {
             persister.finish(&mut inbox, &self.shared.runtime, until).await;
         }
+
         while (listening || !self.links.all_ended()) && self.now() < until {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
             for event in inbox.session_events.drain(..) {
@@ -555,13 +578,16 @@ impl Driver {
                     _ => {}
                 }
             }
+
             // Dropping a command drops its reply channel, so its caller sees that the node has ended.
             inbox.commands.clear();
             inbox.reports.clear();
         }
+
         // Drop the recorder late, because its sink may block on the disk when dropped.
         self.recorder = None;
         tracing::info!(target: LOG, "node ended");
+
         // Drop the inbox last: that wakes the callers that wait for the node to end.
         drop(inbox);
     }

@@ -32,6 +32,7 @@ impl Movable {
             (state.newest_task, state.waker.take())
         };
         replaced.into_iter().for_each(Waker::wake);
+
         runtime.spawn(poll_fn(move |cx| {
             let Some(mut state) = self.0.lock().ok().filter(|state| state.newest_task == task) else {
                 return Poll::Ready(());

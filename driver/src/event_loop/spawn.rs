@@ -126,6 +126,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
                 .into_iter()
                 .for_each(|driver| driver.spawn(&links.runtime))
         };
+
         let guard = links
             .node
             .stall_guard

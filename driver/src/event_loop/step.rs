@@ -83,17 +83,21 @@ impl Driver {
         for witness in self.shared.witness.iter() {
             witness.label(&mut input);
         }
+
         // The caller may have read the clock before a stall, and other steps may have run since.
         let now = if now < self.node.now() { self.now() } else { now };
         // Before the step, because the input may concern calls that have bypassed the core.
         self.recall_for(now, &input);
+
         let mut effects = take(&mut self.effects);
         self.step_core(now, input, &mut effects);
         self.caches.update_after_step(&self.node);
+
         // Before the effects, because the step may have raised the boot, and new links must use the new one.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.apply_effects(now, &mut effects);
         self.effects = effects;
+
         // After the effects, so that no direct message overtakes those that the core has delivered.
         self.open_direct_routes();
     }
@@ -107,10 +111,12 @@ impl Driver {
         for witness in self.shared.witness.iter() {
             witness.input(&input);
         }
+
         self.node.step(now, input, effects);
         for witness in self.shared.witness.iter() {
             witness.effects(&self.node, effects);
         }
+
         for recorder in self.recorder.iter_mut() {
             recorder.effects(effects);
         }

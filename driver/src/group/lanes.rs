@@ -22,6 +22,7 @@ impl<T> Lanes<T> {
         for (lane, item) in items {
             queues.entry(lane).or_default().push_back(item);
         }
+
         Self {
             lanes: queues.into_iter().map(|(_, waiting)| Lane { waiting, in_flight: 0 }).collect(),
             free_slots: slots,
@@ -57,10 +58,12 @@ mod tests {
     fn a_stalled_lane_keeps_only_its_share() {
         let mut lanes = Lanes::new((0..10).map(|item| (item / 5, item)), 2);
         assert_eq!([lanes.admit(), lanes.admit(), lanes.admit()], [Some((0, 0)), Some((1, 5)), None]);
+
         for item in 6..10 {
             lanes.release(1);
             assert_eq!([lanes.admit(), lanes.admit()], [Some((1, item)), None]);
         }
+
         lanes.release(1);
         assert_eq!(lanes.admit(), Some((0, 1)));
         assert_eq!(lanes.into_waiting().collect::<Vec<_>>(), [2, 3, 4]);

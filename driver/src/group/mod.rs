@@ -131,6 +131,7 @@ impl<C: Child> Group<C> {
                 other_kinds.push(spec.id.clone());
             }
         }
+
         (members, Gathered { results: BTreeMap::new(), other_kinds, stale: is_locked || !is_current })
     }
 
@@ -153,6 +154,7 @@ impl<C: Child> Group<C> {
                 gathered.results.insert(id.clone(), Err(GroupError::NoAnswer));
                 open.push(async move { (lane, id, sent.await) });
             }
+
             // Enforce the group's deadline here: a call may wait for a busy driver beyond its own timeout, and a cast
             // has no timeout.
             let next = poll_fn(|cx| match open.poll_next_unpin(cx) {
@@ -163,6 +165,7 @@ impl<C: Child> Group<C> {
             lanes.release(lane);
             gathered.results.insert(id, result.map_err(GroupError::of));
         }
+
         gathered
             .results
             .extend(lanes.into_waiting().map(|id| (id, Err(GroupError::NotSent))));

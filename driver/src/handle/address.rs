@@ -45,6 +45,7 @@ impl<C: Child> ChildAddress<C> {
                 .get(&self.hub)
                 .cloned()
         };
+
         let hub = if *hub.id() == self.hub { Some(hub.clone()) } else { other() };
         let mut child = ChildRef::new(hub.ok_or_else(|| CallRefusal::UnknownHub(self.hub.clone()))?, self.id.clone());
         child.pid = self.pid.clone().map(Into::into);

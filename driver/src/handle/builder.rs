@@ -57,6 +57,7 @@ impl HubBuilder {
         for witness in node.witness.iter() {
             witness.configure(&mut config);
         }
+
         let config = guard_strategies(config, node.witness.as_ref());
         Self {
             node,
@@ -212,6 +213,7 @@ impl HubBuilder {
         if let Some(witness) = self.node.witness.clone() {
             self = witness.equip(&self.config.id.clone(), self);
         }
+
         let Self {
             node,
             config,
@@ -223,11 +225,13 @@ impl HubBuilder {
             min_nodes,
             ..
         } = self;
+
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
         super::weak_quorum::warn(&config);
         let hooks = Hooks::default();
         changes.into_iter().try_for_each(|change| hooks.change(change))?;
+
         let view = ReadView::new(node.map_seed, node.member.clone());
         let (events, _) = broadcast::channel(EVENT_CAPACITY);
         let phase = watch::Sender::new(Some(Phase::Joining));
@@ -268,10 +272,12 @@ impl HubBuilder {
             phase,
             readiness,
         }));
+
         if let Some(strategy) = &hub.0.distributor {
             strategy.set_up(&hub).await.map_err(OpenHubError::Distribution)?;
         }
         hub.0.hooks.hand_to_driver();
+
         for extension in &extensions {
             extension
                 .clone()
@@ -279,15 +285,18 @@ impl HubBuilder {
                 .await
                 .map_err(OpenHubError::Extension)?;
         }
+
         let (answer, opened) = oneshot::channel();
         hub.commands()
             .send(Command::Open { hub: hub.clone(), answer })
             .await
             .map_err(|_| Closed)?;
+
         if children.is_empty() && extensions.is_empty() {
             await_answer(hub.commands(), opened).await??;
             return Ok(hub);
         }
+
         // The hub opens even if the caller cancels, so a task starts the extensions and the static children. The
         // children wait until this function returns or is dropped, which lets the caller subscribe to events first.
         let (opened_tx, outcome) = oneshot::channel();
@@ -301,12 +310,14 @@ impl HubBuilder {
             for extension in extensions.into_iter().filter(|_| is_open) {
                 extension.start(Layer::of(&task_hub)).await;
             }
+
             let _ = opened_tx.send(opened);
             let _ = over.await;
             if is_open && !children.is_empty() {
                 let _ = super::static_children::start(task_hub, children, min_nodes).await;
             }
         }));
+
         outcome.await.map_err(|_| Closed)??;
         Ok(hub)
     }

@@ -66,6 +66,7 @@ impl Hub {
         if let Some(pid) = pid {
             return Box::pin(self.cast_encoded::<C>(Target::Pid(id.clone(), pid.clone()), message, None, resend)).await;
         }
+
         // A full mailbox drops casts. Once it is half full, casts go through the driver, which slows their sender down.
         let sent = self
             .0
@@ -73,6 +74,7 @@ impl Hub {
             .send::<C, _>(id, self.runtime().now(), message, |mailbox, _, message| {
                 mailbox.push_cast(Box::new(Cast::<C>(message)), current_trace(), self.0.node.mailbox_capacity)
             });
+
         let (message, ticket) = match sent {
             Ok(Ok(yields)) => {
                 if yields {
@@ -83,6 +85,7 @@ impl Hub {
             Ok(Err(cast)) => (cast.0, None),
             Err((message, ticket)) => (message, Some(ticket)),
         };
+
         Box::pin(self.cast_encoded::<C>(Target::Child(id.clone()), message, ticket, resend)).await
     }
 
@@ -100,6 +103,7 @@ impl Hub {
                 .await
                 .map(drop);
         };
+
         let sending = PendingSend { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
         Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
     }
@@ -141,21 +145,25 @@ impl Hub {
                 .record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
             return result;
         }
+
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
             if CurrentInstance::get() == Some(CurrentInstance::of(mailbox)) {
                 return DirectAttempt::ToItself;
             }
+
             let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
             match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
                 Some(unwatched) => DirectAttempt::Queued(call, kind, unwatched.then(|| mailbox.clone())),
                 None => DirectAttempt::Full(call),
             }
         });
+
         let outcome = match sent {
             Ok(DirectAttempt::Queued(call, kind, unwatched)) => {
                 if let Some(mailbox) = unwatched {
                     self.0.watchdog.watch(mailbox, self.runtime(), now);
                 }
+
                 let mut timer = None;
                 match poll_fn(|cx| self.poll_answer(&call, deadline, &mut timer, cx)).await {
                     Some(Answer::Reply(reply)) => {
@@ -183,6 +191,7 @@ impl Hub {
             }
             Err((message, ticket)) => Ok((message, Some(ticket))),
         };
+
         let result = match outcome {
             // Boxed, to keep the future of a direct call small.
             Ok((message, ticket)) => {
@@ -190,6 +199,7 @@ impl Hub {
             }
             Err(error) => Err(error),
         };
+
         self.0
             .timing
             .record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
@@ -209,6 +219,7 @@ impl Hub {
             answer @ Poll::Ready(Some(_)) => return answer,
             _ => {}
         }
+
         timer
             .as_mut()
             .map_or(Poll::Pending, |timer| timer.as_mut().poll(cx).map(|()| None))
@@ -233,6 +244,7 @@ impl Hub {
                 Box::pin(PendingSend { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
             }
         };
+
         Ok(codec::decode(&reply?)?)
     }
 
@@ -252,15 +264,18 @@ impl Hub {
             }
             None => self.ask_driver(to, payload, options, ticket).await?,
         };
+
         let result = match reply {
             Reply::Call(reply) => reply,
             Reply::Cast(sent) => sent.map(|()| Bytes::new()),
             _ => return Err(Closed.into()),
         };
+
         // For the core, a child of another kind is not found.
         if let (Err(Refusal::NotFound(id)), Some(kind)) = (&result, kind) {
             self.expect_kind(id, kind.as_str())?;
         }
+
         Ok(result?)
     }
 
@@ -280,6 +295,7 @@ impl Hub {
             .map(|(sender, refused)| MailboxCheck { sender, refused });
         let request = Request::Send { hub: self.id().clone(), to, payload, options };
         permit.send(Command::Message { request, ticket, hold, mailbox_check, answer });
+
         let reply = await_answer(self.commands(), reply).await;
         reply.map_err(|closed| refusal.and_then(|mut refusal| refusal.try_recv().ok()).unwrap_or(closed.into()))
     }

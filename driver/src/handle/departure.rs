@@ -33,9 +33,11 @@ pub(super) async fn depart(
             }
         }
     }
+
     if tasks.is_empty() {
         return ask(&node.commands, request(deadline)).await;
     }
+
     let shared = node.clone();
     let (answer, reply) = oneshot::channel();
     // In a task, because the leave goes on even if the caller drops its future.
@@ -49,10 +51,12 @@ pub(super) async fn depart(
                 return;
             }
         }
+
         let mut poll_tasks = move |cx: &mut Context<'_>| {
             tasks.retain_mut(|task| task.as_mut().poll(cx).is_pending());
             if tasks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         };
+
         // Programs take `NotReady::Leaving` as final, so a leave that may yet be refused does not report it.
         let is_forced = !matches!(request(deadline), Request::TryLeave { .. });
         if is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await {
@@ -60,12 +64,14 @@ pub(super) async fn depart(
                 hub.shared().update_readiness(|obstacles| obstacles.forced_leaves += 1);
             }
             poll_fn(poll_tasks).await;
+
             for hub in hubs.iter() {
                 hub.shared().update_readiness(|obstacles| obstacles.forced_leaves -= 1);
             }
         } else {
             poll_fn(poll_tasks).await;
         }
+
         let remaining = deadline.saturating_sub(shared.runtime.now().since(began));
         let Ok(reply) = ask(&shared.commands, request(remaining)).await else { return };
         if matches!(reply, Reply::Stayed(_)) {
@@ -73,7 +79,9 @@ pub(super) async fn depart(
                 extension.stay(layer);
             }
         }
+
         let _ = answer.send(reply);
     }));
+
     await_answer(&node.commands, reply).await
 }

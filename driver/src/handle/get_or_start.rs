@@ -75,6 +75,7 @@ impl Hub {
             let checked = self.check_start(std::slice::from_ref(&spec), timeout).await;
             checked.map_err(|refusal| GetOrStartError::Failed { id: id.clone(), reason: refusal.to_string() })?;
         }
+
         while !self.is_child_running::<C>(&id)? {
             let hub = self.id().clone();
             let timeout = deadline.since(runtime.now());
@@ -83,6 +84,7 @@ impl Hub {
             let mut guard = CancelOnDrop(Some(&self.0.node.has_cancelled));
             let reply = ask(self.commands(), Request::GetOrStart { hub, spec: spec.clone(), timeout }).await?;
             guard.0.take();
+
             match reply {
                 Reply::GetOrStart(Ok(_)) => break,
                 Reply::GetOrStart(Err(Refusal::Overloaded(_))) if runtime.now() < deadline => {
@@ -92,6 +94,7 @@ impl Hub {
                 _ => return Err(Closed.into()),
             }
         }
+
         let mut child = ChildRef::new(self.clone(), id);
         child.resend = C::IDLE_TIMEOUT.map(|_| ResendPolicy { waits_for_room: false, spec: Some(spec) }.into());
         Ok(child)
@@ -113,6 +116,7 @@ impl Hub {
         if self.is_locked() {
             return Err(GetOrStartError::Locked(self.id().clone()));
         }
+
         let is_behind = self.0.has_unapplied_endings();
         let Some((spec, runs)) = self.0.view.declared(id) else { return Ok(false) };
         check_kind::<C>(&spec)?;

@@ -34,6 +34,7 @@ impl Hub {
         if let Some(pid) = result.pid().filter(|_| !result.rollback) {
             return Ok(Ok(pid.clone()));
         }
+
         let unknown = || Failure { id, node: None, reason: ChildFailure::Timeout };
         Ok(Err(result.errors.pop().unwrap_or_else(unknown)))
     }

@@ -44,6 +44,7 @@ impl Hub {
             Reply::Stayed(Stayed::LastCopies(mut last)) => last.pop().map(LeaveHubError::LastCopies),
             _ => None,
         };
+
         Err(refusal.unwrap_or(Closed.into()))
     }
 }

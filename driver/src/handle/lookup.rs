@@ -118,6 +118,7 @@ impl<'a> ChildQuery<'a> {
         if !self.metadata.is_empty() {
             children.retain(|_, child| child.spec.as_deref().is_some_and(|spec| self.matches(spec)));
         }
+
         if self.local {
             let member = self.hub.member();
             children.retain(|_, child| {
@@ -127,6 +128,7 @@ impl<'a> ChildQuery<'a> {
                 !child.placements.is_empty()
             });
         }
+
         children
     }
 
@@ -155,10 +157,12 @@ impl<'a> ChildQuery<'a> {
                 .map(|(member, count)| (member.node, count))
                 .collect();
         }
+
         let mut counts = BTreeMap::new();
         for copy in self.lookups().into_values().flat_map(|child| child.placements) {
             *counts.entry(copy.pid.node).or_default() += 1;
         }
+
         counts
     }
 

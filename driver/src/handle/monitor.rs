@@ -96,6 +96,7 @@ impl<C: Child> Context<C> {
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
         let narrator = Narrator::of(self);
         narrator.note(format_args!("watches {id}"));
+
         let ended = async move {
             let ended = async {
                 let pid = match pid {
@@ -104,10 +105,12 @@ impl<C: Child> Context<C> {
                 };
                 Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
             };
+
             let ended = ended.await;
             narrator.note(format_args!("ends its watch of {id} with {ended:?}"));
             ended
         };
+
         self.spawn_cancellable(ended, then)
     }
 }

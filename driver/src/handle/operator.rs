@@ -92,6 +92,7 @@ impl Operator<'_> {
         for extension in &self.hub.shared().extensions {
             left += extension.clone().after_drain(Layer::of(self.hub), until).await;
         }
+
         Ok(left)
     }
 

@@ -72,6 +72,7 @@ impl NodeHandle {
                 hub.ready().await?;
             }
         }
+
         Ok(())
     }
 }

@@ -62,6 +62,7 @@ impl PendingSend<'_> {
             let mut options = from_here(SendOptions::call(timeout), Some(C::KIND));
             options.is_call = self.is_call;
             options.waits_for_room = self.resend.waits_for_room || !self.is_call;
+
             let sent = match (!self.is_call).then(|| hub.node_for_offer(&to)).flatten() {
                 None => hub.send(to, payload, options, ticket).await,
                 Some(node) => {
@@ -71,15 +72,18 @@ impl PendingSend<'_> {
                 }
             };
             slowest = slowest.max(runtime.now().since(began));
+
             let may_repeat = match &sent {
                 Err(CallError::Refused(Refusal::Overloaded(_))) => self.resend.waits_for_room || !self.is_call,
                 Err(CallError::Refused(Refusal::NotFound(_))) => self.expects_child::<C>(hub).await?,
                 _ => false,
             };
+
             // An attempt that times out would leave the caller in doubt, so begin none that is likely to.
             if !may_repeat || runtime.now() + pause + slowest * 2 >= self.deadline {
                 return sent;
             }
+
             if !pause.is_zero() {
                 runtime.sleep_until(runtime.now() + pause).await;
             }
@@ -149,6 +153,7 @@ pub(crate) fn handle_offer(layer: Layer, offer: Bytes, responder: Responder<Byte
     };
     let hub = layer.hub().clone();
     let id = to.id().clone();
+
     let mut options = from_here(SendOptions::cast(), None);
     options.waits_for_room = true;
     options.timeout = OFFER_WAIT;
@@ -161,12 +166,14 @@ pub(crate) fn handle_offer(layer: Layer, offer: Bytes, responder: Responder<Byte
         } else {
             Err(Refusal::NotFound(id.clone()).into())
         };
+
         let taken = sent.map(drop).map_err(|error| match error {
             // The sender's node is in order, and should look for the next instance.
             CallError::Refused(Refusal::Locked(_) | Refusal::UnknownHub(_)) => Refusal::NotFound(id),
             CallError::Refused(refusal) => refusal,
             _ => Refusal::Gone(id),
         });
+
         if let Ok(answer) = layer::encode(&taken, limits::PAYLOAD) {
             responder.send(answer);
         }

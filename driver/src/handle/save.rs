@@ -28,6 +28,7 @@ impl Hub {
             .send(Command::Save { hub: self.id().clone(), answer })
             .await
             .map_err(|_| Closed)?;
+
         unless(deadline, await_answer(self.commands(), saved))
             .await
             .map_err(|()| SaveError::Timeout(self.id().clone()))??

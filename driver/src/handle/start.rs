@@ -135,6 +135,7 @@ impl StartChildren {
         self.options.wait = false;
         let save_wait = self.save_wait()?;
         self.check().await?;
+
         let (hub, request) = self.request();
         match ask(hub.commands(), request).await? {
             Reply::Start(outcome) => match outcome? {
@@ -173,6 +174,7 @@ impl StartChildren {
                 Err(_) => return Err(Closed.into()),
             }
         }
+
         let result = self.await?;
         let started = result.started.iter().filter_map(|(id, _)| watches.remove(id)).collect();
         Ok((result, started))
@@ -199,6 +201,7 @@ impl StartChildren {
         if !self.wait_for_quorum {
             return ask(hub.commands(), self.request().1).await;
         }
+
         loop {
             if !(hub.is_locked() && hub.is_alive()) {
                 match ask(hub.commands(), self.clone().request().1).await? {
@@ -206,6 +209,7 @@ impl StartChildren {
                     reply => return Ok(reply),
                 }
             }
+
             let runtime = hub.runtime();
             runtime.sleep_until(runtime.now() + QUORUM_POLL_PERIOD).await;
         }
@@ -242,12 +246,14 @@ impl IntoFuture for StartChildren {
             let silent = self.silent;
             let save_wait = self.save_wait()?;
             self.check().await?;
+
             let result = outcome(self.ask().await?)?;
             if !silent {
                 for failure in result.errors.iter() {
                     log_failure(&hub, failure, result.rollback);
                 }
             }
+
             save_wait.wait(&hub).await?;
             Ok(result)
         })

@@ -48,9 +48,11 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
     if hub.members().len() < min_nodes {
         tracing::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
     }
+
     wait_until(&hub, || hub.members().len() >= min_nodes).await?;
     wait_until(&hub, || !hub.is_locked()).await?;
     children.retain(|spec| hub.0.view.declared(&spec.id).is_none());
+
     let layer = Layer::of(&hub);
     let mut events = hub.events();
     let mut pause = MIN_BACKOFF;
@@ -72,11 +74,13 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
                 }
             }
         }
+
         if let Some((id, reason)) = &failed.last_failure {
             let message = format!("static children that do not run: {}, such as {id}: {reason}", failed.ids.len());
             let remedy = "mend the cause, or take the child out of `static_children`; the node keeps trying";
             layer.warn(4 * MAX_BACKOFF, Symptom::new(CHECK, "a first start fails", &message, remedy));
         }
+
         // Another node may start a child meanwhile. A retry must not undo a later stop, or repeat a finished job.
         let started_elsewhere = async {
             while !failed.ids.is_empty()
@@ -89,17 +93,21 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
                 }
             }
         };
+
         let may_retry = async {
             hub.runtime().sleep_until(hub.runtime().now() + pause).await;
             wait_until(&hub, || !hub.is_locked()).await
         };
         let _ = unless(started_elsewhere, may_retry).await;
+
         if !hub.is_alive() {
             return Err(Closed);
         }
+
         children.retain(|spec| failed.ids.contains(&spec.id));
         pause = MAX_BACKOFF.min(pause * 2);
     }
+
     layer.vitals().withdraw_symptoms(CHECK);
     Ok(())
 }
@@ -124,6 +132,7 @@ async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -
                 open.push((&spec.id, submit(hub.commands(), request).await?));
             }
         }
+
         for (id, reply) in open {
             match await_answer(hub.commands(), reply).await? {
                 Reply::GetOrStart(Ok(_) | Err(GetOrStartError::OtherKind(..))) => {}
@@ -133,6 +142,7 @@ async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -
             }
         }
     }
+
     Ok(failed)
 }
 
@@ -143,6 +153,7 @@ async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Res
     if jobs.is_empty() {
         return Ok(failed);
     }
+
     let options = StartOptions { check_existing: false, timeout, ..StartOptions::default() };
     match ask(hub.commands(), Request::Start { hub: hub.id().clone(), children: jobs.clone(), options }).await? {
         Reply::Start(Ok(StartOutcome::Done(result))) => {
@@ -161,6 +172,7 @@ async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Res
         }
         _ => return Err(Closed),
     }
+
     Ok(failed)
 }
 

@@ -48,6 +48,7 @@ impl HandlerTimeouts {
                 .filter(|handler| handler.is_before);
             before.map(|handler| handler.timeout).reduce(Duration::saturating_add)
         };
+
         Self {
             members: sum(&MEMBERSHIP_HOOKS),
             starts: sum(&[HookKind::PreChildrenStart]),
@@ -132,10 +133,12 @@ impl Dispatcher {
         if self.limits.for_starts().is_zero() {
             return self.queue.alter(instance);
         }
+
         self.batch.push(instance);
         if self.batch.len() < self.batch_size {
             return;
         }
+
         // New and restarting children have nothing to do with a change of members, and do not wait for its handlers.
         let is_behind = self.has_pending_jobs();
         let (held, free): (Vec<_>, Vec<_>) =
@@ -171,6 +174,7 @@ impl Dispatcher {
             .filter(|_| after_members)
             .map(|limit| hub.runtime().now() + limit);
         let Some(room) = self.reserve_slot() else { return action() };
+
         room.send(Box::pin(async move {
             if let Some(until) = until {
                 let _ = unless(hub.runtime().sleep_until(until), ended.wait_for(|ended| *ended >= turn)).await;
@@ -210,6 +214,7 @@ impl Dispatcher {
                 .spawn(Box::pin(waiting.for_each_concurrent(MAX_QUEUED, std::convert::identity)));
             jobs
         });
+
         jobs.try_reserve().inspect_err(|_| queue.note_dropped()).ok()
     }
 }

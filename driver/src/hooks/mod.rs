@@ -91,6 +91,7 @@ impl HookHandler {
                 None => Box::pin(async {}),
             }
         };
+
         Self::from_callback(id, Callback::Notify(TypeId::of::<E>(), Arc::new(notify)))
     }
 

@@ -73,6 +73,7 @@ impl Hooks {
         if let Some(wrong) = group.iter().find(|handler| !handler.fits_kind(kind)) {
             return Err(HookError::WrongKind { kind, id: wrong.id.clone() });
         }
+
         let mut all = self.of(kind).to_vec();
         let mut taken: BTreeSet<_> = all.iter().map(|handler| handler.id.clone()).collect();
         let ids: Vec<_> = group
@@ -83,6 +84,7 @@ impl Hooks {
         if !ids.is_empty() {
             return Err(HookError::AlreadyRegistered { kind, ids: ids.into_iter().cloned().collect() });
         }
+
         all.extend_from_slice(group);
         // The sort is stable, so handlers of equal priority stay in the order of their registration.
         all.sort_by_key(|handler| std::cmp::Reverse(handler.priority));
@@ -141,6 +143,7 @@ mod tests {
         let hooks = Hooks::default();
         let kind = HookKind::ChildRegistered;
         assert!(!hooks.has_handlers(kind));
+
         hooks
             .change(Change::Register(kind, vec![handler("b", 0), handler("low", -1), handler("a", 0)]))
             .unwrap();
@@ -156,11 +159,13 @@ mod tests {
         let hooks = Hooks::default();
         let kind = HookKind::ChildRegistered;
         hooks.change(Change::Register(kind, vec![handler("a", 0)])).unwrap();
+
         let refused = hooks.change(Change::Register(kind, vec![handler("b", 0), handler("a", 0)]));
         assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["a".into()] }));
         let refused = hooks.change(Change::Register(kind, vec![handler("c", 0), handler("c", 0)]));
         assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["c".into()] }));
         assert_eq!(ids(&hooks, kind), ["a"]);
+
         // The same id is allowed for another kind.
         hooks
             .change(Change::Register(HookKind::PreNodeJoin, vec![handler("a", 0)]))
@@ -178,6 +183,7 @@ mod tests {
             .unwrap();
         hooks.change(Change::Cancel(kind, vec!["a".into(), "nobody".into()])).unwrap();
         assert_eq!(ids(&hooks, kind), ["b"]);
+
         hooks.change(Change::Cancel(kind, vec!["b".into()])).unwrap();
         assert!(!hooks.has_handlers(kind) && hooks.list().is_empty());
     }
@@ -188,6 +194,7 @@ mod tests {
         let alter = || HookHandler::alter("x", |_, spec| async { spec });
         let refused = hooks.change(Change::Register(HookKind::ChildRegistered, vec![alter()]));
         assert_eq!(refused, Err(HookError::WrongKind { kind: HookKind::ChildRegistered, id: "x".into() }));
+
         let refused = hooks.change(Change::Register(HookKind::ChildDataAlter, vec![handler("x", 0)]));
         assert_eq!(refused, Err(HookError::WrongKind { kind: HookKind::ChildDataAlter, id: "x".into() }));
         hooks.change(Change::Register(HookKind::ChildDataAlter, vec![alter()])).unwrap();

@@ -95,6 +95,7 @@ impl Queue {
         } else if self.jobs.capacity() > MAX_QUEUED / 2 {
             self.is_full.store(false, Ordering::Relaxed);
         }
+
         is_sent
     }
 
@@ -166,6 +167,7 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
             }
             break;
         }
+
         *is_late = false;
         let given = ChildSpec::clone(&spec);
         let nodes = instance.nodes.clone();
@@ -180,9 +182,11 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
             }
             Err(why) => why,
         };
+
         report_unaltered(hub, &spec, handler, &why);
         report(hub, HookKind::ChildDataAlter, handler, why);
     }
+
     discard(handlers);
     spec
 }
@@ -203,6 +207,7 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
             Err(text) => return Poll::Ready(Err(noted(text))),
             Ok(Poll::Pending) => {}
         }
+
         // Most handlers finish at once, so create the timer only for one that waits.
         let runtime = hub.runtime();
         let sleep = sleep.get_or_insert_with(|| runtime.sleep_until(runtime.now() + limit));
@@ -212,6 +217,7 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
             .map(|()| Err(smol_str::format_smolstr!("it took longer than {limit:?}")))
     })
     .await;
+
     // Dropping an aborted handler also runs user code, which may panic.
     let dropped = catch_panic(|| drop(future.take())).map_err(noted);
     ended.and_then(|value| dropped.map(|()| value))

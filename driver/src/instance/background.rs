@@ -87,6 +87,7 @@ impl<C: Child> Background<C> {
                 return polled;
             }
         }
+
         Poll::Pending
     }
 
@@ -104,6 +105,7 @@ impl<C: Child> Background<C> {
                 return Poll::Ready(event);
             }
         }
+
         Poll::Pending
     }
 
@@ -151,6 +153,7 @@ impl<C: Child> Tasks<C> {
                 Ok(event) => sender.send((event, None)).err(),
                 Err(()) => None,
             };
+
             // Ignore panics while dropping `work` and its unsent result: either one is left over only if the instance
             // has already ended.
             let _ = catch_panic(|| work.set(None));

@@ -12,6 +12,7 @@ pub(super) fn pack<C: Child>(ctx: &mut Context<C>) -> Result<Belongings, ChildEr
     {
         belongings.events = ctx.pack_events()?;
     }
+
     belongings.timers = super::timers::moving::pack(ctx)?;
     belongings.watches = super::watches::pack(ctx);
     Ok(belongings)

@@ -21,6 +21,7 @@ pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -
     if ctx.deferred_replies().is_none() {
         return Some(freeze);
     }
+
     // Wait at most half of the remaining time; the other half is for `prepare_handover`.
     let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.until.since(ctx.now()) / 2));
     ctx.background.get_or_insert_default().handover = Some(Box::new((freeze, Box::pin(wait))));
@@ -44,6 +45,7 @@ pub(super) async fn prepare<C: Child>(
             {
                 return ended;
             }
+
             let snapshot = async {
                 // The last handlers may have attached more, such as the socket that a task has just opened.
                 serving::detach(ctx).await;
@@ -52,16 +54,20 @@ pub(super) async fn prepare<C: Child>(
                 if !belongings.is_empty() {
                     report(ctx, ChildEvent::Belongings { attempt: freeze.attempt, belongings: Box::new(belongings) });
                 }
+
                 Ok(state)
             };
+
             guarded_until(mailbox, until, snapshot).await
         }
         unfinished => unfinished.map(|_| None),
     };
+
     let (state, cut) = split_result(prepared);
     if matches!(cut, Some(Interruption::Killed { .. })) {
         return outcome(ctx, cut);
     }
+
     // If the child has no state to hand over, report an empty state.
     let state = state.map(|state| state.flatten().map_or_else(Bytes::new, State::into_bytes));
     // `queued` is a placeholder, which `Children::apply_event` replaces with the mailbox's messages. The task cannot
@@ -81,12 +87,14 @@ pub(super) async fn accept_state<C: Child>(
     if why != StateUse::Handover {
         super::timers::moving::report_unmerged(ctx, belongings.as_deref());
     }
+
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, cut) = match why {
         StateUse::Handover => {
             if !has_begin_serving::<C>() {
                 mailbox.take_snapshot();
             }
+
             let state = State::received(state);
             let adopted = adopt(child, ctx, state.clone(), belongings.as_deref());
             let (result, cut) = split_result(guarded_until(mailbox, until, adopted).await);
@@ -97,6 +105,7 @@ pub(super) async fn accept_state<C: Child>(
                 Err(error) if state.is_undecodable() => Trial::Undecodable(error.clone()),
                 _ => Trial::Inconclusive,
             };
+
             ctx.hub()
                 .shared()
                 .report(ctx.sequence(), Report::StateTried(ctx.id().clone(), trial));
@@ -110,9 +119,11 @@ pub(super) async fn accept_state<C: Child>(
             split_result(guarded_until(mailbox, until, async { child.merge(state, ctx).await }).await)
         }
     };
+
     if matches!(cut, Some(Interruption::Killed { .. })) {
         return outcome(ctx, cut);
     }
+
     report(ctx, ChildEvent::StateTaken { result: result.map(drop) });
     yield_now().await;
     outcome(ctx, cut)

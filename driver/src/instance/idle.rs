@@ -27,11 +27,13 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
             .is_some_and(|background| background.streamed_replies > 0);
         let owes_replies = streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
         mailbox.count_idle_tick(owes_replies || ctx.named_timer_count() > 0);
+
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);
         }
         set_timer(ctx, &mailbox);
     };
+
     ctx.background
         .get_or_insert_default()
         .timers

@@ -189,6 +189,7 @@ impl Mailbox {
         if state.queue.len() >= state.capacity(capacity) {
             return None;
         }
+
         state.queue.push_back(MailboxEntry::Call(call, trace));
         let watched = std::mem::replace(&mut state.is_watched, true);
         wake(state, WaitsFor::Message);
@@ -207,6 +208,7 @@ impl Mailbox {
         if state.queue.len() >= cast_capacity(state.capacity(capacity)) {
             return Err(cast);
         }
+
         state.queue.push_back(MailboxEntry::Cast(cast, trace));
         state.casts = (state.casts + 1) % CASTS_BEFORE_YIELD;
         let yields = state.casts == 0;
@@ -221,6 +223,7 @@ impl Mailbox {
         for call in state.current_call.iter() {
             call.set_slow();
         }
+
         for letter in &state.queue {
             if let MailboxEntry::Call(call, _) = letter {
                 call.set_slow();
@@ -235,6 +238,7 @@ impl Mailbox {
         let current_call = state.current_call.take();
         let queue = std::mem::take(&mut state.queue);
         drop(state);
+
         for letter in current_call.map(|call| MailboxEntry::Call(call, None)).into_iter().chain(queue) {
             if let MailboxEntry::Call(call, _) = &letter {
                 call.abort();
@@ -308,6 +312,7 @@ impl Mailbox {
         if self.is_killed() || state.stop.is_some() || state.must_freeze() {
             return Poll::Ready(());
         }
+
         state.waits_for = WaitsFor::Command;
         register(&mut state, cx);
         Poll::Pending
@@ -397,6 +402,7 @@ impl Mailbox {
                 Some(QueuedMessage::new(None, payload?, trace))
             }
         });
+
         forwarded.collect()
     }
 
@@ -410,6 +416,7 @@ impl Mailbox {
         if self.is_killed() {
             return Poll::Ready(NextAction::Killed);
         }
+
         // If the task runs late, a lock's stop may have caught up with its request for the last snapshot.
         let is_asked = state.must_freeze();
         if let Some(why) = state.stop.take_if(|why| !(is_asked && *why == StopReason::Locked)) {
@@ -418,18 +425,21 @@ impl Mailbox {
         if let Some(next) = state.commands.as_mut().and_then(|commands| commands.next()) {
             return Poll::Ready(next);
         }
+
         state.commands.take_if(|commands| commands.snapshot.is_none());
         if serving && let Some(letter) = state.queue.pop_front() {
             self.idle_ticks.store(0, Ordering::Relaxed);
             if let MailboxEntry::Call(call, _) = &letter {
                 state.current_call = Some(call.clone());
             }
+
             // Free the buffer, so that an idle child uses little memory.
             if state.queue.is_empty() && state.queue.capacity() > 4 {
                 state.queue = VecDeque::new();
             }
             return Poll::Ready(NextAction::Message(letter));
         }
+
         state.waits_for = if serving { WaitsFor::Message } else { WaitsFor::Command };
         register(&mut state, cx);
         Poll::Pending
@@ -452,6 +462,7 @@ impl Mailbox {
         if self.is_killed() {
             return Poll::Ready(());
         }
+
         state.waits_for = WaitsFor::Kill;
         register(&mut state, cx);
         Poll::Pending
@@ -496,11 +507,13 @@ impl PendingCommands {
         if let Some((role, token)) = self.role.take() {
             return Some(NextAction::Role(role, token));
         }
+
         // Run a pending `AcceptState` before a pending `Freeze`, so that the state handed to a successor includes the
         // state just received from another copy.
         if let Some(take) = self.accept_state.take() {
             return Some(NextAction::AcceptState(take));
         }
+
         self.freeze.take().map(NextAction::Freeze)
     }
 }

@@ -145,11 +145,13 @@ fn run_after_start<C: Child>(
     async move {
         let mut alive = beginning.await;
         let Some(here) = &mut alive else { return };
+
         report(&here.ctx, ChildEvent::Started);
         here.should_park = here.ctx.waits_only_for_messages();
         if !here.should_park {
             yield_now().await;
         }
+
         while let Some(here) = &mut alive {
             let reason = {
                 // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
@@ -161,6 +163,7 @@ fn run_after_start<C: Child>(
                 })
                 .await
             };
+
             let reason = reason.unwrap_or_else(|text| {
                 note_panic(&here.ctx);
                 ExitReason::Error(text)
@@ -193,6 +196,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
     if let Some(capacity) = C::MAILBOX_CAPACITY {
         mailbox.set_capacity(capacity);
     }
+
     let args = catch_panic(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
@@ -205,11 +209,13 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
                 ctx.report_move_deferral(&child);
                 Ok(child)
             };
+
             guarded(&mailbox, start).await
         }
         Ok(Err(error)) => Ok(Err(ChildError::new(format!("its arguments do not fit: {error}")))),
         Err(text) => Err(Interruption::Panicked(text)),
     };
+
     mailbox.blocking.report(&ctx, Some(Callback::Start));
     let reason = match started {
         Ok(Ok(child)) => {
@@ -228,6 +234,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
             KILLED_EARLY
         }
     };
+
     let hub = ctx.hub().clone();
     let sequence = ctx.sequence();
     let tasks = ctx.tasks_ended();
@@ -243,8 +250,10 @@ fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
     let hub = ctx.hub().clone();
     let sequence = ctx.sequence();
     let tasks = ctx.tasks_ended();
+
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
     drop_guarded(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
+
     let panicked = drop_guarded(&hub, child).or(drop_guarded(&hub, ctx));
     let reason = match (panicked, reason) {
         // A panic in `drop` does not turn a requested stop or a kill into a failure.
@@ -311,6 +320,7 @@ impl<C: Child> LiveInstance<C> {
                 self.callbacks_since_yield = 0;
                 yield_now().await;
             }
+
             let outcome = match self.ctx.take_end() {
                 Some(cause) => {
                     self.running = Some(Callback::Stop);
@@ -322,11 +332,13 @@ impl<C: Child> LiveInstance<C> {
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
                     self.mailbox.progress.callback_begins();
                     self.last_was_message = matches!(todo, Todo::Inbox(NextAction::Message(_)));
+
                     if self.mailbox.take_room_watch() {
                         self.ctx.hub().shared().report(self.ctx.sequence(), Report::Room);
                     }
                     self.show_trace(&todo);
                     self.running = self.callback_of(&todo);
+
                     if crate::spans::are_on() {
                         self.traced_callback(todo)
                     } else {
@@ -336,6 +348,7 @@ impl<C: Child> LiveInstance<C> {
             };
             let outcome = outcome.await;
             self.mailbox.blocking.report(&self.ctx, self.running);
+
             match outcome {
                 Outcome::Done => {}
                 Outcome::Reported => self.should_park = true,
@@ -357,11 +370,13 @@ impl<C: Child> LiveInstance<C> {
             should_park,
             ..
         } = self;
+
         if std::mem::take(should_park) {
             *turn = 0;
             mailbox.park(cx);
             return Poll::Pending;
         }
+
         if *serving && *last_was_message && ctx.background.is_some() {
             if let Poll::Ready(order) = mailbox.poll_next(false, cx) {
                 return Poll::Ready(Todo::Inbox(order));
@@ -370,9 +385,11 @@ impl<C: Child> LiveInstance<C> {
                 return Poll::Ready(Todo::Background(event));
             }
         }
+
         if let Poll::Ready(next) = mailbox.poll_next(*serving, cx) {
             return Poll::Ready(Todo::Inbox(next));
         }
+
         if let Some(background) = &mut ctx.background {
             if let Some(freeze) = background.due_handover(cx) {
                 return Poll::Ready(Todo::Prepare(freeze));
@@ -383,6 +400,7 @@ impl<C: Child> LiveInstance<C> {
                 return Poll::Ready(Todo::Background(event));
             }
         }
+
         *turn = 0;
         Poll::Pending
     }
@@ -450,6 +468,7 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
         StopCause::Done => ExitReason::Normal,
         StopCause::Failed(error) => ExitReason::Error(error.clone().into_text()),
     };
+
     let last = async {
         serving::detach(ctx).await;
         child.stop(cause, ctx).await;
@@ -522,6 +541,7 @@ async fn handle_message<C: Child>(
     if let Some(deferred) = ctx.deferred_replies() {
         deferred.discard_unbound();
     }
+
     let is_encoded = matches!(caller, Some(Caller::Encoded(..)));
     // Pass the reply through a variable: as the future's output it would be moved through the layers of `guarded`,
     // which measurably slows a local call.
@@ -532,16 +552,19 @@ async fn handle_message<C: Child>(
         // as "the job has begun" can then be sure that the child's move to another node is already deferred.
         ctx.report_move_deferral(child);
     };
+
     let outcome = match guarded(mailbox, handle).await {
         Ok(()) => {
             if let Some(deferred) = ctx.deferred_replies() {
                 caller = caller.and_then(|caller| deferred.bind(caller));
             }
+
             if let Some(caller) = caller
                 && let Some(reply) = reply
             {
                 caller.reply(ctx.hub(), ctx.sequence(), Ok(reply));
             }
+
             Outcome::Done
         }
         Err(Interruption::Panicked(text)) => {
@@ -555,12 +578,14 @@ async fn handle_message<C: Child>(
         }
         Err(killed) => return outcome(ctx, Some(killed)),
     };
+
     if is_encoded {
         if matches!(outcome, Outcome::Done) && ctx.waits_only_for_messages() {
             return Outcome::Reported;
         }
         yield_now().await;
     }
+
     outcome
 }
 
@@ -584,12 +609,14 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
         if mailbox.is_killed() {
             return Poll::Ready(Err(Interruption::Killed { panicked: false }));
         }
+
         let step = || {
             callback
                 .as_mut()
                 .as_pin_mut()
                 .map_or(Poll::Pending, |callback| callback.poll(cx))
         };
+
         match current::CurrentInstance::of(mailbox).during(|| mailbox.blocking.timed(|| catch_panic(step))) {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Interruption::Killed { panicked: false })),
@@ -597,6 +624,7 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
         }
     })
     .await;
+
     // Dropping the callback's future runs user code, which may panic too.
     match (result, catch_panic(|| callback.set(None))) {
         (Err(Interruption::Killed { .. }), Err(_)) => Err(Interruption::Killed { panicked: true }),
@@ -624,6 +652,7 @@ async fn guarded_until<T>(
         }
     })
     .await;
+
     match catch_panic(|| callback.set(None)) {
         Err(text) if result.is_ok() => Err(Interruption::Panicked(text)),
         _ => result,

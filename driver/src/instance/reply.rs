@@ -93,6 +93,7 @@ impl<C: Child> Caller<C> {
                 {
                     return;
                 }
+
                 hub.shared().report(sequence, ChildEvent::Replied { call, reply });
             }
         }
@@ -128,6 +129,7 @@ impl<C: Child> DeferredReplies<C> {
         let mut state = self.state();
         state.last_responder += 1;
         state.unbound = Some(None);
+
         let deferred = Arc::downgrade(self);
         let number = state.last_responder;
         Responder(Some(Box::new(move |outcome| {
@@ -154,6 +156,7 @@ impl<C: Child> DeferredReplies<C> {
                     // only calls that are in a mailbox or being handled.
                     call.set_slow();
                 }
+
                 let number = state.last_responder;
                 state.callers.insert(number, caller);
             }
@@ -162,6 +165,7 @@ impl<C: Child> DeferredReplies<C> {
                 caller.reply(&self.hub, self.sequence, outcome);
             }
         }
+
         None
     }
 

@@ -31,11 +31,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn begin_serving<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox) -> Outcome {
     let snapshot = mailbox.take_snapshot();
     ctx.may_retry = snapshot.is_some();
+
     let interruption = guarded(mailbox, serving::begin(child, ctx)).await.err();
     match snapshot.filter(|_| interruption.is_some() || ctx.is_ending()) {
         Some(snapshot) => mailbox.keep_snapshot(snapshot),
         None => ctx.may_retry = false,
     }
+
     outcome(ctx, interruption)
 }
 
@@ -77,22 +79,26 @@ async fn retry<C: Child>(
             hub.shared().report(sequence, Report::StateLost(id, reason));
             break ExitReason::Error(error);
         };
+
         snapshot.retries += 1;
         tracing::warn!(
             hub = %hub.id(), %id, error = error.as_str(), retry = snapshot.retries,
             "a successor has failed to begin serving, and starts again from its snapshot"
         );
+
         let tasks = ctx.tasks_ended();
         drop_guarded(&hub, ctx.reset());
         if let Some(tasks) = tasks {
             tasks.await;
         }
+
         // A lock or a further move needs the state at once.
         let pause = ctx.sleep(pause);
         let _ = unless(poll_fn(|cx| mailbox.poll_interrupted(cx)), pause).await;
         if mailbox.stops_without_state() {
             break ExitReason::Shutdown;
         }
+
         let rebuilt = guarded_until(&mailbox, ctx.sleep(TIMEOUT), rebuild(&mut ctx, &snapshot)).await;
         error = match rebuilt {
             Ok(Some(Ok(child))) => {
@@ -110,6 +116,7 @@ async fn retry<C: Child>(
             Err(Interruption::Killed { .. }) => break ExitReason::Killed,
         };
     };
+
     let tasks = ctx.tasks_ended();
     drop_guarded(&hub, ctx);
     report_end(&hub, sequence, tasks, ChildEvent::Exited { reason });

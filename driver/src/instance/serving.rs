@@ -81,12 +81,14 @@ impl<C: Child> Context<C> {
             }
             drop(counted);
         });
+
         let mut task = Task { unspawned: None, cancel_guard: Some(keep), result, is_attached };
         if is_attached {
             task.unspawned = Some(body);
         } else {
             self.hub().runtime().spawn(body);
         }
+
         self.sources().insert(Source::Task(task))
     }
 
@@ -122,6 +124,7 @@ pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
             "a child resumes after an aborted move without its attached streams and tasks: attach them in `begin_serving`"
         );
     }
+
     if !ctx.is_ending() {
         child.begin_serving(cause, ctx).await;
     }
@@ -156,6 +159,7 @@ pub(super) async fn drain<C: Child>(
         .map(|it| it.finished().map(Some).collect())
         .unwrap_or_default();
     let has_keyed_results = !finished.is_empty();
+
     // A task has sent its closures before it has finished.
     for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
         if !has_keyed_results && ctx.now() >= until {
@@ -166,6 +170,7 @@ pub(super) async fn drain<C: Child>(
             );
             break;
         }
+
         let event = match task {
             Some(key) => ctx.used_sources()?.take_result(key),
             None => ctx
@@ -178,6 +183,7 @@ pub(super) async fn drain<C: Child>(
                 .ok()
                 .map(|(event, _)| event),
         };
+
         let handled = match event {
             _ if mailbox.is_killed() => outcome(ctx, Some(Interruption::Killed { panicked: false })),
             Some(Event::Message(message)) => handle_message(child, ctx, mailbox, message, None).await,
@@ -189,10 +195,12 @@ pub(super) async fn drain<C: Child>(
             Some(Event::WatchEnded(end)) => super::watches::report(child, ctx, mailbox, end).await,
             None => Outcome::Done,
         };
+
         if ctx.is_ending() || matches!(handled, Outcome::Ended(_)) {
             return Some(handled);
         }
     }
+
     None
 }
 

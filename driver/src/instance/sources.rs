@@ -101,11 +101,13 @@ impl<E> Sources<E> {
 
     pub(super) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &Context<'_>) -> Poll<E> {
         self.woken.instance.register(cx.waker());
+
         // A source that is woken during this pass also wakes the instance, for another pass.
         let due = self.woken.keys().len();
         for _ in 0..due {
             let Some(key) = self.woken.take_from(self.next_turn) else { break };
             self.next_turn = key + 1;
+
             let Some((source, waker)) = self.open.get_mut(&key) else { continue };
             let cx = &mut Context::from_waker(waker);
             let (polled, has_more) = match source {
@@ -119,16 +121,19 @@ impl<E> Sources<E> {
                     (Pin::new(&mut task.result).poll(cx).map(Result::ok), false)
                 }
             };
+
             let Poll::Ready(event) = polled else { continue };
             if has_more && event.is_some() {
                 self.woken.keys().insert(key);
             } else {
                 self.open.remove(&key);
             }
+
             if let Some(event) = event {
                 return Poll::Ready(event);
             }
         }
+
         Poll::Pending
     }
 
@@ -145,6 +150,7 @@ impl<E> Sources<E> {
                 #[cfg(feature = "streams")]
                 Source::Subscription(_) => return true,
             };
+
             self.has_detached = true;
             stays
         });

@@ -72,6 +72,7 @@ impl Child for Puppet {
                 ctx.cancel(timer);
             }
         }
+
         self.log.clone()
     }
 
@@ -100,10 +101,12 @@ async fn instances_answer_in_order_and_stop() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
+
     alone.call::<Puppet>(&mailbox, 10, &Order::Note(1));
     alone.call::<Puppet>(&mailbox, 11, &Order::Note(2));
     assert_eq!(reply(alone.event().await), (10, Ok(vec![1])));
     assert_eq!(reply(alone.event().await), (11, Ok(vec![1, 2])));
+
     stop(&mailbox);
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Shutdown });
 }
@@ -113,11 +116,13 @@ async fn role_changes_overtake_queued_messages() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
+
     let token = |counter| Token { counter, ..crate::testing::token(1) };
     alone.call::<Puppet>(&mailbox, 10, &Order::Note(1));
     mailbox.set_role(Role::Passive, token(1));
     mailbox.set_role(Role::Active, token(7));
     assert_eq!(reply(alone.event().await), (10, Ok(vec![107, 1])), "of two roles the last counts");
+
     mailbox.set_role(Role::Passive, token(7));
     alone.call::<Puppet>(&mailbox, 11, &Order::Read);
     assert_eq!(reply(alone.event().await), (11, Ok(vec![107, 1, 207])));
@@ -161,18 +166,22 @@ async fn kills_drop_hanging_callbacks() {
     let mut alone = DriverlessHub::new();
     let hanging = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
+
     alone.call::<Puppet>(&hanging, 10, &Order::Hang);
     let starting = alone.run::<Puppet>(2, StartMode::Never);
     let stopping = alone.run::<Puppet>(3, StartMode::Well);
     assert_eq!(alone.event().await, Started);
+
     stopping.stop(StopReason::Moved).into_iter().for_each(std::task::Waker::wake);
     tokio::time::sleep(Duration::from_millis(1)).await;
     for mailbox in [&hanging, &starting, &stopping] {
         mailbox.kill();
     }
+
     let killed = || Exited { reason: ExitReason::Killed };
     let early = StartFailed { reason: "was stopped while it started".into() };
     assert_eq!([alone.event().await, alone.event().await, alone.event().await], [killed(), early, killed()]);
+
     tokio::time::sleep(Duration::from_millis(1)).await;
     // The tasks of the three instances have ended, so only this test still holds their mailboxes.
     assert_eq!([&hanging, &starting, &stopping].map(std::sync::Arc::strong_count), [1, 1, 1]);
@@ -183,15 +192,18 @@ async fn undecodable_messages_are_refused_harmlessly() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
+
     let call = Some(process_hub_core::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
     mailbox
         .push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None, shortcut: None }, 4)
         .unwrap()
         .into_iter()
         .for_each(std::task::Waker::wake);
+
     let (number, refused) = reply(alone.event().await);
     assert_eq!(number, 5);
     assert!(refused.unwrap_err().starts_with("the message does not fit kind `puppet`"));
+
     alone.call::<Puppet>(&mailbox, 6, &Order::Read);
     assert_eq!(reply(alone.event().await), (6, Ok(vec![])));
 }
@@ -201,17 +213,21 @@ async fn timers_fire_in_order() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
+
     alone.call::<Puppet>(&mailbox, 1, &Order::Later(20, 2));
     alone.call::<Puppet>(&mailbox, 2, &Order::Later(10, 1));
     alone.call::<Puppet>(&mailbox, 3, &Order::Forget);
+
     for number in 1..=3 {
         assert_eq!(reply(alone.event().await), (number, Ok(vec![])));
     }
     tokio::time::sleep(Duration::from_millis(30)).await;
     alone.call::<Puppet>(&mailbox, 4, &Order::Read);
     assert_eq!(reply(alone.event().await), (4, Ok(vec![1, 2])));
+
     alone.call::<Puppet>(&mailbox, 5, &Order::Every(10));
     assert_eq!(reply(alone.event().await).0, 5);
+
     tokio::time::sleep(Duration::from_millis(35)).await;
     alone.call::<Puppet>(&mailbox, 6, &Order::Read);
     assert_eq!(reply(alone.event().await), (6, Ok(vec![1, 2, 0, 0, 0])));
@@ -230,6 +246,7 @@ async fn due_timers_alternate_with_queued_messages() {
         alone.call::<Puppet>(&mailbox, number as u64, order);
     }
     assert_eq!(alone.event().await, Started);
+
     for _ in 0..4 {
         alone.event().await;
     }
@@ -248,6 +265,7 @@ async fn killed_callbacks_are_not_polled_again() {
         super::yield_now().await;
         steps += 1;
     };
+
     assert!(matches!(
         super::guarded(&mailbox, callback).await,
         Err(super::Interruption::Killed { panicked: false })
@@ -260,11 +278,13 @@ async fn killed_callbacks_are_not_polled_again() {
 #[tokio::test]
 async fn a_drop_panic_still_counts_as_killed() {
     struct MustEnd;
+
     impl Drop for MustEnd {
         fn drop(&mut self) {
             panic!("it was given up");
         }
     }
+
     let mailbox = super::Mailbox::default();
     let callback = async {
         let _must_end = MustEnd;
@@ -302,6 +322,7 @@ fn a_new_role_begins_the_idle_time_again() {
         mailbox.count_idle_tick(false);
     }
     assert!(mailbox.is_idle());
+
     mailbox.set_role(Role::Active, crate::testing::token(7));
     assert!(!mailbox.is_idle());
 }

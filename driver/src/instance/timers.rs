@@ -119,6 +119,7 @@ impl<M> Timers<M> {
         if self.index.is_none() && self.due.len() <= MAX_SCANNED {
             return self.due.retain(|(_, number), kind| *number != timer.number || kind.is_named());
         }
+
         let build = || Box::new(DueTimeIndex(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
         if let Some(at) = self.index.get_or_insert_with(build).0.remove(&timer.number)
             && !self.due.get(&(at, timer.number)).is_some_and(TimerKind::is_named)
@@ -138,13 +139,16 @@ impl<M> Timers<M> {
             if at <= now {
                 return Poll::Ready(self.fire(now));
             }
+
             if self.sleep.as_ref().is_none_or(|(until, _)| *until != at) {
                 self.sleep = Some((at, runtime.sleep_until(at)));
             }
+
             let Some((_, sleep)) = &mut self.sleep else { return Poll::Pending };
             if Pin::new(sleep).poll(cx).is_pending() {
                 return Poll::Pending;
             }
+
             self.sleep = None;
         }
     }
@@ -160,9 +164,11 @@ impl<M> Timers<M> {
             _ if number == IDLE_TIMER => {}
             _ => self.narrator.note(format_args!("handles timer {number}")),
         }
+
         if let Some(index) = &mut self.index {
             index.0.remove(&number);
         }
+
         match due {
             TimerKind::Once(message) => message,
             TimerKind::Named(name) => self.remove_named(&name).expect("the timer is pending"),

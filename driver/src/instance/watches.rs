@@ -31,6 +31,7 @@ impl<C: Child> Context<C> {
         if matches!(self.next_serve_cause, Some(ServeCause::Started)) {
             self.watches().from_start.insert(name.clone());
         }
+
         if !self.watches().open.contains_key(&name) {
             // The instance that serves now may end before the core hears of the watch.
             let copies = other
@@ -68,6 +69,7 @@ impl<C: Child> Context<C> {
         } else {
             OnceLock::new()
         });
+
         let key = name.clone();
         let shared_mark = mark.clone();
         let ended = async move {
@@ -90,6 +92,7 @@ impl<C: Child> Context<C> {
                     EndReason::Lost
                 }
             };
+
             Event::WatchEnded(Box::new((name, reason)))
         };
         let task = self.keyed_task(ended, false);
@@ -108,13 +111,16 @@ async fn other_hub(own: &Hub, id: &HubId) -> Option<Hub> {
             .unwrap_or_else(PoisonError::into_inner)
             .get(id)
             .cloned();
+
         if hub.is_some() {
             return hub;
         }
+
         own.runtime()
             .sleep_until(own.runtime().now() + Duration::from_millis(100))
             .await;
     }
+
     None
 }
 
@@ -128,6 +134,7 @@ pub(super) async fn report<C: Child>(
     let (name, reason) = *report;
     Narrator::of(ctx).note(format_args!("ends its watch of {} with {reason:?}", name.1));
     ctx.close_watch(&name);
+
     let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await })
         .await
         .err();
@@ -146,5 +153,6 @@ pub(super) fn unpack<C: Child>(ctx: &mut Context<C>, bytes: &[u8]) -> Result<(),
             ctx.open_watch(name, from);
         }
     }
+
     Ok(())
 }

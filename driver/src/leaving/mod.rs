@@ -109,6 +109,7 @@ impl Signals {
             readiness_probes: None,
             on_change: Box::new(|_| {}),
         };
+
         LeaveOnSignal { options, signals: self, forced: Box::pin(std::future::pending()) }
     }
 }

@@ -59,12 +59,14 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
             );
         }
     }
+
     let (why, is_forced) = match unless(unless(&mut forced, signals.next()), node.closed()).await {
         Err(Ok(signal)) => (signal, false),
         Err(Err(reason)) => (reason, true),
         Ok(()) => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
     };
     tracing::info!(target: LOG, why, "leaving: children move to other nodes, or end");
+
     let mut leave = Leave {
         node,
         options: &options,
@@ -75,6 +77,7 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
         wind_down_guards: Vec::new(),
         paused_at: None,
     };
+
     // The hubs whose quorums the forced leave ends.
     let mut broken = Vec::new();
     if is_forced {
@@ -97,23 +100,28 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
                 if has_begun(node) && node.last_copies().await.unwrap_or_default().is_empty() {
                     return stop_at_once(node, again).await;
                 }
+
                 broken.extend(
                     node.hubs()
                         .iter()
                         .filter(|hub| is_needed_for_quorum(hub))
                         .map(|hub| hub.id().clone()),
                 );
+
                 for hub in node.hubs().iter() {
                     Layer::of(hub).hurry_leave();
                 }
+
                 again
             }
             Ok(Err(reason)) => reason,
         };
+
         tracing::warn!(target: LOG, why, "the leave is forced");
         leave.resume_timeout();
         leave.report_leaving();
     }
+
     // Waiting for activities and then for a quorum can use up part of the reserve.
     let deadline = leave
         .reserved_time()
@@ -153,6 +161,7 @@ impl Leave<'_> {
                 self.announce().await;
                 self.finish_attempts().await;
             }
+
             let last = match self.node.try_leave(self.remaining()).await {
                 Err(LeaveError::LastCopies(last)) => last,
                 left => return left,
@@ -164,9 +173,11 @@ impl Leave<'_> {
                     log(last, self.options.timeout_name);
                 }
             }
+
             if wait.is_zero() {
                 return Err(LeaveError::LastCopies(last));
             }
+
             self.wind_down_guards.clear();
             if std::mem::take(&mut self.is_announced) {
                 for probes in self.options.readiness_probes.iter() {

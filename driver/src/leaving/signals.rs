@@ -54,6 +54,7 @@ impl Signals {
 #[cfg(unix)]
 async fn first_of<const N: usize>(mut signals: [(&mut Option<Signal>, &'static str); N]) -> &'static str {
     use std::task::Poll;
+
     std::future::poll_fn(|cx| {
         let received = signals
             .iter_mut()

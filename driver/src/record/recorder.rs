@@ -83,6 +83,7 @@ impl Recorder {
             tracing::warn!("nothing is recorded: there is no room for the beginning");
             return None;
         }
+
         let fingerprint = Fingerprint::default();
         Some(Self {
             sink,
@@ -100,6 +101,7 @@ impl Recorder {
     pub(crate) fn input(&mut self, now: Time, input: &Input) {
         let start = self.bytes.len();
         self.step_offset = (RecordedStep::open(now, input, &mut self.bytes).is_ok()).then_some(start);
+
         // Leave out a request that exceeds the decoder's limits, because a replay could not read it. If the core
         // rejects the request, nothing changes and the omission is harmless. Otherwise the record gets a gap.
         if let (Input::Request { .. }, Some(start)) = (input, self.step_offset)
@@ -124,10 +126,12 @@ impl Recorder {
             }
             return;
         }
+
         self.fingerprint.add(effects);
         RecordedStep::close(self.fingerprint.value(), &mut self.bytes);
         self.next_step += 1;
         self.count += 1;
+
         if self.bytes.len() >= BLOCK_BYTES {
             self.flush();
         }
@@ -149,15 +153,18 @@ impl Recorder {
         {
             self.pending_gap = None;
         }
+
         if self.count == 0 {
             return;
         }
+
         let room = self.bytes.len();
         let bytes = std::mem::replace(&mut self.bytes, Vec::with_capacity(room.min(BLOCK_BYTES)));
         let first = self.first_step;
         let count = self.count;
         self.first_step = self.next_step;
         self.count = 0;
+
         let kept = self.pending_gap.is_none() && self.sink.0.put(Piece::Steps { first, count, bytes }).is_ok();
         if !kept {
             let lost = self.pending_gap.get_or_insert((first, 0));

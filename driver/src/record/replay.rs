@@ -87,6 +87,7 @@ impl Replay {
         if head.segment != 0 || head.first != 0 {
             return Err(ReplayError::NoBeginning { segment: head.segment, first: head.first });
         }
+
         let Beginning { config, boot, seed } = head.beginning.clone();
         Ok(Self {
             node: Node::new(config, boot, seed)?,
@@ -143,6 +144,7 @@ impl Replay {
                     observe(number, entry, None);
                     return Ok(());
                 }
+
                 self.step(number, entry, observe)
             }
         }
@@ -152,16 +154,20 @@ impl Replay {
         drop(self.effects.drain());
         self.node.step(entry.now, entry.input.clone(), &mut self.effects);
         self.fingerprint.add(&self.effects);
+
         let now = entry.now;
         let recorded = entry.effects;
         let replayed = self.fingerprint.value();
+
         if self.progress.steps == 0 {
             self.progress.from = now;
         }
+
         observe(number, entry, Some((&self.effects, &self.node)));
         if !self.frozen_hash.matches(&self.effects, recorded) && recorded != replayed {
             return Err(ReplayError::Diverged { number, now, recorded, replayed });
         }
+
         self.progress.steps += 1;
         self.progress.to = now;
         Ok(())

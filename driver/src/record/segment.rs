@@ -119,6 +119,7 @@ impl Head {
         if used != rest.len() {
             return Err(DecodeError::Trailing(rest.len() - used));
         }
+
         Ok(Self { program, segment, first, beginning })
     }
 
@@ -151,6 +152,7 @@ impl<W: Write> SegmentWriter<W> {
         to.write_all(MAGIC)?;
         to.write_all(&VERSION.to_le_bytes())?;
         to.write_all(&record::VERSION.to_le_bytes())?;
+
         let mut this = Self { output: to, written: PREAMBLE_LEN as u64 };
         let mut body = vec![HEAD_TAG];
         head.encode(&mut body).map_err(io::Error::other)?;
@@ -222,6 +224,7 @@ impl<'a> Segment<'a> {
         if !bytes.starts_with(&MAGIC[..MAGIC.len().min(bytes.len())]) {
             return Err(RecordError::Mark);
         }
+
         let preamble = bytes.get(..PREAMBLE_LEN).ok_or(RecordError::Torn { at: 0 })?;
         let number = |at: usize| u16::from_le_bytes([preamble[at], preamble[at + 1]]);
         let file = number(8);
@@ -229,6 +232,7 @@ impl<'a> Segment<'a> {
         if (file, entries) != (VERSION, record::VERSION) {
             return Err(RecordError::Version { file, entries });
         }
+
         let (body, at) = block(bytes, PREAMBLE_LEN)?.ok_or(RecordError::Torn { at: PREAMBLE_LEN })?;
         let Some((&HEAD_TAG, body)) = body.split_first() else {
             return Err(RecordError::Damaged { at: PREAMBLE_LEN, what: "the head is missing" });
@@ -266,14 +270,17 @@ impl<'a> Segment<'a> {
                     self.block = Some((at, number.wrapping_add(1), left - 1, &bytes[used..]));
                     return Ok(Some(Recorded::Step(number, entry)));
                 }
+
                 if !bytes.is_empty() {
                     let source = DecodeError::Trailing(bytes.len());
                     return Err(RecordError::Unreadable { at, source });
                 }
             }
+
             let at = self.offset;
             let Some((body, next)) = block(self.bytes, at)? else { return Ok(None) };
             self.offset = next;
+
             let unreadable = |source| RecordError::Unreadable { at, source };
             let (mut rest, sort) = body.split_first().map_or((body, u8::MAX), |(sort, rest)| (rest, *sort));
             let first = u64::from_le_bytes(take(&mut rest).map_err(unreadable)?);

@@ -70,6 +70,7 @@ impl SavedFile {
             BadFile::Block(at, BadBlock::Damaged(what)) => SavedFileError::Damaged { at, what },
             BadFile::Unreadable(at, source) => SavedFileError::Unreadable { at, source },
         })?;
+
         Ok(Self { cluster, parts })
     }
 }
@@ -123,6 +124,7 @@ mod tests {
         let id = HubId::new("demo").unwrap();
         let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(7) };
         let mut hub = Hub::new(HubConfig::new(id.clone()), me, true, Time::ZERO).unwrap();
+
         let args = if large { 60 << 10 } else { 3 };
         let child = |name| ChildSpec::new(ChildId::new(name).unwrap(), Kind::new("k").unwrap(), vec![1; args]);
         let children = ["a", "b", "c", "d", "e", "f", "g", "h"].map(child).to_vec();
@@ -132,6 +134,7 @@ mod tests {
             options: StartOptions { wait: false, ..StartOptions::default() },
         };
         hub.step(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut Effects::new());
+
         let mut saving = hub.begin_saving();
         let parts: Vec<SavedPart> = std::iter::from_fn(|| hub.save_part(&mut saving)).collect();
         (parts.clone(), write(&parts))
@@ -162,6 +165,7 @@ mod tests {
             let expected = matches!(error, SavedFileError::Mark | SavedFileError::Torn { .. });
             assert!(expected, "cut at {cut}: {error}");
         }
+
         for at in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[at / 8] ^= 1 << (at % 8);
@@ -183,6 +187,7 @@ mod tests {
             matches!(SavedFile::read(&write(&parts[..1])), Err(SavedFileError::Torn { .. })),
             "the last is missing"
         );
+
         let error = SavedFile::read(b"PHSAVED\0\x01\xff").unwrap_err();
         assert!(error.to_string().starts_with("it has format 1.255, and this program reads 1."), "{error}");
     }

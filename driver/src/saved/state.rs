@@ -123,6 +123,7 @@ impl StateFile {
             BadFile::Block(at, BadBlock::Damaged(what)) => StateFileError::Damaged { at, what },
             BadFile::Unreadable(_, error) => StateFileError::Unreadable(error),
         })?;
+
         Ok(Self { cluster, state })
     }
 

@@ -170,6 +170,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         if let Some(dialled) = &dialled {
             self.addresses.record_answer(&dialled.reached, &member);
         }
+
         let opened = Opened {
             link: id,
             member: member.clone(),
@@ -181,6 +182,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             urgent: urgent.clone(),
             keep_reply: keep,
         };
+
         // An offer to a driver that has ended is dropped, which answers `kept`.
         if opened.dialled.is_some() {
             // A dialled link stays behind the dial's reports. Its peer waits for the first frame.
@@ -189,9 +191,11 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             // If the channel is full, the driver is busy and checks for accepted links anyway.
             let _ = self.events.try_send(SessionEvent::Urgent);
         }
+
         if !kept.await.unwrap_or(false) {
             return;
         }
+
         self.addresses.link_up(id, &member, &addr);
         let link = Link {
             runtime: self.runtime.clone(),
@@ -204,6 +208,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             urgent,
             write_timeout: self.limits.write_timeout,
         };
+
         link.run(stream, frames).await;
         self.addresses.link_down(id);
     }
@@ -224,6 +229,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
         {
             tracing::info!(seconds = lasted.as_secs(), "connections are accepted again");
         }
+
         match accepted {
             Ok((incoming, peer)) => match admission.admit(links.now(), &peer) {
                 Ok((ticket, eviction)) => {
@@ -249,6 +255,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
                         "connections cannot be accepted: other nodes may take this one for dead"
                     );
                 }
+
                 let pause = links.runtime.sleep_until(links.now() + RETRY_DELAY);
                 if unless(&mut stop, pause).await.is_err() {
                     break;
@@ -256,6 +263,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
             }
         }
     }
+
     drop(listener);
     let _ = links.events.send(SessionEvent::NotListening).await;
 }
@@ -303,6 +311,7 @@ async fn authenticate<R: Runtime, T: Transport>(
             return None;
         }
     };
+
     let mut stream = connection.stream;
     let peer = connection.peer;
     match links.answer_handshake(&mut stream, connection.channel, ticket).await {
@@ -313,6 +322,7 @@ async fn authenticate<R: Runtime, T: Transport>(
             tracing::debug!(%peer, "a connection took too long to authenticate");
         }
     }
+
     None
 }
 
@@ -344,7 +354,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         if error.kind() == io::ErrorKind::ConnectionAborted {
             return handle_silent_close(&peer, ticket);
         }
+
         self.node.stats.handshakes_failed.increment();
+
         // A rejected certificate suggests a wrong configuration, and not a stray connection.
         if error.kind() == io::ErrorKind::PermissionDenied {
             self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;

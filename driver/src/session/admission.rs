@@ -76,6 +76,7 @@ impl Admission {
         let network = ip.map(Peer::network);
         let mut state = self.state();
         state.advance_window(now);
+
         let share = network
             .and_then(|network| state.accepted_by_network.get(&network))
             .copied()
@@ -86,21 +87,25 @@ impl Admission {
         if ip.is_some() && !state.make_room(now, limits.strangers_per_ip, |other| other == ip) {
             return Err("strangers_per_ip");
         }
+
         let half = limits.strangers.div_ceil(2);
         let has_share = ip.is_none() || state.make_room(now, half, |other| other.map(Peer::network) == network);
         if !has_share || !state.make_room(now, limits.strangers, |_| true) {
             return Err("strangers");
         }
+
         if let Some(network) = network {
             *state.accepted_by_network.entry(network).or_default() += 1;
         }
         state.accepted += 1;
         state.tickets += 1;
+
         let number = state.tickets;
         let (slot, eviction) = oneshot::channel();
         state
             .unauthenticated
             .insert(number, Unauthenticated { ip, admitted_at: now, _slot: slot });
+
         Ok((
             Ticket {
                 admission: self.clone(),
@@ -136,6 +141,7 @@ impl State {
         if counted().count() < limit {
             return true;
         }
+
         let idle = counted()
             .next()
             .filter(|(_, oldest)| now.since(oldest.admitted_at) >= EVICT_AFTER)
@@ -152,8 +158,10 @@ impl Ticket {
         if state.window_started_at != self.window_started_at {
             return;
         }
+
         state.accepted = state.accepted.saturating_sub(1);
         let Some(network) = self.network else { return };
+
         // Remove an empty entry: refunded connections are unlimited, and so are their networks.
         if let Some(share @ 2..) = state.accepted_by_network.remove(&network) {
             state.accepted_by_network.insert(network, share - 1);
@@ -190,6 +198,7 @@ mod tests {
         assert!(admission.admit(now, &peer(1)).is_err(), "two from one address");
         let _third = admission.admit(now, &peer(2)).unwrap();
         assert!(admission.admit(now, &peer(3)).is_err(), "three in all");
+
         drop(first);
         assert!(admission.admit(now, &peer(1)).is_ok());
     }
@@ -228,6 +237,7 @@ mod tests {
             };
             let tickets: [Vec<_>; 3] = [1, 2, 3].map(admit);
             assert_eq!(tickets.each_ref().map(Vec::len), [10, 10, 0]);
+
             drop(tickets);
             assert!(admission.admit(Time::from_millis(1_000), &from(1, 0)).is_ok());
         }
@@ -240,6 +250,7 @@ mod tests {
         let admit = |at, from| admission.admit(Time::from_millis(at), &peer(from));
         let mut open = [admit(0, 2), admit(0, 1), admit(500, 1)].map(Result::unwrap);
         assert_eq!(admit(999, 1).err(), Some("strangers_per_ip"));
+
         let _member = admit(1_000, 1).unwrap();
         let is_evicted = open
             .each_mut()
@@ -257,8 +268,10 @@ mod tests {
         for from in (0..100).map(|number| 1 + number % 2) {
             admission.admit(at(0), &peer(from)).unwrap().0.refund();
         }
+
         let early: Vec<_> = (3..9).filter_map(|from| admission.admit(at(0), &peer(from)).ok()).collect();
         assert_eq!(early.len(), 4);
+
         let _late: Vec<_> = (3..9).filter_map(|from| admission.admit(at(1_000), &peer(from)).ok()).collect();
         for (ticket, _) in early.iter() {
             ticket.refund();
@@ -276,6 +289,7 @@ mod tests {
         let admission =
             Admission::new(LinkLimits { accepts_per_second: 5, strangers_per_ip: 1, ..LinkLimits::default() });
         let _first = admission.admit(Time::ZERO, &peer(1)).unwrap();
+
         for _ in 0..100 {
             assert!(admission.admit(Time::ZERO, &peer(1)).is_err());
         }

@@ -54,6 +54,7 @@ impl NoLinkReason {
             Self::Rejected => DialFailure::Rejected,
             Self::Duplicate => DialFailure::Duplicate,
         };
+
         LinkEvent::Failed { addr, reason, node: None }
     }
 }
@@ -65,6 +66,7 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
         // An earlier look-up of this address is still running.
         return links.report_failed(&addr, NoLinkReason::Unreachable).await;
     };
+
     let found = {
         let mut answer = pin!(links.transport.resolve(&addr));
         match within(&links.runtime, links.limits.connect_timeout, answer.as_mut()).await {
@@ -78,6 +80,7 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
     };
     drop(looking);
     links.report_lookup(&addr, &found).await;
+
     let reached = match found {
         Ok(found) => dial_all(&links, &addr, found).await,
         Err(error) => Err(links.log_unreachable(&addr, &error)),
@@ -99,10 +102,12 @@ pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Li
         if unless(links.events.closed(), pause).await.is_err() {
             return;
         }
+
         let Some(looking) = links.addresses.begin_lookup(&name) else { continue };
         let found = links.transport.resolve(&name).await;
         drop(looking);
         links.report_lookup(&name, &found).await;
+
         match found {
             Ok(found) if found == [name.clone()] => return,
             // The driver did not request this dial, so failures are not reported to it.
@@ -125,6 +130,7 @@ async fn dial_all<R: Runtime, T: Transport>(
             .await;
         return Ok(());
     }
+
     let (strangers, failure) = choose_addresses(links, addr, found);
     let (sender, mut outcomes) = mpsc::unbounded_channel();
     for at in strangers {
@@ -132,11 +138,13 @@ async fn dial_all<R: Runtime, T: Transport>(
             dial_one(links.clone(), Dialled { requested: addr.clone(), reached: at }, sender.clone()).in_current_span(),
         );
     }
+
     drop(sender);
     let mut result = Err(failure);
     while let Some(outcome) = outcomes.recv().await {
         result = result.or_else(|earlier: NoLinkReason| outcome.map_err(|reason| earlier.max(reason)));
     }
+
     result
 }
 
@@ -151,6 +159,7 @@ fn choose_addresses<R: Runtime, T: Transport>(
         false => NoLinkReason::Myself,
     };
     let mut strangers = Vec::new();
+
     for at in found {
         match links.addresses.listener(&at) {
             Some(Listener::Myself) => {}
@@ -158,17 +167,20 @@ fn choose_addresses<R: Runtime, T: Transport>(
             None => strangers.push(at),
         }
     }
+
     // Nodes often share one list of names to join, so a name that resolves only to this node is normal once the node
     // has links. Log it only if there are none.
     let is_alone = failure == NoLinkReason::Myself && strangers.is_empty() && !links.addresses.has_link();
     if is_alone && links.count_failure(addr, ONLY_SELF_TEXT).is_some() {
         tracing::info!(%addr, "{ONLY_SELF_TEXT}");
     }
+
     if strangers.len() > MAX_DIALS {
         let first = links.runtime.random_u64() % strangers.len() as u64;
         strangers.rotate_left(usize::try_from(first).unwrap_or_default());
         strangers.truncate(MAX_DIALS);
     }
+
     (strangers, failure)
 }
 
@@ -210,6 +222,7 @@ async fn connect<R: Runtime, T: Transport>(
     let on_accept = || accepted.notify_one();
     let connection =
         within(&links.runtime, links.limits.connect_timeout, links.transport.connect_observed(at, &on_accept));
+
     // The search would be over before a security layer's handshake times out.
     let late = links.now() + SearchEvent::SILENCE.min(links.limits.connect_timeout / 2);
     let watch = async {
@@ -219,6 +232,7 @@ async fn connect<R: Runtime, T: Transport>(
         links.report(SearchEvent::Silent { at: at.clone() }).await;
         std::future::pending::<()>().await;
     };
+
     Err(match unless(watch, connection).await.unwrap_or(None) {
         Some(Ok(connection)) => return Ok(connection),
         Some(Err(ConnectError::Refused)) => {
@@ -251,6 +265,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         Addr::new(format!("{addr} ({at})"))
     };
     let connection = connect(links, &named, at).await?;
+
     // A certificate is an answer too.
     let mut stream = connection.stream;
     let mut has_answered = connection.channel.certified.is_some();
@@ -262,6 +277,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         connection.channel,
         &mut has_answered,
     );
+
     let outcome = {
         let mut proof = pin!(proof);
         match (within(runtime, limits.hello_timeout, proof.as_mut()).await, links.handshake_extension()) {
@@ -273,6 +289,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
             (outcome, _) => outcome,
         }
     };
+
     let rejected = |why: String| {
         links.log_rejection(&named, CANNOT_JOIN_TEXT, &why);
         NoLinkReason::Rejected
@@ -307,6 +324,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         None => unanswered(TIMED_OUT_TEXT).await,
         Some(Err(why)) => rejected(why.to_string()),
     };
+
     links.node.stats.handshakes_failed.increment();
     Err(failure)
 }
@@ -387,6 +405,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         if !has_begun {
             return self.report_silent(named, at, why).await;
         }
+
         let why = "the handshake breaks off after the first answer: check the network, and any proxy in between";
         self.log_link_failure(named, CANNOT_JOIN_TEXT, why);
         self.report(SearchEvent::BrokeOff { at: at.clone() }).await;
@@ -404,6 +423,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
                 self.addresses.forget(at);
             }
         }
+
         let seed = name.clone();
         let is_resolved = found.as_ref().is_ok_and(|found| !found.is_empty());
         self.report(if is_resolved {

@@ -36,6 +36,7 @@ impl Credentials {
         for complaint in cookie_warnings(&options.cookies) {
             tracing::warn!("{complaint}");
         }
+
         let mut cookies = options.cookies.iter().cloned();
         let current = cookies.next().ok_or(StartNodeError::NoCookie)?;
         let previous = cookies.next();
@@ -47,6 +48,7 @@ impl Credentials {
             previous_cookie: previous,
             versions,
         };
+
         this.config(member, Channel::default())?;
         Ok(this)
     }
@@ -66,6 +68,7 @@ impl Credentials {
         if let Some(names) = channel.certified {
             config = config.certified(names);
         }
+
         Ok(match &self.previous_cookie {
             Some(previous) => config.previous(previous),
             None => config,
@@ -118,6 +121,7 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
         .age(runtime.now().since(node.started_at));
     let mut hello = Vec::new();
     let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
+
     if let Err(unsent) = send(stream, &hello).await {
         // Read even though the write failed: the peer may have sent a reason, such as a TLS alert, before it closed the
         // stream.
@@ -126,11 +130,13 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
             _ => Err(unsent.into()),
         };
     }
+
     let first = receive(stream).await?;
     *has_answered = true;
     if first.starts_with(NOT_UNDERSTOOD) {
         return Err(Refusal::NotUnderstood);
     }
+
     run_handshake(&mut opening, node, stream, first, || ()).await
 }
 
@@ -153,6 +159,7 @@ pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     if matches!(proved, Err(Refusal::Open(OpenError::Frame(_) | OpenError::Handshake(HandshakeError::Stranger)))) {
         let _ = send(stream, NOT_UNDERSTOOD).await;
     }
+
     proved
 }
 
@@ -171,12 +178,14 @@ async fn run_handshake<S: AsyncRead + AsyncWrite + Unpin>(
         // A rejection comes first: the peer may have closed the stream because of it.
         let proved = proved?;
         sent?;
+
         if opening.is_authenticated() {
             on_proof();
         }
         if let Some(proved) = proved {
             return Ok(proved);
         }
+
         piece = receive(stream)
             .await
             .map_err(|why| if opening.is_authenticated() { Refusal::NotKept } else { why })?;

@@ -59,6 +59,7 @@ impl StallGuard {
                     }
                 }
             }
+
             if stall >= period {
                 stalled();
             }
@@ -90,19 +91,23 @@ mod tests {
         let began = runtime.now();
         let times = Mutex::new(Vec::new());
         guard.add(LinkId(1), outbox.clone(), Arc::default());
+
         let driver = async {
             loop {
                 guard.record_turn(runtime.now());
                 runtime.sleep_until(runtime.now() + turns).await;
             }
         };
+
         let sent = || times.lock().unwrap().push(runtime.now().since(began).as_millis() as u64);
         let both = futures_util::future::join(driver, guard.run(&runtime, PERIOD, || (), sent));
         within(&runtime, Duration::from_secs(60), both).await;
+
         let times = times.into_inner().unwrap();
         let mut queued = Vec::new();
         let _ = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut queued);
         assert_eq!(queued, vec![Packet::KEEPALIVE; times.len()]);
+
         times
     }
 

@@ -65,6 +65,7 @@ impl<R: Runtime> Link<R> {
         this.outbox.attach(&writer);
         this.node.stall_guard.add(this.id, this.outbox.clone(), this.urgent.clone());
         this.runtime.spawn(writer.run());
+
         let why = match unless(written, this.read(reader, frames)).await {
             Ok(why) => why,
             Err(written) => written.ok().flatten().unwrap_or(SmolStr::new_static("closed here")),
@@ -72,6 +73,7 @@ impl<R: Runtime> Link<R> {
         this.node.stall_guard.remove(this.id);
         this.outbox.abort();
         drop(reading);
+
         let news = SessionEvent::Down { link: this.id, member: this.member.clone(), why };
         let _ = this.events.send(news).await;
     }
@@ -92,6 +94,7 @@ impl<R: Runtime> Link<R> {
                     return why;
                 }
             }
+
             let direct = match frames.rest_of_frame(MAX_CHUNK_BYTES) {
                 Some(mut rest) => Some(stream.read_buf(&mut rest).await),
                 None => None,
@@ -132,14 +135,17 @@ impl<R: Runtime> Link<R> {
             self.outbox.push(Lane::Probe, Packet::KEEPALIVE);
             self.outbox.flush();
         }
+
         if self.urgent.extract_urgent(&mut messages) && self.node.urgent.add(&self.member) {
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.events.try_send(SessionEvent::Urgent);
         }
+
         let handled = shortcuts.take(&self.runtime, &mut messages).await;
         if messages.is_empty() {
             return true;
         }
+
         let budget = &self.node.read_budget.0;
         let cost = bytes.clamp(MIN_READ_COST, MAX_CHUNK_BYTES) as u32;
         let mut room = budget.clone().try_acquire_many_owned(cost).ok();
@@ -148,6 +154,7 @@ impl<R: Runtime> Link<R> {
             room = budget.clone().acquire_many_owned(cost).await.ok();
             self.urgent.pulse().set_reader_blocked(false);
         }
+
         let Some(room) = room else { return false };
         let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled, room };
         let Err(refused) = self.events.try_send(news) else { return true };
@@ -182,6 +189,7 @@ impl<R: Runtime> Link<R> {
             // last messages of a leaving node. So keep reading for a while.
             let _ = within(&self.runtime, LINGER, reader).await;
         }
+
         let why = result.err().map(|error| match error.kind() {
             io::ErrorKind::TimedOut => SmolStr::new_static("the peer reads nothing"),
             _ => format_smolstr!("write: {error}"),
@@ -202,12 +210,14 @@ impl<R: Runtime> Link<R> {
                     let payloads = self.encode(&mut messages, &mut buffer, &mut unsent);
                     let len = buffer.len() + payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>();
                     let began = (len >= MAX_CHUNK_BYTES).then(|| self.runtime.now());
+
                     let mut written = 0;
                     for (at, payload) in payloads {
                         write_all(&self.runtime, self.write_timeout, stream, &buffer[written..at]).await?;
                         write_all(&self.runtime, self.write_timeout, stream, &payload).await?;
                         written = at;
                     }
+
                     write_all(&self.runtime, self.write_timeout, stream, &buffer[written..]).await?;
                     if let Some(began) = began {
                         let now = self.runtime.now();
@@ -218,6 +228,7 @@ impl<R: Runtime> Link<R> {
                         };
                         self.outbox.allow_parts((now < slow_until).then_some(self.version));
                     }
+
                     self.node.stats.bytes_sent.add(len as u64);
                     if drained {
                         let news = SessionEvent::Drained { link: self.id, member: self.member.clone() };
@@ -225,6 +236,7 @@ impl<R: Runtime> Link<R> {
                     }
                 }
             }
+
             buffer.clear();
             if buffer.capacity() > MAX_BUFFER_BYTES {
                 buffer = Vec::new();
@@ -249,6 +261,7 @@ impl<R: Runtime> Link<R> {
                 }
             }
         }
+
         payloads
     }
 }

@@ -66,6 +66,7 @@ impl Outbox {
         if state.is_closing || !state.queue.offer(message) {
             return None;
         }
+
         let (count, since) = state.offered.get_or_insert((0, now));
         *count += 1;
         Some(*count >= FLUSH_THRESHOLD.0 || now.since(*since) >= FLUSH_THRESHOLD.1)
@@ -90,6 +91,7 @@ impl Outbox {
         let waker = state.waker.take();
         let few = state.queue.bytes() <= MAX_INLINE_BYTES;
         drop(state);
+
         match (waker, self.writer.get().filter(|_| few).and_then(Weak::upgrade)) {
             (Some(waker), Some(writer)) => writer.poll_inline(waker),
             (Some(waker), None) => waker.wake(),
@@ -137,16 +139,19 @@ impl Outbox {
         let mut state = self.state();
         let drained = state.queue.dequeue(room, into);
         state.offered = None;
+
         if !into.is_empty() || (drained && !state.is_closing) {
             return Poll::Ready(WriterAction::Write { drained });
         }
         if state.is_closing {
             return Poll::Ready(WriterAction::Close);
         }
+
         match &mut state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             empty => *empty = Some(cx.waker().clone()),
         }
+
         Poll::Pending
     }
 
@@ -189,6 +194,7 @@ mod tests {
         assert_eq!(outbox.push(Lane::Bulk, Packet::KEEPALIVE), Pushed::Dropped);
         assert_eq!(take(&outbox), (1, Poll::Ready(WriterAction::Write { drained: false })));
         assert_eq!(take(&outbox), (0, Poll::Ready(WriterAction::Close)));
+
         let outbox = Outbox::new(4_096);
         outbox.push(Lane::Bulk, Packet::KEEPALIVE);
         outbox.abort();

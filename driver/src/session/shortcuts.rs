@@ -71,12 +71,14 @@ impl<'a> Receiver<'a> {
                 is_held |= !is_taken && blocks_later_messages(message);
                 !is_taken
             });
+
             if messages.is_empty() && all > 1 {
                 self.wakeups.release_together(&mut self.alarm, now + MAX_WAIT).await;
             } else {
                 self.wakeups.release();
             }
         }
+
         let (sender, handled) = messages.iter().any(blocks_later_messages).then(oneshot::channel::<()>)?;
         self.handled = Some(handled);
         Some(sender)
@@ -91,6 +93,7 @@ impl<'a> Receiver<'a> {
             if began < self.cooldown_until || !messages.iter().any(|message| shortcut.lock().expects(message)) {
                 return false;
             }
+
             let is_done = within(runtime, MAX_WAIT, handled).await.is_some();
             let now = runtime.now();
             self.cooldown_until = now + now.since(began).min(MAX_WAIT) * COOLDOWN_FACTOR;
@@ -98,6 +101,7 @@ impl<'a> Receiver<'a> {
                 return false;
             }
         }
+
         self.handled = None;
         true
     }
@@ -117,6 +121,7 @@ impl<'a> Receiver<'a> {
         if hub != found.0.id() {
             *found = self.find(message)?;
         }
+
         let node = self.node;
         let shared = found.0.shared();
         let shortcut = &found.1;
@@ -136,9 +141,11 @@ impl<'a> Receiver<'a> {
                     if let Some((witness, payload)) = seen {
                         witness.delivered(hub, sequence, &payload);
                     }
+
                     waker = woken;
                     true
                 });
+
         match taken? {
             Taken::Delivered => {
                 shared.ask_for_recall();
@@ -146,6 +153,7 @@ impl<'a> Receiver<'a> {
             }
             Taken::Answered(answer, reply) => self.wakeups.reply(answer, reply),
         }
+
         Some(())
     }
 }

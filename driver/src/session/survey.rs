@@ -25,11 +25,13 @@ pub(crate) async fn survey<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>) {
     loop {
         let is_running = links.survey().is_running();
         links.report(SearchEvent::Survey { is_running }).await;
+
         let usual = if links.is_ready() { links.search_period() } else { PAUSE_UNREADY };
         let pause = links.survey().pause(usual, links.runtime.random_u64());
         if within(&links.runtime, pause, links.survey_wakeup.notified()).await.is_some() {
             continue;
         }
+
         let next = links.survey().next_dial();
         if let Some((seed, at)) = next {
             visit(links, seed, at).await;

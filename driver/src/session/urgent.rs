@@ -28,6 +28,7 @@ impl Urgent {
         if !messages.iter().any(Packet::is_urgent) {
             return false;
         }
+
         let mut urgent = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
         let mut room = MAX_QUEUED.saturating_sub(urgent.len());
         urgent.extend(messages.extract_if(.., |message| {
@@ -35,6 +36,7 @@ impl Urgent {
             room -= usize::from(fits);
             fits
         }));
+
         true
     }
 

@@ -126,6 +126,7 @@ impl HubShared {
     pub(crate) fn update_readiness(&self, change: impl FnOnce(&mut ReadinessObstacles)) {
         let mut obstacles = self.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut obstacles);
+
         let leaving = (obstacles.forced_leaves > 0).then_some(NotReady::Leaving);
         let now = leaving.or(obstacles.core).or(obstacles.extension).map_or(Ok(()), Err);
         if *self.readiness.borrow() != now {

@@ -47,6 +47,7 @@ impl AwaitedEnd {
                 EndReason::Lost
             });
         }
+
         self.reason.clone().map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -81,6 +81,7 @@ fn capture() -> Option<Trace> {
         Ok(depth) => depth,
         Err(forwarded) => return forwarded,
     };
+
     let span = Span::current();
     #[cfg(feature = "opentelemetry")]
     let context = telemetry::context_of(&span);
@@ -153,6 +154,7 @@ impl Scope {
         if let Some(context) = sender.and_then(Trace::context) {
             set_parent(&span, context, caller.is_none());
         }
+
         Self {
             span,
             running: RunningCallback::AtDepth(caller.map_or(0, |caller| caller.depth) + 1),

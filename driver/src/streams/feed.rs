@@ -35,11 +35,13 @@ pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
     if let Some(listed) = feeds.get(&key) {
         return listed.ring.reader();
     }
+
     let port = Port::open(hub);
     let ring = Arc::<Ring>::default();
     let reader = ring.reader();
     feeds.insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
     drop(feeds);
+
     let follower: Box<dyn Follower> = match &key.1 {
         Some(topic) => Box::new(StoredFollower::new(topic.clone())),
         None => Box::new(InstanceFollower::new()),
@@ -86,6 +88,7 @@ impl Feed {
                     Output::Gap => self.ring.push(Chunk::default()),
                 }
             }
+
             // Without a deadline, wake after `REFETCH_PERIOD` anyway, to check whether the feed still has readers.
             let mut timer = self
                 .hub
@@ -96,6 +99,7 @@ impl Feed {
                     checking = None;
                     return Poll::Ready(Some(Input::Checked(stored)));
                 }
+
                 match self.port.poll(cx) {
                     Poll::Ready(mail) => Poll::Ready(mail.map(|mail| self.input(mail))),
                     Poll::Pending => timer.as_mut().poll(cx).map(|()| Some(Input::Tick)),
@@ -119,6 +123,7 @@ impl Feed {
             .1
             .as_ref()
             .and_then(|_| lock(&self.hub.0.streams.redirects).get(&self.key.0).cloned());
+
         match redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(&self.key.0)) {
             None if self.key.1.is_none() && self.hub.0.view.declared(&self.key.0).is_some() => Input::Awaited,
             pid => Input::Located(pid),

@@ -28,6 +28,7 @@ pub fn fuzz_datagrams(bytes: &[u8]) -> usize {
         now += Duration::from_millis([0, 1, 1_000, 10_000][(to / 4 % 4) as usize]);
         arrivals.push(Arrival { now, event: to % 4, from: Address { node: pid(0).node, port: from }, body });
     }
+
     publish(&arrivals);
     follow(StoredFollower::new(Topic::Instance(STREAM_EPOCH)), STREAM_EPOCH, &arrivals);
     follow(InstanceFollower::new(), Position::start_of(&pid(0)).epoch, &arrivals);
@@ -62,6 +63,7 @@ fn publish(arrivals: &[Arrival]) {
         for _ in 0..*event {
             published = logs.publish(*now, STREAM_EPOCH, Some(payload(published + 1)), &mut answers);
         }
+
         if let Body::Fetch { topic, after } = body {
             answers.extend(
                 logs.fetch(*now, from.clone(), topic.clone(), *after)
@@ -69,6 +71,7 @@ fn publish(arrivals: &[Arrival]) {
             );
         }
     }
+
     for (_, Batch { before, events, .. }) in answers {
         assert_eq!(events, Vec::from_iter((1..=events.len()).map(|at| payload(before.plus(at).number))));
     }
@@ -88,15 +91,18 @@ fn follow(mut follower: impl Follower, stream_epoch: u64, arrivals: &[Arrival]) 
             2 => Input::Checked(Some(Position { epoch: stream_epoch, number: from.port })),
             _ => Input::Tick,
         }];
+
         if let Body::Batch(mut batch) = body.clone() {
             batch.before.epoch ^= STREAM_EPOCH ^ stream_epoch;
             inputs.push(Input::Batch(batch));
         }
+
         for input in inputs {
             follower.step(*now, input, &mut outputs);
             assert!(follower.deadline().is_none_or(|at| at > *now));
         }
     }
+
     for output in outputs {
         match output {
             Output::Gap => next = None,
@@ -118,6 +124,7 @@ fn send_reply(arrivals: &[Arrival]) {
             answer = Some(sender.part(vec![payload(made)], None));
             made += 1;
         }
+
         if let Some(Body::Part(part)) = answer {
             assert_eq!((from, body), (&arrivals[0].from, &Body::Pull { next: part.number, has_room: true }));
             assert_eq!(part.items, [payload(part.number)]);
@@ -136,6 +143,7 @@ fn receive_reply(arrivals: &[Arrival]) {
             has_room = true;
         }
         assert!(receiver.tick(*now).is_none_or(|pull| pull == Body::Pull { next, has_room }));
+
         if receiver.end.is_none()
             && let Some(items) = receiver.receive(*now, body.clone())
         {

@@ -50,6 +50,7 @@ impl<C: Child> Context<C> {
         if published.is_none() && subscriptions.is_empty() && closed.is_empty() {
             return Ok(Bytes::new());
         }
+
         let packed = Packed { from: self.hub().member().node.clone(), published, subscriptions, closed };
         Ok(codec::encode_state(&packed, Encoding::MessagePack)?)
     }
@@ -59,6 +60,7 @@ impl<C: Child> Context<C> {
         if bytes.is_empty() {
             return Ok(());
         }
+
         let Packed { from, published, subscriptions, closed } = codec::decode_state(bytes)?;
         for (key, bookmark) in subscriptions {
             self.resume_subscription(key, bookmark);
@@ -66,14 +68,17 @@ impl<C: Child> Context<C> {
         for key in closed.iter() {
             drop(self.close_inbox(key));
         }
+
         let Some(history) = published else { return Ok(()) };
         // Subscribers may have seen the numbers of an instance that has served.
         if self.next_serve_cause != Some(ServeCause::Started) {
             self.publish_gap();
             return Ok(());
         }
+
         let epoch = self.stream_epoch();
         let head = history.head;
+
         // A retry counts on, because subscribers may have seen the events of the failed try.
         if self.may_retry {
             if with_logs(self.hub(), |logs, _, _| logs.last_number(epoch)) != Some(head.number) {
@@ -81,10 +86,12 @@ impl<C: Child> Context<C> {
             }
             return Ok(());
         }
+
         if let Some(observer) = &self.hub().0.streams.observer {
             observer.continued(self.id(), head, epoch);
         }
         with_logs(self.hub(), |logs, now, answers| logs.inherit(now, epoch, history, answers));
+
         let notice = Body::Continued { epoch: head.epoch, by: self.pid() };
         port::send(self.hub(), LOGS_PORT, &Address { node: from, port: LOGS_PORT }, notice);
         Ok(())

@@ -67,6 +67,7 @@ impl Inbox {
             self.unread = [None].into();
             self.bytes = 0;
         }
+
         self.bytes += size(&item);
         self.unread.push_back(item);
         self.waker.take().into_iter().for_each(Waker::wake);
@@ -88,6 +89,7 @@ impl Follower for Arc<Mutex<Inbox>> {
         let mut inbox = lock::<Inbox>(self);
         let mut all = Vec::new();
         inbox.follower.step(now, input, &mut all);
+
         for output in all {
             match output {
                 Output::Gap => inbox.push(None),
@@ -145,10 +147,12 @@ impl<C: Child> Context<C> {
             };
             then(child, update, ctx);
         }));
+
         let key = key_of(publisher);
         if self.next_serve_cause == Some(ServeCause::Started) {
             self.subscriptions().from_start.insert(key.clone());
         }
+
         match self.subscriptions().open.get_mut(&key) {
             Some(subscribed) => subscribed.handler = Some(handler),
             None => self.open_inbox(&publisher.hub, key.1, Bookmark::default(), Some(handler)),
@@ -206,6 +210,7 @@ impl<C: Child> Context<C> {
             let mut then = lock(&*handler);
             return (*then)(child, item, self);
         }
+
         Narrator::of(self).note(format_args!("loses its subscription to {}: subscribe in `begin_serving`", key.1));
         tracing::warn!(
             hub = %self.hub().id(), id = %self.id(), publisher = %key.1,

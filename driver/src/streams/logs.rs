@@ -96,6 +96,7 @@ impl Logs {
     pub(super) fn hand_over(&mut self, epoch: u64) -> History {
         let lineage = self.lineages.entry(epoch).or_default();
         lineage.successor = None;
+
         let events = self.logs.get(&Topic::Instance(epoch)).into_iter().flat_map(|log| &log.events);
         History {
             ancestors: lineage.ancestors.clone(),
@@ -111,6 +112,7 @@ impl Logs {
         self.lineages.insert(epoch, Lineage { ancestors, successor: None });
         self.last_numbers.insert(epoch, head.number);
         self.logs.entry(Topic::Instance(epoch)).or_default().head = None;
+
         let before = Position { epoch, number: head.number.saturating_sub(events.len() as u64) };
         self.append(now, Topic::Instance(epoch), before, events, answers);
     }
@@ -125,6 +127,7 @@ impl Logs {
     pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
         let Some(number) = self.last_numbers.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
+
         let earlier = answers.len();
         let successor = self.lineages.get(&epoch).and_then(|it| it.successor.clone());
         self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
@@ -148,21 +151,25 @@ impl Logs {
         if log.head.is_none_or(|(head, _)| head != before) {
             log.drop_while(|_| true);
         }
+
         let old = log.events.len();
         for event in events {
             log.bytes += EVENT_OVERHEAD + event.len();
             log.events.push_back((event, now));
         }
+
         let added = log.events.len() - old;
         log.head = Some((before.plus(added), now));
         log.drop_while(|log| log.events.len() > added && (log.events.len() > CAPACITY || log.bytes > CAPACITY_BYTES));
         self.bytes += log.bytes;
+
         for (to, (after, at)) in std::mem::take(&mut log.fetches) {
             match log.batch(before.plus(added), after) {
                 Some(batch) => answers.push((to, batch)),
                 None => drop(log.fetches.insert(to, (after, at))),
             }
         }
+
         if self.bytes > MAX_TOTAL_BYTES {
             self.make_room();
         }
@@ -197,6 +204,7 @@ impl Logs {
                 .map(|it| Position { epoch: head.epoch, ..it });
             Some(Batch { continues, ..log.batch(head, after)? })
         });
+
         if let Some(last) = batch.as_mut().filter(|batch| batch.is_last) {
             last.successor = lineage.and_then(|it| it.successor.clone());
         }
@@ -204,6 +212,7 @@ impl Logs {
             Some(_) => log.fetches.remove(&from),
             None => log.fetches.insert(from, (after, now)),
         };
+
         batch
     }
 
@@ -216,6 +225,7 @@ impl Logs {
             self.bytes += log.bytes;
             log.events.shrink_to(2 * log.events.len());
             log.head.take_if(|(_, at)| is_old(*at));
+
             if let (Topic::Instance(epoch), None, true) = (topic, log.head, log.has_ended) {
                 self.lineages.remove(epoch);
             }
@@ -244,6 +254,7 @@ impl Log {
             Some(after) => usize::try_from(head.number.saturating_sub(after.number)).unwrap_or(usize::MAX),
             None => 0,
         };
+
         let kept = behind.min(self.events.len());
         let mut bytes = 0;
         let fits = |event: &&Bytes| {

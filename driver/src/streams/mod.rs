@@ -92,6 +92,7 @@ impl Streams {
         if feeds.is_empty() {
             return;
         }
+
         let from = child.map_or_else(|| feeds.range(..), |child| feeds.range((child.clone(), None, 0)..));
         for (_, feed) in from.take_while(|((id, ..), _)| child.is_none_or(|child| child == id)) {
             lock(&self.ports).deliver(feed.port, Mail::RegistryChanged);
@@ -111,12 +112,14 @@ fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) ->
     let result = change(&mut logs.0, hub.runtime().now(), &mut answers);
     let is_swept = std::mem::replace(&mut logs.1, true);
     drop(logs);
+
     if !is_swept && hub.is_alive() {
         hub.runtime().spawn(Box::pin(sweep(hub.clone())));
     }
     for (to, batch) in answers {
         port::send(hub, LOGS_PORT, &to, Body::Batch(batch));
     }
+
     result
 }
 
@@ -126,6 +129,7 @@ async fn sweep(hub: Hub) {
         hub.runtime().sleep_until(hub.runtime().now() + RETENTION / 4).await;
         let (logs, is_swept) = &mut *lock(&hub.0.streams.logs);
         logs.sweep(hub.runtime().now());
+
         if logs.is_empty() {
             *is_swept = false;
             return;

@@ -54,6 +54,7 @@ impl Port {
         if !ports.is_closed {
             ports.open.insert(number, sender);
         }
+
         Self { hub: hub.clone(), number, mail }
     }
 
@@ -84,6 +85,7 @@ pub(super) fn send(hub: &Hub, from: u64, to: &Address, body: Body) {
     if to.node == hub.member().node {
         return handle(hub, to.node.clone(), datagram);
     }
+
     let Ok(payload) = codec::encode_named(&datagram, limits::PAYLOAD) else { return };
     let command = Command::Datagram { hub: hub.id().clone(), to: to.node.clone(), payload };
     if let Err(mpsc::error::TrySendError::Full(command)) = hub.commands().try_send(command) {
@@ -110,6 +112,7 @@ fn handle(hub: &Hub, node: NodeId, Datagram { from, to, body }: Datagram) {
     if let Body::Continued { epoch, by } = body {
         return super::with_logs(hub, |logs, _, _| logs.record_successor(epoch, by));
     }
+
     let is_pull = matches!(body, Body::Pull { .. });
     let is_open = lock(&hub.0.streams.ports).deliver(to, Mail::Datagram(from.clone(), body));
     if is_pull && !is_open {

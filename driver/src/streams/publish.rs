@@ -86,6 +86,7 @@ impl<C: Child> Context<C> {
         if let Some((observer, event)) = observed {
             observer.published(self.id(), Position { epoch, number }, &event);
         }
+
         Ok(number)
     }
 
@@ -100,6 +101,7 @@ impl<C: Child> Context<C> {
         if let Some(publishing) = self.background.as_ref().and_then(|background| background.publishing.as_ref()) {
             return publishing.stream_epoch;
         }
+
         let hub = self.hub().clone();
         let epoch = Position::start_of(&self.pid()).epoch;
         self.background.get_or_insert_default().publishing = Some(PublishGuard { hub, stream_epoch: epoch });

@@ -103,6 +103,7 @@ impl Replay {
             // A child that had no events may have had a whole epoch since, of which the store keeps no trace.
             return Verdict { has_gap: len == 0 && self.position.epoch == 0, skip: len };
         }
+
         let skip = usize::try_from(self.position.number - before.number).unwrap_or(len).min(len);
         self.position = self.position.plus(len - skip);
         Verdict { has_gap: false, skip }

@@ -152,9 +152,11 @@ impl Reader {
             state.trim();
             return Poll::Ready(Some(chunk));
         }
+
         if state.is_closed {
             return Poll::Ready(None);
         }
+
         state.waiting.insert(self.id, cx.waker().clone());
         Poll::Pending
     }
@@ -167,6 +169,7 @@ impl Drop for Reader {
         for (_, unread) in state.chunks.iter_mut().skip(read) {
             *unread -= 1;
         }
+
         state.trim();
         state.readers -= 1;
         state.waiting.remove(&self.id);

@@ -83,6 +83,7 @@ impl Replaying {
         };
         let stored = ready!(self.reading.get_or_insert_with(|| (self.read)(after)).as_mut().poll(cx));
         self.reading = None;
+
         Poll::Ready(stored.map(|(before, events)| {
             let verdict = self.replay.check_stored(before, events.len());
             (Arc::new(Chunk::new(before, events)), verdict)
@@ -106,12 +107,14 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         if !has_begun.ok_or_else(|| Refusal::Timeout(child.clone()))? || !hub.is_alive() {
             return Err(Closed.into());
         }
+
         let observed = hub
             .0
             .streams
             .observer
             .as_ref()
             .map(|it| (it.clone(), it.subscribed(kind, child)));
+
         Ok(Self {
             child: child.clone(),
             reader,
@@ -158,18 +161,22 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
             if let Some(current) = self.current.take() {
                 break current;
             }
+
             let polled = match &self.replaying {
                 Some(replaying) => lock(replaying).poll_next(&mut self.reader, cx),
                 None => self.reader.poll_next(cx).map(|chunk| {
                     chunk.map(|chunk| (chunk.clone(), Verdict { has_gap: chunk.events.is_empty(), skip: 0 }))
                 }),
             };
+
             if !matches!(polled, Poll::Ready(Some(_))) {
                 self.observe(if polled.is_ready() { Seen::Ended } else { Seen::Waiting });
             }
+
             let Some((chunk, Verdict { has_gap, skip })) = ready!(polled) else { return Poll::Ready(None) };
             let before = Some(chunk.before).filter(|before| before.epoch != 0);
             self.current = (skip < chunk.events.len()).then_some((chunk, skip));
+
             if has_gap {
                 self.position = before;
                 self.observe(Seen::Gap);
@@ -178,10 +185,12 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         };
         let position = chunk.before.plus(index + 1);
         self.position = Some(position);
+
         // An empty event stands for a gap.
         let event = chunk.events.get(index).filter(|event| !event.bytes.is_empty());
         let read = event.and_then(|event| Some((self.read(event)?, &event.bytes)));
         self.observe(read.as_ref().map_or(Seen::Gap, |(_, bytes)| Seen::Event(position, bytes)));
+
         let update = read.map_or(Update::Gap, |(event, _)| Update::Event(position.number, event));
         self.current = (index + 1 < chunk.events.len()).then_some((chunk, index + 1));
         Poll::Ready(Some(update))

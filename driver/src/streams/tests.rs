@@ -93,6 +93,7 @@ fn the_first_events_arrive_even_if_the_store_reports_them_before_their_node() {
     let answers = &mut Answers::new();
     let follower = &mut stored_at(at(0, 0));
     assert_eq!(logs.fetch(Time::ZERO, Address { node: node(), port: 9 }, room(), Some(at(0, 0))), None);
+
     step(follower, 10_000, Input::Tick);
     logs.append(Time::ZERO, room(), at(7, 0), events(2), answers);
     assert_eq!(step(follower, 10_001, Input::Checked(Some(at(7, 2)))), []);
@@ -105,9 +106,11 @@ fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
     let start = Position::start_of(&pid(1));
     step(follower, 0, Input::Located(Some(pid(1))));
     assert_eq!(step(follower, 1, batch(start, 2)), [Output::Gap, Output::Events(start, events(2))]);
+
     step(follower, 2, Input::Located(Some(pid(2))));
     step(follower, 2_000, Input::Tick);
     assert_eq!(step(follower, 2_000, batch(Position::start_of(&pid(2)), 0)), [Output::Gap]);
+
     step(follower, 2_001, Input::Located(Some(pid(1))));
     step(follower, 4_000, Input::Tick);
     assert_eq!(step(follower, 4_001, batch(start, 2)), [Output::Gap]);
@@ -124,6 +127,7 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
         let history = logs.hand_over(old);
         logs.inherit(Time::ZERO, new, history, answers);
     }
+
     for (sequence, position, expected) in [
         (1, at(first, 0), vec![Output::Events(at(third, 0), events(3))]),
         (3, at(second, 3), vec![]),
@@ -135,6 +139,7 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
         assert_eq!(step(follower, 0, Input::Awaited), []);
         assert_eq!(step(follower, 20_000, Input::Tick), []);
         assert_eq!(step(follower, 20_001, Input::Located(Some(pid(4)))), []);
+
         let answer = logs
             .fetch(Time::ZERO, from.clone(), Topic::Instance(third), Some(position))
             .unwrap();
@@ -151,11 +156,13 @@ fn logs_are_bounded_and_forget_idle_children() {
     for _ in 0..2 * CAPACITY {
         _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers);
     }
+
     let oldest = logs
         .fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0)))
         .unwrap();
     assert_eq!((oldest.before, oldest.events.len()), (at(7, CAPACITY as u64), 1_024));
     assert_eq!(logs.fetch(Time::ZERO, from.clone(), room(), Some(at(0, 0))), None);
+
     logs.sweep(Time::ZERO + RETENTION);
     assert!(logs.is_empty());
     let late = logs
@@ -176,6 +183,7 @@ fn large_logs_make_room_for_a_small_one() {
         }
         assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into()), answers), round + 1);
     }
+
     let batch = logs.fetch(Time::ZERO, from, Topic::Instance(7), Some(at(7, 0))).unwrap();
     assert_eq!((batch.before, batch.events.len()), (at(7, 0), 50));
 }
@@ -186,10 +194,12 @@ fn the_ring_frees_a_chunk_when_its_last_reader_has_read_it_or_gone() {
     let cx = Context::from_waker(Waker::noop());
     let mut first = ring.reader();
     let second = ring.reader();
+
     ring.push(Chunk::default());
     ring.push(Chunk::new(at(7, 0), events(1)));
     let Poll::Ready(Some(chunk)) = first.poll_next(&cx) else { panic!("no chunk") };
     assert_eq!((chunk.events.len(), Arc::strong_count(&chunk)), (1, 2));
+
     drop(second);
     assert_eq!(Arc::strong_count(&chunk), 1);
 }
@@ -206,6 +216,7 @@ fn datagrams_keep_their_bytes() {
         Body::Cancel,
         Body::Gone,
     ];
+
     let datagrams = bodies.map(|body| Datagram { from: u64::MAX, to: LOGS_PORT, body });
     let path = "tests/fixtures/datagrams.bin";
     let bytes = crate::layer::encode(&datagrams, MAX_EVENT).unwrap();
@@ -235,6 +246,7 @@ fn datagram() -> impl Strategy<Value = Datagram> {
         30 => Body::Cancel,
         _ => Body::Gone,
     });
+
     (0..2_u64, 0..16_u64, body).prop_map(|(from, to, body)| Datagram { from, to, body })
 }
 

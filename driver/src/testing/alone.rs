@@ -67,6 +67,7 @@ impl DriverlessHub {
             phase: watch::Sender::new(None),
             readiness: watch::Sender::new(Err(process_hub_core::NotReady::Joining)),
         }));
+
         Self { hub, reports: from_children, _commands: from_handles }
     }
 
@@ -95,6 +96,7 @@ impl DriverlessHub {
             standby,
             cause: StartCause::New,
         };
+
         TestRuntime::current().spawn(crate::instance::run::<C>(job));
         mailbox
     }
@@ -113,6 +115,7 @@ impl DriverlessHub {
             standby: false,
             cause: StartCause::New,
         };
+
         size_of_val(&crate::instance::run::<C>(job)) + size_of::<Mailbox>()
     }
 

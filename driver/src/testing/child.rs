@@ -86,15 +86,18 @@ impl<C: Child> TestChild<C> {
         let (opened, mut hub) = oneshot::channel();
         executor.spawn(async { drop(opened.send(builder.start().await)) });
         executor.run_until_idle();
+
         if let Ok(Command::Open { answer, .. }) = commands.try_recv() {
             let _ = answer.send(Ok(()));
         }
         executor.run_until_idle();
+
         let hub = or_panic("the hub does not open: give it only resources", hub.try_recv())?;
         match hub.shared().resources.get::<FakeChildren>(C::KIND) {
             Ok(fakes) => executor.spawn(fakes.serve(commands)),
             Err(_) => drop(commands),
         }
+
         let mut host = Host {
             executor,
             hub,
@@ -105,6 +108,7 @@ impl<C: Child> TestChild<C> {
             exits: BTreeMap::new(),
             count: 0,
         };
+
         Ok(Self {
             instance: host.start(StartCause::New)?,
             host,
@@ -139,6 +143,7 @@ impl<C: Child> TestChild<C> {
         self.host
             .executor
             .spawn(async move { _ = sender.send(|child, ctx| drop(done.send(run(child, ctx)))).await });
+
         or_panic(
             "the closure has not returned",
             self.host.wait(self.instance.sequence, |_| value.try_recv().ok().map(Ok)),
@@ -196,17 +201,20 @@ impl<C: Child> TestChild<C> {
                 why: StateUse::Handover,
                 until: self.host.deadline(),
             });
+
             self.host.wait(other.sequence, |answer| match answer? {
                 ChildEvent::StateTaken { result } => Some(result.map_err(ChildError::new)),
                 _ => None,
             })
         });
+
         if moved.is_ok() {
             std::mem::swap(&mut self.instance, &mut other);
             for queued in other.mailbox.drain(|| ()) {
                 self.push(queued.payload, queued.call);
             }
         }
+
         self.serve();
         self.host
             .stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });
@@ -290,9 +298,11 @@ impl Host {
             standby,
             cause,
         };
+
         let (started, mut sender) = oneshot::channel();
         self.executor
             .spawn(run_observed::<C>(job, |ctx| drop(started.send(ctx.self_sender()))));
+
         let sender = self.wait(sequence, |answer| match answer {
             Some(ChildEvent::StartFailed { reason }) => Some(Err(ChildError::new(reason))),
             _ => sender.try_recv().ok().map(Ok),
@@ -340,6 +350,7 @@ impl Host {
             if let Some(reason) = self.exits.get(&sequence) {
                 return Err(ChildError::new(format!("the instance has ended: {reason:?}")));
             }
+
             assert!(
                 self.executor.wake_next(deadline),
                 "`{}` has not answered in {TIMEOUT:?} of virtual time: use a plain `#[test]`, and a resource in place of real I/O",

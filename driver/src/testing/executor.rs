@@ -72,6 +72,7 @@ impl Executor {
             .first_entry()
             .filter(|sleep| sleep.key().0 <= limit)
             .map(|sleep| sleep.remove_entry());
+
         state.now = due.as_ref().map_or(limit, |((at, _), _)| *at);
         drop(state);
         due.map(|(_, waker)| waker.wake()).is_some()

@@ -53,6 +53,7 @@ impl FakeChildren {
                 }
                 _ => Err(CallRefusal::NotFound(to.id().clone())),
             };
+
             let _ = answer.send(if options.is_call {
                 Reply::Call(reply)
             } else {

@@ -77,5 +77,6 @@ fn node_without_driver(
         hubs: Default::default(),
         stats: Stats::default(),
     });
+
     (node, from_handles, from_children)
 }

@@ -69,6 +69,7 @@ impl Calls {
         if let Some(series) = self.unregistered.read().unwrap_or_else(PoisonError::into_inner).get(kind) {
             return series.clone();
         }
+
         let mut others = self.unregistered.write().unwrap_or_else(PoisonError::into_inner);
         let kind = if others.len() < MAX_UNREGISTERED { kind } else { "" };
         others
@@ -95,6 +96,7 @@ impl Series {
 
     fn record(&self, span: Range<Time>, id: &ChildId, error: Option<&CallError>) {
         self.durations.record(span.end.since(span.start));
+
         // A call to an id that does not exist is the caller's mistake.
         let failure = error.filter(|error| !matches!(error, CallError::Refused(Refusal::NotFound(_))));
         self.meter.count(span.start, span.end, id, failure.map(|error| error as _));

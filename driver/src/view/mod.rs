@@ -172,9 +172,11 @@ impl ReadView {
                 row.copies.push(self.new_copy(placement, found));
             }
         }
+
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let old = shard.get_mut(hash, id);
         update_copy_counts(old.as_deref(), row.as_ref());
+
         let known = old.as_ref().and_then(|old| old.spec.as_ref()).map(Arc::as_ptr);
         let new_spec = row
             .as_ref()
@@ -193,6 +195,7 @@ impl ReadView {
             (Some(_), None) => shard.remove(id, |id| self.hash(id)),
             (None, None) => {}
         }
+
         applied
     }
 
@@ -280,6 +283,7 @@ impl ReadView {
         if let Some(cell) = cells.get(&member) {
             return cell.clone();
         }
+
         let cell = Arc::new(MemberCell {
             member: member.clone(),
             is_alive: AtomicBool::new(true),
@@ -369,6 +373,7 @@ impl ReadView {
                 }
             }
         }
+
         list
     }
 
@@ -388,6 +393,7 @@ impl ReadView {
             }
             children
         });
+
         children.sort_unstable_by(|(one, _), (other, _)| one.id.cmp(&other.id));
         (children, stale)
     }
@@ -412,6 +418,7 @@ impl ReadView {
             }
             rows
         });
+
         rows.into_iter()
             .map(|(id, lookup)| (id, with_stale_flag(lookup, stale)))
             .collect()
@@ -493,6 +500,7 @@ fn update_copy_counts(old: Option<&Row>, new: Option<&Row>) {
             .filter(move |(at, cell)| !cells(row).take(*at).chain(cells(other)).any(|same| Arc::ptr_eq(same, cell)));
         first.map(|(_, cell)| &cell.copy_count)
     }
+
     for copies in exclusive_counts(old, new) {
         copies.fetch_sub(1, Ordering::Relaxed);
     }
@@ -516,6 +524,7 @@ impl Row {
         if self.is_on(here) || !next.is_on(here) {
             return None;
         }
+
         let replaced = self.copies.iter().find(|placed| !next.is_on(placed.node()));
         replaced
             .or_else(|| self.copies.first().filter(|_| wanted == 1))
@@ -544,6 +553,7 @@ impl Row {
             if self.copies.len() >= wanted {
                 return;
             }
+
             if !self.is_on(placed.node()) {
                 placed.has_ended = true;
                 self.copies.push(placed);
@@ -580,6 +590,7 @@ impl PlacedCopy {
             node: issuer.node.clone(),
             boot: issuer.boot,
         };
+
         Placement { pid: self.pid(), role: self.role, token }
     }
 }

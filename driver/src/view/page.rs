@@ -60,6 +60,7 @@ impl ReadView {
         let mut rows = Vec::new();
         let mut before = 0;
         let mut total = 0;
+
         // The lowest id that is known to lie beyond the page.
         let mut beyond: Option<ChildId> = None;
         let ((), stale) = self.read_with_staleness(|| {
@@ -81,6 +82,7 @@ impl ReadView {
                 }
             }
         });
+
         rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let children = rows
             .into_iter()

@@ -52,10 +52,12 @@ impl Table {
     pub(super) fn remove(&mut self, id: &ChildId, hash_of: impl Fn(&ChildId) -> u64) {
         let hash = hash_of(id);
         let Some(at) = self.position(hash, id) else { return };
+
         if let Ok(entry) = self.index.find_entry(widen_hash(hash as u32), |entry| entry.1 as usize == at) {
             entry.remove();
         }
         self.rows.swap_remove(at);
+
         if let Some(moved) = self.rows.get(at)
             && let Some(entry) = self
                 .index
@@ -93,6 +95,7 @@ impl ReadView {
             .filter_map(|hash| tables[shard_of(*hash)].probable_row(*hash))
             .collect();
         black_box(rows.iter().map(|row| row.copies.len() + row.id.as_str().len()).sum::<usize>());
+
         black_box(
             rows.iter()
                 .filter_map(|row| row.spec.as_ref())
@@ -114,9 +117,11 @@ mod tests {
         for id in (0..100).map(id) {
             table.insert(hash(&id), Row { id, spec: None, copies: Default::default() });
         }
+
         for number in (0..=102).step_by(3) {
             table.remove(&id(number), hash);
         }
+
         for number in 0..100 {
             let found = table.get(hash(&id(number)), &id(number)).map(|row| row.id.clone());
             assert_eq!(found, (number % 3 != 0).then(|| id(number)));

@@ -24,15 +24,18 @@ fn lookups_return_the_applied_rows() {
     let n2 = member("n2", 5);
     let view = ReadView::new(3, n1.clone());
     view.install_members(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
+
     for (name, on) in [("a", &n1), ("b", &n2)] {
         view.apply(&id(name), lookup(name, &[(on, 7)]), true);
     }
+
     let put_in = lookup("b", &[(&n2, 7)]).map(|lookup| with_stale_flag(lookup, false));
     assert_eq!(view.lookup(&id("b")), put_in, "token and issuer survive");
     assert_eq!(view.pid(&id("a")).unwrap().to_string(), "n1/1/7");
     assert_eq!(view.list(Some(&n1), |_| true).len(), 1);
     assert_eq!(view.list(None, |_| true).len(), 2);
     assert_eq!(view.copy_counts(), BTreeMap::from([(n1.clone(), 1), (n2.clone(), 1)]));
+
     view.apply(&id("a"), None, true);
     assert_eq!((view.pid(&id("a")), view.lookup(&id("a")), view.len()), (None, None, 1));
 }
@@ -49,14 +52,18 @@ fn departed_members_are_hidden_at_once() {
     assert_eq!(view.pids(&id("a")).len(), 1);
     assert_eq!(view.pid(&id("b")), None);
     assert_eq!(view.lookup(&id("b")).unwrap().placements, [], "it is still declared");
+
     // The member returns, and its old rows stay hidden until they are applied again.
     view.install_members(vec![n1.clone(), n2.clone()], &[n1, n2.clone()]);
     assert_eq!(view.pid(&id("b")), None);
+
     view.apply(&id("b"), lookup("b", &[(&n2, 9)]), true);
     assert_eq!(view.pid(&id("b")).unwrap().sequence, 9);
+
     view.apply(&id("b"), lookup("b", &[(&n2, 10)]), true);
     view.apply(&id("a"), lookup("a", &[(&n2, 7)]), true);
     assert_eq!(view.copy_counts(), BTreeMap::from([(n2.clone(), 2)]), "counts follow returns, restarts and moves");
+
     view.apply(&id("a"), None, true);
     assert_eq!(view.copy_counts(), BTreeMap::from([(n2, 1)]));
 }
@@ -68,16 +75,19 @@ fn reads_of_a_locked_hub_are_stale() {
     view.apply(&id("a"), lookup("a", &[(&n1, 7)]), true);
     let marks = || (view.lookup(&id("a")).unwrap().stale, view.list(None, |_| true).stale, view.dump()[&id("a")].stale);
     assert_eq!(marks(), (false, false, false));
+
     view.set_locked(true);
     view.set_locked(true);
     assert!(view.is_locked());
     assert_eq!(marks(), (true, true, true));
     assert!(view.list(None, |_| false).stale, "an empty result can be stale, too");
+
     view.set_locked(false);
     assert!(!view.is_locked());
     assert_eq!(marks(), (false, false, false));
     // A result is also stale if the hub locks during the read, even briefly.
     assert!(view.read_with_staleness(|| view.set_locked(true)).1);
+
     view.set_locked(false);
     let briefly = || {
         view.set_locked(true);
@@ -92,6 +102,7 @@ fn concurrent_reads_never_miss_the_stale_flag() {
     let view = ReadView::new(3, n1.clone());
     let rows = [lookup("a", &[(&n1, 7)]), lookup("a", &[(&n1, 8)])];
     view.apply(&id("a"), rows[0].clone(), true);
+
     let done = AtomicBool::new(false);
     std::thread::scope(|threads| {
         threads.spawn(|| {
@@ -103,6 +114,7 @@ fn concurrent_reads_never_miss_the_stale_flag() {
             }
             done.store(true, Ordering::Release);
         });
+
         while !done.load(Ordering::Acquire) {
             // A listing takes long enough for the hub to lock and unlock meanwhile.
             let seen = view.list(None, |_| true);
@@ -117,6 +129,7 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     let view = ReadView::new(3, members[0].clone());
     view.install_members(members.to_vec(), &members);
     view.set_wanted_copies(wanted);
+
     let apply = |on: &&[&str]| {
         let on: Vec<_> = members
             .iter()
@@ -125,8 +138,10 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
             .collect();
         let from = view.apply(&id("a"), lookup("a", &on), true).came_from;
         assert_eq!(view.pids(&id("a")).len(), on.len(), "ended copies must be hidden");
+
         from.map(|node| node.to_string())
     };
+
     steps.iter().filter_map(apply).collect()
 }
 
@@ -166,11 +181,13 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
         let name = format!("c{n}");
         view.apply(&id(&name), lookup(&name, &[(if n % 3 == 0 { &n2 } else { &n1 }, 7)]), true);
     }
+
     let wanted = Vec::from_iter(
         view.dump()
             .into_iter()
             .filter(|(_, child)| child.placements[0].pid.node == n1.node),
     );
+
     for limit in [1, 7, 200, usize::MAX] {
         let mut listed: Vec<(ChildId, ChildLookup)> = Vec::new();
         while listed.len() < wanted.len() {
@@ -181,6 +198,7 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
         }
         assert_eq!(listed, wanted);
     }
+
     view.set_locked(true);
     assert!(view.page(None, 1, |_| true).children[0].1.stale);
     assert_eq!(view.page(None, 0, |_| true).children, []);
@@ -194,6 +212,7 @@ fn a_page_never_holds_more_than_twice_its_rows() {
     for n in 0..5_000 {
         view.apply(&id(&format!("c{n}")), Some(row.clone()), true);
     }
+
     let references = || Arc::strong_count(row.spec.as_ref().unwrap());
     let at_rest = references();
     let mut most = 0;

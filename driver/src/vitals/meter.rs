@@ -106,12 +106,14 @@ impl Meter {
         if !self.is_on() {
             return;
         }
+
         self.advance(now);
         let before = self.buckets[bucket(now.since(began))].fetch_add(1, Relaxed);
         let rank = scramble(now.0 ^ u64::from(before).rotate_right(24)).leading_zeros();
         if rank < self.sample_shift.load(Relaxed) && error.is_none() {
             return;
         }
+
         let history = &mut *lock(&self.history);
         if let Some(error) = error {
             history.errors = history.errors.saturating_add(1);
@@ -119,9 +121,11 @@ impl Meter {
                 history.last_error = Some(truncated(&error.to_string()));
             }
         }
+
         history
             .sample
             .extend((rank >= self.sample_shift.load(Relaxed)).then(|| (rank, id.clone())));
+
         while history.sample.len() > MAX_SAMPLES {
             let dropped = self.sample_shift.fetch_add(1, Relaxed);
             history.sample.retain(|(rank, _)| *rank > dropped);
@@ -134,6 +138,7 @@ impl Meter {
         if period <= self.period.load(Relaxed) {
             return;
         }
+
         let history = &mut *lock(&self.history);
         for _ in (self.period.fetch_max(period, Relaxed)..period).take(Traffic::PERIODS + 1) {
             let counts = self
@@ -145,6 +150,7 @@ impl Meter {
             history
                 .periods
                 .push_front(Period { durations, errors: std::mem::take(&mut history.errors) });
+
             history
                 .samples
                 .push_front((self.sample_shift.swap(0, Relaxed), std::mem::take(&mut history.sample)));
@@ -158,6 +164,7 @@ impl Meter {
         self.advance(now);
         let history = lock(&self.history);
         let oldest = history.periods.iter().rposition(|period| !period.durations.is_empty())?;
+
         let mut children = BTreeMap::<&ChildId, (u64, u64)>::new();
         for (sample_shift, sample) in &history.samples {
             for (_, id) in sample {
@@ -166,10 +173,12 @@ impl Meter {
                 *calls = *calls + (1 << sample_shift.min(&u32::BITS));
             }
         }
+
         children.retain(|_, (sampled, calls)| sampled == calls || *sampled >= MIN_SAMPLED_CALLS);
         let mut busiest = Vec::from_iter(children.into_iter().map(|(id, (_, calls))| (id.clone(), calls)));
         busiest.sort_by_key(|(_, calls)| Reverse(*calls));
         busiest.truncate(MAX_BUSIEST);
+
         let periods = Vec::from_iter(history.periods.range(..=oldest).cloned());
         let last_error = history
             .last_error

@@ -18,11 +18,13 @@ fn calls_age_and_are_forgotten() {
     vitals.start_meters();
     meter.count(at(1), at(2), &id(1), Some(&"it broke"));
     meter.count(at(11), at(11), &id(2), None);
+
     let periods = [(vec![(1, 1)], 0), (vec![], 0), (vec![(1 << 20, 1)], 1)];
     let periods = periods.map(|(durations, errors)| Period { durations, errors }).into();
     let expected = Traffic { periods, busiest: vec![(id(2), 1)], last_error: Some("it broke".to_owned()) };
     assert_eq!(vitals.traffic(at(15))["kind"], expected);
     assert_eq!(vitals.traffic(at(310))["kind"].last_error, None);
+
     meter.count(at(310), at(310), &id(2), None);
     assert_eq!(vitals.traffic(at(1_000_000)), BTreeMap::new());
 }
@@ -44,6 +46,7 @@ fn only_busy_children_stand_out_of_many() {
         let now = at(0) + Duration::from_micros(call * 60);
         meter.count(now, now, &id([0, 1, 0].get(call as usize % 8).map_or(call, |busy| *busy)), None);
     }
+
     let (ids, calls): (Vec<_>, Vec<_>) = meter.read(at(10)).unwrap().busiest.into_iter().unzip();
     assert_eq!(ids, [id(0), id(1)]);
     assert!(calls[0].abs_diff(40_000) < 10_000 && calls[1].abs_diff(20_000) < 7_000, "{calls:?}");

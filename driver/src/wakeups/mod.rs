@@ -122,21 +122,25 @@ impl Wakeups {
         let batch = Arc::new(Batch { runtime: self.runtime.clone(), wakeups: Mutex::default() });
         self.messages = 0;
         alarm.set(&self.runtime, until);
+
         let mut has_begun = false;
         poll_fn(|cx| {
             if mem::replace(&mut has_begun, true) {
                 batch.wake_by_ref();
                 return Poll::Ready(());
             }
+
             // Insert this task's own waker second to last, because tokio runs the most recently woken task ahead of
             // the others.
             self.pending
                 .insert(self.pending.len().saturating_sub(1), Wakeup::Wake(cx.waker().clone()));
             *batch.wakeups() = mem::take(&mut self.pending);
             self.runtime.wake_together(batch.clone().into());
+
             if alarm.poll(cx).is_ready() {
                 cx.waker().wake_by_ref();
             }
+
             Poll::Pending
         })
         .await;
@@ -231,6 +235,7 @@ mod tests {
             wakeups.spawn(Box::pin(async move { starts.send(number).unwrap() }));
         }
         wakeups.release();
+
         let (done, bystander) = oneshot::channel();
         wakeups.runtime.spawn(Box::pin(async move {
             let mut order = Vec::new();
@@ -251,6 +256,7 @@ mod tests {
             wakeups.delivered(None, 8);
         }
         assert!(reply.try_recv().is_err());
+
         wakeups.delivered(None, 8);
         assert!(reply.try_recv().is_ok());
     }

@@ -7,6 +7,7 @@ async fn the_last_value_outlives_the_sender() {
         let mut receiver = sender.subscribe();
         tokio::spawn(async move { receiver.wait_for(|value| *value == wanted).await.ok() })
     });
+
     tokio::task::yield_now().await;
     sender.send_replace(1);
     drop(sender);

@@ -74,6 +74,7 @@ impl Network {
             tokio::spawn(carry(far_out, ours_in, self.delay, self.faults.clone()));
             theirs = end;
         }
+
         self.listeners.lock().unwrap().get(addr)?.send(theirs).ok()?;
         Some(ours)
     }
@@ -95,11 +96,13 @@ async fn carry(
         }
         to.shutdown().await
     });
+
     let mut part = vec![0; 16 << 10];
     while let Ok(len @ 1..) = from.read(&mut part).await {
         if let Some(junk) = trouble.junk.lock().unwrap().take() {
             let _ = under_way.send((Instant::now() + delay, junk));
         }
+
         if stalled.wait_for(|stalled| !stalled).await.is_err() {
             break;
         }
@@ -108,6 +111,7 @@ async fn carry(
         }
     }
     drop(under_way);
+
     // Delivery fails if the receiving end is closed, which is not an error here.
     let _ = delivery.await;
 }
@@ -123,6 +127,7 @@ impl Transport for Network {
         if listeners.get(addr).is_some_and(|sender| !sender.is_closed()) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
+
         listeners.insert(addr.clone(), sender);
         Ok(MemoryListener { addr: addr.clone(), incoming })
     }

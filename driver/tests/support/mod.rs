@@ -120,6 +120,7 @@ pub async fn cluster_with(network: &Network, size: usize, config: HubConfig) -> 
         let hub = hub_with(&node, config.clone()).await;
         nodes.push((node, hub));
     }
+
     until("all views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == size)).await;
     nodes
 }
@@ -132,12 +133,14 @@ pub async fn cluster_of<C: Child>(network: &Network, size: usize, config: HubCon
         let hub = node.hub(config.clone()).child::<C>().start().await.unwrap();
         nodes.push((node, hub));
     }
+
     until("all are ready", || {
         nodes
             .iter()
             .all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == size)
     })
     .await;
+
     nodes
 }
 

@@ -64,9 +64,11 @@ async fn send(hub: Hub, seed: u64, first: u64, over: Arc<AtomicBool>) -> Vec<u64
         } else {
             child.call(note).await.unwrap();
         }
+
         sent.push(number);
         sleep(Duration::from_millis(draw(!seed, number, 8))).await;
     }
+
     sent
 }
 
@@ -80,10 +82,12 @@ pub async fn lost_notes(migration: Migration, seed: u64) -> usize {
         .collect();
     let child = hubs[0].get_or_start::<Notes>("c", ()).await.unwrap();
     until("all know the child", || hubs.iter().all(|hub| hub.child(child.id()).pid().is_some())).await;
+
     let over = Arc::new(AtomicBool::new(false));
     let senders: Vec<_> = (0..9)
         .map(|n| tokio::spawn(send(hubs[n % 3].clone(), seed, (n as u64) << 32, over.clone())))
         .collect();
+
     for nth in 0..6 {
         sleep(Duration::from_millis(20 + draw(seed, nth, 40))).await;
         let others: Vec<_> = hubs[0]
@@ -92,18 +96,21 @@ pub async fn lost_notes(migration: Migration, seed: u64) -> usize {
             .map(|member| member.node.clone())
             .filter(|node| *node != child.pid().unwrap().node)
             .collect();
+
         hubs[0]
             .operator()
             .migrate(child.id(), &others[draw(!seed, nth, 2) as usize], Duration::from_secs(20))
             .await
             .unwrap();
     }
+
     over.store(true, Ordering::Relaxed);
     let mut sent = BTreeSet::new();
     for sender in senders {
         sent.extend(sender.await.unwrap());
     }
     sleep(Duration::from_secs(1)).await;
+
     let notes = child.call(None).await.unwrap();
     let handled: BTreeSet<u64> = notes.iter().map(|(number, _)| *number).collect();
     assert_eq!(handled.len(), notes.len(), "seed {seed}: a note was handled twice");
@@ -111,5 +118,6 @@ pub async fn lost_notes(migration: Migration, seed: u64) -> usize {
         notes.iter().filter(|(_, direct)| *direct).count() > 20,
         "seed {seed}: few notes came the direct way"
     );
+
     sent.difference(&handled).count()
 }

@@ -54,6 +54,7 @@ impl Durable for Counter {
                 }
             }
         }
+
         self.0 += 1;
         self.0
     }
@@ -91,6 +92,7 @@ impl Store {
         let mut budget = Budget::default();
         config.first_start = true;
         budget.bytes = 64 << 20;
+
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let hub = process_hub_durable::simulation::without_audit(node.hub(config));
         let hub = hub
@@ -100,9 +102,11 @@ impl Store {
             .start()
             .await
             .unwrap();
+
         while hub.children().running().len() < 256 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         (node, hub)
     }
 
@@ -124,12 +128,14 @@ impl Store {
             work.await;
             return (position().await - before) as f64;
         };
+
         // The log is emptied, and then only grows while this connection reads.
         let reader = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
         while reader
             .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |is_busy| is_busy.get(0))
             .unwrap()
         {}
+
         reader.execute_batch("BEGIN").unwrap();
         reader.query_row("SELECT 1 FROM sqlite_master", [], |_| Ok(())).unwrap();
         work.await;
@@ -206,6 +212,7 @@ pub(super) async fn life(store: Store) {
             let first = KEYS + round * 2_000;
             both.push((calls(first).await, store.logged(calls(first + 1_000)).await / 1e3));
         }
+
         calls.push((both[0].0, both[1].0));
         bytes.push((both[0].1, both[1].1));
     }
@@ -248,6 +255,7 @@ pub(super) async fn hot(store: Store) {
         random.push((with_keys, without));
         ascending.push((rate(with!(child, |n| child.call_once(&key(n), Change::Add).await.unwrap())).await, without));
     }
+
     report("one child, calls a second with random keys beside calls without keys", &mut random);
     report("the same with ascending keys", &mut ascending);
 }
@@ -263,9 +271,11 @@ pub(super) async fn overload(store: Store) {
             counter(&hub, &(number % 10).to_string()).call(Change::Add).await.unwrap();
             latencies.push(began.elapsed());
         }
+
         latencies.sort();
         latencies[count / 2]
     };
+
     let slow = hub.durable_ref::<Counter>("slow").unwrap();
     let before = others(1_000).await;
     let began = Instant::now();

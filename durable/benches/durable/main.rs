@@ -66,6 +66,7 @@ impl Durable for Document {
             Change::Edit(_) => {}
             Change::RingAt(time) => ctx.set_alarm_at("ring", time),
         }
+
         self.edits += 1;
         self.edits
     }
@@ -90,6 +91,7 @@ async fn database(name: &str, connections: usize) -> (String, Pool) {
             .build()
             .unwrap()
     };
+
     pool(&format!("{server}/postgres"))
         .get()
         .await
@@ -97,6 +99,7 @@ async fn database(name: &str, connections: usize) -> (String, Pool) {
         .batch_execute(&format!("CREATE DATABASE {name}"))
         .await
         .unwrap();
+
     (format!("{server}/{name}"), pool(&format!("{server}/{name}")))
 }
 
@@ -116,12 +119,14 @@ impl Cluster {
         let join = self.0.first().map(|(node, _)| node.listens_at().clone());
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
         config.first_start = join.is_none();
+
         let node = Node::builder(format!("n{}", self.0.len()))
             .listen("127.0.0.1:0")
             .join(join)
             .start()
             .await
             .unwrap();
+
         let hub = node.hub(config);
         let hub = process_hub_durable::simulation::without_audit(hub);
         let hub = hub
@@ -130,6 +135,7 @@ impl Cluster {
             .start()
             .await
             .unwrap();
+
         hub.ready().await.unwrap();
         for id in (0..256).map(|shard| format!("document.shard.{shard}").parse().unwrap()) {
             let is_placed = |why: driver::core::steering::Explanation| {
@@ -203,9 +209,11 @@ async fn run<F: Future<Output = ()> + Send>(
                 shared.2(number).await;
                 latencies.push(began.elapsed());
             }
+
             latencies
         })
     };
+
     let mut latencies: Vec<_> = join_all((0..callers).map(caller))
         .await
         .into_iter()
@@ -266,11 +274,13 @@ async fn calls() {
         .batch_execute("CREATE TABLE plain (id text PRIMARY KEY, body bytea NOT NULL) WITH (fillfactor = 80)")
         .await
         .unwrap();
+
     client
         .execute("INSERT INTO plain SELECT n, $1 FROM generate_series(0, 9999) n", &[&noise(1, STATE)])
         .await
         .unwrap();
     drop(client);
+
     for nodes in [1, 3] {
         let cluster = Arc::new(Cluster::start(&url, nodes).await);
         let edit = || {
@@ -280,21 +290,25 @@ async fn calls() {
                 .await
                 .unwrap())
         };
+
         run(
             CALLERS,
             |id| id < CHILDREN,
             with!(cluster, |id| cluster.document(id).call(Change::Edit(STATE)).await.unwrap()),
         )
         .await;
+
         let plain = || with!(pool, |number| plain_call(&pool, scatter(number, CHILDREN)).await);
         let mut loads = Vec::new();
         let mut latencies = Vec::new();
         let mut wakes = Vec::new();
+
         for _ in 0..ROUNDS {
             loads.push((under_load(edit()).await, under_load(plain()).await));
             latencies.push((latency(500, edit()).await, latency(500, plain()).await));
         }
         Arc::into_inner(cluster).unwrap().stop().await;
+
         // The nodes are new, so all children are asleep and each query has to wake one.
         let cluster = Arc::new(Cluster::start(&url, nodes).await);
         for first in (0..CHILDREN).step_by(2_000) {
@@ -303,6 +317,7 @@ async fn calls() {
                     .await;
             wakes.push((wake, latency(2_000, with!(pool, |id| plain_read(&pool, first + id).await)).await));
         }
+
         Arc::into_inner(cluster).unwrap().stop().await;
         for (at, what) in ["calls a second", "µs for the median call", "µs for the 99th percentile"]
             .iter()
@@ -311,6 +326,7 @@ async fn calls() {
             let mut pairs: Vec<_> = loads.iter().map(|(ours, plain)| (ours[at], plain[at])).collect();
             report(&format!("{nodes} nodes, {what} of {CALLERS} callers"), &mut pairs);
         }
+
         report(&format!("{nodes} nodes, µs for a call of one caller"), &mut latencies);
         report(&format!("{nodes} nodes, µs for a query that wakes its child"), &mut wakes);
     }
@@ -326,12 +342,14 @@ async fn rates(store: &str) {
     let cluster = Arc::new(Cluster::start(&url, 1).await);
     let edit =
         |ids| with!(cluster, |number| cluster.document(scatter(number, ids)).call(Change::Edit(0)).await.unwrap());
+
     run(
         CALLERS,
         |id| id < CHILDREN,
         with!(cluster, |id| cluster.document(id).call(Change::Edit(0)).await.unwrap()),
     )
     .await;
+
     let spread = rate(edit(CHILDREN)).await;
     let hot = rate(edit(1)).await;
     println!("{store}, calls a second: {spread:.0} on {CHILDREN} children, {hot:.0} on one");
@@ -339,6 +357,7 @@ async fn rates(store: &str) {
 
 async fn alarms() {
     const ALARMS: u64 = 100_000;
+
     let (url, pool) = database("alarms", 1).await;
     let cluster = Arc::new(Cluster::start(&url, 3).await);
     let due = SystemTime::now() + Duration::from_secs(25);
@@ -349,9 +368,11 @@ async fn alarms() {
     )
     .await;
     Arc::into_inner(cluster).unwrap().stop().await;
+
     let cluster = Arc::new(Cluster::start(&url, 3).await);
     let is_over = Arc::new(AtomicBool::new(false));
     tokio::time::sleep(due.duration_since(SystemTime::now()).unwrap()).await;
+
     let call =
         with!(cluster, |number| cluster.document(ALARMS + number % 100).call(Change::Edit(STATE)).await.unwrap());
     let watch = async {
@@ -362,9 +383,11 @@ async fn alarms() {
         }
         is_over.store(true, Ordering::Relaxed);
     };
+
     let over = is_over.clone();
     let (calls, ()) = tokio::join!(run(8, move |_| !over.load(Ordering::Relaxed), call), watch);
     println!("{ALARMS} alarms of sleeping children: {RUNG:?} callbacks in {:.1?}", due.elapsed().unwrap());
+
     let [median, p99, longest] = [calls.len() / 2, calls.len() * 99 / 100, calls.len() - 1].map(|at| calls[at]);
     println!("meanwhile {} calls: median {median:.1?}, 99 % within {p99:.1?}, longest {longest:.1?}", calls.len());
     Arc::into_inner(cluster).unwrap().stop().await;
@@ -372,6 +395,7 @@ async fn alarms() {
 
 async fn scale() {
     const AWAKENED: u64 = 300_000;
+
     let megabytes = || memory_stats::memory_stats().unwrap().physical_mem >> 20;
     let mut stores = Vec::new();
     for children in [1_000_000_u64, 10_000_000] {
@@ -379,6 +403,7 @@ async fn scale() {
         let cluster = Cluster::start(&url, 1).await;
         cluster.document(0).call(Change::Edit(16)).await.unwrap();
         cluster.stop().await;
+
         // Fill the table with copies of one real record. Copying its `shard` column is harmless: only scans for due
         // records use it, and none of these is due.
         let copy = format!(
@@ -388,6 +413,7 @@ async fn scale() {
         pool.get().await.unwrap().batch_execute(&copy).await.unwrap();
         stores.push((children, url));
     }
+
     let mut starts = Vec::new();
     let mut joins = Vec::new();
     let mut wakes = Vec::new();
@@ -399,6 +425,7 @@ async fn scale() {
             let mut cluster = Cluster::start(url, 1).await;
             let started = began.elapsed();
             cluster.grow(url).await;
+
             let joined = began.elapsed() - started;
             let cluster = Arc::new(cluster);
             let wake = with!(cluster, |number| assert_eq!(
@@ -408,13 +435,16 @@ async fn scale() {
             both.push([started.as_secs_f64() * 1e3, joined.as_secs_f64() * 1e3, latency(2_000, wake).await]);
             Arc::into_inner(cluster).unwrap().stop().await;
         }
+
         for (at, pairs) in [&mut starts, &mut joins, &mut wakes].into_iter().enumerate() {
             pairs.push((both[1][at], both[0][at]));
         }
     }
+
     report("ten million beside one million, ms for a start", &mut starts);
     report("ten million beside one million, ms for a join", &mut joins);
     report("ten million beside one million, µs for a wake", &mut wakes);
+
     let cluster = Arc::new(Cluster::start(&stores[1].1, 1).await);
     println!("a node with ten million sleeping children: {} MiB", megabytes());
     for part in 0..3 {
@@ -432,21 +462,25 @@ async fn scale() {
 async fn main() {
     let named: Vec<_> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
     let is_wanted = |name: &str| named.is_empty() || named.iter().any(|wanted| wanted == name);
+
     // This benchmark runs first, because it measures the memory of the process.
     if is_wanted("scale") {
         scale().await;
     }
+
     if is_wanted("calls") {
         calls().await;
     }
     if is_wanted("alarms") {
         alarms().await;
     }
+
     let store = if named.iter().any(|name| name == "sqlite") {
         "sqlite"
     } else {
         "postgres"
     };
+
     for name in &named {
         match name.as_str() {
             "rates" => rates(store).await,

@@ -42,6 +42,7 @@ async fn filled(store: &str, size: u64) -> (Hub, NodeHandle, Store) {
             INSERT INTO {table} SELECT 'bench/order', CAST(10000000 + n AS text), {columns} FROM s;"
         )
     };
+
     let values = rows("process_hub_index", "'status', CASE n % 2 WHEN 0 THEN 'open' ELSE 'paid' END, NULL")
         + &rows("process_hub_index", "'placed_at', NULL, n");
     match &store {
@@ -59,6 +60,7 @@ async fn filled(store: &str, size: u64) -> (Hub, NodeHandle, Store) {
             pool.get().await.unwrap().batch_execute("VACUUM ANALYZE").await.unwrap();
         }
     }
+
     (hub, node, store)
 }
 
@@ -80,12 +82,15 @@ pub(super) async fn search(store: &str) {
         }
         report(&format!("a million beside 100,000, µs for {what}"), &mut pairs);
     };
+
     fn customer(n: i64) -> String {
         (100_000 + n / 100).to_string()
     }
+
     fn later(search: Search, n: i64) -> Search {
         search.limit(PAGE).after(format!("8:{}open", 10_000_000 + n))
     }
+
     compare("one value", 1, |n| Search::equal("placed_at", n)).await;
     compare("a page of equal values", PAGE, |n| later(Search::equal("status", "open"), n)).await;
     compare("a page of a prefix", PAGE, |n| later(Search::prefix("status", "op").descending(), n)).await;

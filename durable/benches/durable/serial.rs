@@ -76,6 +76,7 @@ fn shares(holds: &Holds, calls: usize) -> BTreeMap<&'static str, Share> {
         share.instances += 1;
         share.sum = share.sum + micros;
     }
+
     shares
 }
 
@@ -88,6 +89,7 @@ fn measure(title: &str, children: u64, budget: Budget) {
     let (node, hub) = runtime.block_on(async {
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
         config.first_start = true;
+
         let node = Node::builder("n0").listen("127.0.0.1:0").start().await.unwrap();
         let hub = without_audit(node.hub(config))
             .state_store(Delayed(Memory::default()))
@@ -96,11 +98,13 @@ fn measure(title: &str, children: u64, budget: Budget) {
         hub.ready().await.unwrap();
         (node, hub)
     });
+
     let edit = move |id: u64| {
         let document = hub.durable_ref::<Document>(id.to_string()).unwrap();
         async move { _ = document.call(Change::Edit(STATE)).await.unwrap() }
     };
     runtime.block_on(run(CALLERS, move |id| id < children, edit.clone()));
+
     let round = |round: u64| {
         let began = Instant::now();
         let edit = edit.clone();
@@ -108,15 +112,18 @@ fn measure(title: &str, children: u64, budget: Budget) {
         let (calls, holds) = time_locks(|| runtime.block_on(calls).len());
         shares(&holds, calls)
     };
+
     let mut rounds: Vec<_> = (0..ROUNDS as u64).map(round).collect();
     rounds.sort_by(|one, other| longest(one).total_cmp(&longest(other)));
     let [most, median, least] = [0, ROUNDS / 2, ROUNDS - 1].map(|at| 1e3 / longest(&rounds[at]));
     println!("{title}: at most {median:.0} k calls a second ({least:.0} to {most:.0})");
+
     let host = rounds[ROUNDS / 2].iter().filter(|(name, _)| name.ends_with("::Stripe"));
     println!(
         "  one lock for all stripes would allow {:.0} k",
         1e3 / host.map(|(_, share)| share.sum).sum::<f64>()
     );
+
     for (name, Share { micros, holds, instances, .. }) in rounds[ROUNDS / 2].iter().filter(|(_, it)| it.micros >= 0.005)
     {
         let name = name.replace("process_hub_durable::", "");
@@ -133,6 +140,7 @@ pub(super) fn serial() {
         measure("40,000 children, of which nine in ten sleep", 40_000, small);
         measure("one child", 1, Budget::default());
     };
+
     // The calling thread belongs to another runtime.
     std::thread::spawn(measure_all).join().unwrap();
 }

@@ -88,11 +88,13 @@ impl Archive {
         if kind == INBOX {
             return self.export_inbox(next).await;
         }
+
         let cursor = next
             .map(decode_value::<Cursor>)
             .transpose()
             .map_err(|_| invalid("that is no place in an export"))?;
         self.require_kind(kind).await?;
+
         let (ListPage { ids, next }, mut mark) = match cursor {
             Some(Cursor(id, Some(mark))) => (ListPage { ids: vec![id.clone()], next: Some(id) }, Some(mark)),
             cursor => (self.list(kind, cursor.as_ref().map(|Cursor(id, _)| id), PAGE_IDS).await?, None),
@@ -107,12 +109,14 @@ impl Archive {
         while !unread.is_empty() {
             let (ids, later) = unread.split_at(batch_len(bytes, largest).min(unread.len()));
             unread = later;
+
             let loaded = self.load(kind, ids).await?;
             let small = if mark.is_none() {
                 self.small_records(kind, ids, &loaded).await?
             } else {
                 vec![None]
             };
+
             for ((id, found), small) in ids.iter().zip(loaded).zip(small) {
                 let unbegun = found.as_ref().filter(|_| mark.is_none()).map(|(version, _)| *version);
                 let is_alone = small.is_none();
@@ -127,19 +131,23 @@ impl Archive {
                     page.digest = page.digest.wrapping_add(digest(id, version));
                     continue;
                 }
+
                 let Some((version, record, rest)) = read.map_err(|error| error.about(kind, id.as_str()))? else {
                     continue;
                 };
+
                 bytes = bytes + record.len();
                 largest = record.len().max(largest);
                 page.records
                     .push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));
                 page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
+
                 if rest.is_some() || bytes >= PAGE_BYTES || (is_alone || ids.last() == Some(id)) && is_late() {
                     return Ok(RecordPage { next: cursor(id, rest), ..page });
                 }
             }
         }
+
         Ok(RecordPage { next: next.and_then(|id| cursor(&id, None)), ..page })
     }
 
@@ -152,6 +160,7 @@ impl Archive {
         if kind == INBOX {
             return self.inbox_versions(after).await;
         }
+
         let ListPage { ids, next } = self.list(kind, after, PAGE_IDS).await?;
         let mut page = VersionPage::default();
         let is_late = self.timer();
@@ -162,10 +171,12 @@ impl Archive {
                     .wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
                 page.ids.extend(found.map(|_| id.clone()));
             }
+
             if is_late() {
                 return Ok(VersionPage { next: ids.last().cloned(), ..page });
             }
         }
+
         Ok(VersionPage { next, ..page })
     }
 
@@ -183,11 +194,13 @@ impl Archive {
                     .map_err(|error| error.about(kind, id.as_str()))?;
                 bytes += record.as_ref().map_or(0, Bytes::len);
                 page.records.extend(record.map(|record| (id.clone(), record)));
+
                 if bytes >= PAGE_BYTES || is_late() {
                     return Ok(ExportPage { next: Some(id.clone()), ..page });
                 }
             }
         }
+
         Ok(ExportPage { next, ..page })
     }
 
@@ -211,6 +224,7 @@ impl Archive {
                 open.extend(Collector::new(terms, (*version, head), Mark::first(*version)).map(|it| (at, it)));
             }
         }
+
         let Some(store) = self.store.rows() else { return Ok(records) };
         for round in 0..=SHARED_READS {
             let mut reading = Vec::new();
@@ -227,14 +241,17 @@ impl Archive {
                     }
                 }
             }
+
             if reads.is_empty() {
                 break;
             }
+
             let pages = one_each(self.ask(store.read(&reads)).await?, reads.len())?;
             for (((at, collector), read), page) in reading.into_iter().zip(&reads).zip(pages) {
                 open.extend(collector.with(read, page).map(|it| (at, it)));
             }
         }
+
         Ok(records)
     }
 
@@ -253,6 +270,7 @@ impl Archive {
             if mark.is_none() && head.is_whole() {
                 return Ok(Some((version, body, None)));
             }
+
             if let Some(part) = self
                 .read_part(kind, id, (version, &head), mark.clone().unwrap_or(first))
                 .await?
@@ -263,11 +281,14 @@ impl Archive {
                     if let End::More(mark) = part.end { Some(mark) } else { None },
                 )));
             }
+
             if mark.is_some() {
                 break;
             }
+
             found = self.load(kind, std::slice::from_ref(id)).await?.pop().flatten();
         }
+
         Err(changed())
     }
 
@@ -278,11 +299,13 @@ impl Archive {
                         `Archive::export` or `process-hub durable export`";
             DurableError::new(ErrorKind::Full, text)
         };
+
         for _ in 0..ATTEMPTS {
             let Some((version, body)) = found else { return Ok(None) };
             if Record::decode(&body).is_err() {
                 return Ok(Some(body));
             }
+
             let head = read_head(&body)?;
             let terms = self.terms();
             let mut whole = head.clone();
@@ -291,6 +314,7 @@ impl Archive {
                 if !whole.fold(&rows, terms.expiry_ms, terms.sizes.record) || whole.outbox.parked_len() > 0 {
                     return Err(too_large());
                 }
+
                 whole.keys.drop_origins();
                 whole.outbox.unmark_asks();
                 let End::More(mark) = end else { return Ok(Some(whole.folded().encode(false))) };
@@ -298,6 +322,7 @@ impl Archive {
             }
             found = self.load(kind, std::slice::from_ref(id)).await?.pop().flatten();
         }
+
         Err(changed())
     }
 
@@ -321,6 +346,7 @@ impl Archive {
                 .unwrap_or_default();
             collector = collector.and_then(|collector| collector.with(&read, page));
         }
+
         Ok(collector.map(Collector::finish))
     }
 }

@@ -55,9 +55,11 @@ impl Archive {
         if kind == INBOX {
             return self.import_inbox(records, replace).await;
         }
+
         let mut parts = self.parts(kind, records, self.is_restoring()).await?;
         self.register_kind(kind).await?;
         self.fit_indexes(kind, &mut parts).await?;
+
         let mut parts = parts.into_iter().peekable();
         let mut imported = Imported::default();
         while parts.peek().is_some() {
@@ -69,6 +71,7 @@ impl Archive {
             }
             self.import_batch(kind, &ids, batch, replace, &mut imported).await?;
         }
+
         imported.differing.dedup();
         Ok(imported)
     }
@@ -86,6 +89,7 @@ impl Archive {
         if kind == INBOX {
             return self.erase_inbox(ids).await;
         }
+
         for ids in Vec::from_iter(BTreeSet::from_iter(ids).into_iter().cloned()).chunks(BATCH) {
             let writes = ids.iter().zip(self.load(kind, ids).await?).map(|(id, found)| Writes {
                 id: id.clone(),
@@ -98,6 +102,7 @@ impl Archive {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -113,10 +118,12 @@ impl Archive {
         is_restore: bool,
     ) -> Result<Vec<(ChildId, Part)>, DurableError> {
         self.require_kind(kind).await?;
+
         // A hub that has just started may not have enabled format 3 yet.
         if let Some(node) = self.node().filter(|_| !self.terms().may_extend()) {
             node.keep_control_if_joined().await;
         }
+
         let terms = self.terms();
         let mut seen = BTreeSet::new();
         let mut read = |id: &ChildId, bytes: &[u8]| {
@@ -125,14 +132,17 @@ impl Archive {
             if sealed.is_none() {
                 part.renew_sender(|| self.random());
             }
+
             if is_restore {
                 terms.prolong(&mut part);
             }
             if !seen.insert(id.clone()) && part.is_first() {
                 return Err(invalid("it occurs twice: keep one of its records"));
             }
+
             terms.fit(part).map_err(invalid)
         };
+
         let about = |id: &ChildId, error: DurableError| error.about(kind, id.as_str());
         records
             .iter()
@@ -152,15 +162,18 @@ impl Archive {
         let known = self.node().and_then(|node| Some((node, node.kind(kind).ok()?)));
         for (_, part) in parts {
             let End::Head(head, _) = &mut part.end else { continue };
+
             // A state that this release cannot index is imported as it is, and searches report it.
             if let Some((node, kind)) = known
                 && let Ok(Some(index)) = newer_index(node, kind, head).await
             {
                 head.index = Some(index);
             }
+
             head.index.take_if(|_| store.is_none());
             has_index |= head.index.is_some();
         }
+
         let Some(store) = store.filter(|_| has_index) else { return Ok(()) };
         Ok(self.ask(store.prepare(&space(&self.hub, kind))).await?)
     }
@@ -195,9 +208,11 @@ impl Archive {
                     continue;
                 }
             };
+
             imported.kept.extend(is_last.then(|| id.clone()));
             imported.differing.extend((!is_same).then(|| id.clone()));
         }
+
         for id in self.write(kind, writes).await? {
             imported.kept.extend(ending.remove(&id).then(|| id.clone()));
             imported.differing.push(id);
@@ -217,6 +232,7 @@ impl Archive {
         if part.head().is_some_and(|head| !stored.1.matches(head, self.terms().expiry_ms)) {
             return Ok(false);
         }
+
         let end = if let End::More(mark) = &part.end { Some(&mark.from) } else { None };
         let end = end.filter(|from| area_of(from) == Area::Data);
         let is_within = |name: &Bytes| area_of(name) == Area::Data && end.is_none_or(|end| name < end);
@@ -230,8 +246,10 @@ impl Archive {
             {
                 return Ok(false);
             }
+
             start = if let End::More(mark) = own.end { Some(mark) } else { None };
         }
+
         Ok(wanted.next().is_none())
     }
 
@@ -248,21 +266,25 @@ impl Archive {
                 writes.push(RowWrite { puts, index, ..head.into() });
                 true
             });
+
             if writes.is_empty() {
                 return Ok(conflicts);
             }
+
             let request = async {
                 match self.store.rows().filter(|_| !writes.iter().all(RowWrite::is_plain)) {
                     Some(rows) => Ok(rows.write(&writes).await),
                     None => Ok(self.store.write(&Vec::from_iter(writes.iter().map(|it| it.head.clone()))).await),
                 }
             };
+
             let unknown = |error| DurableError::from(error).perhaps(true);
             let written = self
                 .ask(request)
                 .await
                 .and_then(|written| one_each(written, writes.len()))
                 .map_err(unknown)?;
+
             for (child, written) in children.iter_mut().zip(written) {
                 match written {
                     Written::Done => {}

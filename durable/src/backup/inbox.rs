@@ -70,6 +70,7 @@ impl Archive {
             page.next = Some(Bytes::from(id.to_string()));
             page.records.push((id, encode(&message)));
         }
+
         Ok(page)
     }
 
@@ -96,6 +97,7 @@ impl Archive {
             let kept: Vec<_> = records.iter().map(|(id, _)| id.clone()).collect();
             return Ok(Imported { written: 0, differing: kept.clone(), kept });
         }
+
         self.change_inbox(InboxChange::Open).await?;
         Ok(Imported {
             written: self.change_inbox(InboxChange::Put(messages)).await?,

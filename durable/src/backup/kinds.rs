@@ -51,12 +51,14 @@ impl Archive {
             .joined()
             .await
             .map_err(|_| invalid("this node has left the hub: ask another node"))?;
+
         require_unused(node.layer.hub(), kind)?;
         require_known_kinds(node).await?;
         if after.is_none() {
             let all = Erasure { confirmed: true, ..Erasure::default() };
             erase_inbox(node, kind, &all).await?;
         }
+
         let archive = self.clone().with_any_kind();
         let mut after = after.cloned();
         let is_late = self.timer();
@@ -64,6 +66,7 @@ impl Archive {
             let ListPage { ids, next } = archive.list(kind, after.as_ref(), BATCH).await?;
             self.purge_children(node, kind, ids).await?;
             after = next;
+
             if after.is_none() {
                 node.change_control(|control| _ = control.kinds.remove(kind)).await?;
             }
@@ -82,13 +85,16 @@ impl Archive {
                 "the store cannot list its kinds until all nodes speak protocol 6, so a copy lacks those that no node has"
             );
         }
+
         let stored = spaces.iter().flatten().filter_map(|space| space.strip_prefix(prefix.as_str()));
         let mut kinds: BTreeSet<_> = stored.filter(|kind| is_name(kind)).map(str::to_owned).collect();
         kinds.extend(control.kinds.iter().cloned());
         kinds.extend(self.node().map(declared_kinds).unwrap_or_default());
+
         if self.has_messages().await? {
             kinds.insert(INBOX.to_owned());
         }
+
         Ok(kinds.into_iter().collect())
     }
 
@@ -132,6 +138,7 @@ impl Archive {
                         .collect()
                 }
             };
+
             let mut writes = Vec::new();
             for (id, page) in std::mem::take(&mut ids)
                 .into_iter()
@@ -145,10 +152,12 @@ impl Archive {
                     version: node.new_version(),
                     row,
                 };
+
                 ids.extend(head.row.is_some().then_some(id));
                 let removals = page.entries.into_iter().map(|entry| entry.key).collect();
                 writes.push(RowWrite { removals, index: index.clone(), ..head.into() });
             }
+
             for written in node.state.storage.write(&node.layer, writes).await {
                 match written {
                     Written::Done => {}
@@ -161,6 +170,7 @@ impl Archive {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -179,6 +189,7 @@ pub async fn retire(hub: &Hub, kind: &str) -> Result<usize, DurableError> {
             .and_then(|it| it.spec)
             .is_some_and(|spec| is_shard(&spec))
     };
+
     let shards: Vec<_> = ids.filter(is_declared).collect();
     let count = shards.len();
     if count > 0 {
@@ -186,6 +197,7 @@ pub async fn retire(hub: &Hub, kind: &str) -> Result<usize, DurableError> {
             .await
             .map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
     }
+
     Ok(count)
 }
 
@@ -208,6 +220,7 @@ async fn require_known_kinds(node: &DurableLayer) -> Result<(), DurableError> {
             "node {absent} is down, and may have the kind: start it without the kind, or run `process-hub forget {absent}`"
         )));
     }
+
     let own = &node.layer.hub().member().node;
     let steering = node.layer.hub().operator().steering();
     let mut others = steering.nodes.iter().filter(|(name, _)| *name != own);
@@ -223,10 +236,12 @@ fn require_unused(hub: &Hub, kind: &str) -> Result<(), DurableError> {
     if !is_name(kind) {
         return Err(invalid(format!("{kind:?} is no name of a durable kind: correct the name")));
     }
+
     let durables = hub.durables();
     let steering = hub.operator().steering();
     // In maintenance no node has the labels that show its kinds.
     durables.maintenance().map(Maintenance::error).map_or(Ok(()), Err)?;
+
     let offers = steering
         .nodes
         .iter()

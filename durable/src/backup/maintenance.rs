@@ -103,6 +103,7 @@ impl Durables {
         }
         node.keep_control_if_joined().await;
         require_upgraded(node).await?;
+
         if purpose == Maintenance::Moved {
             match self.finish_attempts().await {
                 Err(error) if error.kind() == ErrorKind::Overloaded => {
@@ -111,12 +112,14 @@ impl Durables {
                 finished => finished?,
             }
         }
+
         // JSON keeps 53 bits exact.
         let token = node.layer.random_u64() >> 11;
         let control = node.change_control(|control| control.begin_maintenance(token, purpose)).await?;
         if !control.is_held_by(token) {
             return Err(control.reason().unwrap_or(Maintenance::Restore).error());
         }
+
         let began = node.layer.now();
         let mut renewed = node.layer.now();
         loop {
@@ -132,12 +135,14 @@ impl Durables {
                 self.hold_maintenance(token, Maintenance::Backup).await?;
                 return Ok(Pause { token, kinds, retired, origin: encode_value(&Origin::new(node, control)) });
             }
+
             if let Some(host) = host.filter(|_| node.layer.now().since(began) > STOPPING) {
                 node.change_control(|control| control.end_lease(token)).await?;
                 return Err(refusal(format!(
                     "node {host} keeps hosting durable children: check that it uses this store"
                 )));
             }
+
             if node.layer.now().since(renewed) > LEASE / 4 {
                 renewed = node.layer.now();
                 self.hold_maintenance(token, Maintenance::Backup).await?;
@@ -161,9 +166,11 @@ impl Durables {
         {
             return Err(refusal("the maintenance has ended, or another command has taken it over: begin again"));
         }
+
         if reason == Maintenance::Restore {
             node.sleep(SETTLING).await;
         }
+
         Ok(())
     }
 
@@ -195,6 +202,7 @@ async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
     if older.is_empty() {
         return Ok(());
     }
+
     let names = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     if checkup
         .iter()
@@ -204,6 +212,7 @@ async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
             "nodes have been down since the store was set up ({names}): start or forget them"
         )));
     }
+
     Err(refusal(format!(
         "nodes of an older protocol would go on hosting durable children ({names}): upgrade or forget them"
     )))
@@ -218,5 +227,6 @@ fn shard_host(node: &DurableLayer) -> Option<NodeId> {
         }
         false
     });
+
     host
 }

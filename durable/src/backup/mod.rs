@@ -133,6 +133,7 @@ impl Archive {
                 .await
                 .map(|VersionPage { ids, next, .. }| ListPage { ids, next });
         }
+
         self.require_kind(kind).await?;
         let listing = Listing { space: space(&self.hub, kind), after: after.cloned(), limit, with_deleted: true };
         Ok(self.ask(self.store.list_page(&listing)).await?)
@@ -147,6 +148,7 @@ impl Archive {
                 None
             }
         };
+
         Ok(one_each(self.ask(self.store.load(&reads)).await?, reads.len())?
             .into_iter()
             .map(found)

@@ -63,6 +63,7 @@ impl Archive {
         if store.open(&cluster, StoreId(random.random())).await?.0 == former {
             return Err(invalid("the hub uses that store, or a copy of it, already: name an empty one"));
         }
+
         let has_rows = match store.rows() {
             Some(rows) => rows.prepare().await.map(|()| true)?,
             None => false,
@@ -76,17 +77,20 @@ impl Archive {
         let (expected, present) = archive.control().await?;
         let kinds = [kinds, &archive.kinds_with(&present).await?].concat();
         control.add_kinds(&Vec::from_iter(kinds.iter().filter(|kind| *kind != INBOX)));
+
         for kind in kinds.iter().filter(|_| !present.is_left_by_move(former)) {
             let mut page = archive.list(kind, None, 1).await?;
             while let Some(after) = page.next.take_if(|_| page.ids.is_empty()) {
                 page = archive.list(kind, Some(&after), 1).await?;
             }
+
             if let Some(id) = page.ids.pop() {
                 return Err(invalid(format!(
                     "that store has children already, such as {kind} `{id}`: name an empty one"
                 )));
             }
         }
+
         archive
             .write_control(expected, &control.for_move(former))
             .await
@@ -133,6 +137,7 @@ impl Archive {
             version: Version(self.random().to_le_bytes()),
             row: Some(control.row()),
         };
+
         match one_each(self.store.write(&[write]).await, 1)?.pop() {
             Some(Written::Done) => Ok(()),
             Some(Written::Unknown(error)) => Err(error.into()),

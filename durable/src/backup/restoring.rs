@@ -41,6 +41,7 @@ impl OperatorSettings {
         for (kind, keep_ms) in &self.keep_keys_ms {
             control.keep_keys.entry(kind.clone()).or_insert(*keep_ms);
         }
+
         for (activity, limits) in &self.limits {
             if control.mark() >= Mark::Six && !control.limits().contains_key(activity) {
                 control.change_limits(activity, |it| *it = *limits);
@@ -66,6 +67,7 @@ impl Archive {
         }) {
             return Ok(None);
         }
+
         let (_, control) = self.control().await?;
         Ok(Some(OperatorSettings { limits: control.limits().clone(), keep_keys_ms: control.keep_keys }))
     }
@@ -103,6 +105,7 @@ impl PendingWork {
             .ok()
             .and_then(|sealed| Part::decode(sealed.unwrap_or(record)).ok());
         let Some(head) = part.as_ref().and_then(Part::head) else { return false };
+
         let own = [head.alarms.len(), head.pending.len(), head.outbox.messages.len()];
         let spilled = head.spilled.as_ref().map_or([0; 3], |it| [it.alarms, it.requests, it.messages]);
         for ((sum, own), spilled) in [&mut self.alarms, &mut self.requests, &mut self.messages]
@@ -112,6 +115,7 @@ impl PendingWork {
         {
             *sum = sum.saturating_add(own as u64).saturating_add(spilled);
         }
+
         head.state.is_some()
     }
 }

@@ -50,6 +50,7 @@ impl Content {
             let current = table.entries().filter(|entry| entry.key.starts_with(&prefix));
             rows.extend(current.filter_map(|entry| head.exported(entry.clone())));
         }
+
         Self {
             head,
             rows: data(&rows).cloned().collect(),
@@ -65,11 +66,13 @@ impl Content {
         if kind == INBOX {
             return inbox::decode(record).map(|it| self.inbox.push((it.number, it.message)));
         }
+
         let part = Part::decode(unseal(kind, id, record).map_err(invalid)?.unwrap_or(record)).map_err(refused)?;
         self.rows.extend(data(&part.rows).cloned());
         if let End::Head(head, _) = part.end {
             self.head = *head;
         }
+
         Ok(())
     }
 }

@@ -27,6 +27,7 @@ impl Archive {
             require_own_store(node)?;
             require_store_of_all_shards(node)?;
         }
+
         // Rule 80: all state between children is in the store, so one read transaction is a consistent cut.
         let snapshot = self.ask(self.store.snapshot()).await?;
         let has_snapshots = snapshot.is_some();
@@ -39,6 +40,7 @@ impl Archive {
         if !has_snapshots {
             return Ok(None);
         }
+
         let kinds = archive.kinds_with(&control).await?;
         Ok(Some(Snapshot { archive, kinds }))
     }

@@ -38,6 +38,7 @@ impl Fields {
             has_fixed_times: !minute.starts_with('*') && !hour.starts_with('*'),
             ..Self::default()
         };
+
         MINUTES.each_item(minute, |item| MINUTES.add(item, &mut fields.minutes))?;
         HOURS.each_item(hour, |item| HOURS.add(item, &mut fields.hours))?;
         DAYS.each_item(day, |item| fields.add_day(item))?;
@@ -54,6 +55,7 @@ impl Fields {
         } else {
             DAYS.add(item, &mut self.days)?;
         }
+
         Ok(())
     }
 
@@ -66,6 +68,7 @@ impl Fields {
         } else {
             WEEKDAYS.add(item, &mut self.weekdays)?;
         }
+
         Ok(())
     }
 
@@ -81,6 +84,7 @@ impl Fields {
             }
             (midnight, date) = (midnight + DAY, date.tomorrow().ok()?);
         }
+
         None
     }
 
@@ -100,10 +104,12 @@ impl Fields {
         if !self.months.has(date.month()) {
             return false;
         }
+
         let day = date.day();
         let last = date.days_in_month();
         let weekday = date.weekday().to_sunday_zero_offset();
         let nearest = |day| day <= last && self.nearest_workdays.has(day);
+
         // Saturday moves to Friday and Sunday to Monday, unless that would leave the month.
         let is_nearest_workday = match weekday {
             0 | 6 => false,
@@ -111,6 +117,7 @@ impl Fields {
             5 => nearest(day) || nearest(day + 1) || day + 2 == last && nearest(last),
             _ => nearest(day),
         };
+
         let has_day = self.days.has(day) || self.has_last_day && day == last || is_nearest_workday;
         let is_in = |set: Set| set.has(weekday) || weekday == 0 && set.has(7);
         let has_weekday = is_in(self.weekdays)
@@ -165,14 +172,17 @@ impl Field {
             None if step.is_some() => (self.value(range)?, self.max),
             None => self.value(range).map(|value| (value, value))?,
         };
+
         if first > last {
             return Err(format!("the range runs backwards; write `{first}-{},{}-{last}`", self.max, self.min));
         }
+
         let step = step.map_or(Some(1), |step| number(step, 1, self.max));
         let step = step.ok_or_else(|| format!("the step must be from 1 to {}", self.max))?;
         for value in (first..=last).step_by(step as usize) {
             set.insert(value);
         }
+
         Ok(())
     }
 

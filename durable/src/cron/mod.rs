@@ -59,14 +59,17 @@ impl Schedule {
             if !self.fields.has_fixed_times || passed.abs_diff(start + offset) > LARGEST_CHANGE {
                 passed = start + offset;
             }
+
             let first = if start > now { passed } else { passed.max(now + 1 + offset) };
             if let Some(reading) = self.fields.first_in(first..end + offset) {
                 // A skipped reading fires as the period begins.
                 return Some(start.max(reading - offset));
             }
+
             start = end;
             passed = passed.max(end + offset);
         }
+
         None
     }
 
@@ -88,6 +91,7 @@ fn zone(name: &str, zones: &TimeZoneDatabase) -> Result<TimeZone, String> {
     if name.eq_ignore_ascii_case("UTC") || name.eq_ignore_ascii_case("Etc/UTC") {
         return Ok(TimeZone::UTC);
     }
+
     DateTimeParser::new().parse_time_zone_with(zones, name).map_err(|_| {
         let problem = if zones.is_definitively_empty() && name.starts_with(char::is_alphabetic) {
             "needs a time zone database, and this system has none; install the package `tzdata` and restart the node, \
@@ -95,6 +99,7 @@ fn zone(name: &str, zones: &TimeZoneDatabase) -> Result<TimeZone, String> {
         } else {
             "is unknown; use `UTC`, a name such as `Europe/Berlin`, or an offset such as `+05:30`"
         };
+
         format!("the zone {} {problem}", quoted(name))
     })
 }

@@ -71,6 +71,7 @@ fn map_key(bytes: &[u8], of_type: &str) -> Value {
         "u128" => bytes.try_into().ok().map(|it| Value::from(u128::from_be_bytes(it).to_string())),
         _ => None,
     };
+
     number
         .or_else(|| str::from_utf8(bytes).ok().map(Value::from))
         .unwrap_or_else(|| Value::from(bytes.to_vec()))
@@ -90,6 +91,7 @@ fn row_line(index: &RowIndex, row: &Entry) -> Option<Value> {
         let layout = index.layouts.get(format!("map/{name}").as_str());
         [("map", name.into()), ("key", map_key(key, layout.map_or("", |layout| layout.key.as_str())))]
     };
+
     let content = match row.value.split_first_chunk::<4>() {
         Some((version, value)) => vec![decoded("value", value), ("version", u32::from_be_bytes(*version).into())],
         None => vec![failure(&"its value is damaged")],
@@ -112,6 +114,7 @@ impl Durables {
     ) -> Result<Lines<ChildId>, DurableError> {
         let (node, _) = self.with_store(kind)?;
         require_own_store(node)?;
+
         let ListPage { ids, next } = ids_under(node, kind, prefix, after, false).await?;
         let mut lines = Vec::new();
         let mut bytes = 0;
@@ -126,6 +129,7 @@ impl Durables {
                 }
             }
         }
+
         Ok((lines, next))
     }
 
@@ -154,6 +158,7 @@ impl Durables {
             if start >= end {
                 continue;
             }
+
             let rows = node
                 .read_rows(&address, Select::Ascending(start, end), PAGE_ROWS)
                 .await?
@@ -163,6 +168,7 @@ impl Durables {
                 return Ok(Some((lines, Some([&last.key[PREFIX..], &[0][..]].concat()))));
             }
         }
+
         Ok(Some((Vec::new(), None)))
     }
 
@@ -208,6 +214,7 @@ impl Durables {
                     }
                     Some(_) => (None, true),
                 };
+
                 if is_asked {
                     let ask = match encoded.clone() {
                         Some(message) => Ask::Call { name: Some(key), message, is_strict: true, request },

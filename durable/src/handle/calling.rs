@@ -90,6 +90,7 @@ impl DurableLayer {
             awaited = Some(guard);
             key
         };
+
         let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. } | Ask::DeleteOnce(_));
         let origin = if let Ask::Call { name: Some(_), request, .. } = ask {
             let form =
@@ -99,6 +100,7 @@ impl DurableLayer {
         } else {
             None
         };
+
         let op = match ask {
             Ask::Call { name: Some(name), .. } if !(1..=MAX_KEY).contains(&name.len()) => {
                 let text = format!("the key has {} bytes: give one of 1 to {MAX_KEY}", name.len());
@@ -115,6 +117,7 @@ impl DurableLayer {
             Ask::Expedite(work) => Op::Expedite { key: numbered(), work },
             Ask::Query { query, is_cached } => Op::Query { query, is_cached },
         };
+
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
@@ -126,6 +129,7 @@ impl DurableLayer {
             must_exist,
             ..Request::new(address.id.clone(), op)
         };
+
         let answer = self.repeat(address.kind, &request, timeout).await;
         let result = answer
             .map_err(|error| self.explain_misfit(address, &request.op, error))
@@ -136,10 +140,12 @@ impl DurableLayer {
                 }
             });
         drop(awaited);
+
         if let Some((observer, number)) = observed {
             let failed = |error: &DurableError| Ended::Error(error.to_string(), error.may_have_taken_effect());
             observer.ended(number, result.as_ref().map_or_else(failed, |outcome| Ended::Done(outcome.reply())));
         }
+
         let result = result.and_then(reply).map_err(about);
         metered.end(result.as_ref().err());
         result
@@ -168,6 +174,7 @@ impl DurableLayer {
                     continue;
                 }
             };
+
             let route = self.route(kind, &request.id);
             let pause = match repeat.answered(self, route.call(window.stamp(request), window.limit).await) {
                 ControlFlow::Break(outcome) => return outcome,
@@ -189,6 +196,7 @@ impl DurableLayer {
         if error.kind() != ErrorKind::Invalid || !self.state.kinds[address.kind].can_read(payload, bytes) {
             return error;
         }
+
         self.state
             .reporter
             .other_release(self.layer.now(), address, payload, &error.to_string())
@@ -206,6 +214,7 @@ impl DurableLayer {
                 .reporter
                 .other_release(self.layer.now(), address, Payload::Reply, problem)
         };
+
         error.about(self.state.names[address.kind], address.id.as_str())
     }
 }

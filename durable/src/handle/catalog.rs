@@ -72,6 +72,7 @@ impl Durables {
         if node.layer.hub().readiness() == Err(driver::NotReady::Leaving) {
             return Err(DurableError::new(ErrorKind::Closed, "this node leaves the hub: ask another node"));
         }
+
         require_own_store(node)?;
         self.maintenance()
             .map_or_else(|| node.state.stand_ins.require_servers(&node.state.condition), |reason| Err(reason.error()))
@@ -134,11 +135,13 @@ impl Durables {
     pub async fn keep_keys(&self, kind: &str, span: Option<Duration>) -> Result<(), DurableError> {
         let (node, index) = self.with_store(kind)?;
         require_own_store(node)?;
+
         let longest = node.state.config.kinds[index].keep_keys;
         if let Some(span) = span.filter(|span| !(SHORTEST_KEYS..=longest).contains(span)) {
             let text = format!("keys cannot be kept for {span:?}: give {SHORTEST_KEYS:?} to the kind's {longest:?}");
             return Err(DurableError::new(ErrorKind::Invalid, text));
         }
+
         let changed = node.change_control(|control| match span {
             Some(span) => drop(control.keep_keys.insert(kind.to_owned(), millis(span))),
             None => drop(control.keep_keys.remove(kind)),
@@ -153,16 +156,19 @@ impl Durables {
     pub async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<Vec<ChildId>, DurableError> {
         let (node, kind) = self.with_store(kind)?;
         require_own_store(node)?;
+
         let space = node.state.config.kinds[kind].space.clone();
         let limit = limit.min(LONGEST_PAGE);
         let mut listing = Listing { space, after: after.cloned(), limit, with_deleted: false };
         let mut ids = Vec::new();
+
         // Each page has a timeout of its own, since a store may have to pass over any number of deleted children.
         loop {
             let ListPage { ids: more, next } = node.ask_store(node.state.storage.heads().list_page(&listing)).await?;
             ids.extend(more);
             listing.after = next;
             listing.limit = limit.saturating_sub(ids.len());
+
             if listing.after.is_none() || listing.limit == 0 {
                 return Ok(ids);
             }
@@ -262,6 +268,7 @@ impl Durables {
         let (node, _) = self.with_store(kind)?;
         let (_, address) = self.address(kind, id)?;
         require_own_store(node)?;
+
         let found = load(node, address.kind, &[address.id]).await?.pop().flatten();
         found
             .map(|(_, body)| read_head(&body))
@@ -294,6 +301,7 @@ impl Durables {
                 record.move_in(decode_value(&row.value).map_err(|refusal| unreadable(refusal).about(kind, id))?);
             }
         }
+
         // The queues may have returned to the head meanwhile.
         Ok(self
             .record(kind, id)

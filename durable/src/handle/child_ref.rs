@@ -200,6 +200,7 @@ impl<D: Durable> DurableRef<D> {
             if is_done(&reply) {
                 return Ok(reply);
             }
+
             let left = self.timeout.saturating_sub(self.node.layer.now().since(began));
             let update = self.node.layer.within(left, updates.next()).await.filter(|_| !left.is_zero());
             let late =
@@ -253,6 +254,7 @@ impl<D: Durable> DurableRef<D> {
             let durables = Durables::new(Some(self.node.clone()));
             Box::pin(durables.require_state(D::KIND, self.address.id.as_str(), key)).await?;
         }
+
         self.node
             .request_with(&self.address, ask, self.timeout, self.extras.clone())
             .await

@@ -68,6 +68,7 @@ impl Erasure {
             (Ok(_), Some(problem)) if !self.force => format!("{problem}, or force it"),
             (Ok(_), _) => return Ok(()),
         };
+
         Err(DurableError::new(ErrorKind::Invalid, problem))
     }
 }
@@ -107,6 +108,7 @@ impl ErasurePage {
         self.pending = self.pending + later.pending;
         self.next = later.next;
         self.inbox += later.inbox;
+
         if let Some((first, last)) = later.range {
             self.range = Some((self.range.take().map_or(first, |(earlier, _)| earlier), last));
         }
@@ -144,6 +146,7 @@ impl Durables {
         erasure.check()?;
         let node = self.open_node()?;
         require_own_store(node)?;
+
         if kind != INBOX && (erasure.confirmed || !is_name(kind)) {
             node.kind(kind)?;
         }
@@ -151,7 +154,9 @@ impl Durables {
             require_protocol_6(node)?;
             self.maintenance().map_or(Ok(()), |reason| Err(reason.error()))?;
         }
+
         let mut page = ErasurePage::default();
+
         // Rule 113: the inbox comes first, so that the list has each child that a message has created meanwhile.
         if erasure.after.is_none() && (kind == INBOX || node.kind(kind).is_ok()) {
             page.inbox = erase_inbox(node, kind, erasure).await?;
@@ -159,18 +164,21 @@ impl Durables {
         if kind == INBOX {
             return Ok(page);
         }
+
         let ListPage { mut ids, mut next } =
             ids_under(node, kind, &erasure.prefix, erasure.after.as_ref(), true).await?;
         if erasure.exact {
             ids.retain(|id| id.as_str() == erasure.prefix);
             next = None;
         }
+
         for ids in ids.chunks(BATCH) {
             let bodies = bodies(node, kind, ids).await?;
             let mut visits = Vec::new();
             for (id, body) in ids.iter().zip(bodies) {
                 visits.push(self.visit(node, kind, id, body, erasure.confirmed));
             }
+
             let results = join_all(visits).await;
             for (id, result) in ids.iter().zip(results) {
                 match result {
@@ -178,12 +186,14 @@ impl Durables {
                     Err(error) => page.failed.push((id.clone(), error.to_string())),
                 }
             }
+
             // The caller must get these failures before each further batch has waited for its timeout too.
             if page.failed.len() >= BATCH {
                 next = ids.last().cloned();
                 break;
             }
         }
+
         Ok(ErasurePage { next, ..page })
     }
 
@@ -199,6 +209,7 @@ impl Durables {
         let Some(body) = body else { return Ok(ErasurePage::default()) };
         let head = read_head(&body).ok();
         let found = ErasurePage::of(id, head.as_ref());
+
         let is_erased = head.as_ref().is_some_and(Record::is_erased);
         let head = head.unwrap_or_default();
         let Ok(address) = node.kind(kind).map(|kind| Address::new(kind, id.clone())) else {
@@ -208,6 +219,7 @@ impl Durables {
                 found
             });
         };
+
         // The child's host removes garbage by itself.
         let has_garbage = head.rows.garbage().is_some();
         let needs_step = !is_erased || !has_garbage && has_events(node, &address, &head).await?;
@@ -217,6 +229,7 @@ impl Durables {
                 self.drop_messages(kind, id.as_str()).await?;
             }
         }
+
         let has_keys = (erases || !needs_step) && find_key_rows(node, &address, &head, erases).await?;
         Ok(if needs_step || has_garbage || has_keys {
             found
@@ -231,6 +244,7 @@ impl Durables {
             let numbers: Vec<_> = self.messages(kind, id, after).await?.iter().map(|sent| sent.number).collect();
             let Some(last) = numbers.last() else { return Ok(()) };
             after = Some(*last);
+
             for numbers in numbers.chunks(BATCH) {
                 let drops: Vec<_> = numbers.iter().map(|number| self.drop_message(kind, id, *number)).collect();
                 join_all(drops).await.into_iter().try_for_each(|result| result.map(drop))?;
@@ -266,6 +280,7 @@ async fn find_key_rows(
             let mut rows = node.read_rows(address, select.clone(), KEY_ROWS).await?.entries;
             rest = Page { entries: Vec::new(), last: rows.last().map(|row| row.key.clone()) }.rest(select);
             rows.retain(|row| erased_row(&row.key[PREFIX..], &row.value).as_ref() != Some(&row.value));
+
             let names: Vec<_> = rows.into_iter().map(|row| row.key.slice(PREFIX..)).collect();
             is_found |= !names.is_empty();
             if erases && !names.is_empty() {
@@ -273,5 +288,6 @@ async fn find_key_rows(
             }
         }
     }
+
     Ok(is_found)
 }

@@ -86,6 +86,7 @@ async fn inbox_page(
         limit: 1_000,
         bytes: 1 << 20,
     };
+
     Ok(node
         .ask_store(node.state.storage.inbox()?.messages(node.layer.hub().id().as_str(), &read))
         .await?)
@@ -97,6 +98,7 @@ pub(crate) async fn erase_inbox(node: &DurableLayer, kind: &str, erasure: &Erasu
     if node.state.storage.inbox().is_err() {
         return Ok(0);
     }
+
     let kind = (kind != INBOX).then_some(kind);
     let mut after = 0;
     let mut count = 0;
@@ -106,6 +108,7 @@ pub(crate) async fn erase_inbox(node: &DurableLayer, kind: &str, erasure: &Erasu
         after = last.number;
         page.retain(|it| !erasure.exact || it.id == erasure.prefix);
         page.retain(|it| kind.is_some() || node.kind(&it.kind).is_err());
+
         let numbers: Vec<_> = page.iter().map(|it| it.number).collect();
         count += numbers.len() as u64;
         if erasure.confirmed && !numbers.is_empty() {

@@ -80,6 +80,7 @@ impl Durables {
         if node.state.config.kinds[address.kind].keep_events.is_zero() {
             return Ok(found);
         }
+
         let head = self.record(kind, id).await?.unwrap_or_default().position();
         let mut after = Position { number: head.number.saturating_sub(limit.into()), ..head };
         while after.number < head.number {
@@ -87,10 +88,12 @@ impl Durables {
             if events.is_empty() {
                 break;
             }
+
             let values = events.iter().map(|event| any_json::decode(event).unwrap_or_default());
             found.extend((before.number + 1..=head.number).zip(values));
             after = before.plus(events.len());
         }
+
         Ok(found)
     }
 
@@ -117,6 +120,7 @@ impl Durables {
             }
             None => Ask::Query { query: bytes, is_cached: false },
         };
+
         let reply = node.request(&address, ask, timeout.unwrap_or(TIMEOUT)).await?;
         typed.reply_as_json(&reply).map_err(|problem| {
             let problem = format!("its reply has no JSON form: {problem}");

@@ -30,6 +30,7 @@ impl Durables {
         for policy in node.state.config.kinds.iter().flat_map(|kind| &kind.activities) {
             own.insert(policy.name, policy.limits);
         }
+
         let info = |(name, own): (&'static str, Limits)| {
             let overrides = node.state.host.settings().overrides(name);
             ActivityInfo { name, limits: overrides.or(own), overrides }
@@ -48,18 +49,22 @@ impl Durables {
         let node = self.open_node()?;
         let known = self.activities();
         require_own_store(node)?;
+
         let Some(mut limits) = known.iter().find(|it| it.name == activity).map(|it| it.overrides) else {
             let names = Vec::from_iter(known.iter().map(|it| it.name));
             let text = format!("this node has no activity `{activity}`: name one of {names:?}");
             return Err(DurableError::new(ErrorKind::UnknownKind, text));
         };
+
         change(&mut limits);
         if limits.rate.map(Rate::hourly) == Some(0) || limits.concurrency == Some(0) {
             let text = format!("a limit of `{activity}` cannot be zero: pause the activity instead");
             return Err(DurableError::new(ErrorKind::Invalid, text));
         }
+
         require_protocol_6(node)?;
         node.change_control(|control| control.change_limits(activity, &change)).await?;
+
         let hub = node.layer.hub().id();
         let limits = node.state.host.settings().overrides(activity);
         tracing::info!(%hub, activity, ?limits, "an operator has changed the limits of an activity");

@@ -70,6 +70,7 @@ impl Durables {
     pub async fn senders(&self, kind: &str, after: Option<Due>) -> Result<SenderPage, DurableError> {
         let (node, kind) = self.with_store(kind)?;
         require_own_store(node)?;
+
         let until_ms = node
             .layer
             .wall_clock_ms()
@@ -84,6 +85,7 @@ impl Durables {
                     .due(&Scan { space, shards, until_ms, after, limit: PAGE }),
             )
             .await?;
+
         let mut page = SenderPage { next: due.last().filter(|_| due.len() == PAGE).cloned(), ..SenderPage::default() };
         for ids in due.into_iter().map(|Due(_, id)| id).collect::<Vec<_>>().chunks(BATCH) {
             let found = ids.iter().zip(load(node, kind, ids).await?);
@@ -91,6 +93,7 @@ impl Durables {
             page.senders
                 .extend(infos.filter(|(_, info)| info.unsent > 0 || info.parked > 0));
         }
+
         Ok(page)
     }
 
@@ -105,6 +108,7 @@ impl Durables {
         let ranges = [message_name(from), report_name(from)].map(names_from);
         let record = self.record_with(kind, id, &ranges, PAGE).await?.unwrap_or_default();
         let outbox = &record.outbox;
+
         // The page ends where the first read of rows has ended.
         let ends = [&outbox.messages, &outbox.parked].map(|read| read.keys().next_back().copied().unwrap_or(u64::MAX));
         let end = if record.spilled.is_some() { ends[0].min(ends[1]) } else { u64::MAX };
@@ -128,6 +132,7 @@ impl Durables {
                 last = number;
             }
         }
+
         messages.retain(|message| message.number <= last.min(end));
         messages.sort_by_key(|message| message.number);
         messages.truncate(PAGE);

@@ -46,6 +46,7 @@ impl Durables {
                 keys.move_in(&entry.key[PREFIX..], &entry.value).map_err(unreadable)?;
             }
         }
+
         keys.expire(node.terms().expiry_ms, 0);
         Ok(keys.find(&name))
     }

@@ -53,6 +53,7 @@ impl Durables {
         if self.record(kind, id).await?.is_none() {
             return Ok(false);
         }
+
         require_protocol_6(&node).map_err(|error| error.about(kind, id))?;
         Ok(!node.request(&address, Ask::Expedite(work), TIMEOUT).await?.is_empty())
     }
@@ -65,13 +66,16 @@ impl Durables {
         let Some(mut pending) = record.and_then(|mut it| it.pending.remove(&request)) else {
             return Ok(false);
         };
+
         require_protocol_6(&node).map_err(about)?;
         pending.fail_by_operator(0);
+
         let can_handle = async { node.state.kinds[address.kind].can_handle(&pending) };
         if fails && !node.layer.guard(TIMEOUT, can_handle).await.unwrap_or(false) {
             let text = "this release cannot pass the request's failure to `handle`: add `on.unreadable(…)` to `results`, or drop the request";
             return Err(about(DurableError::new(ErrorKind::Invalid, text)));
         }
+
         let is_found = !node
             .request(&address, Ask::Dismiss { request, fails }, TIMEOUT)
             .await?
@@ -81,6 +85,7 @@ impl Durables {
             let request = pending.name.as_str();
             tracing::warn!(%hub, kind, id, request, fails, "an operator has ended a request");
         }
+
         Ok(is_found)
     }
 }

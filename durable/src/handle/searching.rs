@@ -44,9 +44,11 @@ impl Durables {
         if let Some(reason) = self.maintenance().filter(|reason| *reason != Maintenance::Backup) {
             return Err(reason.error());
         }
+
         let config = &node.state.config;
         let read = search.read(config.kinds[kind].space.clone(), config.kinds[kind].index_version);
         let mut read = read.map_err(|problem| DurableError::new(ErrorKind::Invalid, problem))?;
+
         let busy =
             || DurableError::new(ErrorKind::Overloaded, "too many searches wait on this node: send fewer at once");
         let _permit = node
@@ -54,9 +56,11 @@ impl Durables {
             .within(TIMEOUT / 3, node.state.side_reads.permit_search())
             .await
             .ok_or_else(busy)?;
+
         let name = node.state.names[kind];
         let declared = node.state.kinds[kind].declared_index();
         read.versions = IndexVersions::default().alike(name, declared, &read.name);
+
         let mut found = node.ask_store(node.state.storage.index()?.search(&read)).await?;
         if found.is_partial {
             // Rule 88: a later release may have left this name unchanged.
@@ -66,6 +70,7 @@ impl Durables {
                 found = node.ask_store(node.state.storage.index()?.search(&read)).await?;
             }
         }
+
         search.page(found, config, kind)
     }
 
@@ -81,10 +86,12 @@ impl Durables {
         if self.is_held_back() {
             node.keep_control_if_joined().await;
         }
+
         if self.is_held_back() {
             let text = "indexes begin once all nodes speak protocol 5: upgrade or forget the other nodes";
             return Err(DurableError::new(ErrorKind::Store, text));
         }
+
         let ids = self.list(kind, after, PAGE).await?;
         let began = node.layer.now();
         let mut step = Reindexed::default();
@@ -95,6 +102,7 @@ impl Durables {
                 return Ok(Reindexed { next: batch.last().cloned(), ..step });
             }
         }
+
         Ok(Reindexed { next: ids.get(PAGE - 1).cloned(), ..step })
     }
 
@@ -105,6 +113,7 @@ impl Durables {
             let text = format!("kind `{name}` has no index: give it `index`, and set its `INDEX_VERSION` to 1");
             return Err(DurableError::new(ErrorKind::Invalid, text));
         }
+
         Ok((node, kind))
     }
 }
@@ -138,6 +147,7 @@ async fn reindex(
                     .await?
                     .map(|index| Record { index: Some(index), ..head }))
             };
+
             match indexed.await {
                 Ok(Some(record)) => {
                     let key = node.state.config.key(&Address::new(kind, id));
@@ -149,12 +159,14 @@ async fn reindex(
                 Err(problem) => step.failed.push((id, problem)),
             }
         }
+
         let tried = Vec::from_iter(writes.iter().map(|write| write.head.key.id.clone()));
         let written = if writes.is_empty() {
             Vec::new()
         } else {
             node.state.storage.write(&node.layer, writes).await
         };
+
         for (id, written) in tried.into_iter().zip(written) {
             match written {
                 Written::Done => step.written += 1,
@@ -162,10 +174,12 @@ async fn reindex(
                 Written::Unknown(error) => return Err(error.into()),
             }
         }
+
         if ids.is_empty() {
             break;
         }
     }
+
     let problem = "a node with another version of the index keeps changing it: upgrade that node";
     step.failed.extend(ids.into_iter().map(|id| (id, problem.to_owned())));
     Ok(())

@@ -82,6 +82,7 @@ where
         let known = known.clone();
         Box::pin(async move { stored_position(&node, &child, &known).await.ok() })
     };
+
     let replays = after.is_some() || !node.state.config.kinds[address.kind].keep_events.is_zero();
     let slow = || DurableError::new(ErrorKind::Store, "the store has not answered in time: try again");
     let deadline = node.layer.now() + timeout;
@@ -114,6 +115,7 @@ where
             read.and_then(Result::err).unwrap_or_else(slow)
         }
     };
+
     Err(about(error))
 }
 
@@ -128,6 +130,7 @@ async fn persist<T, F: Future<Output = Result<T, DurableError>>>(
         }
         node.sleep(RETRY).await;
     }
+
     None
 }
 
@@ -148,6 +151,7 @@ pub(super) async fn stored_events(
         Loaded::Found(_, body) => Record::decode(&body).map_err(unreadable)?,
         _ => Record::default(),
     };
+
     let head = record.position();
     let key = |number| record.rows.key(&event_key(Position { number, ..head }));
     let is_behind = (after.epoch == head.epoch || after == Position::default()) && after.number < head.number;
@@ -155,6 +159,7 @@ pub(super) async fn stored_events(
     let Some((from, to)) = key(first).zip(key(u64::MAX)).filter(|_| is_behind) else {
         return Ok((head, Vec::new()));
     };
+
     let mut before = head;
     let mut events = Vec::new();
     for entry in node.read_rows(address, Select::Ascending(from, to), PAGE).await?.entries {
@@ -166,6 +171,7 @@ pub(super) async fn stored_events(
         }
         events.push(entry.value);
     }
+
     Ok((before, events))
 }
 

@@ -49,6 +49,7 @@ impl Index {
         if D::INDEX_VERSION == 0 {
             return Ok(None);
         }
+
         let mut index = Self::new(D::INDEX_VERSION);
         child.index(&mut index);
         index

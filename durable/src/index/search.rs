@@ -124,16 +124,19 @@ impl Search {
         Selector::Prefix(&self.id_prefix)
             .first()
             .map_err(|problem| format!("in `id_prefix`, {problem}"))?;
+
         let limit = self.limit.unwrap_or(DEFAULT_PAGE);
         if !(1..=LONGEST_PAGE).contains(&limit) {
             return Err(format!("a page cannot have {limit} children: ask for 1 to {LONGEST_PAGE}"));
         }
+
         let (mut from, mut below) = self.bounds()?;
         let mut ids = (!self.id_prefix.is_empty()).then(|| self.id_prefix.clone()..beyond(&self.id_prefix));
         if let Some(ids) = ids.take_if(|_| from.0 == below.0) {
             from.1 = from.1.max(ids.start);
             below.1 = below.1.min(ids.end);
         }
+
         if let Some(cursor) = &self.after {
             let (value, id) =
                 place(cursor, &from.0).ok_or("the cursor is invalid: pass the `next` of the same search unchanged")?;
@@ -142,6 +145,7 @@ impl Search {
                 false => from = from.max((value, successor(&id))),
             }
         }
+
         let name = self.name.clone();
         let is_descending = self.descending;
         Ok(IndexRead {
@@ -166,6 +170,7 @@ impl Search {
                 .flatten()
         };
         given().try_for_each(|value| value.check(&self.name))?;
+
         let (least, most) = match given().filter_map(IndexValue::as_text).count() {
             0 => (Integer(i64::MIN), Integer(i64::MAX)),
             texts if texts == given().count() => (Text(String::new()), Text(beyond(""))),
@@ -199,9 +204,11 @@ impl Search {
             );
             return Err(DurableError::new(ErrorKind::IndexOutdated, text));
         }
+
         let limit = self.limit.unwrap_or(DEFAULT_PAGE);
         let has_more = hits.len() > limit;
         hits.truncate(limit);
+
         // Rule 75: the cursor has the id too, since the next page may begin with the same value.
         let next = hits.last().filter(|_| has_more).and_then(|last| {
             let id = last.id.as_str();
@@ -210,6 +217,7 @@ impl Search {
                 Text(text) => format!("{}:{id}{text}", id.len()),
             })
         });
+
         Ok(SearchPage { hits, next, is_partial })
     }
 }

@@ -52,11 +52,13 @@ impl IndexVersions {
         if release.names.is_empty() && !self.0.contains_key(kind) {
             return;
         }
+
         let versions = self.0.entry(kind.to_owned()).or_default();
         let own = || release.names.iter().map(|(name, since)| ((*name).to_owned(), *since)).collect();
         for (name, since) in versions.entry(release.version).or_insert_with(own) {
             *since = release.since(name).max(*since);
         }
+
         if versions.len() > KEPT {
             versions.pop_first();
         }
@@ -89,10 +91,12 @@ mod tests {
         for release in [FIRST, SECOND, THIRD] {
             stored.add("k", release);
         }
+
         let alike = |stored: &IndexVersions, release| ["a", "b", "c"].map(|name| stored.alike("k", release, name));
         assert_eq!(alike(&stored, FIRST), [1..=3, 1..=2, 1..=1]);
         assert_eq!(alike(&stored, SECOND), [1..=3, 1..=2, 2..=3]);
         assert_eq!(alike(&stored, THIRD), [1..=3, 3..=3, 2..=3]);
+
         // After a rollback, another release takes the number 2, and changes every name.
         stored.add("k", Declared { version: 2, names: &[] });
         stored.add("k", SECOND);
@@ -103,10 +107,12 @@ mod tests {
     fn the_versions_keep_their_bytes() {
         let mut control = crate::machine::Control::default();
         control.indexes.add("k", SECOND);
+
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-index.bin");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
             std::fs::write(path, control.row().body).unwrap();
         }
+
         let stored: crate::machine::Control = crate::record::decode_value(&std::fs::read(path).unwrap()).unwrap();
         assert_eq!(stored, control);
     }

@@ -45,6 +45,7 @@ impl<T> Batcher<T> {
         if self.queue.is_empty() || !self.may_send(config) {
             return None;
         }
+
         self.under_way += 1;
         let mut total = 0;
         let fits = |(_, _, bytes): &&(Address, T, usize)| {

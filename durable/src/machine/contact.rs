@@ -34,12 +34,14 @@ impl Contact {
         let has_answer = std::mem::take(&mut self.has_answer);
         let trouble = tested.filter(|_| !has_answer).or(probe_fails.then_some(now));
         self.troubled_since = trouble.map(|since| self.troubled_since.unwrap_or(since));
+
         if self
             .troubled_since
             .is_some_and(|since| now.since(since) >= SILENCE || now < self.lost_until)
         {
             self.lost_until = now + RECOVERY;
         }
+
         now < self.lost_until
     }
 }
@@ -65,6 +67,7 @@ mod tests {
                 if "af".contains(second) {
                     contact.answered();
                 }
+
                 if contact.is_lost(Time::from_millis((at + 1) * 1_000), tested, second == 'f') {
                     'x'
                 } else {

@@ -298,12 +298,14 @@ impl Controller {
             Loaded::Absent => (None, new()),
             Loaded::Found(version, body) => (Some(version), decode_value(&body).unwrap_or_else(|_| new())),
         };
+
         if !control.writer.is_empty() && control.writer != self.me && !is_member(&control.writer) {
             let earlier = if self.stranger.0 == control.writer { self.stranger.1 } else { 0 };
             self.stranger = (control.writer.clone(), earlier.saturating_add(1), earlier >= STRANGE_WRITES);
         } else if control.writer == self.stranger.0 {
             self.stranger = (String::new(), 0, true);
         }
+
         // A node of protocol 5 that starts after the mark drops the limits, which would end a pause.
         let known = self
             .control()
@@ -311,6 +313,7 @@ impl Controller {
             .filter(|it| it.revision > control.limits.revision)
             .cloned();
         self.has_lost_limits = known.is_some();
+
         if let Some(known) = known {
             control.limits = known;
         }
@@ -364,6 +367,7 @@ impl Controller {
             true => (now.wall_ms, 0),
             false => (clock_ms, 0),
         };
+
         let passed_ms = millis(now.time.since(*at));
         invariant!(
             clock_ms.saturating_sub(before.clock_ms) / 2 <= passed_ms
@@ -371,6 +375,7 @@ impl Controller {
             "rule 40: the store's clock jumps from {} to {clock_ms}",
             before.clock_ms
         );
+
         let mut control = Control { clock_ms, doubted_ms, writer: self.me.clone(), ..before.clone() };
         control.maintenance.take_if(|_| self.maintenance(now).is_none());
         control.finishing.take_if(|_| self.is_move_abandoned(now));

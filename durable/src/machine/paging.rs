@@ -29,6 +29,7 @@ impl Page {
             (Select::Descending(from, to), last) => ((Included(last.as_ref().unwrap_or(from)), Excluded(to)), false),
             (Select::Keys(_) | Select::Expiring, _) => return self,
         };
+
         let mut merged: Changes = self.entries.into_iter().map(|entry| (entry.key.clone(), Some(entry))).collect();
         for layer in layers {
             merged.extend(
@@ -37,6 +38,7 @@ impl Page {
                     .map(|(key, change)| (key.clone(), change.clone())),
             );
         }
+
         let mut entries: Vec<_> = merged.into_values().flatten().collect();
         if !is_ascending {
             entries.reverse();
@@ -44,6 +46,7 @@ impl Page {
         if entries.len() <= limit {
             return Self { entries, last: self.last };
         }
+
         entries.truncate(limit);
         Self { last: entries.last().map(|entry| entry.key.clone()), entries }
     }

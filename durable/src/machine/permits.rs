@@ -113,6 +113,7 @@ impl Pool {
         }
         self.taken += 1;
         invariant!(self.taken <= self.at_once.saturating_add(REFERRALS), "`{name}` has {} permits out", self.taken);
+
         Permit { name, has_token }
     }
 }
@@ -129,6 +130,7 @@ impl Permits {
                 pool.kinds.insert(index);
             }
         }
+
         Self { activities, ..Self::default() }
     }
 
@@ -161,6 +163,7 @@ impl Permits {
         } else {
             self.hosted.remove(&(kind, shard))
         };
+
         for (_, pool) in self
             .activities
             .iter_mut()
@@ -306,6 +309,7 @@ mod tests {
         }
         assert_eq!(permits.offers().count(), 0);
         assert_eq!(permits.queued_since_ms(0, "pay"), Some(100 - REFERRALS as u64));
+
         permits.runners.stopping.insert(0);
         for _ in 0..REFERRALS {
             assert_eq!(permits.offers().count(), 1);

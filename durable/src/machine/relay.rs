@@ -112,11 +112,13 @@ impl Relay {
                 if is_ready {
                     self.active_at = Some(now.time);
                 }
+
                 if is_ready && !lane.rounds.contains_key(&first.id) && hosts(kind, &first.id) {
                     if bytes >= KIND_BYTES {
                         has_more = true;
                         break;
                     }
+
                     let reserved = first.bytes + 2 * ROUND.1;
                     bytes += reserved;
                     lane.rounds.insert(first.id.clone(), reserved);
@@ -124,10 +126,12 @@ impl Relay {
                 }
                 lane.after.clone_from(&first.id);
             }
+
             if !has_more {
                 lane.after.clear();
             }
         }
+
         begun
     }
 
@@ -158,11 +162,13 @@ impl Relay {
         for it in read {
             all.entry((it.kind.clone(), it.id.clone())).or_default().push(it);
         }
+
         let round = |(kind, id): &Recipient| -> Vec<InboxMessage> {
             let own = all
                 .remove(&(self.config.kinds[*kind].name.to_owned(), id.clone()))
                 .unwrap_or_default();
             invariant!(own.is_sorted_by_key(|it| it.number), "rule 103: the messages to {id} are out of order");
+
             if let Some(reserved) = self.lanes[*kind].rounds.get_mut(id) {
                 *reserved += 2 * own
                     .iter()
@@ -171,8 +177,10 @@ impl Relay {
                     .sum::<usize>()
                     .saturating_sub(ROUND.1);
             }
+
             own.into_iter().take_while(|it| is_due(now, it.retry_ms)).collect()
         };
+
         children.iter().map(round).collect()
     }
 
@@ -201,6 +209,7 @@ impl Relay {
         let message = round.get(at)?;
         let mut retry = Schedule { at_ms: 0, attempts: round.get(at)?.attempts };
         retry.postpone(now.wall_ms);
+
         let is_rejected = fates[at].rejection().is_some();
         let (parked, error) = match &fates[at] {
             Fate::Invalid(text) | Fate::Refused(Refusal { why: Why::KeyReused, text }) => (true, text),
@@ -218,14 +227,17 @@ impl Relay {
             Fate::Refused(Refusal { why: Why::Unreadable | Why::Newer | Why::Full, text }) => (false, text),
             Fate::Refused(_) | Fate::Taken => return None,
         };
+
         invariant!(
             !self.config.is_audited() || !fates[at..].iter().any(|fate| matches!(fate, Fate::Taken)),
             "rule 103: a message has passed the failed message {}",
             message.number
         );
+
         if is_rejected && Some(now.time) < self.lanes[kind].full_until {
             return Some(InboxChange::Drop(vec![message.number]));
         }
+
         // PostgreSQL refuses a text with a null character.
         let error = brief(error).replace('\0', " ");
         Some(InboxChange::Fail {
@@ -251,6 +263,7 @@ impl Relay {
         if self.lanes.iter().any(|lane| !lane.after.is_empty()) {
             return SHORTEST_PAUSE;
         }
+
         let quiet = self.active_at.map_or(Duration::MAX, |at| now.since(at));
         PAUSES
             .into_iter()

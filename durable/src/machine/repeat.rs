@@ -131,6 +131,7 @@ impl Repeat {
         if let Some(error) = caller.store_mismatch() {
             return Next::Fail(error.perhaps(self.perhaps));
         }
+
         if let Some(reason) = caller.maintenance_reason() {
             // A delivery ends at once, so that it cannot reach its receiver after a restore.
             if self.is_send || caller.time() + MAINTENANCE_PAUSE >= self.deadline {
@@ -139,6 +140,7 @@ impl Repeat {
             self.cause = Some(reason.error());
             return Next::Wait(MAINTENANCE_PAUSE);
         }
+
         let left = self.deadline.since(caller.time());
         let limit = left.min(self.longest_attempt);
         Next::Attempt(Window { limit, spare: left - limit })
@@ -158,10 +160,12 @@ impl Repeat {
             Ok(Answer::Refused { refusal, perhaps }) => refused(refusal, perhaps),
             Err(error) => unanswered(&error),
         };
+
         self.perhaps |= error.may_have_taken_effect() && self.has_key;
         if is_final || self.is_send && error.kind() == ErrorKind::Overloaded && caller.is_crowded() {
             return Break(Err(error.perhaps(self.perhaps)));
         }
+
         // Attempts near the deadline are short, and their timeouts must not hide the real cause.
         let error = unless_timeout(error, self.cause.take());
         let pause = self.pause;
@@ -169,10 +173,12 @@ impl Repeat {
             // An outage is the likely cause of a timeout, since no node may be hosting shards.
             return Break(Err(unless_timeout(error, caller.outage()).perhaps(self.perhaps)));
         }
+
         // A query's result is not stored, so a slow query must finish within one attempt. Allow more time for the next.
         if !self.has_key {
             self.longest_attempt += LONGEST_ATTEMPT;
         }
+
         self.cause = Some(error);
         self.pause = (pause * 2).min(LONGEST_PAUSE);
         Continue(pause)
@@ -223,6 +229,7 @@ fn refused(Refusal { why, text }: Refusal, perhaps: bool) -> (DurableError, bool
         Why::KeyReused => ErrorKind::KeyReused,
         Why::NotFound => ErrorKind::NotFound,
     };
+
     (DurableError::new(kind, text).perhaps(perhaps), why.is_lasting())
 }
 
@@ -245,6 +252,7 @@ fn unanswered(error: &CallError) -> (DurableError, bool) {
         ),
         _ => (ErrorKind::Timeout, error.to_string(), false),
     };
+
     (DurableError::new(kind, text).perhaps(error.may_have_been_handled()), is_final)
 }
 

@@ -109,6 +109,7 @@ impl Roster {
                 .get_key_value(node)
                 .filter(|(_, seat)| seat.is_upgraded || !view.is_locked),
         };
+
         let Some((host, seat)) = host else {
             let ends = vacancy.unwrap_or(if matches!(before, Server::StandIn(_)) { now } else { now + VACANCY });
             self.vacancies.insert(shard.clone(), ends);
@@ -118,6 +119,7 @@ impl Roster {
                 self.best(view, shard).map_or(Server::Missing, Server::StandIn)
             };
         };
+
         // If the store fails for all nodes, the host keeps its children, which can still answer from memory.
         match seat
             .is_failing
@@ -146,6 +148,7 @@ impl Roster {
             self.spread = Spread::new(&self.ring, self.kind, |node| view.seats[node].share > 0);
             self.weights = weights;
         }
+
         let hash = stable_hash(shard.as_str().as_bytes());
         let ranked = || {
             let nodes = self
@@ -155,6 +158,7 @@ impl Roster {
                 .chain(self.ring.owners(hash, view.seats.len()));
             nodes.filter(|node| view.seats[*node].weight > 0)
         };
+
         ranked()
             .find(|node| !view.seats[*node].is_failing)
             .or_else(|| ranked().next())

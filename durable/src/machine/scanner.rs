@@ -87,6 +87,7 @@ impl Scanner {
             self.pass = Some(Pass { began_ms: now.wall_ms, until_ms: horizon_ms(config, now), after: None });
             self.next = Some(now.time + config.profile.scan_every);
         }
+
         self.is_asking = true;
         self.pass.as_ref().map(|pass| (pass.until_ms, pass.after.clone()))
     }
@@ -97,6 +98,7 @@ impl Scanner {
         if pass.after.is_none() {
             self.oldest = page.first().map(|Due(at_ms, _)| (*at_ms, Some(now.wall_ms)));
         }
+
         // Rule 18: after a full page, continue with the next. Records that cannot be read stay due, and may fill any
         // number of pages.
         if page.len() >= config.sizes.page {

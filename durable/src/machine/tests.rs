@@ -65,6 +65,7 @@ pub(super) fn config() -> Config {
         handles_rejections: false,
         activities: Vec::new(),
     };
+
     let profile = Profile { batches: 1, ..Profile::default() };
     Config {
         kinds: vec![kind],
@@ -80,11 +81,13 @@ impl Bench {
     fn new(change: impl FnOnce(&mut Config)) -> Self {
         let mut config = config();
         change(&mut config);
+
         let host = Host::new(config, [0; 32]);
         let mut bench = Self { host, now: Now::EARLIEST, effects: Vec::new(), ticks: Vec::new() };
         bench.input(Input::Started(0, 0..=255));
         bench.wait(50);
         assert_eq!(bench.take(), ["scan"]);
+
         bench.input(Input::Scanned(0, Ok(Vec::new())));
         bench
     }
@@ -171,6 +174,7 @@ impl Bench {
             Effect::Rows(ticket, page) => Some(format!("rows {ticket} {:?}", page.map(|page| page.entries.len()))),
             Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) | Effect::Refer(..) => None,
         };
+
         self.effects.drain(..).filter_map(words).collect()
     }
 
@@ -182,6 +186,7 @@ impl Bench {
                 None
             }
         };
+
         self.effects.iter().rev().find_map(delivery).unwrap()
     }
 
@@ -193,6 +198,7 @@ impl Bench {
                 None
             }
         };
+
         self.effects.iter().rev().find_map(write).unwrap()
     }
 }
@@ -207,6 +213,7 @@ fn calls_that_run_during_a_write_share_the_next() {
     }
     bench.call(4, "a", "y");
     assert_eq!(bench.take(), ["run a", "write a", "run a", "run a"]);
+
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["answer 1", "write a"]);
     bench.written(&["a"], &Written::Done);
@@ -220,6 +227,7 @@ fn requests_wait_for_a_free_connection_and_leave_together() {
         bench.query(call, id);
     }
     assert_eq!(bench.take(), ["load a"]);
+
     bench.loaded(&["a"], &Loaded::Absent);
     assert_eq!(bench.take(), ["run a", "load b c"]);
 }
@@ -234,6 +242,7 @@ fn a_query_does_not_rely_on_an_earlier_write() {
     bench.ran("a", 0, Vec::new());
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["run a", "write a", "run a", "answer 1", "load a"]);
+
     bench.loaded(&["a"], &Loaded::Unchanged);
     assert_eq!(bench.take(), ["answer 2"]);
 }
@@ -244,10 +253,12 @@ fn a_write_that_landed_despite_its_failure_is_not_run_again() {
     bench.wake("a");
     bench.call(1, "a", "x");
     bench.ran("a", 1, Vec::new());
+
     let first = bench.last_write();
     bench.written(&["a"], &Written::Unknown(down()));
     bench.wait(25);
     assert_eq!(bench.last_write(), first);
+
     bench.written(&["a"], &Written::Conflict);
     bench.loaded(&["a"], &Loaded::Found(first.version, first.row.unwrap().body));
     assert_eq!(bench.take(), ["run a", "write a", "write a", "load a", "answer 1"]);
@@ -262,9 +273,11 @@ fn expired_calls_say_whether_they_have_run() {
     bench.call(2, "b", "x");
     bench.take();
     bench.wait(1_000);
+
     let mut refusals = bench.take();
     refusals.sort();
     assert_eq!(refusals, ["refuse 1 Store true", "refuse 2 Store false"]);
+
     bench.loaded(&["b"], &Loaded::Absent);
     assert_eq!(bench.take(), [""; 0], "an expired call does not run");
 }
@@ -276,6 +289,7 @@ fn the_least_recently_used_idle_child_makes_room() {
         bench.wake(id);
         bench.wait(1);
     }
+
     bench.query(1, "c");
     bench.call(2, "b", "x");
     bench.query(3, "a");
@@ -295,6 +309,7 @@ fn idle_children_sleep_without_a_write() {
 fn a_full_record_refuses_calls_and_forgets_no_key() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");
+
     let mut turn = |call, key: &str, bytes| {
         bench.call(call, "a", key);
         bench.ran("a", bytes, Vec::new());
@@ -303,8 +318,10 @@ fn a_full_record_refuses_calls_and_forgets_no_key() {
         } else {
             bench.loaded(&["a"], &Loaded::Unchanged);
         }
+
         bench.take()
     };
+
     assert_eq!(turn(1, "too large", 1 << 20), ["fail 1"]);
     assert_eq!(turn(2, &"k".repeat(256), (1 << 20) - 1_000), ["answer 2"]);
     assert_eq!(turn(3, &"l".repeat(256), (1 << 20) - 600), [format!("refuse 3 {:?} false", Why::Full)]);
@@ -321,9 +338,11 @@ fn few_alarms_run_at_once_and_each_is_postponed_first() {
     assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
     assert_eq!(bench.take(), ["load a", "write a"]);
     assert_eq!(bench.host.gauges(bench.now, 0).overdue, Duration::from_millis(49));
+
     bench.written(&["a"], &Written::Done);
     bench.ran("a", 1, Vec::new());
     assert_eq!(bench.last_write().row.unwrap().due_ms, None);
+
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["run a", "write a", "load b"]);
 }
@@ -335,9 +354,11 @@ fn timers_displace_idle_children_and_later_timers() {
         config.sizes.page = 1;
     });
     bench.wake("a");
+
     let later = (0..100).map(|id| Due(15_000, address(&id.to_string()).id));
     bench.input(Input::Scanned(0, Ok(later.collect())));
     assert_eq!(bench.host.gauges(bench.now, 0).awake, 0);
+
     bench.call(1, "a", "x");
     bench.loaded(&["a"], &Loaded::Absent);
     bench.ran("a", 1, vec![Order::SetAlarm { name: "ring".into(), at_ms: 0 }]);
@@ -355,6 +376,7 @@ fn scans_go_on_after_a_clock_has_jumped_ahead_and_back() {
     bench.now.wall_ms -= day_ms;
     bench.input(Input::Scanned(0, Ok(vec![Due(day_ms, address("a").id)])));
     assert_eq!(bench.take(), ["scan"]);
+
     bench.wait(10_000);
     assert!(matches!(bench.effects[..], [Effect::Scan(_, Scan { after: None, .. })]), "{:?}", bench.effects);
 }
@@ -363,12 +385,14 @@ fn scans_go_on_after_a_clock_has_jumped_ahead_and_back() {
 fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");
+
     let send =
         |to: &str, message: &'static str| Order::Send { kind: "k".into(), id: address(to).id, message: message.into() };
     bench.call(1, "a", "x");
     bench.ran("a", 1, vec![send("b", "1"), send("b", "2"), send("c", "3")]);
     assert_eq!(bench.take(), ["run a", "write a"]);
     bench.written(&["a"], &Written::Done);
+
     let first = bench.effects.iter().find_map(|effect| {
         if let Effect::Deliver(_, it) = effect {
             Some(it.clone())
@@ -377,6 +401,7 @@ fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
         }
     });
     assert_eq!(bench.take(), ["answer 1", "deliver 2 to b", "deliver 1 to c"]);
+
     bench.input(Input::Delivered(address("a"), first.unwrap(), Receipt { applied: 1, stop: None, reply: None }));
     assert_eq!(bench.take(), ["deliver 1 to b"], "the acknowledgement rides on a later write");
 }
@@ -388,13 +413,16 @@ fn a_message_to_oneself_waits_until_the_one_before_is_stored_as_applied() {
     bench.call(1, "a", "x");
     bench.ran("a", 1, vec![send("a", 1), send("a", 1)]);
     bench.written(&["a"], &Written::Done);
+
     let first = bench.last_delivery();
     bench.input(Input::Call(0, 2, Request { wait_ms: 1_000, ..first.request() }));
     bench.ran("a", 1, Vec::new());
     bench.take();
+
     let receipt = Receipt { applied: 0, stop: Some((Stop::Unanswered, String::new())), reply: None };
     bench.input(Input::Delivered(address("a"), first, receipt));
     assert_eq!(bench.take(), [""; 0], "the write may yet fail, and the second message would then pass the first");
+
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["receipt 2 1", "deliver 1 to a"]);
 }
@@ -422,12 +450,14 @@ fn rows_that_are_kept_for_a_slow_read_hold_up_further_turns() {
     bench.call(2, "a", "x");
     bench.fetched("a");
     bench.ran("a", 0, Vec::new());
+
     bench.query(3, "a");
     bench.call(4, "a", "y");
     bench.ran("a", 1, vec![Order::Row { key: "m".into(), value: Some(vec![0; 1_000].into()) }]);
     bench.take();
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["answer 2"]);
+
     bench.fetched("a");
     assert_eq!(bench.take(), ["run a"]);
 }
@@ -436,20 +466,24 @@ fn rows_that_are_kept_for_a_slow_read_hold_up_further_turns() {
 fn a_record_without_any_room_still_parks_and_drops_messages() {
     let mut bench = Bench::new(|config| config.sizes.record = 1_000);
     bench.input(Input::Settings(Settings { mark: Mark::Rows, has_rows: true, ..Settings::default() }));
+
     let mut record = Record::default();
     for _ in 0..4 {
         record.apply(send("b", 700), 0, || 1);
     }
+
     record.outbox.resend.at_ms = 60_000;
     bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
     bench.found("a", &record);
     bench.written(&["a"], &Written::Done);
+
     let receipt = Receipt {
         applied: 0,
         stop: Some((Stop::Failed, "it has panicked".to_owned())),
         reply: None,
     };
     bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
+
     let outbox = Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox;
     assert_eq!((outbox.messages.len(), outbox.parked_len()), (2, 1));
 }
@@ -461,13 +495,16 @@ fn a_parked_ask_is_neither_reported_nor_redelivered() {
     let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
     record.apply(send("b", 1), 0, || 1);
     record.outbox.resend.at_ms = 60_000;
+
     // The ask has timed out, and its result is handled.
     for sent in record.outbox.messages.values_mut() {
         sent.ask = Some(7);
     }
+
     bench.query(1, "a");
     bench.found("a", &record);
     bench.ran("a", 0, Vec::new());
+
     let receipt = Receipt {
         applied: 0,
         stop: Some((Stop::Failed, "it has panicked".to_owned())),
@@ -475,6 +512,7 @@ fn a_parked_ask_is_neither_reported_nor_redelivered() {
     };
     bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
     assert!(Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox.parked[&0].is_reported);
+
     bench.written(&["a"], &Written::Done);
     bench.take();
     bench.ask(2, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 0, redeliver: true });
@@ -504,11 +542,13 @@ fn waiting_senders_leave_room_for_their_receivers() {
     let mut record = Record::default();
     record.apply(send("z", 1), 0, || 1);
     bench.input(Input::Scanned(0, Ok(["a", "b", "c", "d"].map(|id| Due(0, address(id).id)).into())));
+
     while let Some(Effect::Load(addresses, _)) = bench.effects.pop() {
         bench.found(addresses[0].id.as_str(), &record);
         bench.written(&[addresses[0].id.as_str()], &Written::Done);
     }
     assert_eq!(bench.host.gauges(bench.now, 0).awake, 3);
+
     bench.input(Input::Call(0, 1, Request { wait_ms: 1_000, ..bench.last_delivery().request() }));
     assert_eq!(bench.take().last().unwrap(), "load z");
 }
@@ -520,17 +560,20 @@ fn a_sender_stores_its_acknowledgements_before_it_sleeps() {
     bench.call(1, "a", "x");
     bench.ran("a", 1, vec![send("b", 1)]);
     bench.written(&["a"], &Written::Done);
+
     let receipt = Receipt { applied: 0, stop: Some((Stop::Failing(60_000), String::new())), reply: None };
     bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
     bench.written(&["a"], &Written::Done);
     bench.call(2, "a", "y");
     bench.ran("a", 1, vec![send("c", 1)]);
     bench.written(&["a"], &Written::Done);
+
     bench.input(Input::Delivered(
         address("a"),
         bench.last_delivery(),
         Receipt { applied: 1, stop: None, reply: None },
     ));
+
     assert_eq!(
         Record::decode(&bench.last_write().row.unwrap().body)
             .unwrap()
@@ -546,6 +589,7 @@ fn a_tombstone_is_removed_once_its_keys_have_expired() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");
     bench.ask(1, "a", Op::Delete { key: CallKey::Named("x".into()) });
+
     let tombstone = bench.last_write();
     bench.written(&["a"], &Written::Done);
     bench.wait(60_000);
@@ -563,6 +607,7 @@ fn a_shard_that_ends_finishes_its_writes_and_passes_other_calls_back() {
     bench.input(Input::Ended(0, 0..=255));
     bench.ran("a", 1, Vec::new());
     assert!(!bench.host.is_settled(0, 0..=255));
+
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["run a", "refuse 2 Moved false", "write a", "answer 1"]);
     assert!(bench.host.is_settled(0, 0..=255));
@@ -575,11 +620,13 @@ fn a_node_offers_to_host_until_its_store_has_failed_for_30_s() {
     let at = Time::from_millis;
     health.probed(at(0), Err(down()));
     assert!(!health.offers(at(0)), "it has never reached the store");
+
     health.probed(at(1), Ok(StoreId(1)));
     for millis in [2, 20_000] {
         health.probed(at(millis), Err(down()));
     }
     assert_eq!([30_001, 30_002].map(|millis| health.offers(at(millis))), [true, false]);
+
     health.probed(at(40_000), Ok(StoreId(1)));
     assert!(health.offers(at(40_000)));
     health.probed(at(41_000), Ok(StoreId(2)));
@@ -594,6 +641,7 @@ fn event_numbers_are_kept_from_the_stored_time() {
     bench.wake("a");
     bench.call(1, "a", "key");
     bench.ran("a", 1, vec![Order::Publish { event: "event".into(), kept_until_ms: 60_000 }]);
+
     let record = Record::decode(&bench.last_write().row.unwrap().body).unwrap();
     assert!(record.published.unwrap().expires_ms > stored_ms);
 }
@@ -603,16 +651,20 @@ fn an_interrupted_attempt_keeps_its_deadline() {
     let policy = Policy::for_test("pay", 30, 1, 1);
     let mut bench = Bench::new(|config| config.kinds[0].activities.push(policy));
     bench.enable_rows();
+
     let mut pending = Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000);
     pending.stage = Stage::Running(7);
     pending.retry.at_ms = 45_000;
     pending.retry.attempts = 1;
+
     let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
     record.pending.insert(1, pending);
+
     let result = Err(ActivityError::unknown("its node has left"));
     let attempted = Attempted { request: 1, attempt: 7, result, skips_pause: true, is_interrupted: true };
     bench.ask(1, "a", Op::Settle(Box::new(attempted)));
     bench.found("a", &record);
+
     let written = Record::decode(&bench.last_write().row.unwrap().body).unwrap();
     assert_eq!(written.pending[&1].abandoned_ms, 45_000);
 }
@@ -623,9 +675,11 @@ fn a_write_removes_a_page_more_than_it_appends() {
     bench.enable_rows();
     bench.wake("a");
     bench.call(1, "a", "x");
+
     let append = |number| Order::Row { key: crate::record::rows::log_key("log", number), value: Some("v".into()) };
     let trim = Order::Log { name: "log".into(), first: 5_000, next: 5_003 };
     bench.ran("a", 1, (5_000..5_003).map(append).chain([trim]).collect());
+
     let write = |effect| {
         if let Effect::Write(_, mut writes) = effect {
             writes.pop()

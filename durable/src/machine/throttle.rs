@@ -106,6 +106,7 @@ mod tests {
                     throttle.spend();
                 }
             }
+
             let Some(at) = throttle.deadline().filter(|at| *at <= Time::from_millis(end_ms)) else { return taken };
             throttle.advance(at);
         }
@@ -132,6 +133,7 @@ mod tests {
         assert_eq!(take_until(&mut slow, 0, false), 1);
         slow.refund();
         assert!(slow.has_tokens(1));
+
         let mut fast = throttle(Rate::per_second(u64::MAX), 48 * 256, 48 * 256);
         fast.advance(Time(u64::MAX));
         assert!(fast.has_tokens(1_000_000));

@@ -53,6 +53,7 @@ impl<'a> Probe<'a> {
         if let Some(sample) = probe.sample()? {
             return seed.deserialize(sample).map_err(|_| Halt::Stuck(probe.name));
         }
+
         seed.deserialize(probe).map_err(|halt| probe.learn(halt))
     }
 
@@ -179,10 +180,12 @@ impl<'a> Deserializer<'a> for Probe<'a> {
         if self.is_option() {
             inner.enter()?;
         }
+
         #[cfg(feature = "json")]
         if let Some(sample) = inner.sample()? {
             return visitor.visit_some(sample).map_err(|_| Halt::Stuck(inner.name));
         }
+
         visitor.visit_some(inner).map_err(|halt| inner.learn(halt))
     }
 

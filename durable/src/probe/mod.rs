@@ -116,6 +116,7 @@ impl Prober {
         };
         let (form, name) = look(path)?;
         self.looks.set(self.looks.get() + 1);
+
         // A struct with a flattened field poses as a map.
         let is_flattened =
             form == Form::Map && matches!(look(&then(path, Step::Key)), Some((Form::Scalar("identifier"), _)));
@@ -141,6 +142,7 @@ impl Prober {
         loop {
             self.seen.set(None);
             self.trail.borrow_mut().clear();
+
             // The user's code may not expect an invented value.
             match catch_unwind(AssertUnwindSafe(|| Probe::new(self, path).give(PhantomData::<T>))) {
                 Ok(Err(Halt::Retry)) => {}
@@ -164,6 +166,7 @@ pub(crate) fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
         } else {
             format!("{form:?}")
         };
+
         let steps = match form {
             Form::Option => vec![Step::Some],
             Form::List => vec![Step::Item],
@@ -175,6 +178,7 @@ pub(crate) fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
         };
         paths.extend(steps.into_iter().map(|step| then(&path, step)));
     }
+
     stable_hash(words.as_bytes())
 }
 

@@ -18,6 +18,7 @@ impl Caller {
                 Outcome::Failed(text) => text.clear(),
             }
         }
+
         for failing in self.failing.iter_mut() {
             failing.error.clear();
         }
@@ -46,6 +47,7 @@ impl Record {
         if self.state.is_some() || has_work {
             return false;
         }
+
         let mut keys = self.keys.clone();
         keys.erase();
         keys == self.keys

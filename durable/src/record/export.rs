@@ -81,9 +81,11 @@ impl Part {
             }
             return Ok(Self { start: Mark::default(), rows: Vec::new(), end: End::Head(record.into(), 0) });
         };
+
         if *format > FORMAT {
             return Err(Refusal::new(Why::Newer, "a later release has exported it: upgrade this node"));
         }
+
         let intact = bytes
             .split_last_chunk()
             .filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
@@ -109,6 +111,7 @@ impl Part {
             head.rows.ended_events = None;
             head.outbox.unmark_asks();
         }
+
         for (name, value, _) in &mut self.rows {
             let plain = match Name::of(name) {
                 Some(Name::Named(_)) => decode_value(value).map(|it| encode_value(&Named { origin: None, ..it })),
@@ -224,9 +227,11 @@ impl<'a> Collector<'a> {
         if page.version != Some(self.version) {
             return None;
         }
+
         let from = self.next.take()?;
         let last = page.entries.last().filter(|_| read.is_full(&page.entries));
         self.next = self.after(&from, last.map(|entry| &*entry.key));
+
         for entry in page
             .entries
             .into_iter()
@@ -236,11 +241,13 @@ impl<'a> Collector<'a> {
             self.bytes += ENTRY / 4 + key.len() + entry.value.len();
             self.rows
                 .extend(self.head.readable_event(&entry).or_else(|| self.head.exported(entry)));
+
             if self.bytes >= self.room() {
                 self.next = self.after(&from, Some(&key));
                 break;
             }
         }
+
         Some(self)
     }
 

@@ -85,6 +85,7 @@ impl Record {
             bytes.push(if self.published.is_some() { 2 } else { 1 });
             self.encode_plain(&mut bytes);
         }
+
         bytes.extend(stable_hash(&bytes).to_le_bytes());
         bytes.into()
     }
@@ -98,6 +99,7 @@ impl Record {
         let config = bincode::config::standard();
         // The results can be ignored: these types always encode, and writing to a `Vec` cannot fail.
         let _ = bincode::serde::encode_into_std_write(plain, bytes, config);
+
         if let Some(published) = self.published {
             let _ = bincode::serde::encode_into_std_write(published, bytes, config);
         }
@@ -109,17 +111,20 @@ impl Record {
             let text = format!("its record has format {format}, and this release reads {FORMAT}: upgrade this node");
             return Err(Refusal::new(Why::Newer, text));
         }
+
         // Formats 1 and 2 have no names of fields.
         let limit = if *format == 3 { MAX_ENCODED } else { 2 * MAX_RECORD };
         if bytes.len() > limit {
             return Err(damaged(&format!("has {} bytes, and the limit is {limit}", bytes.len())));
         }
+
         let intact = bytes
             .split_last_chunk()
             .filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
         let body = intact
             .and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..))
             .ok_or_else(|| damaged("is damaged"))?;
+
         // The limit is well above `MAX_RECORD`, because bincode counts numbers by their size in memory, not their
         // encoded size.
         let config = bincode::config::standard().with_limit::<{ 32 * MAX_RECORD }>();
@@ -129,6 +134,7 @@ impl Record {
                 .map(|((plain, published), read)| (Self::of(plain, Some(published)), read)),
             _ => bincode::serde::decode_from_slice(body, config).map(|(plain, read)| (Self::of(plain, None), read)),
         };
+
         match decoded {
             Ok((record, read)) if read == body.len() => Ok(record),
             _ => Err(damaged("is malformed")),
@@ -143,6 +149,7 @@ impl Record {
             named: keys.1.into_iter().map(named).collect(),
             at_most: None,
         };
+
         let messages = messages
             .into_iter()
             .map(|(number, (to, message))| (number, Sent::new(to, message)))

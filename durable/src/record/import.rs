@@ -59,12 +59,14 @@ impl Terms {
                 sent.until_ms = until_ms;
             }
         };
+
         for (name, value, expires_ms) in &mut part.rows {
             Item::edit(name, value, |item| {
                 if let Item::Message(_, sent) = item {
                     extend(sent);
                 }
             });
+
             if matches!(Name::of(name), Some(Name::Caller(_)))
                 && *expires_ms < Some(kept_ms)
                 && let Ok(caller) = decode_value::<Caller>(value)
@@ -73,6 +75,7 @@ impl Terms {
                 *expires_ms = Some(kept_ms);
             }
         }
+
         let End::Head(head, _) = &mut part.end else { return };
         head.keys.prolong_callers(kept_ms);
         if head.rows.keys_until_ms > 0 {
@@ -91,17 +94,20 @@ impl Terms {
         if (self.mark < Mark::Six || !self.has_rows) && !part.unspill(self.sizes.record) {
             return Err("its queues do not fit one record: use SQLite or PostgreSQL, and protocol 6 on all nodes");
         }
+
         if self.mark < Mark::Six {
             part.drop_hints();
         }
         if self.has_rows && self.may_extend() {
             return Ok(part);
         }
+
         let problem = match self.may_extend() {
             true => "it does not fit one record, and the store has no rows: use SQLite or PostgreSQL",
             false => "it needs record format 3, which is not enabled: upgrade or forget the nodes that `doctor` names",
         };
         let (true, End::Head(mut head, _)) = (part.is_first(), part.end) else { return Err(problem) };
+
         let head = head
             .fold(&part.rows, self.expiry_ms, self.sizes.record)
             .then(|| head.folded())
@@ -109,6 +115,7 @@ impl Terms {
         if head.is_extended() && !self.may_extend() {
             return Err(problem);
         }
+
         Ok(Part { start: part.start, rows: Vec::new(), end: End::Head(head.into(), 0) })
     }
 
@@ -123,10 +130,12 @@ impl Terms {
             Present::Found(head) if head.imported.as_ref() == Some(&part.start) => *head,
             _ => return None,
         };
+
         // An importing head has no due time, because no node could do its work.
         head.is_importing = true;
         head.imported = Some(part.start);
         head.rows.clean_at_ms = None;
+
         let mut steps = Vec::new();
         let mut puts = Vec::new();
         for (name, mut value, expires_ms) in part.rows {
@@ -135,11 +144,13 @@ impl Terms {
                     Self::doubt(pending);
                 }
             });
+
             if puts.len() == self.sizes.page {
                 steps.push((head.row(true, 0), std::mem::take(&mut puts), Index::change(&index.take(), &None)));
             }
             puts.push(Entry::new(head.rows.key_to_put(&name, self.wall_ms, &mut *random), value, expires_ms));
         }
+
         let last = match part.end {
             End::More(mark) => Record { imported: Some(mark), ..head },
             End::Head(exported, _) => self.renewed(*exported, head, random()),
@@ -171,6 +182,7 @@ impl Terms {
             Present::Unreadable => (self.may_extend(), Record::default()),
             Present::Found(head) => (head.rows.exists(), *head),
         };
+
         if self.has_rows && (gets_rows || may_have_rows) {
             rows.logs.clear();
             rows.layouts.clear();
@@ -180,6 +192,7 @@ impl Terms {
         } else {
             rows = RowIndex::default();
         }
+
         rows.keys_until_ms = 0;
         Record {
             rows,
@@ -201,9 +214,11 @@ impl Terms {
             for bounds in head.rows.logs.values_mut() {
                 bounds.cleaned = bounds.first;
             }
+
             // The first clean-up finds the time of the next.
             head.rows.clean_by(self.expiry_ms);
         }
+
         if self.mark < Mark::Six {
             for pending in head.pending.values_mut() {
                 pending.runner = None;
@@ -214,11 +229,13 @@ impl Terms {
             }
         }
         head.pending.values_mut().for_each(Self::doubt);
+
         // A child that has never sent a message draws a new id with its first.
         if head.outbox.next > 0 {
             let by_clock = self.wall_ms.saturating_mul(NUMBERS_PER_MS);
             head.outbox.next = head.outbox.next.max(emptied.outbox.next).max(by_clock);
         }
+
         if self.keeps_events {
             // The move has held these activities back, and the restarted nodes have empty queues.
             for pending in head
@@ -230,6 +247,7 @@ impl Terms {
             }
             return head;
         }
+
         let further = head
             .published
             .into_iter()
@@ -276,6 +294,7 @@ impl Record {
         };
         let mut keys = exported.keys.clone();
         keys.expire(expiry_ms, 0);
+
         let has_keys = keys.callers.keys().all(|id| self.keys.callers.contains_key(id))
             && keys.named.keys().all(|name| self.keys.named.contains_key(name));
         content(self) == content(exported)
@@ -334,15 +353,18 @@ mod tests {
         let terms = Terms { wall_ms: 1 << 40, expiry_ms: 1 << 40, ..TERMS };
         let mut old = child(1);
         let caller = Caller { expires_ms: 20, floor: 3, ..Caller::default() };
+
         for sent in old.outbox.messages.values_mut() {
             sent.until_ms = 10;
         }
         old.keys.callers.insert(1, caller.clone());
         old.rows.keys_until_ms = 20;
+
         let row = |name| (name, encode_value(&caller), Some(20));
         let rows = vec![row(crate::record::rows::caller_key(2)), row(crate::record::rows::named_key("k"))];
         let mut part = Part { start: Default::default(), rows: rows.clone(), end: End::Head(old.into(), 2) };
         terms.prolong(&mut part);
+
         let head = part.head().unwrap();
         let kept_ms = terms.expiry_ms + 2 * RESTORED_MESSAGES_MS;
         let kept = Caller { expires_ms: kept_ms, ..caller.clone() };
@@ -358,6 +380,7 @@ mod tests {
         let part = |child: &Record| terms.fit(Part::decode(&child.encode(true)).unwrap());
         let steps = terms.import(part(&child).unwrap(), Present::Unreadable, &mut || 8).unwrap();
         assert_eq!(steps[0].0.as_ref().unwrap().body[3], 2);
+
         child.outbox.park(0, String::new(), true);
         assert!(part(&child).unwrap_err().contains("format 3"));
     }

@@ -156,6 +156,7 @@ impl Record {
         };
         let mut pending: Vec<_> = self.pending.iter().map(|(id, pending)| pending.info(*id)).collect();
         pending.sort_by_key(|pending| pending.since_ms);
+
         let [unlisted_alarms, unlisted_pending, unsent, ..] = self.spilled.as_ref().map_or([0; 5], |it| it.counts());
         RecordInfo {
             state_version: self.state.as_ref().map(|state| state.version),

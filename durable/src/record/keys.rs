@@ -130,6 +130,7 @@ impl Keys {
         let origin = identity.and_then(|it| it.1);
         let name = if let CallKey::Named(name) = key { name.len() } else { ENTRY };
         self.at_most = self.at_most.map(|bytes| bytes + ENTRY + name + outcome.size());
+
         match key {
             CallKey::Named(name) => {
                 drop(self.named.insert(name.clone(), Named { expires_ms, outcome, digest, origin }))
@@ -186,6 +187,7 @@ impl Keys {
         if moving.sum::<usize>() + self.named_size() <= room {
             return Vec::new();
         }
+
         let callers = self.callers.extract_if(.., |id, _| !must_stay(id));
         let callers = callers.map(|(id, it)| Entry::new(rows::caller_key(id), encode_value(&it), Some(it.expires_ms)));
         let named = std::mem::take(&mut self.named).into_iter();
@@ -201,6 +203,7 @@ impl Keys {
             Some(rows::Name::Named(name)) => drop(self.named.insert(name.into(), decode_value(value)?)),
             _ => {}
         }
+
         Ok(())
     }
 

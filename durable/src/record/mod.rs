@@ -332,6 +332,7 @@ impl Record {
             .chain(spilled)
             .chain(self.rows.clean_at_ms.map(late))
             .min();
+
         let expiry = || {
             self.keys
                 .last_expiry()

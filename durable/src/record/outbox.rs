@@ -135,6 +135,7 @@ impl Outbox {
         let Some(sent) = self.messages.remove(&number) else { return };
         let earlier = self.backlog().parked_since_ms;
         self.parked_since_ms = earlier.map_or(sent.since_ms, |since_ms| since_ms.min(sent.since_ms));
+
         let error = Some(error).filter(|error| !error.is_empty());
         // Rule 92: the asker gets its result, and a report would make it undo the ask a second time.
         let is_reported = sent.ask.is_some();

@@ -166,6 +166,7 @@ impl Pending {
             self.error = String::new();
             self.notice = None;
         }
+
         // Rule 79: an abandoned attempt may still take effect, so the child must not undo the activity yet.
         let at_ms = if result.is_ok() { wall_ms } else { wall_ms.max(self.abandoned_ms) };
         self.stage = Stage::Ended(result);

@@ -256,6 +256,7 @@ impl RowIndex {
         if let Some((area, generation)) = areas.find(|(_, it)| it.has_garbage) {
             return Some((area, area.key(0, &[]), area.key(generation.number, &[])));
         }
+
         let (epoch, _) = self.ended_events?;
         let key = |number| Area::System.key(self.system.number, &event_key(Position { epoch, number }));
         Some((Area::System, key(0), key(self.first_event(epoch))))

@@ -358,6 +358,7 @@ impl Record {
             *count = count.saturating_sub(1);
             spilled.prune();
         }
+
         match item {
             Item::Alarm(name, alarm) => drop(self.alarms.insert(name, alarm)),
             Item::Request(id, pending) => drop(self.pending.insert(id, pending)),
@@ -382,9 +383,11 @@ impl Record {
             }
             Item::Lane(..) => {}
         }
+
         let spilled = self.spilled.get_or_insert_default();
         let count = spilled.count_mut(item);
         *count = count.saturating_add(1);
+
         if let Some((agenda, at_ms)) = item.agenda() {
             let place = (at_ms, item.name());
             let first = spilled.agendas.entry(agenda).or_insert_with(|| place.clone());

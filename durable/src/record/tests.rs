@@ -19,6 +19,7 @@ fn whole() -> Record {
         .keys
         .insert(&CallKey::Named("order-17".into()), Outcome::Failed("no".into()), None, 8_000);
     record.apply(Order::SetAlarm { name: "abandoned".into(), at_ms: 7_000 }, 0, || 0);
+
     record.apply(
         Order::Send { kind: "mailer".into(), id: ChildId::new("m").unwrap(), message: "hi".into() },
         1_000,
@@ -41,10 +42,12 @@ fn format_1_keeps_its_bytes() {
 fn format_2_keeps_its_bytes() {
     let mut record = whole();
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-2.bin");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, record.encode(false)).unwrap();
     }
+
     let fixture = std::fs::read(path).unwrap();
     assert_eq!(record.encode(false), fixture);
     assert_eq!(Record::decode(&fixture).as_ref(), Ok(&record));
@@ -55,6 +58,7 @@ fn format_2_keeps_its_bytes() {
 fn extended() -> Record {
     let mut record = whole();
     let retry = Schedule { at_ms: 6_500, attempts: 2 };
+
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
     record
         .keys
@@ -63,6 +67,7 @@ fn extended() -> Record {
         .keys
         .set_failing(9, Failing { number: 3, retry, error: "it has panicked".into() }, 9_900);
     record.apply(Order::Send { kind: "mailer".into(), id: ChildId::new("n").unwrap(), message: "ho".into() }, 0, || 0);
+
     for sent in record.outbox.messages.values_mut() {
         *sent = Sent {
             since_ms: 1_000,
@@ -72,14 +77,17 @@ fn extended() -> Record {
             ..sent.clone()
         };
     }
+
     record.outbox.park(1, "no".into(), true);
     for sent in record.outbox.parked.values_mut() {
         sent.is_reported = true;
     }
+
     record.rows.renew(rows::Area::Data, 2_000, 5);
     for name in [rows::log_key("lines", 1), rows::parked_key(7)] {
         record.rows.key_to_put(&name, 3_000, || 6);
     }
+
     record.apply(Order::Log { name: "lines".into(), first: 4, next: 9 }, 0, || 0);
     record.outbox.parked_rows = 2;
     record.rows.keys_until_ms = 7_700;
@@ -93,6 +101,7 @@ fn format_3_keeps_its_bytes() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, extended().encode(true)).unwrap();
     }
+
     let fixture = std::fs::read(path).unwrap();
     assert_eq!(extended().encode(false), fixture, "a record with rows keeps its format");
     assert_eq!(Record::decode(&fixture), Ok(extended()));
@@ -111,6 +120,7 @@ fn an_index_keeps_its_bytes() {
 #[test]
 fn pending_requests_keep_their_bytes() {
     use crate::FailureKind::{Cancelled, Failed, Rejected, TimedOut};
+
     let failures = [Rejected, Failed, TimedOut, Cancelled].map(|kind| Stage::Ended(Err(kind)));
     let stages = [Stage::Queued, Stage::Running(5), Stage::Ended(Ok("paid".into()))]
         .into_iter()
@@ -120,12 +130,14 @@ fn pending_requests_keep_their_bytes() {
     record
         .pending
         .insert(1 << 100, Pending::new("mailer", "hi".into(), asked, 1_000, 9_000));
+
     for (id, stage) in (1..).zip(stages) {
         let new = Pending::new("charge", "card".into(), Target::Outside("k1".into()), 1_000, u64::MAX);
         record
             .pending
             .insert(id, Pending { stage, error: "busy".into(), perhaps: true, is_cancelled: true, ..new });
     }
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-pending.bin");
     assert_fixture(path, record);
 }
@@ -169,12 +181,14 @@ fn an_import_for_protocol_5_drops_origins_and_layouts() {
         let mut head = extended();
         let named = CallKey::Named("k".into());
         head.keys.insert(&named, Outcome::Reply("ok".into()), Some((77, origin)), 8_500);
+
         let rows = head
             .keys
             .clone()
             .move_out(0, |_| false)
             .into_iter()
             .map(|it| (it.key, it.value, it.expires_ms));
+
         head.rows
             .layouts
             .extend(origin.map(|_| ("log/lines".into(), Layout { version: 1, ..Layout::default() })));
@@ -184,6 +198,7 @@ fn an_import_for_protocol_5_drops_origins_and_layouts() {
             end: export::End::Head(head.into(), 0),
         }
     };
+
     let terms = import::Terms {
         wall_ms: 5,
         expiry_ms: 5,
@@ -288,9 +303,11 @@ fn rows_keep_their_bytes() {
         rows::event_key(record.position()),
         rows::parked_key(7),
     ];
+
     let mut entries = record.keys.move_out(0, |_| false);
     entries.sort_by_key(|entry| entry.expires_ms);
     entries.extend(keys.map(|key| crate::store::Entry::new(key, Bytes::new(), None)));
+
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let line = |it: &crate::store::Entry| {
         format!("{} {:?} [{}]\n", hex(&record.rows.key(&it.key).unwrap()), it.expires_ms, hex(&it.value))
@@ -301,6 +318,7 @@ fn rows_keep_their_bytes() {
         std::fs::write(path, &text).unwrap();
     }
     assert_eq!(text, std::fs::read_to_string(path).unwrap());
+
     for entry in entries.iter() {
         record.keys.move_in(&entry.key, &entry.value).unwrap();
     }
@@ -310,6 +328,7 @@ fn rows_keep_their_bytes() {
 /// A head whose queues are in rows, and an item for each agenda.
 fn spilled() -> (Record, Vec<spill::Item>) {
     use spill::{Item, Lane};
+
     let mut head = whole();
     let asked = Target::Child(ChildId::new("m").unwrap(), 0);
     let sent = Sent { ask: Some(1), ..head.outbox.messages[&0].clone() };
@@ -325,9 +344,11 @@ fn spilled() -> (Record, Vec<spill::Item>) {
         Item::Message(0, sent.clone()),
         Item::Report(7, Sent { ask: None, ..sent }),
     ];
+
     for item in items.iter() {
         head.move_out(item);
     }
+
     let spilled = head.spilled.as_mut().unwrap();
     spilled.due_ms = 1_000;
     spilled.failing_since_ms = Some(900);
@@ -341,6 +362,7 @@ fn spilled() -> (Record, Vec<spill::Item>) {
 fn spilled_queues_keep_their_bytes() {
     let (head, items) = spilled();
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-spilled.bin"), head);
+
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut text = String::new();
     for item in &items {
@@ -353,6 +375,7 @@ fn spilled_queues_keep_their_bytes() {
         let names: Vec<_> = item.names().chain(item.key_name()).chain(more).map(|name| hex(&name)).collect();
         text += &format!("{} [{}]\n", names.join(" "), hex(&encode_value(item)));
     }
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rows-1-spilled.txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &text).unwrap();
@@ -368,6 +391,7 @@ fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
         .flat_map(|item| item.names().map(move |name| (name, encode_value(item), None)))
         .collect();
     let part = export::Part { start: export::Mark::default(), rows, end: export::End::Head(head.into(), 0) };
+
     let terms = import::Terms {
         wall_ms: 5,
         expiry_ms: 5,
@@ -376,6 +400,7 @@ fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
         keeps_events: false,
         sizes: crate::simulation::Sizes::REAL,
     };
+
     let fitted = terms.fit(part.clone()).unwrap();
     let head = fitted.head().unwrap();
     assert_eq!((fitted.rows.len(), head.spilled.is_some(), head.outbox.messages[&0].ask), (0, false, None));
@@ -408,13 +433,16 @@ fn a_field_of_a_later_release_is_not_erased() {
 fn digests_ignore_order_and_nothing_else() {
     let of = |pairs: [(&str, u8); 2]| {
         struct InOrder<'a>([(&'a str, u8); 2]);
+
         impl Serialize for InOrder<'_> {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_map(self.0)
             }
         }
+
         digest(&encode_value(&InOrder(pairs)))
     };
+
     assert_eq!(of([("a", 1), ("b", 2)]), of([("b", 2), ("a", 1)]));
     assert_ne!(of([("a", 1), ("b", 2)]), of([("a", 2), ("b", 1)]));
     assert_ne!(digest(&encode_value(&[1, 1])), digest(&encode_value(&[2, 2])));
@@ -446,6 +474,7 @@ fn any_damage_is_noticed() {
         assert_eq!(Record::decode(&flipped).unwrap_err().why, why, "byte {at}");
         assert_eq!(Record::decode(&bytes[..at]).unwrap_err().why, Why::Unreadable, "{at} bytes");
     }
+
     assert!(
         Record::decode(&[&bytes[..], &[0; 2 * MAX_RECORD]].concat())
             .unwrap_err()
@@ -471,6 +500,7 @@ fn a_floor_drops_outcomes_and_bars_their_calls() {
     for number in 1..=3 {
         keys.insert(&numbered(number, 1), Outcome::Reply(Bytes::new()), None, 1);
     }
+
     keys.raise_floor(&numbered(4, 3));
     keys.raise_floor(&numbered(2, 1));
     assert!(matches!(
@@ -486,12 +516,14 @@ fn a_tombstone_is_due_when_its_last_key_expires() {
     assert_eq!(record.due_ms(0), Some(6_000), "the message is sent again first");
     record.outbox.messages.clear();
     assert_eq!(record.due_ms(0), Some(7_000));
+
     record.apply(Order::Delete, 0, || 0);
     assert!(
         record
             .row(false, 0)
             .is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000))
     );
+
     record.keys.expire(9_000, 0);
     assert_eq!(record.row(false, 0), None);
 }

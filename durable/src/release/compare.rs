@@ -124,6 +124,7 @@ impl Comparison {
             };
             self.report(fault, &place, text);
         }
+
         for (name, field) in read.members.iter().filter(|(_, field)| field.is_required) {
             let is_written = |name| written.members.get(name).is_some_and(|it| !it.may_be_omitted);
             if !is_written(name) && !field.aliases.iter().any(is_written) {
@@ -187,6 +188,7 @@ impl Comparison {
                 _ => {}
             }
         }
+
         let is_known = |new: &&Value| last.values.iter().any(|old| covers(new, old));
         let is_back = self.way == Way::Back;
         for new in this.values.iter().filter(|new| is_back && !is_known(new)) {

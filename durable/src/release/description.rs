@@ -119,6 +119,7 @@ impl Release {
                 problems.push(problem);
             }
         }
+
         problems
     }
 
@@ -132,6 +133,7 @@ impl Release {
         if last.format != FORMAT {
             return Err(invalid(format!("it has format {}, not {FORMAT}", last.format)));
         }
+
         let this = self.description()?;
         let mut found = Vec::new();
         let mut report = |fault: Fault, place: &str, text: String| found.push((fault, Problem::new(place, text)));
@@ -152,11 +154,13 @@ impl Release {
                 }
             }
         }
+
         for (place, part) in &self.parts {
             if let Some((last, this)) = last.parts.get(place).zip(this.parts.get(place)) {
                 compare(place, last, this, part, &mut report);
             }
         }
+
         Ok(found)
     }
 
@@ -174,6 +178,7 @@ impl Release {
                 .map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok)),
             None => std::fs::read_to_string(file).map(|last| self.check_with_leftovers(&last)),
         };
+
         match checked {
             Ok(Ok(())) => {}
             Ok(Err(problems)) => panic!("this release cannot follow the one in {}:\n{problems}", file.display()),
@@ -192,6 +197,7 @@ impl Release {
                     format!("`{name}` cannot be described: pass values of it, or of a type around it, to `sample`"),
                 )
             }));
+
             let version = part.stored.as_ref().map_or(0, |stored| stored.version);
             let repeats = found
                 .values
@@ -203,8 +209,10 @@ impl Release {
                 .cloned()
                 .chain(repeats)
                 .map(|it| (hex(&it), part.index(version, &it)));
+
             parts.insert(place.clone(), Described { shape, stored: part.stored.clone(), values: values.collect() });
         }
+
         Problems::of(problems).map(|()| Description { format: FORMAT, parts })
     }
 }
@@ -218,6 +226,7 @@ fn add_losses(found: &mut Vec<Finding>, place: &str, last: &Described, this: &De
             .rewrite(last.version(), bytes)
             .unwrap_or_else(|| Err("the value causes a panic".to_owned())),
     };
+
     let recorded = last.recorded(place);
     for new in [recorded.unreadable(&rewrite), recorded.lost(&rewrite, this.stored.is_some())].concat() {
         if !found
@@ -315,14 +324,17 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
             [forward, shapes(Way::Back, erases, place, &this.shape, &last.shape)].concat()
         }
     };
+
     for (fault, problem) in found {
         report(fault, &problem.place, problem.text);
     }
+
     let Some((old, new)) = stored else { return };
     let mut report = |place: &str, text| report(Fault::Forward, place, text);
     if old.key != new.key {
         report(place, format!("its keys change from {} to {}: give the new map another name", old.key, new.key));
     }
+
     if new.migrates && !old.migrates && new.version <= old.version {
         report(place, format!("`migrate` would miss the values of version {}: raise its `version`", old.version));
     }
@@ -330,16 +342,19 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
         let remedy = format!("give it `.inherited({}..={})`", old.version, old.reads);
         report(place, format!("`migrate` would convert its values again: {remedy}"));
     }
+
     // The last release gives a row the version of the turn's state, which a later release may have raised.
     if new.has_own_version && !old.has_own_version && new.version.max(new.inherited.1) < old.reads {
         let remedy = format!("add `.inherited({}..={})`", new.version, old.reads);
         report(place, format!("the last release can write rows of version {}: {remedy}", old.reads));
     }
+
     let (first, last_inherited) = old.inherited;
     if first < last_inherited && new.inherited != old.inherited && new.version <= last_inherited {
         let remedy = format!("keep `.inherited({first}..={last_inherited})`, and convert to a version above that");
         report(place, format!("its rows have versions from the kind: {remedy}"));
     }
+
     let Some((declared, _)) = part.index.filter(|_| old.index_version > 0) else { return };
     let mut names = BTreeSet::new();
     let mut changed = BTreeSet::new();
@@ -354,6 +369,7 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
         );
         names.extend(now.into_keys());
     }
+
     for name in names {
         let place = format!("{}/index/{name}", place.trim_end_matches("/state"));
         let version = old.index_version;

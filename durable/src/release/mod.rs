@@ -118,9 +118,11 @@ impl Release {
         self.mistakes
             .extend(Typed::<D>(PhantomData).check().err().map(|text| Problem::new(D::KIND, text)));
         self.kinds.push(D::KIND);
+
         for (place, part) in types.parts {
             self.parts.insert(place, part);
         }
+
         self
     }
 
@@ -139,6 +141,7 @@ impl Release {
                 .mistakes
                 .push(Problem::new(type_name::<T>(), format!("a sample has no JSON form: {error}"))),
         }
+
         self
     }
 
@@ -188,6 +191,7 @@ impl<D: Durable> Types<D> {
         fn state<D: Durable>(version: u32, bytes: &[u8]) -> Result<D, String> {
             read_state(Some(State { version, bytes: Bytes::copy_from_slice(bytes) })).map_err(|refusal| refusal.text)
         }
+
         let index: IndexState = |version, bytes| Index::of(&state::<D>(version, bytes)?);
         let state = Part {
             read: Box::new(|version, bytes, _| state::<D>(version, bytes).map(|it| encode_value(&it))),
@@ -200,6 +204,7 @@ impl<D: Durable> Types<D> {
             index: Some((Typed::<D>(PhantomData).declared_index(), index)),
             ..Part::of::<D>()
         };
+
         let types = Self { parts: LiteMap::new(), kind: PhantomData }.with("state", state);
         let types = types
             .with("message", Part::of::<D::Message>())
@@ -231,6 +236,7 @@ impl<D: Durable> Types<D> {
         {
             return self;
         }
+
         let types = self.with(&format!("activity/{}", A::NAME), Part::of::<A>());
         types.with(&format!("output/{}", A::NAME), Part::of::<A::Output>())
     }
@@ -254,6 +260,7 @@ impl<D: Durable> Types<D> {
             inherited: table.inherited,
             migrates: table.migrate.is_some(),
         };
+
         let read: Read = Box::new(move |version, bytes, layout| {
             let decoded = layout
                 .check_key(key)
@@ -262,6 +269,7 @@ impl<D: Durable> Types<D> {
                 .map(|value| encode_value(&value))
                 .map_err(|refusal| format!("a row {}", refusal.text))
         });
+
         self.with(&table.label(), Part { read, has_key, stored: Some(stored), ..Part::of::<V>() })
     }
 

@@ -106,6 +106,7 @@ impl Walk<'_> {
             }
             Err(_) => None,
         };
+
         let mut inner = |step| self.shape::<T>(&then(path, step));
         match seen {
             Some((Form::Scalar(name), _)) => Shape::Scalar(name.to_owned()),
@@ -125,6 +126,7 @@ impl Walk<'_> {
             self.found.lacking.insert(name);
             return Shape::Again;
         };
+
         // The first sample comes last, and stays in the prober.
         for sample in samples.values.iter().rev() {
             self.prober.samples.insert(name, sample.clone());
@@ -133,6 +135,7 @@ impl Walk<'_> {
                 .values
                 .extend(value.and_then(|value| layer::encode(&value, usize::MAX).ok()));
         }
+
         Shape::Samples(samples.clone())
     }
 
@@ -155,6 +158,7 @@ impl Walk<'_> {
             member.is_required = required.iter().any(|field| field == own);
             member.may_be_omitted = !is_written(own) && !member.aliases.iter().any(|alias| is_written(alias));
         }
+
         members
     }
 
@@ -169,6 +173,7 @@ impl Walk<'_> {
             Some(Value::Object(entry)) => entry.into_iter().next().map(|(name, _)| name).unwrap_or_default(),
             _ => variant.to_owned(),
         };
+
         self.members::<T>(path, grouped(variants, written_name), Step::Variant)
     }
 

@@ -55,6 +55,7 @@ impl Release {
         let clock_ms = stored_control(store, hub).await?.ok_or_else(absent)?.clock_ms;
         let mut scan = Scan { release: self, clock_ms, failures: BTreeMap::new() };
         let mut records = 0;
+
         let mut rows = 0;
         for kind in &self.kinds {
             let mut listing = Listing { space: space(hub, kind), after: None, limit: BATCH, with_deleted: true };
@@ -72,12 +73,14 @@ impl Release {
                         Err(refusal) => scan.fail((kind, &key.id), (*kind).to_owned(), &refusal.text),
                     }
                 }
+
                 listing.after = next;
                 if listing.after.is_none() {
                     break;
                 }
             }
         }
+
         let problem = |(place, (count, first)): (String, _)| {
             Problem::new(&place, format!("{count} unreadable, such as in {first}"))
         };
@@ -109,6 +112,7 @@ impl Scan<'_> {
                     .last()
                     .filter(|_| read[0].is_full(&entries))
                     .map(|entry| entry.key.clone());
+
                 for (name, value, _) in entries.into_iter().filter_map(|entry| head.exported(entry)) {
                     self.row((kind, &key.id), head, &name, &value);
                     count += 1;
@@ -116,6 +120,7 @@ impl Scan<'_> {
             }
             next = after(&from, last.as_deref());
         }
+
         Ok(count)
     }
 
@@ -127,6 +132,7 @@ impl Scan<'_> {
                 None => Ok(()),
             });
         }
+
         for item in head.items() {
             self.item(child, &item);
         }
@@ -154,6 +160,7 @@ impl Scan<'_> {
                 (format!("{name}/message"), format!("{name}/reply"))
             }
         };
+
         self.read(child, request, &pending.request);
         if let Stage::Ended(Ok(output)) = &pending.stage {
             self.read(child, result, output);
@@ -179,6 +186,7 @@ impl Scan<'_> {
             _ if is_item(name) => decode_value(value).map(|item| self.item(child, &item)),
             _ => keys.move_in(name, value).map(|()| self.replies(child, &keys)),
         };
+
         if let Err(refusal) = decoded {
             self.fail(child, child.0.to_owned(), &refusal.text);
         }

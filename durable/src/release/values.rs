@@ -29,6 +29,7 @@ pub(super) fn with_repeats(value: &[u8]) -> Option<Bytes> {
             scalar => scalar,
         }
     }
+
     Some(encode_value(&repeat(Tree::of(value)?)))
 }
 
@@ -37,6 +38,7 @@ fn walk<'a>(tree: &'a Tree, path: &[Branch<'a>], visit: &mut dyn FnMut(&[Branch<
     if !visit(path, tree) {
         return;
     }
+
     let mut enter = |branch, part| walk(part, &[path, &[branch]].concat(), visit);
     match tree {
         Tree::List(items) => {
@@ -79,6 +81,7 @@ impl Recorded<'_> {
                     (Shape::Samples(_), Branch::Key(Tree::Text(name))) => (format!("{place}.{name}"), shape),
                     _ => return None,
                 };
+
                 Some((place, without_options(inner)))
             })
     }
@@ -118,6 +121,7 @@ impl Recorded<'_> {
                 !is_ignored
             });
         }
+
         ignored
     }
 
@@ -132,6 +136,7 @@ impl Recorded<'_> {
             let remedy = format!("keep the type, or add `.retired({place:?})` once the store has no such value");
             Some(Problem::new(place, format!("this release cannot read a value of the last one ({error}): {remedy}")))
         };
+
         self.values.iter().filter_map(problem).collect()
     }
 
@@ -147,6 +152,7 @@ impl Recorded<'_> {
         {
             sources.entry(new).or_default().push(old);
         }
+
         for (new, olds) in &sources {
             let mut merged = BTreeSet::new();
             for (one, other) in olds.iter().flat_map(|old| [(old, &olds[0]), (&olds[0], old)]) {
@@ -154,6 +160,7 @@ impl Recorded<'_> {
                     merged.extend((0..=path.len()).filter_map(|end| Some(self.follow(&path[..end])?.0)));
                 });
             }
+
             for old in olds {
                 old.changes(Some(new), &mut Vec::new(), &mut |path, part, counterpart| {
                     let Some((place, _)) = self.follow(path) else { return };
@@ -166,6 +173,7 @@ impl Recorded<'_> {
                 });
             }
         }
+
         let problem = |place: &String| {
             let remedy = format!("keep the type and its attributes, or accept the loss with `.retired({place:?})`");
             Problem::new(place, format!("this release would lose or change the last one's values: {remedy}"))

@@ -204,6 +204,7 @@ impl AnyActivity {
             limits: Limits { rate: A::RATE, concurrency: A::CONCURRENCY, is_paused: false },
             has_notices: false,
         };
+
         let type_id = TypeId::of::<A>();
         Self {
             type_id,
@@ -225,6 +226,7 @@ impl AnyActivity {
             ("RATE", limits.rate.map(Rate::hourly) == Some(0)),
             ("CONCURRENCY", limits.concurrency == Some(0)),
         ];
+
         match zeros.iter().find(|(_, is_zero)| *is_zero) {
             Some((constant, _)) => Err(format!("`{constant}` of the activity `{name}` is zero: raise it")),
             None if timeout > Duration::from_secs(7 * 24 * 3_600) => Err(format!(

@@ -61,9 +61,11 @@ impl fmt::Display for Failure {
             FailureKind::TimedOut => "it has timed out",
             FailureKind::Cancelled => "it was cancelled",
         })?;
+
         if self.may_have_taken_effect {
             f.write_str(", and may have taken effect")?;
         }
+
         if self.text.is_empty() { Ok(()) } else { write!(f, ": {}", self.text) }
     }
 }

@@ -99,6 +99,7 @@ impl<D: Durable> Results<D> {
         if let Some((name, _)) = self.notices.iter().find(|(name, _)| !all.contains(&("the activity", *name))) {
             return Err(format!("kind `{}` takes failed attempts of `{name}`: add `on.activity(…)` for it", D::KIND));
         }
+
         match all.iter().enumerate().find(|(at, one)| all[..*at].contains(one)) {
             Some((_, (sort, name))) => {
                 Err(format!("kind `{}` declares {sort} `{name}` twice in `results`: remove or rename one", D::KIND))
@@ -115,6 +116,7 @@ impl<D: Durable> Results<D> {
                 .map(|(_, convert)| convert(&pending.request, failed).map_err(misfit))
                 .transpose();
         }
+
         self.declared_message(pending)
             .map(Some)
             .or_else(|refusal| match (self.unreadable, pending.result()) {
@@ -134,6 +136,7 @@ impl<D: Durable> Results<D> {
                 .map(|(_, it)| it),
             None => self.asks.iter().find(|(kind, _)| *kind == pending.name).map(|(_, it)| it),
         };
+
         let undeclared = || Refusal::new(Why::BadMessage, "this release does not declare it in `results`");
         let (convert, result) = convert.zip(pending.result()).ok_or_else(undeclared)?;
         convert(&pending.request, result).map_err(misfit)

@@ -32,6 +32,7 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
     if stored == written || byte_counts(stored) == byte_counts(written) {
         return None;
     }
+
     let tree = Tree::of(stored)?;
     let mut tried = Vec::new();
     let mut unknown = None;
@@ -41,16 +42,20 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
             (_, Tree::Text(name), Some(Tree::Text(_))) => ("variant", name),
             _ => return,
         };
+
         if unknown.is_some() || tried.len() == MOST_TRIALS || tried.contains(&name) {
             return;
         }
+
         tried.push(name);
+
         // An alias and an omitted default also change a value. The type reads those, and so notices a wrong value there.
         let trial_at = |end: usize, wrong| {
             catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(&path[..end], wrong))))
                 .ok()
                 .flatten()
         };
+
         let trial = |wrong| trial_at(path.len(), wrong);
         let is_ignored = trial(Tree::misfit()).is_some();
         let takes_any_name = || trial(Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
@@ -59,11 +64,13 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
         } else {
             !is_ignored && takes_any_name()
         };
+
         // The type knows a field that it writes and never reads, whatever that field holds.
         if is_unknown && (path.len() < 2 || trial_at(path.len() - 1, Tree::misfit()).is_none()) {
             unknown = Some(format!("the {sort} `{}`", brief(name)));
         }
     });
+
     unknown
 }
 
@@ -95,6 +102,7 @@ impl Distortion {
         if discriminant(&received) != discriminant(request) {
             return Some(Self::OtherMethod);
         }
+
         // A conversion such as trimming can run twice. A default from a clock differs even for equal bytes.
         let once = encode_value(&received);
         let gives_the_same = |bytes| rewrite::<T>(bytes).is_some_and(|again| digest(&again) == digest(&once));
@@ -114,6 +122,7 @@ fn changes_a_number(sent: &[u8], received: &[u8], rewrite: fn(&[u8]) -> Option<B
             is_changed = rewrite(&sent.with(path, Tree::misfit())).is_none();
         }
     });
+
     is_changed
 }
 

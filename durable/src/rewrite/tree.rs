@@ -71,6 +71,7 @@ impl Tree {
         if let Some(part) = part {
             *part = new;
         }
+
         encode_value(&whole)
     }
 
@@ -96,6 +97,7 @@ impl Tree {
             }
             _ => return visit(path, self, other),
         };
+
         for (branch, part, other) in parts {
             path.push(branch);
             part.changes(other, path, visit);

@@ -143,6 +143,7 @@ async fn values<K: MapKey, V: DeserializeOwned>(
                 .transpose()
         })
         .collect();
+
     rows.or_refuse(table.name, decoded).await
 }
 

@@ -150,6 +150,7 @@ impl Rows {
             select = page.rest(keys);
             found.extend(page.entries.into_iter().map(|entry| (entry.key.clone(), Some(entry))));
         }
+
         let value = |name: &Bytes| Some(self.changes.get(name).or(found.get(name))?.as_ref()?.value.clone());
         names.iter().map(|name| value(name.as_ref()?)).collect()
     }
@@ -165,6 +166,7 @@ impl Rows {
             let page = self.read(range.clone(), wanted.saturating_add(self.changes.len())).await;
             let page = page.under(&range, wanted, [&self.changes].into_iter());
             select = page.rest(range);
+
             for entry in page.entries {
                 if bytes < PAGE_BYTES {
                     bytes += entry.value.len();
@@ -172,6 +174,7 @@ impl Rows {
                 }
             }
         }
+
         entries
     }
 
@@ -188,6 +191,7 @@ impl Rows {
             let refusal = self.refusal.insert(about(table.name, refusal));
             return Err(DurableError::new(ErrorKind::Unreadable, &refusal.text));
         }
+
         let read = lock(&self.newer).get(&name).copied().unwrap_or(0);
         let (version, layout) = table.write(self.kind, self.version, read, key, &before);
         let encode = |value| {
@@ -199,6 +203,7 @@ impl Rows {
             .map(encode)
             .transpose()?
             .map(|value| Entry::new(name.clone(), value, None));
+
         let size = |row: &Option<Entry>| name.len() + row.as_ref().map_or(0, |entry| entry.value.len());
         let replaced = self.changes.get(&name).map(size);
         let bytes = self.changed_bytes + size(&row) - replaced.unwrap_or(0);
@@ -207,16 +212,19 @@ impl Rows {
                 "a turn can change {MAX_CHANGES} rows of {MAX_CHANGED_BYTES} bytes in all: go on in an alarm or another call"
             )));
         }
+
         self.changed_bytes = bytes;
         if let (Some(stored), Some(_), None) = (lock(&self.originals).0.remove(&name), value, &self.erased) {
             let unknown = layer::decode::<V>(&stored).ok().and_then(|read| unknown_part(&stored, &read));
             self.erased = unknown.map(|part| format!("{part} of a row in `{}`", table.name));
         }
         self.changes.insert(name, row);
+
         if value.is_some() && layout != before {
             self.layouts.insert(table.label(), layout);
             self.changed_layouts.insert(table.label());
         }
+
         Ok(())
     }
 
@@ -232,6 +240,7 @@ impl Rows {
         if table.version.is_some_and(|own| own < version) {
             lock(&self.newer).insert(name.clone(), version);
         }
+
         let value = table.decode(stored, self.kind, layout)?;
         if version >= table.versions(self.kind).0 {
             let mut originals = lock(&self.originals);
@@ -241,6 +250,7 @@ impl Rows {
             originals.1 += name.len() + stored.len();
             originals.0.insert(name.clone(), stored.slice(size_of_val(&version)..));
         }
+
         Ok(value)
     }
 

@@ -41,10 +41,12 @@ impl<V> Table<V> {
         while at < bytes.len() && bytes[at].is_ascii_graphic() {
             at += 1;
         }
+
         assert!(
             at == bytes.len() && at > 0 && at <= 64,
             "a map or log needs a name of 1 to 64 ASCII characters, without spaces"
         );
+
         Self {
             sort,
             name,
@@ -109,6 +111,7 @@ impl<V> Table<V> {
             let migrated = before.migrated.filter(|migrated| has_migration || kind.0 < *migrated);
             return (state, Layout { migrated: migrated.or(has_migration.then_some(kind.0)), ..layout });
         };
+
         // Like a state, a row that a later release may have converted must not look old again.
         let version = own.max(read);
         (version, Layout { version: version.max(before.version), ..layout })
@@ -124,10 +127,12 @@ impl<V> Table<V> {
         let (version, bytes) = stored.split_first_chunk().ok_or_else(|| unreadable("is damaged".to_owned()))?;
         let version = u32::from_be_bytes(*version);
         let is_version_read = AtomicBool::new(false);
+
         if version > reads {
             let text = format!("has version {version}, and its node reads up to {reads}: upgrade that node");
             return Err(Refusal::new(Why::Newer, text));
         }
+
         let version = if (self.inherited.0..=self.inherited.1).contains(&version) {
             self.inherited.0
         } else {
@@ -136,6 +141,7 @@ impl<V> Table<V> {
         let old = OldState { version, bytes, is_version_read: Some(&is_version_read) };
         let migrate = self.migrate.filter(|_| version < own);
         let value = migrate.map_or_else(|| old.read(), |migrate| migrate(old));
+
         // Rule 86: the kind's version may have risen for another reason. A converted row is still right if the function
         // has looked at its version or left it unchanged, or if the row no longer fits the type without the function.
         let is_right = |value: &V| {
@@ -143,6 +149,7 @@ impl<V> Table<V> {
                 .ok()
                 .is_none_or(|plain| self.is_same.is_some_and(|is_same| is_same(&plain, value)))
         };
+
         if let Some(migrated) = layout
             .migrated
             .filter(|migrated| *migrated <= version && self.version.is_none())
@@ -156,6 +163,7 @@ impl<V> Table<V> {
                 self.sort
             )));
         }
+
         let remedy = match migrate {
             Some(_) => "`migrate` has failed, so let that function read every row of that version",
             None if version < own => "convert it with `migrate`",
@@ -179,6 +187,7 @@ impl Layout {
         if self.key.is_empty() || self.key == key {
             return Ok(());
         }
+
         let text = format!(
             "has a key of the type `{}`, not `{key}`: give the new map another name, and copy the rows",
             self.key

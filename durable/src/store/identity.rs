@@ -37,12 +37,14 @@ impl Known {
             };
             return error(trouble, "it has no identity".to_owned());
         };
+
         if found.format > FORMAT {
             return error(
                 StoreTrouble::NewerFormat,
                 format!("it has format {}, and this release reads {FORMAT}", found.format),
             );
         }
+
         let Ok(identity) = u64::from_str_radix(&found.identity, 16).map(StoreId) else {
             return error(StoreTrouble::Damaged, format!("its identity is {:?}", found.identity));
         };
@@ -52,6 +54,7 @@ impl Known {
                 format!("it is that of {:?}, and this node is in {cluster:?}", found.cluster),
             );
         }
+
         match self.0.get_or_init(|| (identity, cluster.to_owned())).0 {
             known if known == identity => Ok(identity),
             known => error(StoreTrouble::Replaced, format!("its identity was {known}, and is {identity}")),

@@ -180,6 +180,7 @@ impl InboxTable {
             }
             firsts.extend(children.into_values().take(limit));
         }
+
         firsts
     }
 
@@ -210,6 +211,7 @@ impl InboxTable {
             sum.parked = sum.parked + u64::from(it.parked);
             sum.oldest_ms = sum.oldest_ms.into_iter().chain((!it.parked).then_some(it.sent_ms)).min();
         }
+
         kinds.into_iter().map(|(_, sum)| sum).collect()
     }
 
@@ -237,6 +239,7 @@ impl InboxTable {
                     it.parked = false;
                     it.error.take()
                 };
+
                 numbers.iter().filter_map(|number| retry(*number)).count()
             }
             InboxChange::Drop(numbers) => numbers.iter().filter_map(|number| self.0.remove(&at(*number))).count(),

@@ -22,6 +22,7 @@ impl IndexTable {
             Some(index) => drop(self.entries.insert(head.key.clone(), index.clone())),
             None => {}
         }
+
         if head.row.as_ref().is_none_or(|row| row.is_deleted) {
             self.versions.remove(&head.key);
         } else {
@@ -42,6 +43,7 @@ impl IndexTable {
                 let is_wanted = read.ids.as_ref().is_none_or(|ids| ids.contains(&place.1));
                 (is_wanted && read.from <= place && place < read.below).then_some((place, (key, index)))
             });
+
         let mut sorted = BTreeMap::from_iter(matching).into_values();
         let hits = std::iter::from_fn(|| if read.is_descending { sorted.next_back() } else { sorted.next() });
         let hits = hits

@@ -170,10 +170,12 @@ impl Tables {
         if self.version(key) != write.head.expected || !self.inbox.take(key.names().0, &write.taken) {
             return Written::Conflict;
         }
+
         match &write.head.row {
             Some(row) => self.heads.insert(key.clone(), (write.head.version, row.clone())),
             None => self.heads.remove(key),
         };
+
         self.rows.entry(key.clone()).or_default().write(write);
         self.index.write(write);
         Written::Done

@@ -23,6 +23,7 @@ impl RowTable {
                 .range::<Bytes, _>(from..Ord::max(from, to))
                 .map(|(_, entry)| entry.clone())
         };
+
         match &read.select {
             Select::Keys(keys) => read.fill(keys.iter().filter_map(get)),
             Select::Ascending(from, to) => read.fill(range(from, to)),
@@ -38,6 +39,7 @@ impl RowTable {
                 self.expiring.remove(&(at_ms, key));
             }
         }
+
         for put in &write.puts {
             self.expiring.extend(put.expires_ms.map(|at_ms| (at_ms, put.key.clone())));
             self.rows.insert(put.key.clone(), put.clone());

@@ -124,10 +124,12 @@ impl RowRead {
             } else {
                 Entry { value: Bytes::new(), ..entry }
             });
+
             if self.is_full_at(page.len(), bytes) {
                 break;
             }
         }
+
         page
     }
 

@@ -32,6 +32,7 @@ impl AnyStore {
             Some((scheme @ ("sqlite" | "s3"), _)) => scheme,
             _ => return Err(bad_url(format!("its scheme is unknown; {FORMS}"))),
         };
+
         match feature {
             #[cfg(feature = "sqlite")]
             "sqlite" => sqlite(&url["sqlite:".len()..]).map(Self::new),

@@ -36,6 +36,7 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
             it.attempted(&key, name, &launch.key, launch.number, result);
         }
     };
+
     observe(None);
     let began = node.layer.now();
     let (mut result, is_interrupted) =
@@ -49,26 +50,32 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
                 (Err(ActivityError::unknown("its node has left before it ended")), true)
             }
         };
+
     observe(Some(&result));
     WorkMeters::measure_attempt(&node.layer, name, node.layer.now().since(began), result.is_ok());
+
     // A rejection is an answer of the other side, and no trouble.
     let trouble = result.as_ref().err().filter(|error| error.perhaps || error.end.is_none());
     node.state
         .work
         .count(&node.layer, &address, Sort::Attempts(name), began, trouble.map(|error| &error.text));
+
     if let Some(error) = trouble {
         note(Mishap::AttemptFailed, error.text.clone());
         node.note(&address, &Note::Retries(Retried::Activity, name.into(), launch.number, error.text.clone()));
     }
+
     // Rule 79: a host of protocol 5 would pass the failure on at once, so the attempt ends by its deadline instead.
     if is_interrupted && node.terms().mark < Mark::Six {
         return Input::Attempted(launch.attempt, launch.permit);
     }
+
     let may_have_effect = result.as_ref().err().is_none_or(|error| error.perhaps);
     let skips_pause = node.state.host.is_stopping(address.kind);
     if let Some(error) = result.as_mut().err().filter(|error| error.pause_ms.is_none() && !skips_pause) {
         error.pause_ms = custom_backoff_ms(node, address.kind, name, launch.number).await;
     }
+
     let attempted = Attempted {
         request: launch.request,
         attempt: launch.attempt,
@@ -76,11 +83,13 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
         skips_pause,
         is_interrupted,
     };
+
     let offered = offer_result(node, &address, attempted).await;
     let is_late = node.layer.wall_clock_ms() >= launch.deadline_ms;
     if let Some(why) = why_dropped(offered, is_late).filter(|_| may_have_effect) {
         note(Mishap::ResultDropped, format!("its key is `{}`, and {why}", launch.key));
     }
+
     Input::Attempted(launch.attempt, launch.permit)
 }
 
@@ -133,6 +142,7 @@ async fn run_attempt(node: &DurableLayer, address: &Address, launch: &Launch) ->
     } else {
         guarded.await
     };
+
     result.map_err(ActivityError::unknown)?
 }
 

@@ -74,6 +74,7 @@ impl Probing {
         let identity = node
             .ask_store(storage.heads().open(node.layer.cluster(), StoreId(node.layer.random_u64())))
             .await?;
+
         if storage.has_rows() && self.rows != Some(Ok(())) {
             let needs_rows = config.kinds.iter().any(|kind| kind.needs_rows());
             match storage.prepare(&node.layer, config).await {
@@ -87,6 +88,7 @@ impl Probing {
                 prepared => self.rows = Some(prepared),
             }
         }
+
         self.read_control(node).await?;
         self.store_index_versions(node).await;
         Ok(identity)
@@ -104,10 +106,12 @@ impl Probing {
                 control.veto_reindex(kind.name(), kind.declared_index().version);
             }
         };
+
         for _ in 0..ATTEMPTS {
             let Some(stored) = self.controller.control().filter(|it| it.mark() >= Mark::Six) else { return };
             let mut wanted = stored.clone();
             add(&mut wanted);
+
             if wanted == *stored
                 || self.write_control(node, add).await != Ok(false)
                 || self.read_control(node).await.is_err()
@@ -124,6 +128,7 @@ impl Probing {
         for loaded in loaded {
             self.controller.loaded(node.now(), loaded, is_member);
         }
+
         self.apply_control(node);
         node.state.condition.read_control(began);
         Ok(())
@@ -135,6 +140,7 @@ impl Probing {
             node.state.condition.set_keep_keys(&settings);
             node.input(Input::Settings(settings));
         }
+
         // Rule 42: a node that has read a maintenance hosts no shard.
         node.state.condition.set_maintenance(self.controller.maintenance(node.now()));
     }
@@ -157,6 +163,7 @@ impl Probing {
                 mark = next;
                 continue;
             }
+
             // An absent node counts as protocol 0.
             let step = awaited_step(&older, &Vec::from_iter(checkup.nodes_below(1).cloned()));
             if older != self.older.0 || step != self.older.1 {
@@ -167,10 +174,12 @@ impl Probing {
             }
             break;
         }
+
         self.warn(node);
         for control in self.controller.control() {
             report_old_nodes(node, control);
         }
+
         let kinds = &node.state.names[..];
         let has_news = mark > stored || self.controller.control().is_some_and(|control| control.lacks_kinds(kinds));
         if has_news || self.controller.is_due(node.now()) || node.state.condition.health().doubts_writes() {
@@ -192,6 +201,7 @@ impl Probing {
         if std::mem::replace(&mut self.warned, warning.as_ref().map(discriminant)) == self.warned {
             return;
         }
+
         match warning {
             Some(Warning::ClockAhead(by)) => tracing::warn!(
                 target: LOG,
@@ -229,6 +239,7 @@ impl Probing {
             Some(Written::Unknown(error)) => return Err(error),
             _ => return Ok(false),
         }
+
         self.apply_control(node);
         Ok(true)
     }
@@ -245,6 +256,7 @@ impl Probing {
                 return Ok(self.controller.control().cloned().unwrap_or_default());
             }
         }
+
         Err(StoreError::new(StoreTrouble::Unreachable, "other nodes keep changing the hub's control record"))
     }
 }
@@ -261,6 +273,7 @@ fn report_old_nodes(node: &DurableLayer, control: &Control) {
     };
     let message = format!("the store is past the point of no return to older releases: it needs {problem}");
     let remedy = "upgrade or stop those nodes, and remove --max-protocol: an older release refuses sound records";
+
     // Finding `node_too_old` (warning): while a member speaks an
     //   [older protocol](../operate/older-builds.md) than the store needs
     node.layer

@@ -63,6 +63,7 @@ pub(super) async fn start_relay(node: &DurableLayer) -> bool {
     if !may_have_inbox(node) {
         return false;
     }
+
     let opened = node.state.storage.change_inbox(&node.layer, &InboxChange::Open).await.map(drop);
     let relay = Arc::new(Mutex::new(Relay::new(node.state.config.clone())));
     let relaying = Relaying { node: node.clone(), relay, caller: u128::from_le_bytes(node.new_version().0) };
@@ -82,17 +83,21 @@ impl Relaying {
                 if is_refusal {
                     report_refused_relay(node, error, std::mem::replace(&mut is_logged, true));
                 }
+
                 node.sleep(if is_refusal { REFUSED_PAUSE } else { LONGEST_PAUSE }).await;
                 last = node.state.storage.change_inbox(&node.layer, &InboxChange::Open).await.map(drop);
                 continue;
             }
+
             let hint = inbox.hinted();
             let began = node.layer.now();
             last = self.poll(inbox).await;
             is_logged &= last.is_err();
+
             // Slow polls take at most half of a connection's time.
             let least = node.layer.now().since(began).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
             node.sleep(least).await;
+
             let rest = lock(&self.relay).pause(node.layer.now()).saturating_sub(least);
             if node.layer.within(rest, hint).await.is_some() {
                 lock(&self.relay).hinted(node.layer.now());
@@ -107,6 +112,7 @@ impl Relaying {
         if (0..state.kinds.len()).all(|kind| state.host.hosted_shards(kind) == 0) {
             return Ok(());
         }
+
         let cursors = lock(relay).cursors();
         let firsts = node.ask_store(inbox.firsts(hub, &cursors, state.config.sizes.page)).await?;
         // Any node parks the messages for an invalid id.
@@ -116,6 +122,7 @@ impl Relaying {
         if children.is_empty() {
             return Ok(());
         }
+
         let read = lock(relay).read(&children);
         let read = node.ask_store(inbox.messages(hub, &read)).await;
         let failure = read.as_ref().err().cloned();
@@ -123,6 +130,7 @@ impl Relaying {
         for (child, round) in children.into_iter().zip(rounds) {
             node.layer.spawn(self.clone().pass_on(child, round));
         }
+
         failure.map_or(Ok(()), Err)
     }
 
@@ -143,6 +151,7 @@ impl Relaying {
                 (Ok(bytes), Ok(id)) => Ok((id, bytes)),
             });
         }
+
         let mut next = 0;
         while let Some(passed) = self.offer(&child, &round[next..], &messages[next..]).await {
             next += passed;
@@ -169,6 +178,7 @@ impl Relaying {
             let Ok((id, bytes)) = decoded.clone() else { break };
             answers.push(self.post(kind, id, message, bytes, &mut after));
         }
+
         for answer in answers {
             fates.push(match answer.await {
                 Ok(Answer::Done(_)) => Fate::Taken,
@@ -176,6 +186,7 @@ impl Relaying {
                 _ => Fate::Refused(Refusal::new(Why::Other, "")),
             });
         }
+
         fates.extend(decoded.get(fates.len()).cloned().and_then(Result::err));
         if lock(&self.relay).begins_count(node.layer.now(), &fates) {
             let backlog = node
@@ -185,6 +196,7 @@ impl Relaying {
                 lock(&self.relay).counted(node.layer.now(), &backlog);
             }
         }
+
         let failure = lock(&self.relay).judge(node.now(), kind, round, &fates);
         if let Some(failure) = failure
             && node.state.storage.change_inbox(&node.layer, &failure).await == Ok(1)
@@ -192,9 +204,11 @@ impl Relaying {
             self.report(child, &failure, &fates);
             return relay::passed(&fates, &failure);
         }
+
         if !matches!(fates.first(), Some(Fate::Taken)) {
             node.sleep(REST).await;
         }
+
         None
     }
 

@@ -32,6 +32,7 @@ pub(super) async fn survey_inbox(node: DurableLayer) {
     let hub = node.layer.hub();
     let mut last = Surveyed::default();
     check_inbox(&node, &mut last, false).await;
+
     while hub.is_alive() {
         node.sleep(SURVEY_EVERY).await;
         let kinds = check_inbox(&node, &mut last, node.state.host.is_hosted(0, 0)).await;
@@ -44,6 +45,7 @@ pub(super) async fn survey_inbox(node: DurableLayer) {
                 //   has a parked message, or one that has waited for two minutes, and for 30 s afterwards
                 report_inbox(&node, "inbox_waiting", &kind, &problem);
             }
+
             if parked > 0 {
                 report_inbox(&node, "inbox_parked", &kind, &format!("has {parked} parked messages for {kind}"));
             }
@@ -79,10 +81,12 @@ async fn check_inbox(node: &DurableLayer, last: &mut Surveyed, counts: bool) -> 
     };
     #[cfg(feature = "metrics")]
     backlog.iter().for_each(|backlog| measure_inbox(node, backlog));
+
     let failure = inspected.err().or(backlog.as_ref().err().cloned());
     if let Some(error) = StoreError::lasting(failure, &mut last.has_failed) {
         report_unless_down(node, error.unchecked("inbox"));
     }
+
     backlog.unwrap_or_default()
 }
 
@@ -99,6 +103,7 @@ fn report_schema(node: &DurableLayer, found: Inspection, last: &mut Inspection) 
             tracing::warn!(target: LOG, "{flaw}; an administrator must run: {sql}");
         }
     }
+
     if let Some(senders) = senders {
         report_unless_down(node, senders.clone());
         if last.senders.is_none() {
@@ -119,6 +124,7 @@ pub(super) fn report_refused_relay(node: &DurableLayer, error: &StoreError, is_l
     if !is_logged {
         tracing::warn!(target: LOG, %hub, error, "this node takes no messages from the inbox");
     }
+
     let problem = format!("the node takes no messages from the inbox: {error}");
     // Finding `inbox_failing` (warning): while a node cannot take the inbox's messages
     report_unless_down(node, Symptom::new("inbox_failing", "a refusal", &problem, REPAIR));
@@ -146,11 +152,13 @@ fn measure_inbox(node: &DurableLayer, backlog: &[InboxBacklog]) {
         let oldest_ms = own.filter_map(|it| it.oldest_ms).min().unwrap_or(u64::MAX);
         let age = Duration::from_millis(node.layer.wall_clock_ms().saturating_sub(oldest_ms));
         let labels = node.layer.metric_labels(&[("kind", kind)]);
+
         // Manual: Unparked messages in the [inbox](../durable/inbox.md). One node counts every 15 s, and the others
         //   report 0. The kind `~inbox` stands for the kinds that this node lacks
         gauge!("process_hub_durable_inbox_waiting", labels.iter()).set(waiting as f64);
         // Manual: Parked messages in the inbox
         gauge!("process_hub_durable_inbox_parked", labels.iter()).set(parked as f64);
+
         // Manual: Age of the oldest unparked message in the inbox
         gauge!("process_hub_durable_inbox_oldest_seconds", labels.iter()).set(age.as_secs_f64());
     }

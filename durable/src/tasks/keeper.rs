@@ -54,6 +54,7 @@ pub(super) async fn start_keepers(node: &DurableLayer) {
         review_runners(node);
         node.layer.spawn(keep_runners(node.clone()));
     }
+
     node.state.probing.lock().await.offer(node).await;
     node.layer.spawn(probe_store(node.clone()));
     node.layer.spawn(keep_shards(node.clone()));
@@ -70,15 +71,18 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
         (health.identity(), health.offers(node.layer.now()), health.maintenance)
     };
     let Some(identity) = identity.filter(|_| offers != *is_offered) else { return };
+
     if !offers {
         end_stand_ins(node).await;
     }
+
     let kinds = node
         .state
         .names
         .iter()
         .enumerate()
         .filter(|(kind, _)| !(offers && node.state.leaves.has_ceded(*kind)));
+
     let hub = node.layer.hub();
     let labels = kinds.map(|(_, name)| label(identity, name)).collect::<Labels>();
     match (node.layer.offer_labels(labels, offers).await, maintenance) {
@@ -109,6 +113,7 @@ async fn probe_store(node: DurableLayer) {
             let health = node.state.condition.health();
             (health.interval(), health.failure().map(ToString::to_string))
         };
+
         match failure {
             Some(error) if trouble.happened(node.layer.now()).is_some() => {
                 tracing::warn!(target: LOG, hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
@@ -118,14 +123,17 @@ async fn probe_store(node: DurableLayer) {
             }
             _ => {}
         }
+
         report_gauges(&node);
         node.sleep(interval).await;
         if !hub.is_alive() {
             return;
         }
+
         let opened = node.state.probing.lock().await.probe(&node).await;
         let is_open = opened.is_ok();
         node.state.condition.probed(node.layer.now(), opened);
+
         if is_open {
             node.keep_control_if_joined().await;
             announce_idle(&node).await;
@@ -142,21 +150,26 @@ async fn keep_shards(node: DurableLayer) {
     if hub.joined().await.is_err() {
         return;
     }
+
     // Before the first shard runs, so that a new hub has rows from its first call.
     node.state.probing.lock().await.keep_control(&node).await;
+
     let mut has_relay = false;
     while hub.is_alive() {
         // Before the node is ready, so that its program can send at once.
         has_relay = has_relay || start_relay(&node).await;
         follow_move(&node).await;
         let Survey { missing, refusal, .. } = survey(&node);
+
         // A node on the former store stays ready while the others restart on the new one, and declares nothing.
         let has_moved = node.state.condition.maintenance() == Some(Maintenance::Moved);
         let refusal = refusal.filter(|_| !has_moved);
         node.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
+
         if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(node.layer.now()).is_some()) {
             tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
         }
+
         let may_declare = refusal.is_none() && !has_moved && !hub.is_locked();
         node.state.condition.set_other_store(refusal);
         if may_declare && !missing.is_empty() {
@@ -176,6 +189,7 @@ async fn follow_move(node: &DurableLayer) {
     let hub = node.layer.hub();
     let Survey { missing, foreign, .. } = survey(node);
     let is_former = |spec: Arc<ChildSpec>| spec.requires.iter().any(|it| *it == label(former, spec.kind.as_str()));
+
     // After a failure, the next round tries again.
     if foreign.is_empty() && missing.is_empty() {
         let _ = node.change_control(|control| control.moved_from = None).await;
@@ -195,6 +209,7 @@ pub(crate) async fn adopt_store(node: &DurableLayer) -> Result<usize, DurableErr
         let text = format!("node {} still runs shards of the former store: restart it on the new one first", pid.node);
         return Err(DurableError::new(ErrorKind::OtherStore, text));
     }
+
     let count = foreign.len();
     if count > 0 {
         hub.stop_children(foreign)
@@ -202,6 +217,7 @@ pub(crate) async fn adopt_store(node: &DurableLayer) -> Result<usize, DurableErr
             .map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
         node.state.condition.set_other_store(None);
     }
+
     Ok(count)
 }
 
@@ -224,6 +240,7 @@ fn survey(node: &DurableLayer) -> Survey {
             }
         }
     }
+
     survey
 }
 
@@ -243,8 +260,10 @@ pub(crate) fn require_store_of_all_shards(node: &DurableLayer) -> Result<(), Dur
                 foreign = Some(spec.kind.to_string());
             }
         }
+
         false
     });
+
     let Some(kind) = foreign else { return Ok(()) };
     let text = format!(
         "the shards of kind `{kind}` belong to another store than this node's store {own}: give all nodes the same \
@@ -275,6 +294,7 @@ fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
         ),
         None => format!("an ordinary child has the name `{}`, which a shard needs: stop that child", shard.id),
     };
+
     DurableError::new(ErrorKind::OtherStore, text)
 }
 

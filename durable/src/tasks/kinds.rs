@@ -137,12 +137,14 @@ impl<D: Durable> AnyKind for Typed<D> {
         if D::READS < D::VERSION {
             return Err(format!("kind `{}` could not read its own states: raise `READS` to `VERSION`", D::KIND));
         }
+
         if D::KEEP_KEYS < SHORTEST_KEYS {
             return Err(format!(
                 "kind `{}` could handle a repeated call twice: raise `KEEP_KEYS` to a minute or more",
                 D::KIND
             ));
         }
+
         Results::<D>::declared().check()
     }
 
@@ -170,6 +172,7 @@ impl<D: Durable> AnyKind for Typed<D> {
     fn run<'a>(&self, node: &'a DurableLayer, address: &'a Address, job: Job) -> BoxFuture<'a, Ran> {
         /// A callback with rows has a timeout of its own, which pauses during its reads.
         const NEVER: Duration = Duration::from_secs(365 * 24 * 3_600);
+
         let scope = layer::spans_are_on().then(|| node.scope(D::KIND, &address.id, &job));
         let running = Box::pin(async move {
             let reader = D::ROWS.then(|| Arc::new(Reader::new(node.clone(), address.clone())));
@@ -184,8 +187,10 @@ impl<D: Durable> AnyKind for Typed<D> {
                 }
                 None => node.layer.guard(D::TURN_TIMEOUT, callback).await,
             };
+
             ran.unwrap_or_else(|error| Ran::Failed(error.to_string()))
         });
+
         match scope {
             Some(scope) => Box::pin(scope.around(running)),
             None => running,
@@ -199,6 +204,7 @@ impl<D: Durable> AnyKind for Typed<D> {
             crate::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
             layer::encode(&request, MAX_MESSAGE).map_err(|error| error.to_string())
         }
+
         if is_query {
             convert::<D::Query>(json)
         } else {
@@ -229,6 +235,7 @@ pub(crate) async fn run<D: Durable>(
         Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
     };
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
+
     // `migrate_state` drops fields on purpose.
     let may_erase = !matches!(work, Work::Query(_)) && state.as_ref().is_some_and(|state| state.version >= D::VERSION);
     let before = state.as_ref().map(|state| state.bytes.clone());
@@ -237,9 +244,11 @@ pub(crate) async fn run<D: Durable>(
         .as_ref()
         .filter(|_| may_erase)
         .and_then(|stored| unknown_part(stored, &child));
+
     let rows = Rows::new::<D>(rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);
     turn.principal = principal;
+
     let mut rolls_back = false;
     let reply = match &work {
         Work::Query(query) => {
@@ -271,10 +280,12 @@ pub(crate) async fn run<D: Durable>(
             fate.map(|_| Bytes::new())
         }
     };
+
     turn.rows.refusal.take().map_or(Ok(()), Err)?;
     if let Some(failure) = &turn.failure {
         return Ok(Ran::Failed(failure.to_string()));
     }
+
     if let (true, Ok(reply)) = (rolls_back, &reply) {
         match (&work, &turn.env) {
             _ if turn.is_err_final => {}
@@ -287,18 +298,21 @@ pub(crate) async fn run<D: Durable>(
         }
         return Ok(Ran::Done { state: None, orders: Vec::new(), reply: reply.clone() });
     }
+
     if let Some(part) = unknown.map(|part| format!("{part} of its state")).or(turn.rows.erased.take())
         && let (Env::Node(node), Ok(_), false) = (&turn.env, &reply, turn.orders.contains(&Order::Delete))
     {
         node.state.reporter.erased(node.layer.now(), address, &part);
     }
     turn.orders.extend(turn.rows.into_orders());
+
     let reply = reply.and_then(|reply| {
         if D::INDEX_VERSION > 0 && !turn.orders.contains(&Order::Delete) {
             turn.orders.extend(Index::of(&child)?.map(Order::Index));
         }
         Ok(reply)
     });
+
     Ok(match (reply, write_state(&child, before)) {
         (Ok(reply), Ok(bytes)) => Ran::Done { state: Some(State { version, bytes }), orders: turn.orders, reply },
         (Err(text), _) | (_, Err(text)) => Ran::Failed(text),
@@ -336,10 +350,12 @@ fn write_state<D: Durable>(child: &D, before: Option<Bytes>) -> Result<Bytes, St
         }
         error => format!("its state cannot be stored: {error}"),
     })?;
+
     if before.as_ref() != Some(&bytes) {
         let remedy = "give each field that serde may skip a default";
         layer::decode::<D>(&bytes).map_err(|error| format!("its state could not be read back ({error}): {remedy}"))?;
     }
+
     Ok(bytes)
 }
 
@@ -351,6 +367,7 @@ pub(crate) fn read_state<D: Durable>(state: Option<State>) -> Result<D, Refusal>
         let text = format!("its state has version {version}, and its node reads up to {}: upgrade that node", D::READS);
         return Err(Refusal::new(Why::Newer, text));
     }
+
     let old = OldState { version, bytes: &bytes, is_version_read: None };
     if version < D::VERSION { D::migrate_state(old) } else { old.read() }.map_err(|error| {
         let text = if version < D::VERSION {

@@ -55,6 +55,7 @@ impl Stopping {
                 .map(|it| it.timeout)
                 .max()
         };
+
         log_wait(node, longest().unwrap_or_default());
         while node.layer.hub().is_alive() && Some(node.layer.now().since(began)) < longest() {
             node.sleep(REVIEW_PAUSE).await;
@@ -109,6 +110,7 @@ pub(super) async fn keep_runners(node: DurableLayer) {
         let hub_changes = node.layer.placement_changed();
         let own_changes = node.state.leaves.changed();
         review_runners(&node);
+
         let (is_leaving, ceded) = node.state.leaves.intent();
         if is_leaving != is_announced
             && node
@@ -119,9 +121,11 @@ pub(super) async fn keep_runners(node: DurableLayer) {
         {
             is_announced = is_leaving;
         }
+
         if ceded != withdrawn && cede(&node, &withdrawn, &ceded).await.is_some() {
             withdrawn = ceded;
         }
+
         node.sleep(REVIEW_PAUSE).await;
         node.layer
             .within(REVIEW_EVERY, select(pin!(hub_changes), pin!(own_changes)))
@@ -136,6 +140,7 @@ async fn cede(node: &DurableLayer, before: &BTreeSet<usize>, ceded: &BTreeSet<us
         kinds.into_iter().map(|kind| label(identity, node.state.names[kind])).collect()
     };
     let probing = node.state.probing.lock().await;
+
     end_stand_ins(node).await;
     node.layer.offer_labels(labels(ceded - before), false).await.ok()?;
     node.layer.offer_labels(labels(before - ceded), probing.is_offered()).await.ok()
@@ -154,6 +159,7 @@ async fn attempts_end(node: &DurableLayer, until: Time) -> bool {
             .config
             .kinds_with_activities()
             .any(|kind| node.state.host.is_stopping(kind));
+
         let has_ended =
             node.state.config.kinds_with_activities().all(is_done) && node.state.host.running_attempts() == 0;
         if has_ended || !is_stopping || !node.layer.hub().is_alive() {
@@ -162,6 +168,7 @@ async fn attempts_end(node: &DurableLayer, until: Time) -> bool {
         if node.layer.now() >= until {
             return false;
         }
+
         node.sleep(REVIEW_PAUSE).await;
     }
 }
@@ -195,6 +202,7 @@ pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
     let now = node.layer.now();
     let wait = until.since(now) - SETTLE.min(until.since(now) / 5);
     log_wait(&node, wait);
+
     let is_hurried = || node.state.leaves.is_hurried();
     let ended = pin!(attempts_end(&node, now + wait));
     let hurried = pin!(node.state.leaves.until(is_hurried));
@@ -202,12 +210,14 @@ pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
     if has_ended {
         return store_queues(&node, until).await;
     }
+
     // The leave may yet be refused. Otherwise the attempts end with the node, as in a crash.
     if !is_hurried() && is_needed_for_quorum(&node) {
         let attempts = node.state.host.running_attempts();
         tracing::warn!(target: LOG, %hub, attempts, "a quorum needs this node, so its activities go on; a leave drops them");
         return;
     }
+
     node.state.leaves.interrupt();
     attempts_end(&node, until.min(node.layer.now() + SETTLE)).await;
     if let attempts @ 1.. = node.state.host.running_attempts() {
@@ -222,6 +232,7 @@ async fn store_queues(node: &DurableLayer, until: Time) {
     let began = node.layer.now();
     let has_queue = node.state.host.permits().any(|(_, _, queued)| queued > 0);
     review_runners(node);
+
     while has_queue && node.layer.hub().is_alive() {
         let children: usize = node.state.host.permits().map(|(_, taken, queued)| taken + queued).sum();
         let until = if node.state.leaves.is_hurried() {
@@ -229,6 +240,7 @@ async fn store_queues(node: &DurableLayer, until: Time) {
         } else {
             until
         };
+
         if children == 0 {
             return;
         } else if node.layer.now() >= until {

@@ -202,6 +202,7 @@ impl DurableLayer {
         if input.shows_contact() {
             self.state.condition.answered();
         }
+
         // Without the child's lock, another thread could publish its next events first, which causes a gap.
         let publish = |effects: &mut [Effect]| {
             for effect in effects {
@@ -211,6 +212,7 @@ impl DurableLayer {
                 }
             }
         };
+
         let now = self.now();
         let mut effects = Vec::new();
         let tick_at = self.state.host.step(now, input, &mut effects, &publish);
@@ -222,6 +224,7 @@ impl DurableLayer {
                 _ => {}
             }
         }
+
         if let Some(at) = tick_at {
             let node = self.clone();
             self.layer.spawn(async move {
@@ -229,6 +232,7 @@ impl DurableLayer {
                 node.input(Input::Tick);
             });
         }
+
         effects.retain_mut(|effect| {
             match effect {
                 Effect::Note(address, note) => self.state.reporter.note(now.time, address, note),
@@ -239,8 +243,10 @@ impl DurableLayer {
                 }
                 _ => return true,
             }
+
             false
         });
+
         effects
     }
 
@@ -249,24 +255,28 @@ impl DurableLayer {
     fn spawn(&self, effect: Effect) {
         /// After this many effects the task ends, so that it cannot keep a thread for ever.
         const IN_A_ROW: usize = 16;
+
         let node = self.clone();
         self.layer.spawn(async move {
             let mut next = Some(effect);
             for _ in 0..IN_A_ROW {
                 let Some(effect) = next.take() else { return };
                 let Some(input) = node.carry_out(effect).await else { return };
+
                 // A store may have one connection, whose next batch waits for this step.
                 let _held = match input {
                     Input::Loaded(..) => Some(Stopwatch::start("the task that takes the results of reads", 0)),
                     Input::Written(..) => Some(Stopwatch::start("the task that takes the results of writes", 0)),
                     _ => None,
                 };
+
                 let mut effects = node.step(input);
                 next = effects.pop();
                 for effect in effects {
                     node.spawn(effect);
                 }
             }
+
             for effect in next {
                 node.spawn(effect);
             }
@@ -281,6 +291,7 @@ impl DurableLayer {
                 if let (Some(observer), Work::Alarm(name)) = (&self.state.observer, &job.work) {
                     observer.fires(&self.state.config.key(&address), name);
                 }
+
                 let sort = match job.work {
                     Work::Query(_) => None,
                     Work::Alarm(_) => Some(Sort::Alarms),
@@ -291,6 +302,7 @@ impl DurableLayer {
                 for sort in sort {
                     work.count_callback(&self.layer, &address, sort, began, &ran);
                 }
+
                 if let (Some((observer, job)), Ran::Done { reply, .. }) = (observed, &ran)
                     && let Work::Query(query) = &job.work
                 {
@@ -301,6 +313,7 @@ impl DurableLayer {
                         reply,
                     );
                 }
+
                 Input::Ran(address, ran)
             }
             Effect::Load(addresses, reads) => {

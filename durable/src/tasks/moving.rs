@@ -51,6 +51,7 @@ fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
             .is_some_and(|store| it.labels.iter().any(|label| is_store_label(label) && !label.starts_with(store)));
         !is_idle && !is_foreign && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
     });
+
     busy.map(|(name, _)| name.clone()).collect()
 }
 
@@ -60,6 +61,7 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
     let number = node.layer.random_u64();
     let deadline = node.layer.now() + WAIT;
     node.change_control(|control| control.finishing = Some(number)).await?;
+
     loop {
         let busy = busy_nodes(node);
         let protocols = hub.operator().protocols();
@@ -71,6 +73,7 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
             }
             return Ok(());
         };
+
         if node.layer.now() >= deadline {
             let problem = "no attempt begins while a move waits, but queued activities still time out";
             let remedy = "wait, or end the move's command";
@@ -79,6 +82,7 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
             let text = format!("node {awaited} still runs activities, whose results a move would lose: try again");
             return Err(DurableError::new(ErrorKind::Overloaded, text));
         }
+
         node.sleep(CHECK_EVERY).await;
     }
 }

@@ -59,10 +59,12 @@ impl Reader {
             reads.count += 1;
             (reads.count, Pause(self))
         };
+
         if count > MOST_READS {
             let text = format!("it has read rows {MOST_READS} times in one turn: read pages, or go on in an alarm");
             return self.end(Ran::Failed(text)).await;
         }
+
         match self.node.look_up(self.address.clone(), select, limit).await {
             Some(page) => page,
             None => self.end(Ran::Dropped).await,
@@ -90,8 +92,10 @@ impl Reader {
             if polled.is_ready() || reads.pending.is_some() {
                 return polled;
             }
+
             let deadline = began + limit + reads.waited;
             timer.take_if(|(at, _)| *at != deadline);
+
             let (_, sleep) = timer.get_or_insert_with(|| (deadline, Box::pin(layer.sleep_until(deadline))));
             sleep
                 .as_mut()

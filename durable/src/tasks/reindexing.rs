@@ -66,6 +66,7 @@ pub(super) fn keep_indexes(node: &DurableLayer) {
         };
         responder.send(encode_value(&DurableLayer::of(layer).and_then(version).unwrap_or(0)));
     });
+
     for (kind, config) in node
         .state
         .config
@@ -100,6 +101,7 @@ impl Reindexer {
             self.node.sleep(LOOK_EVERY).await;
             let Ok(page) = hub.durables().search(name, &any).await else { continue };
             failure.take_if(|(until, _)| !page.is_partial || *until <= self.node.layer.now());
+
             match &failure {
                 _ if !page.is_partial => pass = Pass::default(),
                 _ if !self.node.state.kinds[self.kind].reindexes() => self.report_outdated("`AUTO_REINDEX` is off"),
@@ -132,6 +134,7 @@ impl Reindexer {
             let failed = pass.failed + step.failed.len();
             let example = pass.example.take().or(step.failed.into_iter().next());
             *pass = Pass { after: step.next, written, failed, example };
+
             let place = pass.after.as_ref().map_or("its end".to_owned(), |id| format!("`{id}`"));
             self.report_progress(&format!("has reached {place}; children indexed: {written}"));
             if pass.after.is_none() {
@@ -139,6 +142,7 @@ impl Reindexer {
                 return Some(Ok(std::mem::take(pass)));
             }
         }
+
         None
     }
 
@@ -157,9 +161,11 @@ impl Reindexer {
         };
         let mut hosts: Vec<_> = members.iter().map(|member| member.node.clone()).filter(is_host).collect();
         hosts.sort();
+
         if hub.is_locked() || hosts.first() != Some(&hub.member().node) {
             return false;
         }
+
         for node in &hosts[1..] {
             let reply = self.node.layer.call_node(node, SERVICE, name.into(), LOOK_EVERY).await;
             if reply.ok().and_then(|reply| decode::<u32>(&reply).ok()) != Some(self.version) {
@@ -168,6 +174,7 @@ impl Reindexer {
                 return false;
             }
         }
+
         true
     }
 
@@ -179,6 +186,7 @@ impl Reindexer {
         if self.node.terms().mark < Mark::Six || self.proposed_version().await == Some(version) {
             return true;
         }
+
         let propose = |control: &mut Control| {
             if control.mark() >= Mark::Six {
                 control.reindexes.insert(name.to_owned(), version);
@@ -187,11 +195,13 @@ impl Reindexer {
         if self.node.change_control(propose).await.is_err() {
             return false;
         }
+
         self.node.sleep(VETO_WITHIN).await;
         let stands = self.proposed_version().await == Some(version);
         if !stands {
             self.report_progress("waits, because a node outside this hub's members has another `INDEX_VERSION`");
         }
+
         stands
     }
 

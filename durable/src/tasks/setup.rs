@@ -40,12 +40,14 @@ impl Extension for Setup {
             if self.kinds.is_empty() {
                 return Ok(());
             }
+
             let state = Arc::new(State::new(&self, &layer, self.check(&layer)?)?);
             let node = DurableLayer { layer: layer.clone(), state: state.clone() };
             match state.probing.lock().await.probe(&node).await {
                 Err(error) if error.trouble() != StoreTrouble::Unreachable => return Err(error.to_string()),
                 opened => state.condition.probed(layer.now(), opened),
             }
+
             // The node is not ready until it has checked that the shards use its store, so a rolling restart waits for
             // that.
             layer.hold_readiness(Some(NotReady::Comparing));
@@ -101,21 +103,25 @@ impl Setup {
             .store
             .clone()
             .ok_or("durable children need a store: give the hub one with `state_store`")?;
+
         if config.distribution == Distribution::Guided || config.redundancy != Redundancy::Singularity {
             return Err(format!(
                 "hub `{}` is guided or replicated: put durable children into a hub that is neither",
                 config.id
             ));
         }
+
         if self.kinds.len() > MOST_KINDS {
             return Err(format!("a hub can have {MOST_KINDS} durable kinds: put the others into a second hub"));
         }
+
         let is_valid = |name: &&str| is_name(name);
         if let Some(name) = self.kinds.iter().map(|kind| kind.name()).find(|name| !is_valid(name)) {
             return Err(format!(
                 "{name:?} is no name for a durable kind: use 1 to {LONGEST_KIND} letters, digits, `-`, `_` or `.`"
             ));
         }
+
         self.kinds.iter().try_for_each(|kind| kind.check())?;
         let activities: Vec<_> = self.kinds.iter().flat_map(|kind| kind.activities()).collect();
         for (name, type_id) in activities.iter().map(|it| (it.policy.name, it.type_id)) {
@@ -126,6 +132,7 @@ impl Setup {
                 ));
             }
         }
+
         for policy in activities
             .iter()
             .map(|it| it.policy)
@@ -133,6 +140,7 @@ impl Setup {
         {
             tracing::warn!(hub = %config.id, activity = policy.name, "a `CONCURRENCY` of 1 is no lock: each node runs one attempt");
         }
+
         let has_index = store.rows().is_some_and(|rows| rows.index().is_some());
         if let Some(kind) = self
             .kinds
@@ -144,6 +152,7 @@ impl Setup {
                 kind.name()
             ));
         }
+
         if let Some(kind) = self
             .kinds
             .iter()
@@ -154,9 +163,11 @@ impl Setup {
                 kind.name()
             ));
         }
+
         if self.budget.children == 0 {
             return Err("the budget has room for no child: raise `Budget::children`".to_owned());
         }
+
         let listen = layer.listens_at();
         if store.profile().is_local
             && listen
@@ -168,6 +179,7 @@ impl Setup {
                  nodes share this file with `sqlite:FILE?one_machine` (`Sqlite::one_machine`)"
             ));
         }
+
         Ok(store)
     }
 }

@@ -37,6 +37,7 @@ pub(super) async fn keep_stand_ins(node: DurableLayer) {
         if !is_alive {
             return;
         }
+
         match (had_any, node.state.stand_ins.count()) {
             (false, shards @ 1..) => {
                 tracing::info!(target: LOG, hub = %hub.id(), shards, "this node stands in for shards that cannot serve")
@@ -44,6 +45,7 @@ pub(super) async fn keep_stand_ins(node: DurableLayer) {
             (true, 0) => tracing::info!(target: LOG, hub = %hub.id(), "this node no longer stands in for shards"),
             _ => {}
         }
+
         had_any = node.state.stand_ins.count() > 0;
         node.sleep(REVIEW_PAUSE).await;
         node.layer.within(next.since(node.layer.now()), changed).await;

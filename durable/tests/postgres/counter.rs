@@ -55,6 +55,7 @@ impl Load {
             let answers = Arc::<AtomicU64>::default();
             let has_ended = load.has_ended.clone();
             load.answers.push(answers.clone());
+
             load.callers.spawn(async move {
                 let mut last = counter.call(1).await.unwrap();
                 while !has_ended.load(Ordering::Relaxed) {
@@ -68,6 +69,7 @@ impl Load {
                 assert_eq!(counter.query(()).await, Ok(last), "counter {id}");
             });
         }
+
         load
     }
 

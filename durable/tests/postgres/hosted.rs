@@ -36,6 +36,7 @@ async fn a_snapshot_outlasts_the_timeouts_of_the_server() {
     let settings = "SELECT format('ALTER DATABASE %I SET %s = 2000;', current_database(), name) FROM pg_settings \
                     WHERE name IN ('transaction_timeout', 'idle_in_transaction_session_timeout')";
     sql(&url, &sql(&url, settings));
+
     let store = Postgres::new(&url).unwrap();
     store.open("shop", StoreId(1)).await.unwrap();
     let snapshot = store.snapshot().await.unwrap().unwrap();
@@ -58,11 +59,14 @@ async fn two_connections_serve_calls_beside_a_backup_and_the_mark_of_a_move() {
     let (_node, hub) = counter::start(&store).await;
     let mut load = Load::start(&hub, 20, Duration::from_millis(20));
     load.advance(0, 5).await;
+
     let snapshot = store.snapshot().await.unwrap().unwrap();
     let second = store.snapshot().await.unwrap_err().to_string();
     assert!(second.contains("no connection for another backup"), "{second}");
+
     load.advance(0, 5).await;
     load.end().await;
+
     let token = hub.durables().begin_maintenance(Maintenance::Moved).await.unwrap().token;
     hub.durables().hold_maintenance(token, Maintenance::Moved).await.unwrap();
     until("the store has two connections", async || connections(&url) == "2").await;
@@ -93,11 +97,13 @@ async fn a_failed_measurement_of_bloat_is_reported() {
     let Some(server) = Server::primary() else { return };
     let url = server.url();
     assert_eq!(bloat(&url).await, "");
+
     sql(
         &url,
         "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node",
     );
     sql(&url, "REVOKE SELECT ON pg_prepared_xacts FROM PUBLIC");
+
     let node = url.replacen("test:", "node:", 1);
     until("the failure is named", async || super::standby::risks(&node).await.contains("store_unchecked")).await;
 }
@@ -116,16 +122,19 @@ async fn an_old_snapshot_that_keeps_dead_rows_is_named() {
     let Some(server) = Server::primary() else { return };
     let url = server.url();
     assert_eq!(bloat(&url).await, "");
+
     // This user may not see when the transactions of other users began.
     sql(
         &url,
         "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node",
     );
+
     let node = url.replacen("test:", "node:", 1);
     let repeatable = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET application_name = pg_dump";
     let dump = Transaction::begin(&url, repeatable);
     leave_dead_rows(&url, 20_000, 0);
     assert_eq!(bloat(&node).await, "", "a young snapshot is no fault");
+
     sql(&url, "DO $$ BEGIN FOR n IN 1..100000 LOOP PERFORM txid_current(); ROLLBACK; END LOOP; END $$");
     until("the dump is named", async || {
         let report = bloat(&node).await;
@@ -144,6 +153,7 @@ async fn dead_rows_that_no_vacuum_removes_are_reported() {
     let Some(server) = Server::primary() else { return };
     let url = server.url();
     assert_eq!(bloat(&url).await, "");
+
     let settings = "SET (autovacuum_enabled = off), SET UNLOGGED, ALTER body SET STORAGE EXTERNAL";
     sql(&url, &format!("ALTER TABLE process_hub_children {settings}"));
     leave_dead_rows(&url, 300, 1_000_000);

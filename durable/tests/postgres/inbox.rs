@@ -25,6 +25,7 @@ async fn messages_arrive_are_parked_and_move_through_a_pooler() {
             .args(["-qXc", &statement])
             .output()
             .unwrap();
+
         if done.status.success() {
             Ok(())
         } else {
@@ -91,15 +92,19 @@ async fn another_role_needs_one_grant_and_no_search_path() {
         &url,
         "CREATE ROLE teller LOGIN PASSWORD 'only-for-tests'; GRANT USAGE ON SCHEMA \"The Hub\" TO teller",
     );
+
     let (_node, hub) = start(Postgres::new(&url).unwrap()).await;
     hub.ready().await.unwrap();
+
     let app = connect(&url.replacen("test:", "teller:", 1)).await;
     app.batch_execute("SET search_path = public; CREATE TEMPORARY TABLE process_hub_inbox (decoy int)")
         .await
         .unwrap();
+
     let send =
         format!("SELECT \"The Hub\".process_hub_send{}", arguments(&item("c", "tea")).replace("')", "'::jsonb)"));
     assert_eq!(app.batch_execute(&send).await.unwrap_err().code().unwrap().code(), "42501");
+
     sql(&url, "GRANT EXECUTE ON FUNCTION process_hub_send(text, text, text, text, text) TO teller");
     app.batch_execute(&send).await.unwrap();
     has(&hub, "c", &["tea"]).await;

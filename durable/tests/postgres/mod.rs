@@ -98,6 +98,7 @@ async fn a_user_who_cannot_create_the_index_gets_the_sql() {
         &url,
         "CREATE ROLE seeker LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO seeker",
     );
+
     let rows = Postgres::new(&url.replacen("test:", "seeker:", 1)).unwrap().rows().unwrap();
     for undo in ["REVOKE DELETE ON process_hub_index FROM seeker", ""] {
         let error = rows.index().unwrap().prepare("shop/order").await.unwrap_err().to_string();
@@ -116,12 +117,14 @@ async fn a_long_transaction_refuses_the_index_once() {
     let [first, restarted] = [(); 2].map(|()| Postgres::new(&url).unwrap());
     let prepare = async |store: &Postgres| store.rows().unwrap().index().unwrap().prepare("shop/order").await;
     first.open("shop", StoreId(1)).await.unwrap();
+
     let dump = Transaction::begin(&url, "SELECT count(*) FROM process_hub_children");
     let error = prepare(&first).await.unwrap_err();
     assert!(
         error.to_string().contains("cannot be used") && error.to_string().contains("a long transaction"),
         "{error}"
     );
+
     drop(dump);
     assert_eq!(prepare(&first).await, Err(error));
     assert_eq!((prepare(&restarted).await, prepare(&first).await), (Ok(()), Ok(())));
@@ -162,14 +165,17 @@ async fn a_store_that_turns_full_read_only_or_empty_is_named() {
          CREATE TRIGGER no_room BEFORE INSERT ON process_hub_children EXECUTE FUNCTION no_room()",
     );
     assert_store_fails(&hub, "d", "the store is full").await;
+
     sql(&url, "ALTER DATABASE turns SET default_transaction_read_only = on");
     close_connections(&url);
     assert_store_fails(&hub, "e", "the store is read-only").await;
     assert_eq!(cart(&hub, "c").read(Items).await.unwrap(), ["tea"]);
+
     let writable = format!("{url}?options=-c%20default_transaction_read_only%3Doff");
     sql(&writable, "DROP TABLE process_hub_children, process_hub_store");
     let (_other, _) = start(Postgres::new(&writable).unwrap()).await;
     close_connections(&url);
+
     let query = cart(&hub, "c").with_timeout(Duration::from_millis(500));
     until("the query fails", async || {
         query
@@ -190,6 +196,7 @@ async fn a_user_who_cannot_create_the_table_of_rows_gets_the_sql() {
         &url,
         "CREATE ROLE clerk LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON process_hub_store, process_hub_children TO clerk",
     );
+
     let rows = Postgres::new(&url.replacen("test:", "clerk:", 1)).unwrap().rows().unwrap();
     for undo in ["REVOKE DELETE ON process_hub_rows FROM clerk", ""] {
         let error = rows.prepare().await.unwrap_err().to_string();
@@ -207,6 +214,7 @@ async fn a_user_who_may_only_read_gets_the_sql() {
         &url,
         "CREATE ROLE reader LOGIN PASSWORD 'only-for-tests'; GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader",
     );
+
     let store = Postgres::new(&url.replacen("test:", "reader:", 1)).unwrap();
     for undo in ["REVOKE UPDATE ON process_hub_children FROM reader", ""] {
         let error = store.open("shop", StoreId(1)).await.unwrap_err().to_string();
@@ -226,6 +234,7 @@ async fn a_read_only_store_or_a_narrow_encoding_fails_the_start() {
             .await
             .contains("its encoding LATIN1")
     );
+
     sql(&url, "ALTER DATABASE narrow SET default_transaction_read_only = on");
     assert!(refusal(Postgres::new(&url).unwrap()).await.contains("is read-only"));
 }
@@ -234,6 +243,7 @@ async fn a_read_only_store_or_a_narrow_encoding_fails_the_start() {
 async fn rotated_passwords_are_read_again() {
     let Some(url) = database("rotated") else { return };
     sql(&url, "CREATE ROLE rotated LOGIN SUPERUSER PASSWORD 'first'");
+
     let file = tempfile::NamedTempFile::new().unwrap();
     let login = |login: &str| url.replacen("test:only-for-tests", login, 1);
     let latest = Arc::new(Mutex::new(login("rotated:first")));
@@ -247,6 +257,7 @@ async fn rotated_passwords_are_read_again() {
         ("third", filed.clone()),
         ("fourth", filed),
     ];
+
     for (len, (password, text)) in (1..).zip(steps) {
         sql(&url, &format!("ALTER ROLE rotated PASSWORD '{password}'"));
         std::fs::write(&file, format!("*:*:*:*:{password}")).unwrap();
@@ -265,6 +276,7 @@ async fn locked_rows_delay_only_their_children() {
         load.advance(0, 1).await;
         let began = Instant::now();
         load.advance(0, 100).await;
+
         let free = began.elapsed();
         let began = Instant::now();
         let lock = Transaction::begin(&url, "SELECT FROM process_hub_children WHERE id IN ('0', '1') FOR UPDATE");

@@ -13,6 +13,7 @@ async fn conforms_and_leaves_no_state() {
     let Some(url) = database("pooled") else { return };
     let url = format!("{}?sslrootcert={}/authority.crt", pooled(&url), variable("TEST_SERVERS"));
     conformance::run(|| Postgres::new(&url).unwrap()).await.unwrap();
+
     // Each open transaction holds one of the pooler's six connections. PgBouncer sets the first three itself.
     let check = "DO $$ BEGIN
         ASSERT NOT EXISTS (SELECT FROM pg_settings WHERE source = 'session' AND setting <> reset_val

@@ -73,6 +73,7 @@ async fn after_a_copy_no_stranger_sends_and_messages_keep_their_order() {
         let target = copy(options);
         let (node, hub) = ready(&target).await;
         assert!(is_refused(&target, "stranger"), "{options}");
+
         sql(&target, &format!("{} UPDATE process_hub_inbox SET retry_ms = 0", send("jam")));
         has(&hub, "c", &["tea", "jam"]).await;
         assert_eq!(hub.durables().inbox_repair().await, Ok(None));
@@ -89,10 +90,12 @@ async fn default_privileges_are_revoked_from_a_new_function_and_reported_for_an_
     );
     old_store(&url).await;
     assert!(is_refused(&url, "web"));
+
     sql(
         &url,
         &format!("GRANT EXECUTE ON {FUNCTION} TO web, api; GRANT SELECT (hub) ON process_hub_inboxes TO api"),
     );
+
     let (_node, hub) = ready(&url).await;
     until("the unconfirmed role is named", async || {
         doubtful_senders(&hub).is_some_and(|it| it.ends_with(": web"))
@@ -128,6 +131,7 @@ async fn a_send_reads_few_pages_once_a_node_has_replaced_the_old_function() {
     old_store(&url).await;
     let children = "SELECT 'other/cart', n, 0, '', 1e15, false, '' FROM generate_series(1, 20000) n";
     sql(&url, &format!("INSERT INTO process_hub_children {children}; ANALYZE"));
+
     let before = pages(&url);
     let open = Transaction::begin(&url, &send("open"));
     let _node = ready(&url).await;
@@ -140,6 +144,7 @@ async fn an_open_sender_does_not_block_the_first_index_and_bytes_are_json() {
     let Some(url) = database("schema_index") else { return };
     let (_node, hub) = ready(&url).await;
     let _open = Transaction::begin(&url, &send("open"));
+
     Postgres::new(&url)
         .unwrap()
         .rows()
@@ -150,6 +155,7 @@ async fn an_open_sender_does_not_block_the_first_index_and_bytes_are_json() {
         .await
         .unwrap();
     sql(&url, "CREATE DOMAIN raw AS bytea");
+
     let types = ["bytea", "raw", "json", "varchar"];
     for name in types {
         sql(&url, &send(name).replace("');", &format!("'::{name});")));

@@ -50,6 +50,7 @@ impl Transaction {
         psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
+
         let mut open = Self(psql.spawn().unwrap());
         writeln!(open.0.stdin.as_mut().unwrap(), "BEGIN; {statement}; SELECT 'begun';").unwrap();
         assert!(
@@ -57,6 +58,7 @@ impl Transaction {
                 .lines()
                 .any(|line| line.unwrap() == "begun")
         );
+
         open
     }
 }

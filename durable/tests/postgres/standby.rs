@@ -28,6 +28,7 @@ async fn no_reply_before_the_standby_confirms(is_pooled: bool, reveal: impl Fn(&
     let (_node, hub) = start(Postgres::new(&pooler.as_ref().unwrap_or(&primary).url()).unwrap()).await;
     let cart = cart(&hub, "c").with_timeout(Duration::from_secs(60));
     assert_eq!(cart.ask(add("tea")).await, Ok(1));
+
     standby.ctl("stop --mode immediate");
     let mut call = pin!(cart.ask_once("k", add("jam")));
     let is_written = "SELECT count(*) FROM process_hub_children WHERE id = 'c' AND xmax <> 0";
@@ -37,6 +38,7 @@ async fn no_reply_before_the_standby_confirms(is_pooled: bool, reveal: impl Fn(&
     })
     .await;
     reveal(&primary);
+
     let mut query = pin!(cart.read(Items));
     tokio::select! {
         reply = &mut call => panic!("the call got {reply:?}"),
@@ -70,6 +72,7 @@ async fn a_missing_standby_is_named_and_leaves_no_commit_waiting() {
         conformance::run(|| Postgres::new(url).unwrap()).await.unwrap();
     }
     standby.ctl("stop --mode immediate");
+
     let waiting = || sql(&primary.url(), &format!("SELECT count(*) {WAITING}"));
     let open = async |url| Postgres::new(url).unwrap().open("conformance", StoreId(1)).await;
     for url in &urls {
@@ -79,6 +82,7 @@ async fn a_missing_standby_is_named_and_leaves_no_commit_waiting() {
         }
         until("a dropped request ends", async || waiting() == "0").await;
     }
+
     for opened in <[_; 2]>::from(tokio::join!(open(&urls[0]), open(&urls[1]))) {
         let error = opened.unwrap_err();
         assert!(error.to_string().contains("no synchronous standby has confirmed"), "{error}");
@@ -125,25 +129,30 @@ async fn failovers(rounds: usize) {
     let store = Postgres::new(&format!("{hosts} user=test password=only-for-tests dbname=postgres")).unwrap();
     let (_node, hub) = counter::start(&store).await;
     let mut load = Load::start(&hub, 16, Duration::from_millis(5));
+
     for round in 0..rounds {
         load.advance(0, 10).await;
         if round % 4 != 3 {
             standby.ctl("stop --mode immediate");
             sleep(Duration::from_millis(100)).await;
+
             // After one restart, the writes that were queued take the hub's batches and wait. After two, all are visible.
             for _ in 0..2 {
                 primary.ctl(["restart --mode immediate", "restart --mode fast"][round % 2]);
                 sleep(RETRIES).await;
             }
         }
+
         primary.ctl("stop --mode immediate");
         if round % 4 != 3 {
             standby.ctl("start");
         }
+
         standby.ctl("promote");
         (primary, standby) = (standby, primary);
         standby.follow(&primary).await;
     }
+
     load.advance(0, 10).await;
     println!("{rounds} failovers, {} acknowledged calls", load.end().await);
     assert_eq!(store.lost_writes(), None);
@@ -167,6 +176,7 @@ async fn a_pooler_that_has_moved_to_a_replica_answers_no_query() {
     let (_node, hub) = start(Postgres::new(&pooler.url()).unwrap()).await;
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     primary.demote();
+
     let query = cart(&hub, "c").with_timeout(Duration::from_millis(500));
     until("the replica is named", async || {
         query.read(Items).await.unwrap_err().to_string().contains("it is a replica")
@@ -185,6 +195,7 @@ async fn a_restored_backup_is_reported_without_a_call() {
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     store.open(&cluster(&url), StoreId(1)).await.unwrap();
     assert_eq!(store.lost_writes(), None);
+
     sql(&url, "DELETE FROM process_hub_children; INSERT INTO process_hub_children SELECT * FROM backup");
     store.open(&cluster(&url), StoreId(1)).await.unwrap();
     assert_eq!(store.lost_writes().unwrap().trouble(), StoreTrouble::Rewound);
@@ -198,6 +209,7 @@ async fn one_lost_write_is_reported_at_the_next_call() {
     cart(&hub, "c").ask(add("tea")).await.unwrap();
     sql(&url, BACK_UP);
     cart(&hub, "c").ask(add("jam")).await.unwrap();
+
     sql(
         &url,
         "UPDATE process_hub_children c SET version = b.version, body = b.body FROM backup b WHERE c.id = 'c' AND b.id = 'c'",

@@ -75,12 +75,14 @@ fn run(command: &mut Command, text: &str, variables: &str) -> Output {
         .env("PATH", variable("PATH"))
         .env("HOME", "/nonexistent")
         .env("PGHOSTADDR", "127.0.0.1");
+
     for variable in variables.split_whitespace() {
         match variable.split_once('=') {
             Some((name, value)) => command.env(name, value),
             None => command.env_remove("PGHOSTADDR"),
         };
     }
+
     command.output().unwrap()
 }
 
@@ -91,25 +93,30 @@ async fn mean_the_same_as_to_psql() {
         return println!("\nresult: {}", opened.map_or_else(|error| error.to_string(), |_| "ok".to_owned()));
     }
     let (Some(url), Some(self_signed)) = (database("strings"), Server::primary()) else { return };
+
     let dir = variable("TEST_SERVERS");
     let home = tempfile::tempdir().unwrap();
     let secret = "only-for-tests";
     self_signed.set("ssl_key_file", &format!("{dir}/self-signed.key"));
     self_signed.set("ssl_cert_file", &format!("{dir}/self-signed.crt"));
+
     for role in ["certified", "only_plain", "only_tls", "\"odd one\""] {
         sql(&url, &format!("CREATE ROLE {role} LOGIN SUPERUSER PASSWORD '{secret}'"));
     }
     sql(&url, r#"ALTER ROLE "odd one" PASSWORD 'a b''c\:@'"#);
+
     let standby = variable("TEST_POSTGRES_STANDBY");
     let role = "SELECT count(*) FROM pg_roles WHERE rolname = 'odd one'";
     until("the standby has the database", async || sql(&format!("{standby}/postgres"), role) == "1").await;
     std::fs::create_dir(home.path().join(".postgresql")).unwrap();
     std::fs::copy(format!("{dir}/authority.crt"), home.path().join(".postgresql/root.crt")).unwrap();
+
     let passwords =
         format!("# other\nother.test:*:*:*:wrong\n*:*:strings:test:{secret}\n*:*:*:odd one:a b'c\\\\\\:@\n");
     let mut file = tempfile::NamedTempFile::new_in(&home).unwrap();
     std::io::Write::write_all(&mut file, passwords.as_bytes()).unwrap();
     file.persist(home.path().join(".pgpass")).unwrap();
+
     let hangs = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = |name| variable(name).rsplit(':').next().unwrap().to_owned();
     let values = [
@@ -127,6 +134,7 @@ async fn mean_the_same_as_to_psql() {
         ("{self}", self_signed.port.to_string()),
         ("{hangs}", hangs.local_addr().unwrap().port().to_string()),
     ];
+
     let version: u32 = sql(&url, "SELECT current_setting('server_version_num')::int / 10000")
         .parse()
         .unwrap();
@@ -142,11 +150,13 @@ async fn mean_the_same_as_to_psql() {
         if psql == "ok 17" && version < 17 {
             continue;
         }
+
         let theirs = run(Command::new("psql").args([text, "-wXc", "SELECT"]), text, variables);
         let mut ours = Command::new(std::env::current_exe().unwrap());
         let ours = String::from_utf8(run(ours.args(["--exact", TEST, "--nocapture"]), text, variables).stdout).unwrap();
         let ours = ours.lines().find_map(|line| line.strip_prefix("result: ")).unwrap();
         println!("{name:32} psql: {:5} store: {ours}", theirs.status.success());
+
         let is_expected = if words == "ok" {
             ours == "ok"
         } else {

@@ -81,6 +81,7 @@ async fn start(store: impl StateStore) -> (NodeHandle, Hub) {
         .start()
         .await
         .unwrap();
+
     hub.ready().await.unwrap();
     (node, hub)
 }
@@ -137,6 +138,7 @@ pub(crate) async fn costs_grow_linearly<S: StateStore>(connect: impl Fn(&str) ->
             let (node, hub) = start(Counted(connect(&format!("{load}_{size}")), written.clone())).await;
             let began = Instant::now();
             work(&hub, load, size).await;
+
             let took = began.elapsed().as_secs_f64();
             let megabytes = written.load(Ordering::Relaxed) as f64 / 1e6;
             let memory = memory_stats::memory_stats().map_or(0, |stats| stats.physical_mem >> 20);
@@ -144,6 +146,7 @@ pub(crate) async fn costs_grow_linearly<S: StateStore>(connect: impl Fn(&str) ->
             costs.push((took, megabytes));
             node.shutdown().await;
         }
+
         let time = costs[1].0 / costs[0].0;
         let bytes = costs[1].1 / costs[0].1;
         println!("{load}: ten times the size takes {time:.1} times the time, and {bytes:.1} times the bytes");
@@ -231,6 +234,7 @@ async fn longest(span: Duration, work: impl AsyncFn(usize)) -> Duration {
         round += 1;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+
     longest
 }
 

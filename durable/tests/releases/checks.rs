@@ -92,6 +92,7 @@ impl<S: Data + Default, M: Data, A: Data + Default, const V: u32> Durable for Ho
         assert!(ctx.id().as_str() != "b", "on purpose");
         ctx.send::<Self>("b", message).unwrap();
         ctx.run(Errand(A::default())).unwrap();
+
         for _ in 0..600 {
             _ = ctx.log(process_hub_durable::Log::new("lines")).append(&1_u8).unwrap();
         }
@@ -232,6 +233,7 @@ fn careless_changes_are_rejected_with_their_place() {
         assert!(problems.contains(problem), "{problems} lacks {problem}");
     }
     assert_eq!(message::<Step>().check("{").unwrap_err().list()[0].place, "the description");
+
     let saved = format!("\u{feff}{}", message::<Step>().describe().unwrap().replace('\n', "\r\n"));
     assert_eq!(message::<Step>().check(&saved), Ok(()));
     let conflict = message::<Step>().check("{\n<<<<<<< HEAD\n").unwrap_err().to_string();
@@ -295,6 +297,7 @@ fn a_leftover_waiver_fails_the_test() {
     std::fs::write(&file, state::<Post, 0>().describe().unwrap()).unwrap();
     release.assert_follows(&file);
     std::fs::write(&file, release.describe().unwrap()).unwrap();
+
     let panic = catch_unwind(AssertUnwindSafe(|| release.assert_follows(&file))).unwrap_err();
     assert!(
         panic

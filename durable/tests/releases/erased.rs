@@ -80,6 +80,7 @@ async fn a_turn_that_erases_an_unknown_field_or_variant_is_reported() {
         (json!({"tiers": ["Unknown", "Premium"]}), json!({}), Some("variant `Premium` of its state")),
         (json!({}), json!({"coupon": "winter"}), Some("field `coupon` of a row in `rows`")),
     ];
+
     let runs = cases.map(async |(state, row, lost)| {
         let store = Memory::default();
         let (node, _, new) = start::<File<Value>>(store.clone()).await;

@@ -64,6 +64,7 @@ where
         error.is_some()
     })
     .await;
+
     error.unwrap()
 }
 

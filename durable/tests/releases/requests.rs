@@ -56,6 +56,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static, const TAKES_UNR
                 }
             }
         }
+
         Vec::new()
     }
 

@@ -58,6 +58,7 @@ impl<const VERSION: u32> Durable for Book<VERSION> {
 
     async fn handle(&mut self, entry: Entry, ctx: &mut Turn<Self>) -> Option<u64> {
         const OWED: Map<u32, u64> = Map::new("owed");
+
         let map = |owed| match owed {
             Owed::Euros => OWED.version(0),
             Owed::EurosOrCents => OWED.version(0).reads(1),
@@ -71,6 +72,7 @@ impl<const VERSION: u32> Durable for Book<VERSION> {
                 .version(3)
                 .migrate(|old| Ok(old.read::<u64>()? * [1_000, 10][old.version() as usize])),
         };
+
         let lines = Log::new("lines").version(VERSION.min(1)).migrate(to_cents);
         match entry {
             Entry::Put(owed, key, value) => ctx.map(map(owed)).put(&key, &value).ok().map(|()| value),
@@ -134,6 +136,7 @@ async fn a_new_key_type_is_refused_after_an_import_but_not_after_a_deletion() {
     book.call(Entry::Put(Owed::Euros, 1, 7)).await.unwrap();
     let archive = hub.durables().archive().unwrap();
     let records = archive.export("book", None).await.unwrap().records;
+
     book.delete().await.unwrap();
     assert_eq!(book.call(Entry::PutSigned).await, Ok(Some(1)));
     assert_error(
@@ -141,6 +144,7 @@ async fn a_new_key_type_is_refused_after_an_import_but_not_after_a_deletion() {
         ErrorKind::Unreadable,
         "`owed` has a key of the type `i64`, not `u64`",
     );
+
     crate::support::until("it is imported", async || {
         archive.import("book", &records, true).await.unwrap().written == 1
     })

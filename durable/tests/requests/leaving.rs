@@ -11,6 +11,7 @@ impl Office {
     async fn partner(&self, dir: &TempDir) -> Self {
         let partner = Self::on(node("n2", Some(&self.node)).await, dir).await;
         partner.hub.ready().await.unwrap();
+
         let has_labels = || {
             self.hub
                 .operator()
@@ -20,6 +21,7 @@ impl Office {
                 .filter(|it| !it.labels.is_empty())
                 .count()
         };
+
         until("both nodes offer to host", async || has_labels() == 2).await;
         partner
     }
@@ -36,6 +38,7 @@ async fn a_leave_waits_for_running_attempts_and_another_node_takes_the_queue() {
     let dir = TempDir::new().unwrap();
     let first = Office::open(&dir).await;
     first.occupy().await;
+
     let queued = first.call("queued", Step::Run("fine".into())).await;
     let second = first.partner(&dir).await;
     let meanwhile = async {
@@ -48,6 +51,7 @@ async fn a_leave_waits_for_running_attempts_and_another_node_takes_the_queue() {
         first.outside.gate.add_permits(1);
     };
     assert_eq!(tokio::join!(first.node.try_leave(LONG), meanwhile).0.unwrap(), 0);
+
     for id in ["a", "b", "queued"] {
         assert_eq!(second.results(id, 1).await, ["\"done\""]);
     }
@@ -60,6 +64,7 @@ async fn the_last_node_stores_its_results_and_begins_no_retry() {
     let dir = TempDir::new().unwrap();
     let office = Office::open(&dir).await;
     let keys = office.begin("polite fine").await;
+
     office.node.leave(LONG).await.unwrap();
     assert_eq!(office.attempts(), keys);
     let office = Office::open(&dir).await;
@@ -119,6 +124,7 @@ async fn a_drain_counts_running_attempts_and_interrupts_none() {
     first.begin("slow").await;
     let second = first.partner(&dir).await;
     assert!(first.hub.operator().drain(Duration::from_millis(500)).await.unwrap() >= 1);
+
     first.outside.gate.add_permits(1);
     assert_eq!((second.results("a", 1).await, second.attempts()), (vec!["\"done\"".to_owned()], vec![]));
 }
@@ -139,6 +145,7 @@ async fn a_leave_does_not_wait_for_the_shards_of_a_paused_hub() {
     let first = Office::open(&dir).await;
     first.call("a", Step::NameSender).await;
     first.hub.operator().pause().await.unwrap();
+
     let _second = first.partner(&dir).await;
     let left = tokio::time::timeout(LONG / 2, first.node.leave(LONG)).await;
     left.unwrap().unwrap();
@@ -151,6 +158,7 @@ async fn a_leave_that_would_lose_last_copies_interrupts_no_attempt() {
     let keys = office.begin("slow fine").await;
     let _outsider = node("n2", Some(&office.node)).await;
     until("the other node is up", async || !office.node.last_copies().await.unwrap().is_empty()).await;
+
     let refused = office.node.try_leave(Duration::from_secs(3)).await;
     assert!(matches!(refused, Err(driver::LeaveError::LastCopies(_))), "{refused:?}");
     office.outside.gate.add_permits(1);
@@ -162,6 +170,7 @@ async fn a_hurried_leave_does_not_wait_for_attempts() {
     let dir = TempDir::new().unwrap();
     let office = Office::open(&dir).await;
     office.begin("slow fine").await;
+
     let layer = driver::layer::Layer::of(&office.hub);
     let meanwhile = async {
         office
@@ -172,6 +181,7 @@ async fn a_hurried_leave_does_not_wait_for_attempts() {
         assert!(!layer.has_begun_to_leave());
         layer.hurry_leave();
     };
+
     let (left, ()) = tokio::join!(tokio::time::timeout(LONG / 2, office.node.leave(LONG)), meanwhile);
     left.unwrap().unwrap();
 }

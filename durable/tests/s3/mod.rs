@@ -46,6 +46,7 @@ async fn a_versioned_bucket_conforms() {
         curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-X", "PUT", "--data", body, &target]);
         assert!(curl.status().unwrap().success(), "{target}");
     }
+
     let url = url.replacen("s3://test", "s3://versioned", 1);
     conformance::run(|| S3::new(&url).unwrap()).await.unwrap();
 }
@@ -66,6 +67,7 @@ async fn unfit_buckets_fail_the_start() {
 async fn an_existing_store_is_tested_at_each_start() {
     let Some(url) = prefix("tested") else { return };
     start(S3::new(&url).unwrap()).await.0.shutdown().await;
+
     let proxy = Proxy::before(&url);
     for (fault, words) in [
         (("DELETE", 403, "AccessDenied"), "s3:DeleteObject"),
@@ -78,12 +80,14 @@ async fn an_existing_store_is_tested_at_each_start() {
         let text = refusal(S3::new(&proxy.url).unwrap()).await;
         assert!(text.contains(words), "{text}");
     }
+
     *proxy.state.lock().unwrap() = proxy::State { ignores_conditions: true, ..Default::default() };
     assert!(
         refusal(S3::new(&proxy.url).unwrap())
             .await
             .contains("it lacks conditional writes")
     );
+
     proxy.state.lock().unwrap().refusal = Some(("", 503, "SlowDown"));
     start(S3::new(&proxy.url).unwrap()).await;
 }
@@ -95,6 +99,7 @@ async fn a_permission_that_is_withdrawn_fails_the_probe() {
     let (_node, hub) = start(S3::new(&proxy.url).unwrap()).await;
     proxy.state.lock().unwrap().refusal = Some(("DELETE", 403, "AccessDenied"));
     cart(&hub, "c").ask(add("milk")).await.unwrap();
+
     let failure = || hub.durables().store_failure().map(|error| error.to_string());
     until("the probe fails", async || failure().is_some_and(|text| text.contains("s3:DeleteObject"))).await;
     proxy.state.lock().unwrap().refusal = None;
@@ -107,9 +112,11 @@ async fn a_query_does_not_download_an_unchanged_record() {
     let proxy = Proxy::before(&url);
     let (_node, hub) = start(S3::new(&proxy.url).unwrap()).await;
     cart(&hub, "c").ask(add(&"x".repeat(110_000))).await.unwrap();
+
     for _ in 0..10 {
         assert_eq!(cart(&hub, "c").read(Items).await.unwrap().len(), 1);
     }
+
     let bytes = proxy.state.lock().unwrap().answered_bytes;
     assert!(bytes < 110_000, "{bytes}");
 }
@@ -122,6 +129,7 @@ async fn a_listing_does_not_read_the_placeholders_of_removed_children() {
     for id in ["a", "z"] {
         cart(&hub, id).ask(add("tea")).await.unwrap();
     }
+
     let (prefix, endpoint) = url.strip_prefix("s3://test/").unwrap().split_once("?endpoint=").unwrap();
     let bucket = AmazonS3Builder::from_env()
         .with_bucket_name("test")
@@ -136,12 +144,14 @@ async fn a_listing_does_not_read_the_placeholders_of_removed_children() {
             .await
             .map(drop)
     };
+
     stream::iter(0..1_100)
         .map(plant)
         .buffer_unordered(8)
         .try_collect::<()>()
         .await
         .unwrap();
+
     proxy.state.lock().unwrap().requests = 0;
     assert_eq!(hub.durables().list("cart", None, 9).await.unwrap(), ["a", "z"].map(|id| id.parse().unwrap()));
     let requests = proxy.state.lock().unwrap().requests;
@@ -154,6 +164,7 @@ async fn the_url_and_the_environment_are_checked() {
     if let Ok(url) = std::env::var("TEST_OPEN_STORE") {
         return println!("{:?}", async { S3::new(&url)?.open("shop", StoreId(1)).await }.await);
     }
+
     let Some(url) = prefix("environment") else { return };
     let (bare, endpoint) = url.split_once("?endpoint=").unwrap();
     let other = Proxy::before(&url);
@@ -176,6 +187,7 @@ async fn the_url_and_the_environment_are_checked() {
         if words.contains("AWS_PROFILE") {
             test.env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY");
         }
+
         let output =
             String::from_utf8(test.env("TEST_OPEN_STORE", url).envs(variables).output().unwrap().stdout).unwrap();
         assert!(output.contains(words), "{url}: {output}");

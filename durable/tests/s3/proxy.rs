@@ -38,6 +38,7 @@ impl Proxy {
                 thread::spawn(move || serve(&client, &server, &state));
             }
         });
+
         proxy
     }
 }
@@ -51,9 +52,11 @@ fn serve(mut client: &TcpStream, server: &str, state: &Mutex<State>) -> io::Resu
         .map_while(Result::ok)
         .take_while(|line| !line.is_empty())
         .collect();
+
     let len = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; len.unwrap_or(0)];
     input.read_exact(&mut body)?;
+
     let head = head.join("\r\n") + "\r\nconnection: close\r\n\r\n";
     let made_up = |status, body: &str| {
         let headers = format!("connection: close\r\netag: \"0\"\r\ncontent-length: {}", body.len());
@@ -62,14 +65,17 @@ fn serve(mut client: &TcpStream, server: &str, state: &Mutex<State>) -> io::Resu
     if let Some((_, status, code)) = state.lock().unwrap().refusal.filter(|(start, ..)| head.starts_with(start)) {
         return client.write_all(&made_up(status, &format!("<Error><Code>{code}</Code></Error>")));
     }
+
     let mut server = TcpStream::connect(server)?;
     let mut answer = Vec::new();
     server.write_all(&[head.as_bytes(), &body].concat())?;
     server.read_to_end(&mut answer)?;
+
     let mut state = state.lock().unwrap();
     if state.ignores_conditions && answer.starts_with(b"HTTP/1.1 412") {
         answer = made_up(200, "");
     }
+
     state.requests += 1;
     state.answered_bytes = state.answered_bytes + answer.len();
     client.write_all(&answer)

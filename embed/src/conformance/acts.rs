@@ -57,11 +57,13 @@ impl World<'_> {
             self.hurry_callers();
             self.run(millis(100))?;
         }
+
         let name = NAMES[node];
         let id = self.ids[child].clone();
         let hub = self.config.id.clone();
         let span = |longest: u64| millis(1 + longest * u64::from(amount) / 255);
         self.hurry_callers();
+
         match kind {
             Kind::Send => {
                 self.send(node, child, amount % 4 == 3, message);
@@ -131,6 +133,7 @@ impl World<'_> {
             Kind::Outage => {}
             Kind::LostPeer => self.lose_only_peer()?,
         }
+
         self.run(millis(300))?;
         self.wait_until_idle()
     }
@@ -144,6 +147,7 @@ impl World<'_> {
         let id = self.ids[child].clone();
         self.probes
             .add_line(format_args!("A caller starts {id} through {}", NAMES[node]));
+
         let kind = ChildKind::new("probe").map_err(|error| (Rule::Error, format!("{error}")))?;
         let children = [ChildSpec::new(id, kind, self.last_number.to_le_bytes())].into();
         let hub = self.config.id.clone();
@@ -170,9 +174,11 @@ impl World<'_> {
             }
             _ => Ok(()),
         };
+
         for process in self.hosts[node].process.iter_mut() {
             process.is_leaving = true;
         }
+
         self.run_until(is_answered)?;
         self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
         self.hurry_callers();
@@ -181,11 +187,13 @@ impl World<'_> {
             Request::TryLeave { hub: None, deadline: TIMEOUT, guards_last_copies: true },
             OpenRequest::Other,
         );
+
         self.run_until(is_answered)?;
         if let Some(stayed) = self.hosts[node].process.as_mut().filter(|process| !process.has_left) {
             stayed.is_leaving = false;
             return Ok(());
         }
+
         // The driver gets a second for its goodbye and its last writes.
         self.run(millis(1_000))?;
         self.probes.add_line(format_args!("{} has left", NAMES[node]));
@@ -211,6 +219,7 @@ impl World<'_> {
     /// n2 is cut off after the hello of n1, and before its registry.
     fn lose_only_peer(&mut self) -> Result<(), BrokenRule> {
         self.config.partition = Partition::Divergence;
+
         // This fixed case keeps every other check, which is more than a contract without a quorum demands.
         let needs_quorum = |check: &Check| matches!(check, Check::Single | Check::Tokens | Check::Stopped);
         self.probes
@@ -218,10 +227,12 @@ impl World<'_> {
             .keep_only(&Vec::from_iter(Check::ALL.iter().copied().filter(|check| !needs_quorum(check))));
         self.probes.add_line("The hub gets `divergence` instead");
         self.start_process(0)?;
+
         self.wait_until_idle()?;
         (0..CHILDREN).try_for_each(|child| self.start(0, child))?;
         self.wait_until_idle()?;
         self.start_process(1)?;
+
         let end = self.probes.now + TIMEOUT;
         while self
             .hub(1)
@@ -230,10 +241,12 @@ impl World<'_> {
         {
             self.run(Duration::from_micros(100))?;
         }
+
         self.probes.add_line("n2 has met n1, and is cut off");
         self.net.isolated_node = Some(1);
         self.run(TIMEOUT * 2)?;
         self.net.isolated_node = None;
+
         if self
             .hub(1)
             .is_some_and(|hub| hub.phase() != Phase::Joining && hub.registry().is_empty())
@@ -241,6 +254,7 @@ impl World<'_> {
             let text = "n2 begins without the registry of n1: report a dial as refused only if the host refuses";
             return Err((Rule::SecondCluster, text.into()));
         }
+
         Ok(())
     }
 
@@ -253,11 +267,13 @@ impl World<'_> {
             .map(|host| host.files.storage().is_bad_until)
             .max()
             .unwrap_or_default();
+
         self.run(healed.since(self.probes.now) + millis(3_000))?;
         self.probes.add_line("All nodes lose power");
         for node in 0..NODES {
             self.kill(node);
         }
+
         self.run(millis(1_000))?;
         (0..NODES)
             .filter(|node| *node != last)

@@ -89,6 +89,7 @@ impl Act {
             let (numbers, message) = numbers.split_first_chunk()?;
             return Some(Self { message: message.into(), ..Self::new(Kind::Send, *numbers) });
         }
+
         Some(Self::new(KINDS.iter().find(|(_, known)| *known == name)?.0, numbers.try_into().ok()?))
     }
 }
@@ -144,6 +145,7 @@ impl Case {
             acts.push(Act { message: message.into(), ..Act::new(kind, numbers) });
             bytes = rest;
         }
+
         Self { seed, acts }
     }
 
@@ -151,12 +153,14 @@ impl Case {
         if text == LOST_PEER {
             return Ok(Self::lost_peer());
         }
+
         let case = text.split_once(':').and_then(|(seed, acts)| {
             Some(Self {
                 seed: seed.parse().ok()?,
                 acts: acts.split_terminator(',').map(Act::parse).collect::<Option<_>>()?,
             })
         });
+
         case.ok_or_else(|| {
             let text = format!("{text:?} is no case: copy one from a failure, such as 7:move.0.1.20,crash.2.0.9");
             Failure::new((Rule::Error, text), &Self { seed: 0, acts: Vec::new() }, Vec::new())
@@ -169,6 +173,7 @@ impl fmt::Display for Case {
         if *self == Self::lost_peer() {
             return f.write_str(LOST_PEER);
         }
+
         let name = |kind: Kind| KINDS.iter().find(|(known, _)| *known == kind).map_or(SEND, |(_, name)| name);
         let act = |Act { kind, node, child, amount, message }: &Act| {
             let head = format!("{}.{node}.{child}.{amount}", name(*kind));

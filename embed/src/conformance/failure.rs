@@ -82,6 +82,7 @@ impl fmt::Display for Failure {
         if self.story.is_empty() {
             return Ok(());
         }
+
         writeln!(f, "\n")?;
         self.story.iter().try_for_each(|line| writeln!(f, "{line}"))?;
         if self.is_erratic {
@@ -89,6 +90,7 @@ impl fmt::Display for Failure {
             writeln!(f, "\nA second run of this case went differently. Look in your code for {causes}.")?;
         }
         write!(f, "\nTo repeat this run: {CASE_ENV_VAR}={} cargo test", self.case())?;
+
         // The test harness names each thread after its test.
         std::thread::current()
             .name()

@@ -89,6 +89,7 @@ impl Driver for Embedded<Probe> {
                 None
             }
         };
+
         Ok(self.pump(now, sockets, children)?.into_iter().filter_map(reply).collect())
     }
 
@@ -229,6 +230,7 @@ impl Conformance {
                 last.iter().try_for_each(|case| run(case, &mut summary))?;
             }
         }
+
         Ok(summary)
     }
 
@@ -249,8 +251,10 @@ impl Conformance {
                 begun += 1;
                 world.act(act)?;
             }
+
             world.wait_until_idle()
         };
+
         let outcome = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic
                 .downcast_ref::<String>()
@@ -259,10 +263,12 @@ impl Conformance {
             let panicked = (Rule::Error, std::format!("a panic: {}", text.unwrap_or("without a text")));
             Err(world.probes.broken.take().unwrap_or(panicked))
         });
+
         summary.aborted_moves += world.probes.aborted_moves;
         for check in Check::ALL {
             *summary.judged.entry(*check).or_default() += world.probes.checker.judged(*check);
         }
+
         let case = Case { seed: case.seed, acts: case.acts[..begun].to_vec() };
         outcome.map_err(|broken| Failure::new(broken, &case, world.probes.story.drain(..).collect()))
     }

@@ -94,6 +94,7 @@ impl Net {
                 .insert(dialling ^ 1, End { node: to, peer: from, link: None, arrivals: VecDeque::new() });
             self.send(now, dialling ^ 1, Arrival::Connection);
         }
+
         dialling
     }
 
@@ -143,6 +144,7 @@ impl Sockets for NodeSockets<'_> {
                 rejected.extend(end.link.is_none().then_some(*number));
             }
         }
+
         for number in rejected {
             self.remove(number);
         }
@@ -161,9 +163,11 @@ impl Sockets for NodeSockets<'_> {
                     Some((_, Arrival::Refused)) => SocketEvent::Refused(link),
                     _ => SocketEvent::Closed(link),
                 };
+
                 report(last);
                 return false;
             }
+
             true
         });
     }
@@ -174,6 +178,7 @@ impl Sockets for NodeSockets<'_> {
         self.net
             .ends
             .insert(dialling, End { node: self.node, peer, link: Some(link), arrivals: VecDeque::new() });
+
         if !self.net.ends.contains_key(&(dialling ^ 1)) {
             self.net.send(self.now, dialling, Arrival::Refused);
         }

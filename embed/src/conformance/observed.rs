@@ -93,6 +93,7 @@ impl<S: Scenario> Children for Observed<'_, S> {
                     .clone()
             }
         };
+
         let instance = Instance { spec, ..instance.clone() };
         let child = self
             .children
@@ -107,12 +108,14 @@ impl<S: Scenario> Children for Observed<'_, S> {
     fn serve(&mut self, pair: &mut Pair<S>, instance: &Instance) {
         self.probes.serve(&mut pair.probe, instance);
         pair.instance = Instance { spec: pair.instance.spec.clone(), ..instance.clone() };
+
         // `serve` may change an intact state, or put back the parts that `save` has taken out.
         let changed = pair
             .frozen
             .take()
             .filter(|before| **before != self.shared.scenario.state(&pair.child));
         self.children.serve(&mut pair.child, &pair.instance);
+
         let Some(before) = changed else { return };
         let after = self.shared.scenario.state(&pair.child);
         if after != *before {
@@ -132,6 +135,7 @@ impl<S: Scenario> Children for Observed<'_, S> {
         }
         self.probes.add_line(format_args!("{action} {}", show(message)));
         pair.used_at = self.probes.now;
+
         let mut reply = self.probes.handle(&mut pair.probe, operation)?;
         let result = self.children.handle(&mut pair.child, message);
         reply.push(result.is_err().into());
@@ -144,6 +148,7 @@ impl<S: Scenario> Children for Observed<'_, S> {
             .frozen
             .get_or_insert_with(|| self.shared.scenario.state(&pair.child).into())
             .clone();
+
         // The child goes first, so that an injected failure aborts the move after a complete `save`.
         let saved = self
             .probes
@@ -160,16 +165,19 @@ impl<S: Scenario> Children for Observed<'_, S> {
                 .load(&mut pair.probe, state)
                 .and_then(|()| self.children.load(&mut pair.child, state));
         }
+
         let (index, state) = split(state);
         let (of_probe, before) = &self.shared.saves[usize::try_from(number(index))?];
         self.probes.load(&mut pair.probe, of_probe)?;
         self.probes
             .require(&pair.instance, "load", self.children.load(&mut pair.child, state))?;
+
         let after = self.shared.scenario.state(&pair.child);
         if after != **before {
             let text = format_args!("has {after:?} after a move, but had {before:?}: check `save` and `load`");
             self.probes.blame(Rule::StateChanged, &pair.instance, text);
         }
+
         Ok(())
     }
 
@@ -189,6 +197,7 @@ impl<S: Scenario> Children for Observed<'_, S> {
             self.probes
                 .record(&pair.instance.spec.id, Event::Finished { node: &pair.instance.pid.node });
         }
+
         self.probes.stop(pair.probe, why);
         self.children.stop(pair.child, why);
     }

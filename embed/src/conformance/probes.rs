@@ -74,6 +74,7 @@ impl Probes {
         premises.moves_are_cold = is_cold;
         premises.some_hand_over = true;
         premises.all_hand_over = true;
+
         let checker = Checker::new(premises.checks());
         let (now, story, broken, stages, busy_until, refuses) = Default::default();
         Self {
@@ -150,10 +151,12 @@ impl Children for Probes {
             Some(Stage::Frozen) => Some("after its state was taken: return the mailbox with `ChildEvent::State`"),
             _ => Some("before `Children::serve`: a standby must wait for `Effect::Serve`"),
         };
+
         if let Some(when) = when {
             self.broken
                 .get_or_insert((Rule::NotFrozen, format!("{id} on {} handles a message {when}", pid.node)));
         }
+
         self.record(id, Event::Handled { instance: pid, operation });
         probe.operations.push(operation);
         Ok(message.to_vec())
@@ -164,6 +167,7 @@ impl Children for Probes {
         self.record(&probe.id, Event::Frozen { instance: &probe.pid });
         self.attempt(probe, "save")?;
         self.log_action(probe, format_args!("saves a state of {} messages", probe.operations.len()));
+
         let mut words = vec![probe.pid.to_string()];
         words.extend(probe.operations.iter().map(u64::to_string));
         Ok(words.join(" ").into())

@@ -60,6 +60,7 @@ impl<S: Scenario> Server<S> {
                 _ => Ok(rest.slice(1..)),
             }
         });
+
         if let Err(error) = self.shared.borrow_mut().scenario.replied(&child, &message, seen.as_deref()) {
             probes
                 .broken
@@ -78,6 +79,7 @@ impl<S: Scenario> Driver for Server<S> {
         let (choice, bytes) = drawn.split_first().unwrap_or((&0, &[]));
         let message = self.shared.borrow_mut().scenario.message(&child, *choice, bytes);
         *payload = [operation, &message].concat().into();
+
         let id = self.node.request(request);
         self.messages.insert(id, (child, message));
         id
@@ -89,10 +91,12 @@ impl<S: Scenario> Driver for Server<S> {
         let effects = self
             .node
             .pump(now, sockets, &mut Observed { shared: &mut shared, children, probes })?;
+
         let is_frame = self.next_frame_at <= now;
         if is_frame {
             self.next_frame_at = now + FRAME;
         }
+
         for (_, Pair { child, instance, .. }) in self.node.serving() {
             if is_frame && let Err(error) = shared.scenario.frame(now, children, child) {
                 probes.blame(Rule::Scenario, instance, format_args!("fails in a frame: {error}"));
@@ -101,6 +105,7 @@ impl<S: Scenario> Driver for Server<S> {
                 probes.blame(Rule::Scenario, instance, format_args!("fails your check: {error}"));
             }
         }
+
         drop(shared);
         let replies = effects.into_iter().filter_map(|effect| {
             let Effect::Reply { id, mut reply } = effect else { return None };

@@ -98,8 +98,10 @@ impl<'a> World<'a> {
         let mut config = HubConfig::new(valid(HubId::new("test")));
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
+
         let mut probes = Probes::new(is_cold);
         probes.add_line(format_args!("The hub has `majority:3`, and {} swap", if is_cold { "cold" } else { "hot" }));
+
         let host = |name| Host {
             name: valid(NodeId::new(name)),
             files: SimFiles::new(rng.random()),
@@ -133,13 +135,16 @@ impl<'a> World<'a> {
         let (now, Host { name, files, process: process @ None }) = (self.probes.now, &mut self.hosts[node]) else {
             return Ok(());
         };
+
         self.probes.add_line(format_args!("{name} starts"));
         let mut config = NodeConfig::new(name.clone(), NAMES[node]);
         config.join = NAMES.map(Into::into).into();
+
         let cookie = valid(Cookie::new("the secret of the conformance test"));
         let boot = Boot(now.0 / 1_000 + 1);
         let setup = Setup::with_seed(config, self.config.clone(), cookie, boot, self.rng.random());
         files.storage().advance(now);
+
         let driver = (self.start)(setup, Box::new(files.clone()));
         let driver = driver.map_err(|error| (Rule::Error, format!("{name} cannot start: {error}")))?;
         let (turns, confirmed, listed, open, was_ready, is_leaving, has_left) = Default::default();
@@ -186,6 +191,7 @@ impl<'a> World<'a> {
             }
             OpenRequest::Other => {}
         }
+
         process.open.insert(id, open);
         process.wakes_at = Some(self.probes.now);
     }
@@ -196,6 +202,7 @@ impl<'a> World<'a> {
         let id = self.ids[child].clone();
         let Some(copy) = self.hub(node).and_then(|hub| hub.registry().lookup(&id)?.placements.pop()) else { return };
         let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return };
+
         let request = process
             .driver
             .request(Request::Monitor { hub, id: id.clone(), pid: copy.pid.clone() });
@@ -216,6 +223,7 @@ impl<'a> World<'a> {
                 return Ok(());
             };
             self.probes.now = self.probes.now.max(now);
+
             match turns.iter().position(|due| *due == Some(now)) {
                 Some(node) => self.turn(node)?,
                 None if self.next_check_at == now => {
@@ -281,6 +289,7 @@ impl<'a> World<'a> {
                 let text = format!("{name} sends `Input::Persisted` for write {confirmed}, but no write has succeeded");
                 return Err((Rule::ConfirmedEarly, text));
             }
+
             for (id, listed) in self.ids.iter().zip(&mut process.listed) {
                 let start = hub
                     .registry()
@@ -301,6 +310,7 @@ impl<'a> World<'a> {
     fn answered(&mut self, node: usize, id: RequestId, reply: &Reply) {
         let Host { name: node, process: Some(process), .. } = &mut self.hosts[node] else { return };
         process.has_left |= matches!(reply, Reply::Left(_));
+
         let (child, event) = match (process.open.remove(&id), reply) {
             (Some(OpenRequest::Start(child, start)), Reply::Start(reply)) => {
                 (child, Event::Started { node, start, outcome: Outcome::of_start(reply, &self.ids[child]) })
@@ -320,6 +330,7 @@ impl<'a> World<'a> {
                 let may_have_been_handled = error.may_have_been_handled();
                 self.probes
                     .record(&self.ids[child], Event::Failed { operation, may_have_been_handled });
+
                 if let Some((_, text)) = self.probes.broken.as_mut().filter(|_| was_sound) {
                     *text += &format!(" on {node}: {error}");
                 }
@@ -337,6 +348,7 @@ impl<'a> World<'a> {
         if self.rng.random_ratio(1, 4) {
             self.probes.busy_until = now + Duration::from_millis(self.rng.random_range(1..60));
         }
+
         let node = self.rng.random_range(0..NODES);
         let child = self.rng.random_range(0..CHILDREN);
         if self.takes_messages(node) {
@@ -358,6 +370,7 @@ impl<'a> World<'a> {
         if !self.takes_messages(node) {
             return;
         }
+
         self.last_number += 1;
         let hub = self.config.id.clone();
         let to = Target::Child(self.ids[child].clone());
@@ -381,6 +394,7 @@ impl<'a> World<'a> {
             let text = "without `Input::Disk`, so its quorum will not return from a stop of all nodes";
             return Err((Rule::NoDisk, format!("{name} has opened its hub {text}")));
         }
+
         for (id, found) in hub.registry().iter() {
             for copy in found.placements.iter().filter(|copy| copy.pid.node == *name) {
                 if let Some(Stage::Standby(listed_at)) = self.probes.stages.get_mut(&copy.pid)
@@ -391,6 +405,7 @@ impl<'a> World<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -408,12 +423,14 @@ impl<'a> World<'a> {
                 Ok(()) if !process.open.is_empty() => return stuck("a request has no reply"),
                 Ok(()) => {}
             }
+
             for (id, found) in hub.registry().iter() {
                 let start = found.spec.as_deref().map(start_of);
                 self.probes.record(id, Event::Listed { node: name, start });
                 part.lists(name, id, start, &found.placements);
             }
         }
+
         self.probes
             .checker
             .judge(&part)

@@ -63,6 +63,7 @@ impl Files for Dir {
             drop(lock);
             drop(done.send(outcome));
         };
+
         if let Err(error) = thread::Builder::new().name("data".to_owned()).spawn(write) {
             drop(unstarted.send(Err(error)));
         }
@@ -96,6 +97,7 @@ fn lock(dir: &Path) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(&dir)?;
+
     // Sync the entries that lead here, or a synced file could be unreachable after a crash. The process may lack the
     // permission to open a parent.
     for parent in dir.ancestors().skip(1).take(new.max(1)) {
@@ -107,6 +109,7 @@ fn lock(dir: &Path) -> io::Result<File> {
             }
         })?;
     }
+
     let lock = create(&dir.join("lock"))?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
@@ -132,6 +135,7 @@ fn replace(dir: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
         fs::rename(&unfinished, path)?;
         sync_dir(dir)
     };
+
     // A partial file would keep a full disk full.
     write().inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
@@ -140,6 +144,7 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     if cfg!(not(unix)) {
         return Ok(());
     }
+
     match File::open(dir)?.sync_all() {
         // Some file systems cannot sync directories.
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),

@@ -50,6 +50,7 @@ impl Tcp {
     pub fn bind(addr: impl ToSocketAddrs) -> io::Result<Self> {
         let listener = TcpListener::bind(addr)?;
         listener.set_nonblocking(true)?;
+
         let (streams, dials, names) = Default::default();
         Ok(Self {
             listener,
@@ -87,6 +88,7 @@ fn dial(seed: Addr, is_name: bool, news: &Sender<DialEvent>) -> io::Result<TcpSt
         };
         drop(news.send(DialEvent::Search(event)));
     }
+
     let mut is_refused = !addrs.is_empty();
     for addr in addrs {
         match TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT) {
@@ -94,6 +96,7 @@ fn dial(seed: Addr, is_name: bool, news: &Sender<DialEvent>) -> io::Result<TcpSt
             Err(error) => is_refused &= error.kind() == ErrorKind::ConnectionRefused,
         }
     }
+
     Err(if is_refused {
         ErrorKind::ConnectionRefused
     } else {
@@ -124,6 +127,7 @@ impl Sockets for Tcp {
                 }
             }
         }
+
         for (link, stream) in &mut self.streams {
             for _ in 0..MAX_READS {
                 match stream.read(&mut self.buffer).map_err(|error| error.kind()) {
@@ -146,6 +150,7 @@ impl Sockets for Tcp {
             drop(news.send(DialEvent::Search(SearchEvent::LookingUp { seed: seed.clone() })));
         }
         self.dials.insert(link, true);
+
         let dial = move || drop(news.send(DialEvent::Dialled(link, dial(seed, is_name, &news))));
         if self.dials.len() > limits::MEMBERS || thread::Builder::new().name("dial".to_owned()).spawn(dial).is_err() {
             tracing::warn!(addr, "a dial fails, because this process has no thread for it");

@@ -64,6 +64,7 @@ fn watches(inputs: &[Input]) -> Vec<RequestId> {
             None
         }
     };
+
     inputs.iter().filter_map(id).collect()
 }
 
@@ -124,6 +125,7 @@ fn refused_watch_is_reported_in_the_next_run() {
     let id = watches(&host.apply(start))[0];
     host.apply(Effect::Reply { id, reply: Reply::Ended(Err(MonitorError::TooMany(1))) });
     assert!(host.2.0.is_empty() && host.1.has_work());
+
     host.1.run(&mut host.2, 1);
     assert_eq!(host.2.0, ["a"]);
 }

@@ -16,6 +16,7 @@ fn failure(test: Conformance, defect: Defect) -> Failure {
 fn embedded_passes_and_every_check_judges() {
     let summary = Conformance::new().seeds(0..size(6, 300)).run(Embedded::new).unwrap();
     println!("{summary:?}");
+
     // The conformance test records no events for the checks of mail.
     let of_mail = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
     assert_eq!(
@@ -36,6 +37,7 @@ fn embedded_passes_without_a_disk() {
 fn node_that_loses_its_only_peer_before_the_registry_founds_no_cluster() {
     let test = Conformance::new().case("lost-peer");
     test.run(Embedded::new).unwrap();
+
     // A first start founds a cluster on purpose, which shows that the cut precedes the registry.
     let founder = |mut setup: Setup, files| {
         setup.hub.first_start = true;
@@ -96,6 +98,7 @@ fn failure_is_shrunk_and_its_case_repeats_it() {
     let acts = [0, 7, 0, 0, 9, 11, 1, 0, 9, 0, 2, 1, 0, 8, 0, 0, 9];
     let found = failure(Conformance::new().bytes(&acts), Defect::ServeIgnored);
     assert_eq!(found.case(), "0:move.2.1.0");
+
     let text = found.to_string();
     for words in ["An operator moves bob to", "loads a state", "DRIVER_CASE=0:move.2.1.0 cargo test conformance::"] {
         assert!(text.contains(words), "{text}");

@@ -94,6 +94,7 @@ impl Custom {
             }
             _ => {}
         }
+
         Ok(Self {
             defect,
             hub,
@@ -131,6 +132,7 @@ impl Custom {
                     self.instances
                         .insert(sequence, Running { instance, probe, serves: !standby, mailbox: Vec::new() });
                 });
+
                 let failed = |error| ChildEvent::StartFailed { reason: text(error) };
                 self.report(sequence, started.map_or_else(failed, |()| ChildEvent::Started));
             }
@@ -150,6 +152,7 @@ impl Custom {
                     running.serves = false;
                     queued.extend(running.mailbox.drain(..).filter(|_| self.defect != Defect::MailboxDropped));
                 }
+
                 let state = probes.save(&mut running.probe).map(Into::into).map_err(text);
                 self.report(sequence, ChildEvent::State { attempt, state, queued });
             }
@@ -165,6 +168,7 @@ impl Custom {
             }
             _ => {}
         }
+
         None
     }
 
@@ -178,6 +182,7 @@ impl Custom {
                 }
             }
         }
+
         for (sequence, event) in replies {
             self.report(sequence, event);
         }
@@ -203,6 +208,7 @@ impl Driver for Custom {
         if self.defect == Defect::ClockGoesBack && now > Time::from_millis(12_500) {
             now.0 -= 12_000_000;
         }
+
         let Self { node, links, .. } = self;
         sockets.accept(&mut || links.accepted(now, node));
         sockets.poll(&mut |event| match event {
@@ -211,6 +217,7 @@ impl Driver for Custom {
             SocketEvent::Closed(link) => links.closed(link),
             _ => {}
         });
+
         let mut tick = Some(Input::Tick);
         let mut effects = Effects::new();
         let mut replies = Vec::new();
@@ -221,6 +228,7 @@ impl Driver for Custom {
                     self.inputs
                         .push_back(Input::Persisted { hub: self.hub.clone(), number: *number });
                 }
+
                 match self
                     .links
                     .apply(now, &self.node, effect)
@@ -231,15 +239,18 @@ impl Driver for Custom {
                 }
             }
         }
+
         self.handle_messages(probes);
         self.disk.poll(now, &self.node, &mut self.files);
         self.links.write(now, |link, bytes| sockets.write(link, bytes));
+
         while let Some(job) = self.links.socket() {
             match job {
                 Socket::Connect(link, addr) => sockets.connect(link, &addr),
                 Socket::Close(link) => sockets.close(link),
             }
         }
+
         Ok(replies)
     }
 

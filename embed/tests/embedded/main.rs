@@ -32,6 +32,7 @@ fn fuzz_target_passes_on_its_seeds_and_on_random_bytes() {
     for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/seeds/embedded")).unwrap() {
         fuzz::run(&std::fs::read(seed.unwrap().path()).unwrap());
     }
+
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
     for _ in 0..size(100, 3_000) {
         fuzz::run(&Vec::from_iter((0..rng.random_range(0..80)).map(|_| rng.random())));

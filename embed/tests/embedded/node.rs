@@ -73,15 +73,18 @@ impl Game {
     fn new(setup: Setup, files: Memory) -> Self {
         let mut game = Game(Embedded::new(setup, files).unwrap(), Counters::default());
         assert_eq!(game.0.readiness(), Err(NotReady::Joining));
+
         for _ in 0..5 {
             drop(game.pump());
         }
         game.0
             .start(["a", "b"].map(|name| ChildSpec::new(id(name), Kind::new("counter").unwrap(), [])));
+
         for _ in 0..5 {
             drop(game.pump());
         }
         assert_eq!(game.0.serving().count(), 2);
+
         game
     }
 
@@ -89,6 +92,7 @@ impl Game {
         let now = self.0.now() + Duration::from_millis(300);
         let effects = self.0.pump(now, &mut Wire::default(), &mut self.1).unwrap().into_iter();
         assert_eq!(self.0.node().breaches(), []);
+
         effects
             .filter_map(|it| {
                 if let Effect::Reply { id, reply } = it {
@@ -111,6 +115,7 @@ fn full_mailbox_refuses_calls_and_keeps_the_others() {
     setup.mailbox_capacity = 2;
     let mut game = Game::new(setup, Memory::default());
     game.1.is_busy = true;
+
     let calls = [(); 3].map(|()| game.0.call(id("a"), "x", MINUTE));
     assert_eq!(game.pump(), [(calls[2], Reply::Call(Err(CallError::Overloaded(id("a")))))]);
     game.1.is_busy = false;
@@ -121,11 +126,13 @@ fn full_mailbox_refuses_calls_and_keeps_the_others() {
 fn call_that_is_open_when_the_node_has_left_fails_once() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;
+
     let call = game.0.call(id("a"), "x", MINUTE);
     let guarded = game
         .0
         .call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);
     game.0.leave(MINUTE);
+
     let mut answers = Vec::new();
     for _ in 0..300 {
         answers.extend(game.pump().into_iter().filter(|(id, _)| [call, guarded].contains(id)));
@@ -139,6 +146,7 @@ fn call_that_is_open_when_the_node_has_left_fails_once() {
 fn flooded_child_starves_neither_the_frame_nor_another_child() {
     let mut setup = setup("n", 1);
     setup.messages_per_pump = 2;
+
     let mut game = Game::new(setup, Memory::default());
     let flood = [(); 100].map(|()| game.0.call(id("a"), "x", MINUTE));
     let other = game.0.call(id("b"), "x", MINUTE);
@@ -155,13 +163,16 @@ fn inherited_mailbox_enters_a_smaller_one_without_loss() {
             .request(Request::Cast { hub: "n".parse().unwrap(), to: Target::Child(id("a")), payload: "x".into() });
     }
     game.pump();
+
     let sequence = game.0.serving().find(|(it, _)| it.spec.id == id("a")).unwrap().0.pid.sequence;
     game.0.end(sequence, ExitReason::Normal);
     game.1.is_busy = false;
     game.1.mailbox_capacity = Some(4);
+
     for _ in 0..40 {
         drop(game.pump());
     }
+
     let call = game.0.call(id("a"), "x", MINUTE);
     assert_eq!(game.pump(), [(call, counted(21))]);
 }
@@ -172,9 +183,11 @@ fn failed_child_leaves_its_mailbox_to_the_next_instance() {
     game.1.is_busy = true;
     let call = game.0.call(id("a"), "x", MINUTE);
     game.pump();
+
     let sequence = game.0.serving().find(|(it, _)| it.spec.id == id("a")).unwrap().0.pid.sequence;
     assert_eq!(game.0.end(sequence, ExitReason::Error("broken".into())), Some(0));
     assert_eq!(game.0.end(sequence, ExitReason::Normal), None);
+
     game.1.is_busy = false;
     assert_eq!(game.pump(), [(call, counted(1))]);
 }
@@ -184,6 +197,7 @@ fn error_of_a_child_and_unknown_service_reach_the_caller() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     let call = game.0.call(id("a"), "", MINUTE);
     assert_eq!(game.pump(), [(call, Reply::Call(Err(CallError::Failed(id("a"), "an empty message".into()))))]);
+
     let hub = game.0.hub().unwrap().config().id.clone();
     let node = game.0.node().member().node.clone();
     let to = Target::Pid(id("health"), Pid::services(node));
@@ -199,6 +213,7 @@ fn unreadable_spec_is_reported_once() {
     let mut instances = Instances::new(1);
     game.0.start([ChildSpec::new(id("c"), Kind::new("other").unwrap(), [])]);
     game.pump();
+
     let hub = game.0.hub().unwrap().config().id.clone();
     for child in ["a", "c", "c"] {
         instances.apply(game.0.node(), &mut game.1, Effect::RegistryChanged { hub: hub.clone(), id: id(child) });
@@ -215,12 +230,14 @@ fn leave_saves_the_last_start_and_ends_the_children() {
     game.pump();
     game.0.start([ChildSpec::new(id("d"), Kind::new("counter").unwrap(), [])]);
     game.0.leave(MINUTE);
+
     let mut pumps = 0..100;
     while !game.0.has_left() {
         pumps.next().expect("the node leaves");
         game.pump();
     }
     assert!(game.0.is_saved() && game.0.serving().count() == 0);
+
     let mut again = Game(Embedded::new(setup("n", 2), files).unwrap(), Counters::default());
     again.pump();
     assert_eq!(again.0.hub().unwrap().registry().len(), 4);
@@ -230,13 +247,16 @@ fn leave_saves_the_last_start_and_ends_the_children() {
 fn bad_files_and_settings_are_named() {
     let files = Memory::default();
     Game::new(setup("n", 1), files.clone());
+
     let error = |setup| Embedded::<u8>::new(setup, files.clone()).unwrap_err().to_string();
     let mut other = setup("n", 2);
     other.cluster = "other".into();
     assert!(error(other).contains(r#"belongs to cluster "default", and the node to "other""#));
+
     let mut idle = setup("n", 2);
     idle.messages_per_pump = 0;
     assert!(error(idle).contains("messages_per_pump = 0: must be at least 1"));
+
     files.0.lock().unwrap().values_mut().next().unwrap().pop();
     let text = error(setup("n", 2));
     assert!(
@@ -262,16 +282,19 @@ fn monitors_report_an_idle_child_and_a_leave() {
     game.1.idle_timeout = Some(Duration::from_secs(3));
     game.0.start([ChildSpec::new(id("c"), Kind::new("counter").unwrap(), [])]);
     game.pump();
+
     let [a, c] = ["a", "c"].map(|name| {
         let pid = game.0.serving().find(|(it, _)| it.spec.id == id(name)).unwrap().0.pid.clone();
         game.0.monitor(id(name), pid)
     });
+
     for count in 1..4 {
         let call = game.0.call(id("c"), "x", MINUTE);
         assert_eq!(Vec::from_iter((0..10).flat_map(|_| game.pump())), [(call, counted(count))]);
     }
     assert_eq!(Vec::from_iter((0..10).flat_map(|_| game.pump())), [(c, Reply::Ended(Ok(EndReason::Idle)))]);
     assert_eq!(game.0.serving().count(), 2);
+
     game.0.leave(MINUTE);
     let answers = (0..300).flat_map(|_| game.pump()).filter(|(id, _)| *id == a);
     assert_eq!(Vec::from_iter(answers), [(a, Reply::Ended(Ok(EndReason::Left)))]);
@@ -294,6 +317,7 @@ fn node_without_children_names_the_setting_that_keeps_them_away() {
         if turn == 5 {
             node.call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);
         }
+
         let effects = node.pump(node.now() + Duration::from_millis(300), &mut Wire::default(), &mut NoChildren::new());
         answers.extend(
             effects

@@ -72,6 +72,7 @@ fn node_joins_by_host_name_and_a_duplicate_name_is_reported() {
         first.pump().and(second.pump()).unwrap();
         second.0.hub().filter(|hub| hub.view().len() == 2).map(drop)
     });
+
     let mut impostor = Process::new("b", 3, &[&seed]);
     let error = until(|| first.pump().and(second.pump()).map(|()| impostor.pump().err()).unwrap());
     assert!(matches!(error, EmbedError::NameTaken { .. }), "{error}");
@@ -87,6 +88,7 @@ fn node_founds_no_cluster_while_its_seed_does_not_resolve() {
             .ok()
             .filter(|()| alone.0.readiness() == Err(NotReady::LookUpFailed))
     });
+
     for _ in 0..20_000 / STEP.as_millis() {
         alone.pump().unwrap();
     }

@@ -116,6 +116,7 @@ fn finds(tests: impl IntoIterator<Item = Conformance>, bug: Variant, rule: Rule,
     println!("{failure}");
     assert!(failure.rule() == rule && failure.to_string().contains(words) && !failure.case().contains(','));
     assert_eq!(Conformance::new().case(&failure.case()).simulate(|| bug).unwrap_err(), failure);
+
     failure
 }
 
@@ -123,6 +124,7 @@ fn finds(tests: impl IntoIterator<Item = Conformance>, bug: Variant, rule: Rule,
 fn correct_children_pass_and_every_check_judges() {
     let summary = Conformance::new().seeds(0..size(6, 500)).simulate(|| Game).unwrap();
     println!("{summary:?}");
+
     // The conformance test records no events for the checks of mail.
     let of_mail = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
     assert!(
@@ -131,6 +133,7 @@ fn correct_children_pass_and_every_check_judges() {
                 .iter()
                 .all(|check| summary.judged(*check) > 0 || of_mail.contains(check))
     );
+
     for test in random_inputs(size(2, 60)) {
         drop(test.simulate(|| Game).unwrap());
     }

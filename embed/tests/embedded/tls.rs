@@ -37,6 +37,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         let key = KeyPair::generate().unwrap();
         params.subject_alt_names = vec![SanType::URI(format!("processhub://default/{name}").try_into().unwrap())];
+
         let texts = [params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem(), self.0.pem()];
         for (path, text) in [&files.certificate, &files.key, &files.authority].into_iter().zip(texts) {
             fs::write(path, format!("\u{feff}{}", text.trim_end().replace('\n', "\r\n"))).unwrap();
@@ -58,6 +59,7 @@ impl Authority {
 fn setup(name: &str) -> Setup {
     let mut setup = crate::fuzz::setup("hub", name.as_bytes()[0]);
     let is_first = name == "a";
+
     setup.node.name = name.parse().unwrap();
     setup.node.advertise = name.into();
     setup.node.weight = is_first.into();
@@ -154,12 +156,14 @@ fn written_bytes_arrive_without_a_further_turn_of_the_writer() {
         let mut seen = handshake(&mut ends);
         let mut sent = [0; 2];
         assert_eq!(seen[0].secured, Some((seen[1].secured.as_ref().unwrap().0, vec!["b".parse().unwrap()])));
+
         for _ in 0..3_000 {
             for (end, sent) in ends.iter_mut().zip(&mut sent) {
                 while let len @ 1.. = end.write(LINK, &data[*sent..]) {
                     *sent += len;
                 }
             }
+
             for side in 0..2 {
                 seen[side].poll(&mut ends[side]);
             }
@@ -176,6 +180,7 @@ fn close_is_announced_and_later_bytes_are_ignored() {
     let [_, mut seen] = handshake(&mut ends);
     let [mut a, mut b] = ends;
     assert_eq!(a.write(LINK, b"bye"), 3);
+
     a.close(LINK);
     b.get_mut().open[&LINK][0].borrow_mut().extend([7; 10_000]);
     seen.poll(&mut b);
@@ -190,6 +195,7 @@ fn both_sides_explain_a_foreign_certificate_until_its_files_are_replaced() {
     let [a, b] = handshake(&mut ends);
     assert_eq!(a.end, "another authority has signed the certificate");
     assert!(b.end.contains("does not take this node's certificate"), "{}", b.end);
+
     ours.write("b", &foreign.files("b"));
     until(|| handshake(&mut ends)[1].secured.take());
 }
@@ -205,6 +211,7 @@ fn unusable_files_are_explained() {
             .to_string()
     };
     assert!(error().contains("node.pem, which cannot be read"));
+
     authority.write("b", &files);
     assert!(error().contains("is not for processhub://default/a"));
     fs::write(&files.key, b"\xff\xfe-\0").unwrap();
@@ -252,6 +259,7 @@ impl Cluster {
             assert_eq!(self.caller.node().breaches(), []);
             self.caller.pump(now, &mut self.ends[1], &mut NoChildren::new()).unwrap()
         });
+
         effects
             .filter_map(|it| {
                 if let Effect::Reply { id, reply } = it {
@@ -280,6 +288,7 @@ fn stalled_handshakes_end_and_keep_no_member_out() {
     }
     cluster.run(300);
     assert_eq!((cluster.caller.readiness(), cluster.ends[0].get_mut().open.len()), (Ok(()), 101));
+
     cluster.run(300);
     assert_eq!(cluster.ends[0].get_mut().open.len(), 1);
 }
@@ -292,12 +301,15 @@ fn call_that_races_with_an_idle_removal_starts_the_child_again() {
     let spec = ChildSpec::new(ChildId::new("c").unwrap(), Kind::new("counter").unwrap(), []);
     cluster.counters.idle_timeout = Some(Duration::from_millis(200));
     cluster.run(300);
+
     for pause in 15..35 {
         cluster.caller.call_or_start(spec.clone(), "x", timeout);
         assert_eq!(cluster.run(pause).len(), 1);
+
         // The node `a` runs one frame ahead, so a removal may be on its way.
         let now = cluster.a.now() + Duration::from_millis(10);
         cluster.a.pump(now, &mut cluster.ends[0], &mut cluster.counters).unwrap();
+
         let is_listed = cluster.caller.hub().unwrap().registry().lookup(&spec.id).is_some();
         let plain = cluster.caller.call(spec.id.clone(), "x", timeout);
         let guarded = cluster.caller.call_or_start(spec.clone(), "x", timeout);

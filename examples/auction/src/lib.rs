@@ -58,6 +58,7 @@ impl Lot {
         if ctx.time_left("close") < Some(EXTENSION) {
             self.due = Self::close_in(EXTENSION, ctx);
         }
+
         if self.best.as_ref().is_none_or(|best| bid.amount > best.amount) {
             self.best = Some(bid.clone());
         }
@@ -108,6 +109,7 @@ impl Agent {
         if self.diary.news.is_empty() {
             ctx.set_timer("raise", self.pause, AgentMessage::Raise);
         }
+
         self.diary.news.push(if let Update::Event(_, news) = update {
             Some(News::clone(&news))
         } else {
@@ -125,6 +127,7 @@ impl Agent {
                 .await?;
             self.diary.offered += 1;
         }
+
         Ok(())
     }
 

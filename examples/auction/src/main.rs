@@ -13,6 +13,7 @@ async fn main() -> Result<(), BoxError> {
     let [_, name, listen, join @ ..] = &args[..] else {
         return Err("usage: [SELL=LOT] auction NAME OWN_ADDRESS PEER_ADDRESS...".into());
     };
+
     let signals = Signals::new();
     let node = Node::builder(name).listen(listen).join(join).start().await?;
     let hub = auction::open(&node).await?;
@@ -23,6 +24,7 @@ async fn main() -> Result<(), BoxError> {
                 .inspect_err(|error| eprintln!("the sale has failed: {error}"))
         });
     }
+
     Ok(signals.leave(&node).await?)
 }
 
@@ -35,10 +37,12 @@ async fn sell(hub: Hub, lot: String) -> Result<(), BoxError> {
     let hire = |name| hub.get_or_start::<Agent>(format!("{lot}-{name}"), (lot.clone(), Duration::from_millis(300)));
     let agents = [hire("a").await?, hire("b").await?];
     tokio::time::sleep(Duration::from_secs(30)).await;
+
     for agent in &agents {
         agent.withdraw().await?;
     }
     println!("{lot}: {:?}", sold.await);
+
     for agent in &agents {
         let diary = agent.diary().await?;
         let seen = diary
@@ -48,5 +52,6 @@ async fn sell(hub: Hub, lot: String) -> Result<(), BoxError> {
             .count();
         println!("{} has made {} bids, and has seen {seen}", agent.id(), diary.offered);
     }
+
     Ok(())
 }

@@ -26,6 +26,7 @@ impl Process {
             .args([&format!("n{number}"), &addresses[number]])
             .args(addresses)
             .stderr(std::process::Stdio::piped());
+
         let mut child = command.env("NO_COLOR", "1").spawn().unwrap();
         let lines = std::io::BufRead::lines(std::io::BufReader::new(child.stderr.take().unwrap()));
         std::thread::spawn(|| lines.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
@@ -89,6 +90,7 @@ async fn deploy_faulty_release(addresses: &[String], aborts: usize) -> Result<()
         .child::<Faulty<false>>()
         .start()
         .await?;
+
     until("enough moves are aborted", async || refused.iter().all(|it| it.load(Ordering::Relaxed) >= aborts)).await;
     Ok(node.try_leave(TIMEOUT).await.map(drop)?)
 }
@@ -108,6 +110,7 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
         .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
         .map(|it| it.local_addr().unwrap().to_string());
     let mut nodes = [0, 1, 2].map(|number| Process::start(number, &addresses));
+
     // The test is a fourth node, which runs no child.
     let node = Node::builder("test")
         .listen("127.0.0.1:0")
@@ -115,14 +118,17 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
         .weight(0)
         .start()
         .await?;
+
     let hub = auction::open(&node).await?;
     let has_members =
         async |count| until("all agree", async || hub.readiness().is_ok() && hub.members().len() == count).await;
     has_members(4).await;
+
     let mut children = Vec::new();
     let mut agents = Vec::new();
     for lot in (0..lots).map(|number| format!("lot{number}")) {
         children.push(hub.get_or_start::<Lot>(&lot, auction::EXTENSION).await?.id().clone());
+
         // The agents bid faster than the lot works, so its mailbox is never empty.
         for name in ["a", "b"] {
             let agent = hub
@@ -132,28 +138,34 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
             agents.push(agent.with_timeout(TIMEOUT));
         }
     }
+
     for agent in &agents {
         until("the agent bids", async || agent.diary().await.unwrap().offered > 0).await;
     }
     for child in children.iter().cycle().take(moves) {
         move_on(&hub, child).await?;
     }
+
     // The pins draw a lot and an agent to the faulty release.
     for child in &children[..2] {
         while move_on(&hub, child).await? != 0 {}
     }
+
     for (number, process) in nodes.iter_mut().enumerate().take(restarts) {
         process.terminate().await;
         if number == 0 {
             deploy_faulty_release(&addresses, aborts).await?;
         }
+
         has_members(3).await;
         *process = Process::start(number, &addresses);
         has_members(4).await;
     }
+
     for agent in &agents {
         agent.withdraw().await?;
     }
+
     // The children keep moving while the deadlines pass. A move fails once its lot has closed.
     for agent in &agents {
         until("the agent has seen the end", async || {
@@ -163,8 +175,10 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
             !agent.diary().await.unwrap().ends.is_empty()
         })
         .await;
+
         // A subscriber reports its publisher's absence after a second on one node.
         until("the subscription has ended", async || audit::is_complete(&agent.diary().await.unwrap())).await;
+
         let diary = agent.diary().await?;
         println!(
             "{}: {} bids, closed {:?} late",
@@ -173,6 +187,7 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
             audit::check(agent.id().as_str(), &diary)
         );
     }
+
     Ok(())
 }
 

@@ -32,6 +32,7 @@ async fn nothing_is_lost(cluster: Arc<Cluster>) {
     }
     cluster.sleep(EXTENSION + Duration::from_secs(3)).await;
     cluster.quiet().await;
+
     for agent in AGENTS {
         cluster
             .until_async("the agent has seen the end", async || audit::is_complete(&diary(&cluster, agent).await))

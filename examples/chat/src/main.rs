@@ -34,6 +34,7 @@ async fn main() -> Result<()> {
         .filter(|node| only.as_ref().is_none_or(|only| *only == node.to_string()))
         .collect();
     anyhow::ensure!(!nodes.is_empty() && base < 65_000, "usage: [CHAT_PORT=8000] chat [1|2|3]");
+
     futures_util::future::try_join_all(nodes.into_iter().map(|number| run(base, number)))
         .await
         .map(drop)
@@ -56,6 +57,7 @@ async fn run(base: u16, number: u16) -> Result<()> {
         .route("/chat.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("../page/chat.js"))))
         .route("/rooms/{room}", get(connect))
         .with_state(hub.start().await?);
+
     let listener = TcpListener::bind(address(number))
         .await
         .context("its port is taken: set CHAT_PORT")?;

@@ -52,6 +52,7 @@ impl Durable for Room {
             ctx.set_alarm("close", if line.text == "/close" { LAST_ORDERS } else { QUIET_LIMIT });
             ctx.publish(&News { lines: vec![(number, line)], closed: false }).ok()?;
         }
+
         None
     }
 

@@ -136,9 +136,11 @@ async fn settled(hub: &Hub, nodes: usize) -> Outcome<BTreeMap<ChildId, String>> 
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     for (node, count) in hub.children().copies_by_node() {
         println!("  {node} {count:>4} {}", "#".repeat(count / 3));
     }
+
     let node_of = |id: ChildId| Some((id.clone(), hub.child(&id).pid()?.node.to_string()));
     Ok(hub.children().lookups().into_keys().filter_map(node_of).collect())
 }
@@ -152,6 +154,7 @@ async fn all_run_on_their_owners(hub: &Hub) -> Outcome<bool> {
             return Ok(false);
         }
     }
+
     Ok(true)
 }
 

@@ -15,6 +15,7 @@ pub fn spawn(node: NodeHandle, hub: Hub) {
             .map_while(Result::ok)
             .try_for_each(|line| sender.blocking_send(line))
     });
+
     tokio::spawn(async move {
         if node.ready().await.is_ok() {
             println!("ready");
@@ -33,6 +34,7 @@ async fn run(hub: &Hub, line: &str) -> Result<String, BoxError> {
             .migrate(poller.id(), &node.parse()?, Duration::from_secs(30))
             .await?;
     }
+
     let Totals { last, count, .. } = poller.totals().await?;
     let node = poller.pid().map_or("?".to_owned(), |pid| pid.node.to_string());
     Ok(format!("{count} of {last} readings, on {node}"))

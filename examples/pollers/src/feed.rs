@@ -64,6 +64,7 @@ impl Step {
             Self::Acknowledge(connection) => (connection, "ok".to_owned()),
         };
         connection.send(&request).await?;
+
         let line = connection.receive().await?;
         match line.split_once(' ').map(|(number, value)| (number.parse(), value.parse())) {
             Some((Ok(number), Ok(value))) => Ok((Reading { number, value }, Self::Acknowledge(connection))),
@@ -76,6 +77,7 @@ impl Step {
 pub async fn report(site: &str, token: &Token, count: u64) -> io::Result<()> {
     let mut connection = Connection::to(site.to_owned()).await?;
     connection.send(&format!("report {} {count}", token.to_sortable_text())).await?;
+
     let line = connection.receive().await?;
     if line == "ok" {
         Ok(())

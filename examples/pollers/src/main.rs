@@ -17,6 +17,7 @@ async fn main() -> Result<(), pollers::BoxError> {
     let node = Node::builder(name).listen(listen).join(join).start().await?;
     let service = pollers::open(&node, site, DEVICES).await?;
     console::spawn(node.clone(), service.pollers);
+
     // At SIGTERM or ctrl-c, the pollers move to the other nodes.
     Ok(signals.leave(&node).await?)
 }

@@ -68,12 +68,14 @@ impl Site {
             self.stats.lock().unwrap().refused += 1;
             return connection.send("busy").await;
         };
+
         self.stats.lock().unwrap().connections += 1;
         loop {
             let number = self.stats.lock().unwrap().acknowledged.get(device).unwrap_or(&0) + 1;
             connection.send(&format!("{number} {}", number % 10)).await?;
             receive(&mut connection).await?;
             self.stats.lock().unwrap().acknowledged.insert(device.to_owned(), number);
+
             if let Ok(closed) = timeout(self.period, connection.receive()).await {
                 return closed.map(drop);
             }

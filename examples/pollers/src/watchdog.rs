@@ -26,16 +26,19 @@ impl Watchdog {
         if ctx.role() == Role::Passive {
             return;
         }
+
         let pollers = self.pollers.children().group::<Poller>().with_timeout(Duration::from_secs(1));
         let answers = pollers.call(PollerMessage::Totals).await;
         for (device, error) in answers.errors() {
             tracing::warn!(%device, error = error.to_string(), "a poller does not answer");
         }
+
         let count = answers
             .replies()
             .map(|(_, it)| if let PollerReply::Totals(it) = it { it.count } else { 0 })
             .sum();
         process_hub::mark("counted, not yet reported");
+
         if let Err(error) = ctx
             .clock()
             .timeout(TIMEOUT, feed::report(&self.site, ctx.token(), count))

@@ -31,12 +31,14 @@ impl Process {
             .args([&format!("n{number}"), site, &addresses[number]])
             .args(addresses)
             .env("NO_COLOR", "1");
+
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+
         let (sender, lines) = mpsc::channel();
         for_each_line(child.stdout.take().unwrap(), move |line| _ = sender.send(line));
         for_each_line(child.stderr.take().unwrap(), |line| eprintln!("{line}"));
@@ -101,6 +103,7 @@ async fn deploy_faulty_release(addresses: &[String], aborts: usize) {
     let node = Node::builder("n0").listen(&addresses[0]).join(addresses).start().await.unwrap();
     let mut config = HubConfig::new("pollers".parse().unwrap());
     let refused = Arc::<AtomicUsize>::default();
+
     config.set("partition", "majority:3").unwrap();
     config.set("migration", "hot:handover").unwrap();
     node.hub(config)
@@ -109,6 +112,7 @@ async fn deploy_faulty_release(addresses: &[String], aborts: usize) {
         .start()
         .await
         .unwrap();
+
     until("enough moves are aborted", || refused.load(Ordering::Relaxed) >= aborts);
     node.try_leave(TIMEOUT).await.unwrap();
 }
@@ -155,6 +159,7 @@ fn run(moves: usize, aborts: usize, restarts: usize) {
             deploy_faulty_release(&addresses, aborts);
             check(&site, &mut nodes[1]);
         }
+
         nodes[number] = Process::start(number, &at, &addresses);
         nodes[number].wait_until_ready();
         check(&site, &mut nodes[number]);
@@ -183,6 +188,7 @@ async fn the_site_refuses_a_second_connection() -> std::io::Result<()> {
     let at = listener.local_addr()?;
     let mut open = Vec::new();
     tokio::spawn(site.clone().serve(listener));
+
     for answer in ["1 1", "busy"] {
         let mut connection = Connection::to(at.to_string()).await?;
         connection.send("read dev0").await?;
@@ -190,5 +196,6 @@ async fn the_site_refuses_a_second_connection() -> std::io::Result<()> {
         open.push(connection);
     }
     assert_eq!(site.stats().refused, 1);
+
     Ok(())
 }

@@ -41,6 +41,7 @@ impl Session {
     async fn post(&mut self, Post(text): Post, reply: Responder<u32>, ctx: &mut Context<Self>) {
         self.status.last += 1;
         self.status.recent += 1;
+
         let store = self.store.clone();
         let id = ctx.id().clone();
         let number = self.status.last;
@@ -82,6 +83,7 @@ impl Child for Session {
         if ctx.start_cause() == StartCause::TakenOver {
             tracing::warn!(id = %ctx.id(), "the session's node was lost: it continues from the database");
         }
+
         let store = ctx.resource::<Store>()?;
         let last = store.last_number(ctx.id().clone()).await?;
         ctx.run_every(Duration::from_secs(3_600), |session, _| session.status.recent = 0);

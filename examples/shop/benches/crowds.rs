@@ -42,11 +42,13 @@ impl Shop {
             sleep(Duration::from_millis(10)).await;
             let began = Instant::now();
             assert_eq!(self.show::<Order>("order", &id).await.status, Status::Paying);
+
             queries.push(began.elapsed());
             let began = Instant::now();
             self.call("order", &id, "cancel", &()).await;
             cancels.push(began.elapsed());
         }
+
         for (name, mut times) in [("a query", queries), ("a cancellation", cancels)] {
             times.sort();
             let [median, high] = [50, 90].map(|percent| times[times.len() * percent / 100]);
@@ -81,6 +83,7 @@ async fn subscribers(orders: u64) {
         .collect()
         .await;
     println!("{SUBSCRIBERS} subscribers of {orders} orders add {} MiB to {before}", mebibytes(&node[0]) - before);
+
     let follow = |mut updates: process_hub::client::Subscription<Order>| {
         tokio::spawn(async move {
             assert!(matches!(updates.next().await, Ok(Update::Gap)));
@@ -91,12 +94,15 @@ async fn subscribers(orders: u64) {
                     "{update:?} instead of {status:?}"
                 );
             }
+
             updates
         })
     };
+
     let followers = Vec::from_iter(all.into_iter().map(follow));
     let began = Instant::now();
     shop.place(orders, "good").await;
+
     let _open = futures_util::future::try_join_all(followers).await.unwrap();
     println!(
         "the orders are placed, and all subscribers have their first two events, after {:.1?}",

@@ -107,9 +107,11 @@ fn gateway(hub: Hub, token: &str) -> Result<Gateway> {
             .iter()
             .fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)),
     )?;
+
     // The clerk is the only principal, so it may take all of the gateway.
     let mut limits = Limits::default();
     limits.per_principal = limits.streams;
+
     Ok(Gateway::new(hub)
         .limits(limits)
         .expose(Exposed::<Order>::public().search(["status", "cents"]).events())

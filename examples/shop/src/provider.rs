@@ -29,8 +29,10 @@ pub fn server(bank: Arc<Bank>, delay: Duration) -> Router {
             Some("stuck") => std::future::pending().await,
             _ => {}
         }
+
         answer(if is_accepted { StatusCode::OK } else { StatusCode::PAYMENT_REQUIRED }).await
     };
+
     let refund = move |bank: State<Arc<Bank>>, key: Path<String>| {
         bank.give_back(&key);
         answer(StatusCode::OK)

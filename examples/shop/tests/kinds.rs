@@ -39,6 +39,7 @@ fn a_paid_order_is_booked_and_can_be_refunded() {
     assert_eq!(order.alarm("deadline"), None);
     let statuses: Vec<_> = order.published().iter().map(|order| order.status).collect();
     assert_eq!(statuses, [Status::Reserving, Status::Paying, Status::Paid]);
+
     order.cancel().unwrap();
     assert_eq!(order.sent::<Ledger>(), [("main".into(), 500), ("main".into(), -500)]);
     assert_eq!(order.running::<Refund>()[0].1.charge, key);

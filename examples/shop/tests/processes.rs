@@ -27,6 +27,7 @@ impl Shop {
             self.call("order", &id, "place", &Basket { item: "tea".into(), count: 1, card })
                 .await;
             sleep(Duration::from_millis(number % 7 * 50)).await;
+
             if number % 10 == 5 {
                 self.call("order", &id, "cancel", &()).await;
             }
@@ -47,10 +48,12 @@ async fn reservations_of_a_sold_out_item_stay_in_the_inbox_and_are_reported() {
     let (shop, mut processes) = Shop::prepare(1, None, |bank| shop::provider::server(bank, Duration::ZERO)).await;
     processes[0].start(SHOP);
     shop.add_stock(0).await;
+
     let database = rusqlite::Connection::open(shop.dir.path().join("shop.db")).unwrap();
     let rows = [r#"('shop', 'item', 'tea', NULL, '{"Reserve":1}')"#; 50].join(", ");
     let send = format!("INSERT INTO process_hub_send VALUES {rows}");
     until("the inbox is open", async || database.execute_batch(&send).is_ok()).await;
+
     let http = reqwest::Client::builder()
         .no_proxy()
         .tls_certs_only(Vec::new())
@@ -76,12 +79,14 @@ async fn each_order_is_paid_once_or_released_under_kills_and_partitions() {
             println!("n{node} is killed, and then all links are cut");
             processes[node].kill();
             processes[node].start(SHOP);
+
             for is_cut in [false, true, false] {
                 shop.is_cut.send_replace(is_cut);
                 sleep(Duration::from_secs(6)).await;
             }
         }
     };
+
     tokio::select! {
         () = faults => {}
         () = shop.place(orders) => {}

@@ -99,6 +99,7 @@ impl Cluster {
     ) -> Result<D::Reply, DurableError> {
         let mut via = rng_stream(self.world.seed, &format!("call {id} {text}")).random_range(0..self.size());
         via += (self.plan.timing_seed % self.size() as u64) as usize;
+
         let mut timeout = FIRST_ATTEMPT;
         let mut deadline = self.world.now() + WAIT_TIMEOUT;
         let began = self.world.now();
@@ -108,16 +109,19 @@ impl Cluster {
         } else {
             Event::Note
         };
+
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
             via = order
                 .find(|index| self.machines[*index].running_node().is_some())
                 .unwrap_or(via);
+
             let note = |text| {
                 self.world
                     .log(via, if timeout == FIRST_ATTEMPT { shown(text) } else { Event::Detail(text) })
             };
             note(format!("A caller sends {text} to {} \"{id}\" through {}.", D::KIND, name(via)));
+
             // A node that is paused or killed cannot enforce the timeout, so the caller has a timer too.
             let mut expired = self.world.sleep(timeout);
             let mut call = pin!(ask(self.hub(via).durable_ref::<D>(id)?.with_timeout(timeout)));
@@ -127,11 +131,13 @@ impl Cluster {
             })
             .await;
             let timed_out = outcome.is_none();
+
             let problem = match outcome {
                 Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
                     self.world
                         .log(via, shown(format!("The caller of {text} receives {}.", text_of(&reply))));
+
                     let content = || Content::of_value(&reply);
                     self.world
                         .transcribe(format_args!("The caller of {text} to {id} receives"), content);
@@ -149,6 +155,7 @@ impl Cluster {
                     kind => {
                         self.world
                             .log(via, Event::Note(format!("The caller of {text} receives an error: {error}.")));
+
                         // These two come from the child's own code.
                         if !matches!(kind, ErrorKind::Failed | ErrorKind::Full) {
                             self.world.noticed(format!("{} has failed: {error}", call_name()));
@@ -158,6 +165,7 @@ impl Cluster {
                 },
                 None => "the call times out".to_owned(),
             };
+
             note(format!("{text} is not acknowledged: {problem}. The caller retries."));
             if self.has_faults() {
                 deadline = self.world.now() + WAIT_TIMEOUT;
@@ -167,6 +175,7 @@ impl Cluster {
                     format!("{id} has not answered {text} for two simulated minutes: {problem}"),
                 );
             }
+
             if !timed_out {
                 self.sleep(FIRST_ATTEMPT).await;
             }
@@ -197,6 +206,7 @@ impl Cluster {
             "{} \"{id}\" has no record: call it first",
             D::KIND
         );
+
         *lock(&self.world.max_durable_wait) = None;
         self.world
             .log(0, Event::Fault(format!("The test damages the record of {} \"{id}\".", D::KIND)));

@@ -46,6 +46,7 @@ impl Cluster {
     pub(crate) async fn move_store(&self, via: usize) {
         let world = &*self.world;
         (*lock(&world.max_durable_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
+
         // A repeated move finds the children that an earlier one has left in the new store.
         let store = Memory::default();
         let seeds = Mutex::new(rng_stream(world.seed, "new store"));
@@ -80,6 +81,7 @@ impl Cluster {
                 }
                 None => format!("{} is down", name(via)),
             };
+
             log_fault(format!("The {description} fails: {problem}."));
             if self.world.store_faults.has_outage(self.world.now()) {
                 deadline = self.world.now() + WAIT_TIMEOUT;
@@ -125,9 +127,11 @@ async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
                     .or_default();
                 child.add(kind, id.as_str(), record)?;
             }
+
             let Some(next) = page.next else { break };
             page = snapshot.export(kind, Some(&next[..])).await?;
         }
     }
+
     Ok(backup)
 }

@@ -99,12 +99,15 @@ impl Mail {
                     format!("{message} has reached {who} more often than it was committed"),
                 ));
             };
+
             if let Some(earlier) = self.before(number, sent) {
                 let text = format!("{message} has reached {who} before the earlier {}", format_encoded(&earlier.bytes));
                 return Err((Promise::InboxInOrder, text));
             }
+
             self.waiting.remove(&number);
         }
+
         self.used_keys.extend(key.map(|_| call));
         Ok(())
     }
@@ -121,6 +124,7 @@ impl Mail {
                 return Err((Promise::Progress, format!("{who} has not taken {message} from the inbox")));
             }
         }
+
         Ok(())
     }
 }

@@ -60,6 +60,7 @@ impl Cluster {
                 ));
             }
         }
+
         // Use the earliest wall clock, so that an alarm counts as overdue only if it is overdue on every node.
         let wall_ms = nodes.iter().map(|node| node.process.wall_clock_ms()).min().unwrap_or(0);
         self.world.store.check_at_rest(wall_ms)

@@ -17,6 +17,7 @@ pub(super) fn stored_by_child(tables: &Tables) -> Contents {
         .0
         .iter()
         .filter_map(|((hub, _), it)| Some(key(hub, &it.kind, it.id.parse().ok()?)));
+
     tables
         .heads
         .keys()
@@ -62,6 +63,7 @@ impl Moments {
             wrong.remove(&key);
             wrong.extend((!holds(backup, &key, &content)).then_some(key));
         }
+
         wrong.first().map_or(Ok(()), |key| {
             let text = format!("the store has not equalled a backup at any moment: at its end, {} differs", named(key));
             Err((Promise::ConsistentBackup, text))

@@ -61,6 +61,7 @@ impl Session<DurableError> for Operator {
                 held.renew(self).await;
             }
         };
+
         select(pin!(work), pin!(renewals)).await.factor_first().0
     }
 
@@ -103,6 +104,7 @@ impl Mover<DurableError> for Operator {
     ) -> Answer<(Pulled, Tally)> {
         let world = &*self.process.world;
         world.store.require_fence(world, "copies the children");
+
         let [source, target] =
             [self.source.clone(), target.clone()].map(|it| if with_events { it.with_events() } else { it });
         let mut pulled = Pulled::default();
@@ -115,12 +117,14 @@ impl Mover<DurableError> for Operator {
                 for (id, _) in page.records.iter() {
                     tally.sent(kind, id.as_str());
                 }
+
                 let imported = target.import(kind, &page.records, true).await?;
                 tally.answered(kind, imported.written, imported.kept.len(), &imported.differing);
                 let Some(next) = page.next else { break };
                 page = source.export(kind, Some(&next[..])).await?;
             }
         }
+
         Ok((pulled, tally))
     }
 

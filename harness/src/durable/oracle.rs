@@ -109,6 +109,7 @@ impl Oracle {
         let alarms = stored.iter().flat_map(|(info, _)| &info.alarms);
         let state = stored.as_ref().and_then(|(_, state)| state.clone());
         let child = self.children.entry(key.clone()).or_default();
+
         // The state cannot be derived from earlier turns (callback runs) if the record was imported or has been
         // damaged. In both cases, reset the expected state and alarms.
         let turns = self.turns.get(&write.version).cloned();
@@ -117,6 +118,7 @@ impl Oracle {
             child.alarms = alarms.clone().map(|alarm| alarm.name.clone()).collect();
         }
         turns.into_iter().flatten().try_for_each(|turn| self.apply(key, turn))?;
+
         let child = self.children.entry(key.clone()).or_default();
         if child.states.last().cloned().flatten() != state {
             return Err((
@@ -124,12 +126,14 @@ impl Oracle {
                 format!("a write has replaced the state of {} without a turn", named(key)),
             ));
         }
+
         let due_ms = write.row.as_ref().and_then(|row| row.due_ms);
         let will_fire = |name: &&String| {
             alarms
                 .clone()
                 .any(|alarm| alarm.name == **name && due_ms.is_some_and(|due| due <= alarm.at_ms))
         };
+
         match child.alarms.iter().find(|name| !will_fire(name)) {
             Some(name) => Err((Promise::AlarmsFire, format!("the alarm \"{name}\" of {} is lost", named(key)))),
             None => Ok(()),
@@ -140,6 +144,7 @@ impl Oracle {
         let child = self.children.entry(key.clone()).or_default();
         let who = || named(key);
         let has_succeeded = turn.reply.is_some();
+
         if let Cause::Call(name, message) | Cause::Send(name, message) = &turn.cause {
             let has_expired = |until_ms| matches!(name, CallName::Named(_)) && until_ms <= self.wall_ms;
             if child
@@ -152,6 +157,7 @@ impl Oracle {
                     format!("{} has taken effect on {} twice", format_encoded(message), who()),
                 ));
             }
+
             if child.denied.contains(name) {
                 return Err((
                     Promise::AppliedOnce,
@@ -159,9 +165,11 @@ impl Oracle {
                 ));
             }
         }
+
         if child.states.last().cloned().flatten() != turn.before {
             return Err((Promise::NoCallLost, format!("a turn of {} has ignored the effects of earlier ones", who())));
         }
+
         child.states.push(turn.after);
         match &turn.cause {
             Cause::Alarm(name) if !child.alarms.remove(name.as_str()) => {
@@ -178,6 +186,7 @@ impl Oracle {
                     )
                 };
                 let at = child.expected.iter().position(|sent| sent == message).ok_or_else(unsent)?;
+
                 // A message that has failed must remain with its sender.
                 if has_succeeded {
                     child.expected.remove(at);
@@ -185,6 +194,7 @@ impl Oracle {
             }
             _ => {}
         }
+
         for order in turn.orders {
             let alarms = &mut self.children.entry(key.clone()).or_default().alarms;
             match order {
@@ -206,6 +216,7 @@ impl Oracle {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -252,12 +263,14 @@ impl Oracle {
                 {
                     return Ok(());
                 }
+
                 let text = format!(
                     "{} has answered {} with {}, from a state that was not the stored one",
                     who(),
                     format_encoded(query),
                     format_encoded(&reply)
                 );
+
                 Err((Promise::NoStaleQuery, text))
             }
             _ => Ok(()),
@@ -278,11 +291,14 @@ impl Oracle {
                 let late = (wall_ms - due_ms) / 1_000;
                 return Err((Promise::AlarmsFire, format!("{work} of {} has been due for {late} s", named(key))));
             }
+
             if info.unsent > 0 && due_ms < wall_ms + RESEND_MS {
                 return Err((Promise::Progress, format!("{} has not delivered {} messages", named(key), info.unsent)));
             }
+
             unsent += info.unsent + info.parked as usize;
         }
+
         let has_damage = self.children.values().any(|child| child.is_damaged);
         let mut expected = self
             .children

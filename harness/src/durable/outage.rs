@@ -24,6 +24,7 @@ impl Outage {
             .filter(|span| SPANS_MS.contains(span) && (from..to).contains(&now))
             .collect();
         spans.sort_unstable();
+
         // A longer outage costs more, so each next deadline is a quarter as likely.
         let span = Duration::from_millis(*spans.get(choice.trailing_zeros() as usize / 2).or(spans.last())?) + MARGIN;
         *self = Self::Until(now + span);

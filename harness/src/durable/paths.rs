@@ -22,6 +22,7 @@ impl PathCoverage {
                 _ => {}
             }
         }
+
         match &turn.cause {
             Cause::Alarm(name) => self.add(alarm(name), true),
             Cause::Result(_, pending) => self.add(result(pending, matches!(pending.result(), Some(Ok(_)))), true),

@@ -80,6 +80,7 @@ impl Store {
             mail: Mail::default(),
             watch: Watch::default(),
         };
+
         Self { state: Mutex::new(state) }
     }
 
@@ -114,9 +115,11 @@ impl Store {
         *version = Version(rng.random());
         row.body = row.body.slice(..row.body.len() / 2);
         oracle.damaged(key);
+
         for moments in backups.values_mut() {
             moments.changed(tables, key);
         }
+
         true
     }
 
@@ -161,12 +164,14 @@ impl Store {
                 format!("the move has not copied {} as it is stored", named(key)),
             );
         }
+
         for key in tables.heads.keys() {
             let epoch_in = |tables: &Tables| epoch(&tables.heads.get(key)?.1.body);
             if let Some((before, after)) = epoch_in(&former.tables).zip(epoch_in(&tables)) {
                 lock(&world.subscriptions).record_store_move(kind_of(key), &key.id, before, after);
             }
         }
+
         next.tables = tables;
         *current = 1;
     }
@@ -180,6 +185,7 @@ impl State {
         let turns = self.oracle.turns(write.version);
         let kind = kind_of(&write.key);
         let result = self.sites[site].tables.write(with_rows);
+
         // A write that conflicts with its own first attempt discards nothing.
         if lock(&world.log).keeps_events && !self.landed.contains(&write.version) {
             self.landed.extend((result == Written::Done).then_some(write.version));
@@ -192,9 +198,11 @@ impl State {
                 world.log(machine, Event::Note(format!("A {late}write by {} {text}.", node())));
             }
         }
+
         if result != Written::Done {
             return result;
         }
+
         if site != self.current && !turns.is_empty() {
             let text = format!("{} has stored a turn of {} in the former store, after the move", node(), child());
             world.record_violation(Promise::NoCallLost, text);
@@ -202,10 +210,12 @@ impl State {
         for moments in self.backups.values_mut() {
             moments.changed(&self.sites[site].tables, &write.key);
         }
+
         for turn in turns {
             lock(&world.log).path_coverage.stored(kind, turn);
             report(world, self.mail.stored(&write.key, turn));
             self.watch.stored(world, &write.key, self.wall_ms, turn);
+
             let outage = lock(&world.store_faults.outage).stored(world.now(), self.wall_ms, turn);
             if let Some(span) = outage {
                 lock(&world.log).had_outage = true;
@@ -213,11 +223,13 @@ impl State {
                 world.log(machine, Event::Fault(text));
             }
         }
+
         report(world, self.oracle.landed(write, self.sites[site].tables.rows.get(&write.key)));
         for event in self.oracle.events(write.version) {
             let epoch = write.row.as_ref().and_then(|row| epoch(&row.body)).unwrap_or_default();
             lock(&world.subscriptions).record_stored_event(world.now(), kind, &write.key.id, epoch, event);
         }
+
         Written::Done
     }
 
@@ -231,6 +243,7 @@ impl State {
             self.late
                 .push((world.now() + Duration::from_millis(delay), writer, write.clone()));
         }
+
         match (fate, now) {
             // Report a conflict whether or not the write was applied: a real store's client may retry a write by
             // itself, and then conflict with its own first attempt.
@@ -268,10 +281,12 @@ impl Connection {
             .rng
             .random_range(if faults.slow.is_closed() { 20..1_000 } else { 1..4 });
         world.sleep(Duration::from_millis(millis)).await;
+
         if faults.cut[self.0.machine].is_closed() {
             world.sleep(CUT_TIMEOUT).await;
             return Err(failure("this node is cut off from it"));
         }
+
         if faults.down.is_closed() || faults.has_outage(world.now()) {
             Err(failure("it is down"))
         } else {
@@ -282,6 +297,7 @@ impl Connection {
     async fn request<T>(&self, carry_out: impl FnOnce(&mut State) -> T) -> Result<T, StoreError> {
         let world = &self.0.world;
         self.travel().await?;
+
         let result = {
             let mut state = lock(&world.store.state);
             let arrived: Vec<_> = state.late.extract_if(.., |(at, ..)| *at <= world.now()).collect();
@@ -290,6 +306,7 @@ impl Connection {
             }
             carry_out(&mut state)
         };
+
         self.travel().await.map(|()| result)
     }
 
@@ -373,6 +390,7 @@ impl RowStore for Connection {
                     state.land(world, writer, write, false)
                 }
             };
+
             self.oracle(|oracle| oracle.saw_wall_clock(wall_ms));
             let written = self
                 .request(|state| writes.iter().map(|write| land(state, write)).collect())
@@ -430,11 +448,13 @@ impl Observer for Connection {
             Some(Err(error)) => format!("fails: {error}"),
         };
         self.note(|| format!("attempt {number} of the activity \"{name}\" of {} {}", named(child), event()));
+
         let watch = &mut lock(&self.0.world.store.state).watch;
         match end {
             None => watch.attempt_began(self.0.machine, child, name),
             Some(_) => watch.attempt_ended(self.0.machine, child, name),
         }
+
         if matches!(end, Some(Ok(_))) {
             watch.attempt_succeeded(&self.0.world, child, key);
         }

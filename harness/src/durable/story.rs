@@ -52,6 +52,7 @@ pub(super) fn turn(turn: &Applied) -> String {
             _ => return None,
         })
     });
+
     let state = turn
         .after
         .iter()

@@ -74,6 +74,7 @@ fn committed_messages_must_take_effect_once_and_in_order() {
         let number = mail.tick();
         mail.committed(number, child(), None, message.into());
     }
+
     let verdicts = ["second", "first", "first"].map(|message| broken(mail.stored(&child(), &turn(message, vec![]))));
     assert_eq!(verdicts, [Some(Promise::InboxInOrder), None, Some(Promise::AppliedOnce)]);
     assert_eq!(broken(mail.at_rest(&Tables::default().inbox)), Some(Promise::NoCallLost));

@@ -66,6 +66,7 @@ impl Watch {
         {
             world.waited(since, || format!("the result of {} of {}", request(pending), named(child)));
         }
+
         for order in &turn.orders {
             match order {
                 Order::SetAlarm { name, at_ms } => {

@@ -148,6 +148,7 @@ impl Contract {
         {
             return;
         }
+
         let staying = (0..self.statuses.len()).filter(|other| self.is_ready(*other)).count();
         // Only in a whole and healthy cluster do the others know all that the node knew.
         let is_shared = std::mem::take(&mut self.is_converged) && self.level <= Faults::Crashes && staying > 0;
@@ -197,10 +198,12 @@ impl Contract {
             || !matches!(config.redundancy, Redundancy::Custom(_)) && config.redundancy.model() == Model::ActivePassive;
         let is_cold = matches!(config.migration, Migration::ColdSwap { .. });
         let hands_over = is_alone && config.migration.hands_over();
+
         let usual = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
         let mut premises = Premises::new(self.level);
         premises.has_quorum = self.quorum_guarantees().1 && !self.is_quorum_void;
         premises.has_long_pauses = self.longest_pause(now) >= config.pause_bound;
+
         // Nothing is known about a user's custom strategy.
         premises.may_delay_children = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_))
             || matches!(config.synchronization, Synchronization::Custom(_))
@@ -211,6 +214,7 @@ impl Contract {
         premises.moves_are_cold = is_cold;
         premises.some_hand_over = hands_over;
         premises.all_hand_over = hands_over;
+
         // Other timeouts than the defaults may be too short for a move.
         premises.moves_may_time_out = config.migration.clone().with_handover() != usual.with_handover();
         premises.may_fail_messages = self.may_fail_messages;
@@ -232,11 +236,13 @@ mod tests {
         let mut config = HubConfig::new(HubId::new("hub").unwrap());
         config.set("partition", partition).unwrap();
         config.migration = Migration::cold_swap().with_handover();
+
         for machine in 0..3 {
             contract.hub_opened(machine, &config);
             contract.observe_node_hashes(machine, Some((1, 1)));
         }
         acts(&mut contract);
+
         let kept = contract.applicable_checks(Duration::from_secs(2));
         Check::ALL
             .iter()
@@ -254,8 +260,10 @@ mod tests {
             disabled_checks("majority:3", |it| (0..3).for_each(|machine| it.record_cordon(machine))),
             [Moved, Served]
         );
+
         let two_crashes = |it: &mut Contract| (0..2).for_each(|machine| it.node_ended(machine, true, Duration::ZERO));
         assert_eq!(disabled_checks("majority:3", two_crashes), [Survives, Stopped, Moved, Served]);
+
         let pause = |it: &mut Contract| it.record_fault(ClusterFault::Pause(0), Duration::ZERO);
         assert_eq!(disabled_checks("majority:3", pause), [Stopped, Single, Cold, Fresh, Moved, Served]);
         assert_eq!(

@@ -114,10 +114,12 @@ impl HubHistory {
             }
         }
         self.checker.judge(&part).map_err(broken_promise)?;
+
         // Children may go on sending messages to each other, or never get to those in their mailboxes.
         let is_busy =
             self.requests.last_sent_at + SLOW_CALLBACK_THRESHOLD > world.now() || !self.requests.delivered.is_empty();
         self.contract.may_fail_messages |= late && is_busy;
+
         let checks = self.checks(world);
         for (id, child) in &mut self.children {
             let mut part = Part::new(hubs.iter().map(|hub| hub.member().node.clone())).knows_all(true);
@@ -128,6 +130,7 @@ impl HubHistory {
             child.checker.keep_only(&checks);
             child.checker.judge(&part).map_err(broken_promise)?;
         }
+
         Ok(())
     }
 
@@ -139,6 +142,7 @@ impl HubHistory {
         self.callback_pending_since.retain(|key, _| key.0 != machine);
         self.requests.open.retain(|key, _| key.0 != machine);
         self.checker.process_ended(&node, has_crashed);
+
         for child in self.children.values_mut() {
             child.checker.process_ended(&node, has_crashed);
             child.listed_on.remove(&machine);
@@ -169,6 +173,7 @@ impl HubHistory {
             let order = it.stop_order;
             self.record(world, id, Event::Observed { instance, event, order });
         }
+
         let Some(it) = self.instances.get_mut(&key) else { return };
         let id = &it.spec.id.clone();
         let instance = &it.pid.clone();
@@ -190,6 +195,7 @@ impl HubHistory {
                 if !it.serves {
                     self.state_losses.snapshot_created(key.0, id);
                 }
+
                 let token = it.token.clone();
                 let operations = it.operations.iter().copied().collect();
                 self.child(id).snapshots.push(Snapshot {
@@ -226,6 +232,7 @@ impl HubHistory {
         };
         let id = &it.spec.id.clone();
         let instance = &it.pid.clone();
+
         // No message has the number 0, so the checker rejects a state that no instance has given.
         let snapshot = self
             .children
@@ -240,6 +247,7 @@ impl HubHistory {
             it.merged.push(from.clone());
             Event::Merged { instance, from, state }
         };
+
         it.operations.extend(state);
         self.record(world, id, event);
         self.state_losses.snapshot_consumed(id);
@@ -255,6 +263,7 @@ impl HubHistory {
         if it.stop_order.is_none() {
             self.contract.record_disturbance();
         }
+
         let event = Event::Ended { instance: &it.pid, by_itself: it.stop_order.is_none() };
         report_violation(world, self.checker.record(&it.spec.id, event));
         self.record(world, &it.spec.id, event);
@@ -267,9 +276,11 @@ impl HubHistory {
             self.observe_effect(world, machine, node, effect);
             self.follow_owner(world, machine, node, effect);
         }
+
         if let Some(core) = node.hub(&self.id) {
             self.follow_lock(world, machine, core.is_locked());
         }
+
         let ready = node.hub(&self.id).filter(|core| core.readiness().is_ok());
         self.contract
             .observe_node_hashes(machine, ready.map(|core| (core.view_hash(), core.registry().declared_digest())));
@@ -295,11 +306,13 @@ impl HubHistory {
                     .record_lookup(world, machine, node, &spec.id)
                     .unwrap_or_else(|| spec.clone());
                 let start = self.child(&spec.id).start_number(&spec);
+
                 self.child(&spec.id).begun.insert(pid.clone());
                 self.record(world, &spec.id, Event::Began { instance: pid, start });
                 if *role == Role::Active && !standby {
                     self.record(world, &spec.id, Event::Granted { token });
                 }
+
                 let it = Instance {
                     hands_over: node.hub(hub).is_some_and(|core| hands_over(core.config(), &spec)),
                     spec,
@@ -314,6 +327,7 @@ impl HubHistory {
                     pending_snapshots: VecDeque::new(),
                     merged: Vec::new(),
                 };
+
                 self.instances.insert((machine, pid.sequence), it);
                 self.callback_pending_since.insert((machine, pid.sequence), world.now());
             }
@@ -359,17 +373,20 @@ impl HubHistory {
             Effect::Stop { why, .. } => it.stop_order = Some(*why),
             _ => {}
         }
+
         if is_granted && it.role == Role::Active {
             let id = it.spec.id.clone();
             let token = &it.token.clone();
             self.record(world, &id, Event::Granted { token });
         }
+
         if resumes {
             world.count(Reached::AbortedMove);
         }
         if !matches!(order, Effect::Serve { .. } | Effect::SetRole { .. }) {
             self.callback_pending_since.entry(key).or_insert(world.now());
         }
+
         if !matches!(order, Effect::GiveState { .. } | Effect::Stop { .. }) {
             self.record_serving(world, key);
         }
@@ -387,6 +404,7 @@ impl HubHistory {
         } else {
             Event::Frozen { instance }
         };
+
         if serves && it.hands_over {
             self.state_losses.record_serving(world, key.0, &it.spec);
         }
@@ -402,6 +420,7 @@ impl HubHistory {
         if declared.next().is_some() {
             child.has_concurrent_starts();
         }
+
         let start = spec.as_ref().map(|spec| child.start_number(spec));
         match &spec {
             Some(spec) if child.listed_on.insert(machine) && !lock(&world.log).is_shard(spec) => {
@@ -410,6 +429,7 @@ impl HubHistory {
             None if child.listed_on.remove(&machine) => child.record_possible_removal(),
             _ => {}
         }
+
         self.record(world, id, Event::Listed { node: &node.member().node, start });
         spec
     }
@@ -494,5 +514,6 @@ fn broken_promise(violation: Violation) -> (Promise, String) {
         Check::Agree | Check::Truth => Promise::RegistriesAgree,
         _ => Promise::Guarantees,
     };
+
     (promise, violation.to_string())
 }

@@ -42,6 +42,7 @@ impl World {
             } else {
                 act
             });
+
         for hub in history.hubs.values_mut() {
             hub.contract.record_fault(act, self.now());
         }

@@ -84,6 +84,7 @@ impl HubHistory {
             }
             _ => return,
         };
+
         if let Some(it) = self.instances.get(&key).filter(|it| it.role == Role::Active)
             && let Some(former) = self.ownership.owners.insert(it.spec.id.clone(), machine).map(node)
             && core

@@ -56,6 +56,7 @@ impl HubHistory {
         else {
             return;
         };
+
         let child = child.clone();
         let operation = self.requests.last_operation + 1;
         let Some(trace) = trace_of(operation).filter(|_| self.ordinary_children.contains(&child)) else { return };
@@ -65,6 +66,7 @@ impl HubHistory {
         self.requests.last_sent_at = world.now();
         self.contract.may_fail_messages |= !self.contract.is_ready(machine);
         self.record(world, &child, Event::Send { node: &node(machine), operation });
+
         if options.is_call || options.waits_for_room {
             self.record(world, &child, Event::Awaited { node: &node(machine), operation });
         }
@@ -76,6 +78,7 @@ impl HubHistory {
     pub(crate) fn record_handling(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {
         let Some((it, operation)) = self.instances.get_mut(&key).zip(operation_of(trace)) else { return };
         it.operations.insert(operation);
+
         let child = it.spec.id.clone();
         let instance = &it.pid.clone();
         match call {
@@ -138,11 +141,13 @@ impl HubHistory {
         if !spec.requires.is_empty() {
             self.contract.record_disturbance();
         }
+
         let start = self.child(&spec.id).start_number(spec);
         if self.child(&spec.id).adjust_declaration_count(start, declarations.into()) == u64::from(declarations) {
             // This also replaces the refusal of an earlier request with the same spec.
             self.record(world, &spec.id, Event::Started { node: &node(machine), start, outcome: Outcome::Unknown });
         }
+
         start
     }
 

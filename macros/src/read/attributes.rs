@@ -17,6 +17,7 @@ fn text(option: &Meta) -> Option<String> {
     while let Expr::Group(group) = value {
         value = &group.expr;
     }
+
     if let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = value {
         Some(text.value())
     } else {

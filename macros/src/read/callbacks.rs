@@ -29,6 +29,7 @@ impl Kind {
         {
             errors.add(own, "the option `handover` writes this method: remove the method or the option");
         }
+
         for item in &mut self.overrides {
             if let ImplItem::Fn(function) = item {
                 complete_signature(&mut function.sig);
@@ -88,6 +89,7 @@ pub(super) fn only_shares_name(item: &ImplItem) -> bool {
 
 fn complete_signature(signature: &mut Signature) {
     let Some((_, parameters)) = CALLBACKS.into_iter().find(|(name, _)| signature.ident == name) else { return };
+
     // Any other return type may be a future.
     let is_plain = match &signature.output {
         ReturnType::Default => true,
@@ -95,9 +97,11 @@ fn complete_signature(signature: &mut Signature) {
             matches!(**ty, Type::Tuple(_)) || types::last_segment(ty).is_some_and(|it| it.ident == "Result")
         }
     };
+
     if is_plain && signature.asyncness.is_none() {
         signature.asyncness = Some(parse_quote_spanned!(signature.ident.span()=> async));
     }
+
     let has_context = matches!(signature.inputs.last(), Some(FnArg::Typed(last)) if context_name(last).is_some());
     if !has_context && signature.inputs.len() == parameters {
         signature.inputs.push(parse_quote!(_: &mut ::process_hub::Context<Self>));

@@ -30,6 +30,7 @@ fn untagged_clash(untagged: &Method, other: &Method) -> Option<String> {
     if !untagged.is_untagged || untagged.form_of(1) != ArgumentForm::Tuple || !shares_enum {
         return None;
     }
+
     let is_written_as_text = other.arguments.is_empty() && other.form_of(0) == ArgumentForm::Tuple;
     let untagged = &untagged.ident;
     let other = &other.ident;

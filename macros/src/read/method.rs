@@ -105,6 +105,7 @@ pub(super) fn take_markers(function: &mut ImplItemFn) -> (Vec<(Role, Attribute)>
             .find(|(name, _)| it.path().is_ident(name))
             .map(|(_, role)| *role)
     };
+
     let markers = function
         .attrs
         .extract_if(.., |it| role(it).is_some())
@@ -137,6 +138,7 @@ impl Method {
                 (options.role.unwrap_or(*role), options)
             }
         };
+
         for cfg in parameters(&function.sig)
             .flat_map(|it| &it.attrs)
             .filter(|it| it.path().is_ident("cfg"))
@@ -147,16 +149,19 @@ impl Method {
             let outer = function.attrs.iter().filter(|it| it.path().is_ident("cfg"));
             errors.0.push(quote!(#(#outer)* #[cfg(not(#condition))] #error));
         }
+
         let mut method = Self::new(kind, role, options, function);
         if let Err(error) = method.read_signature(kind, &function.sig, attributes) {
             method.use_error_types(&mut function.sig, &error);
         }
+
         let (reference, mut hiding) = kind.macro_kind.reference();
         if matches!(role, Role::Call | Role::Query) && hiding.any(|name| method.ident == name) {
             let ident = &method.ident;
             let text = format!("callers would get `{reference}::{ident}` in place of this method: rename the method");
             errors.add(ident, text);
         }
+
         Some(method)
     }
 
@@ -208,6 +213,7 @@ impl Method {
         if !signature.generics.params.is_empty() {
             return Err(Error::new_spanned(&signature.generics, "a message has concrete types: remove the generics"));
         }
+
         if let ReturnType::Type(_, reply) = &signature.output {
             if matches!(self.role, Role::Call | Role::Query) && types::is_borrowed_or_abstract(quote!(#reply)) {
                 let text = "a reply is sent to its caller: return an owned, concrete type, such as `String`";
@@ -216,11 +222,13 @@ impl Method {
             self.reply = kind.resolve_self(reply);
             self.streamed = types::type_argument(reply, "Streamed").map(|item| kind.resolve_self(item));
         }
+
         let mut parameters = Vec::from_iter(parameters(signature).zip(forms));
         if let Some((last, _)) = parameters.pop_if(|(last, _)| context_name(last).is_some()) {
             self.check_context(kind.macro_kind, last)?;
             self.takes_context = true;
         }
+
         if let Some(reply) = parameters
             .last()
             .and_then(|(last, _)| types::type_argument(&last.ty, "Responder"))
@@ -228,6 +236,7 @@ impl Method {
             self.read_responder(kind, signature, reply)?;
             parameters.pop();
         }
+
         if let Some((fewest, most, wanted)) = self.role.arity()
             && !(fewest..=most).contains(&parameters.len())
         {
@@ -236,6 +245,7 @@ impl Method {
         if self.options.takes_principal && parameters.is_empty() {
             return Err(Error::new_spanned(&self.ident, "add the first argument `principal: String`"));
         }
+
         let form = self.form_of(parameters.len());
         for (parameter, attributes) in parameters {
             self.check_argument(parameter, &attributes, form)?;
@@ -244,6 +254,7 @@ impl Method {
             let checked = format_ident!("{}__{}", self.checked_alias, self.arguments.len());
             self.arguments.push(Argument { name, ty, checked_alias: checked, attributes });
         }
+
         Ok(())
     }
 
@@ -258,6 +269,7 @@ impl Method {
             (_, Some(ReceiverKind::Reference(..))) => return Ok(()),
             _ => "this method runs on the child's state: take `&mut self`",
         };
+
         Err(Error::new_spanned(
             receiver.map_or_else(|| self.ident.to_token_stream(), ToTokens::to_token_stream),
             text,
@@ -270,6 +282,7 @@ impl Method {
             (_, Role::Query) => (("Rows", false), "a query has no turn: take `&Rows`, or mark the method `#[call]`"),
             _ => (("Turn", true), "the context of a durable child is `&mut Turn<Self>`"),
         };
+
         if context_name(parameter) == Some(wanted) {
             Ok(())
         } else {
@@ -293,6 +306,7 @@ impl Method {
             }
             _ => "only a call to an ordinary child can reply later: remove the responder",
         };
+
         Err(Error::new_spanned(&self.ident, text))
     }
 
@@ -343,6 +357,7 @@ impl Method {
                 FnArg::Receiver(_) => {}
             }
         }
+
         self.reply = quote!(#checked);
         self.streamed = None;
         self.signature_error = Some(error.to_compile_error());

@@ -39,6 +39,7 @@ impl MacroKind {
                  MESSAGE_ATTEMPTS HANDLES_REJECTIONS ASK_TIMEOUT rolls_back index alarm undelivered migrate_state needs"
             }
         };
+
         names.split(' ')
     }
 
@@ -52,6 +53,7 @@ impl MacroKind {
                  delete subscribe subscribe_after wait_for ask ask_once read clone",
             ),
         };
+
         (reference, names.split(' '))
     }
 }
@@ -106,6 +108,7 @@ impl Kind {
             }
             Err(error) => return Err(error.into_compile_error()),
         };
+
         let ident = match concrete_type(&block) {
             Ok(ident) => ident,
             Err(error) => {
@@ -118,6 +121,7 @@ impl Kind {
                 return Err(block.into_token_stream());
             }
         };
+
         let options = KindOptions::read(sort, options, errors);
         let items = std::mem::take(&mut block.items);
         let mut kind = Self {
@@ -129,10 +133,12 @@ impl Kind {
             overrides: Vec::new(),
             events: Vec::new(),
         };
+
         kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.resolve_self(reply));
         for item in items {
             kind.add_item(item, errors);
         }
+
         kind.check_clashes(errors);
         kind.check_overrides(errors);
         kind.complete_callbacks(errors);
@@ -145,6 +151,7 @@ impl Kind {
         } else {
             None
         };
+
         match (method, name_of(&item)) {
             (Some(method), _) => self.methods.push(method),
             (None, Some(name)) if name == "Event" => return self.events.push(item),
@@ -174,6 +181,7 @@ impl Kind {
         if let (Some(alarm), Some(_)) = (self.overridden("alarm"), self.with_role(Role::Alarm).next()) {
             errors.add(alarm, "the block has methods marked `#[alarm]`: mark this method too, for all other alarms");
         }
+
         let overrides = self
             .overrides
             .iter()
@@ -214,6 +222,7 @@ fn concrete_type(block: &ItemImpl) -> syn::Result<Ident> {
     if !block.generics.params.is_empty() {
         return Err(Error::new_spanned(&block.generics, "a kind is one concrete type: remove these parameters"));
     }
+
     let unnamed = || Error::new_spanned(&block.self_ty, "a kind must be a struct or an enum");
     Ok(types::last_segment(&block.self_ty).ok_or_else(unnamed)?.ident.unraw())
 }

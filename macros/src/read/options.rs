@@ -29,6 +29,7 @@ impl Case {
                 .chain(letters)
                 .collect::<String>()
         };
+
         let mut words = method.split('_');
         match self {
             Self::Snake => method.to_owned(),
@@ -61,6 +62,7 @@ impl Handover {
                 let list;
                 let name = name_among(&choice, &["keep", "only"])?;
                 syn::parenthesized!(list in choice.input);
+
                 let fields = Vec::from_iter(list.parse_terminated(Member::parse, Token![,])?);
                 let is_repeated = |(at, field): (usize, &Member)| fields[..at].contains(field);
                 chosen = Some(match (name, &fields[..]) {
@@ -70,9 +72,11 @@ impl Handover {
                     (_, [field]) => Self::Only(field.clone()),
                     _ => return Err(choice.error("`only` takes one field: put the fields that move into a struct")),
                 });
+
                 Ok(())
             })?;
         }
+
         Ok(chosen.unwrap_or(Self::Whole { kept: Vec::new() }))
     }
 }
@@ -101,10 +105,12 @@ impl KindOptions {
                 let missing = || Error::new(Span::call_site(), "the kind needs a name: add `kind = \"…\"`");
                 if options.kind.is_empty() { Err(missing()) } else { Ok(()) }
             });
+
         if let Err(error) = read {
             errors.record(error);
             options.kind = quote!("");
         }
+
         options
     }
 
@@ -115,6 +121,7 @@ impl KindOptions {
             }
             MacroKind::Durable => &["kind", "rename_all", "reply", "messages", "queries", "replies", "derive"],
         };
+
         match name_among(option, known)? {
             "kind" => self.kind = kind_name(sort, &option.value()?.parse()?)?,
             "handover" => self.handover = Some(Handover::read(option)?),
@@ -130,6 +137,7 @@ impl KindOptions {
                 Ok(())
             })?,
         }
+
         Ok(())
     }
 }
@@ -197,6 +205,7 @@ impl MethodOptions {
             (_, Role::Alarm) => &["name", "alias"],
             _ => &["ask", "failed_attempt", "unreadable", "name", "alias"],
         };
+
         let mut options = Self::default();
         if !matches!(marker.meta, Meta::Path(_))
             && let Err(error) = marker.parse_nested_meta(|option| options.set(name_among(&option, known)?, &option))
@@ -205,6 +214,7 @@ impl MethodOptions {
         } else if !options.is_public && (options.route.is_some() || options.needs_existing || options.takes_principal) {
             errors.add(marker, "`route`, `existing` and `principal` describe a route of the gateway: add `public`");
         }
+
         options
     }
 
@@ -228,6 +238,7 @@ impl MethodOptions {
                     (Some(Role::Answer), Some(option.value()?.parse::<Type>()?.to_token_stream()))
             }
         }
+
         Ok(())
     }
 }

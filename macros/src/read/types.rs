@@ -49,6 +49,7 @@ pub(super) fn replace_self(tokens: TokenStream, kind: &TokenStream) -> TokenStre
         }
         token => TokenStream::from(token),
     };
+
     tokens.into_iter().map(replace).collect()
 }
 

@@ -57,6 +57,7 @@ pub(super) fn traits(kind: &Kind, enums: &Enums<'_>) -> Vec<(TokenStream, TokenS
             extension_trait(kind, "TestCalls", &quote!(::process_hub::testing::TestChild<#ty>), tests),
         ];
     }
+
     let calls = callable(kind).flat_map(|it| variants(kind, it).map(|takes_key| on_durable_ref(enums, it, takes_key)));
     let tests = callable(kind).map(|method| on_test_child(kind, enums, method));
     let mut traits = vec![
@@ -93,6 +94,7 @@ pub(super) fn extension_trait<'a>(
             quote!(#[inline] #[track_caller] #signature { #body }),
         )
     };
+
     let (declarations, definitions): (Vec<_>, Vec<_>) = methods.map(item).unzip();
     let documentation = format!("The methods of the kind `{kind}`, on its handle.");
     // Rustdoc checks each comment at the user's method. In the copy, a link to `Self` would be reported as broken.
@@ -139,6 +141,7 @@ fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, takes_key: bool) ->
         (_, true) => quote!(Self::ask_once(self, #key, #wrapped)),
         (_, false) => quote!(Self::ask(self, #wrapped)),
     };
+
     let (output, body) = future(enums.reply_of(method), &quote!(::process_hub::durable::DurableError), &body);
     TypedMethod {
         method,
@@ -202,6 +205,7 @@ pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         } else {
             quote!(into_message)
         };
+
         let pattern = enums.reply(method, &quote!(__reply));
         let bound = checks::state_bound(kind);
         quote! {
@@ -227,5 +231,6 @@ pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             }
         }
     };
+
     callable(kind).map(definition).collect()
 }

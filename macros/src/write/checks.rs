@@ -35,11 +35,13 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
     };
     let mut all = TokenStream::new();
     all.extend((kind.macro_kind == MacroKind::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
+
     all.extend(
         shared_reply(kind)
             .zip(kind.options.reply.as_ref())
             .map(|(name, ty)| checked(&name, ty, "check")),
     );
+
     for method in &kind.methods {
         let mut own = Vec::from_iter(
             method
@@ -47,6 +49,7 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
                 .iter()
                 .map(|error| alias(kind, &method.checked_alias, &quote!(()), error)),
         );
+
         if method.signature_error.is_none() && method.role != Role::Alarm {
             own.extend(
                 method
@@ -54,12 +57,15 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
                     .iter()
                     .map(|argument| checked(&argument.checked_alias, &argument.ty, "check")),
             );
+
             let is_sent = matches!(method.role, Role::Call | Role::Query) && kind.options.reply.is_none();
             own.extend(is_sent.then(|| checked(&method.checked_alias, &method.reply, "check")));
         }
+
         let conditions = &method.cfg_attributes;
         all.extend(own.iter().map(|alias| quote!(#(#conditions)* #alias)));
     }
+
     all
 }
 
@@ -76,6 +82,7 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
             let ignored =
                 ignored.map(|it| format!("`{it}` does not apply to the route's body: add the option `fields`"));
             let Some(text) = options.asymmetric_option(name).or(ignored) else { continue };
+
             let conditions = &method.cfg_attributes;
             let allowed = &method.allow_attributes;
             let item = Ident::new("SERDE_ATTRIBUTE", name.span());
@@ -85,6 +92,7 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
             });
         }
     }
+
     for (function, text) in kind.suspect_callbacks() {
         let attributes = function
             .attrs
@@ -93,6 +101,7 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
         let item = Ident::new("CALLBACK", function.sig.ident.span());
         all.extend(quote!(#(#attributes)* const _: () = { #[deprecated = #text] const #item: () = (); #item };));
     }
+
     all
 }
 

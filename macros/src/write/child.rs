@@ -27,6 +27,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         }
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };
+
     let handover = super::handover::callbacks(kind);
     let mailbox = kind.options.mailbox.iter();
     let idle = kind.options.idle.iter();

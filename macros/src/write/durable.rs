@@ -25,6 +25,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             const ROWS: bool = true;
         )
     });
+
     let alarm_names = kind.overridden("alarm").is_none().then(|| alarm_names(kind));
     let is_ambiguous = enums.messages.is_ambiguous() || enums.queries.is_ambiguous();
     let callbacks = [
@@ -41,6 +42,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
         kind.overridden("alarm").is_none().then(|| alarm(kind)),
     ];
+
     let callbacks = callbacks.iter().flatten();
     let allow = allow_lints(kind);
     let bound = checks::state_bound(kind);
@@ -92,6 +94,7 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         };
         quote!(#(#conditions)* #pattern => #reply,)
     });
+
     quote! {
         async fn handle(
             &mut self,
@@ -123,6 +126,7 @@ fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     } else {
         quote!(match __reply { #(#arms)* _ => false })
     };
+
     quote! {
         fn rolls_back(__reply: &<Self as ::process_hub::durable::Durable>::Reply) -> bool {
             use ::process_hub::__private::NoResult as _;
@@ -148,6 +152,7 @@ fn results(enums: &Enums<'_>) -> TokenStream {
                 Role::Unreadable => quote_spanned!(place=> unreadable),
                 Role::Start | Role::Call | Role::Query | Role::Alarm => return None,
             };
+
             let conditions = &method.cfg_attributes;
             let names = method.arguments.iter().map(|argument| &argument.name);
             // With a type for each argument, the compiler blames the wrong one.
@@ -159,6 +164,7 @@ fn results(enums: &Enums<'_>) -> TokenStream {
             let message = enums.messages.value(method);
             Some(quote!(#(#conditions)* __results.#declare(|#(#names),*| { #(#typed)* #message });))
         });
+
     quote! {
         fn results(__results: &mut ::process_hub::durable::Results<Self>) {
             #(#declarations)*
@@ -177,6 +183,7 @@ fn is_result(enums: &Enums<'_>) -> Option<TokenStream> {
         let pattern = enums.messages.value(method);
         quote!(#(#conditions)* #pattern => true,)
     }));
+
     (!arms.is_empty()).then(|| {
         quote! {
             fn is_result(__message: &<Self as ::process_hub::durable::Durable>::Message) -> bool {
@@ -205,6 +212,7 @@ fn query(enums: &Enums<'_>) -> TokenStream {
         };
         query_arm(enums, method, &reply)
     });
+
     quote! {
         fn query(
             &self,
@@ -245,12 +253,14 @@ fn alarm_names(kind: &Kind) -> TokenStream {
                 .map(move |name| quote!(#(#conditions)* #name))
         },
     );
+
     quote!(const ALARM_NAMES: &'static [&'static str] = &[#(#names),*];)
 }
 
 fn alarm(kind: &Kind) -> TokenStream {
     let mut methods = Vec::from_iter(kind.with_role(Role::Alarm));
     methods.sort_by_key(|method| method.arguments.len());
+
     let arms = methods.iter().map(|method| {
         let Method { cfg_attributes: conditions, name, aliases, .. } = method;
         let pattern = method
@@ -261,6 +271,7 @@ fn alarm(kind: &Kind) -> TokenStream {
         let outcome = outcome(method);
         quote!(#(#conditions)* #pattern => #outcome,)
     });
+
     quote! {
         async fn alarm(
             &mut self,

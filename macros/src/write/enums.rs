@@ -48,6 +48,7 @@ impl Requests<'_> {
     fn variants(&self) -> Vec<TokenStream> {
         let mut methods = self.methods.clone();
         methods.sort_by_key(|method| method.is_untagged);
+
         let variant = |method: &Method| {
             let types = method.arguments.iter().map(|it| &it.checked_alias);
             let content = match method.form_of(method.arguments.len()) {
@@ -59,6 +60,7 @@ impl Requests<'_> {
             let head = variant_head(method);
             quote!(#untagged #head #content)
         };
+
         methods.into_iter().map(variant).collect()
     }
 }
@@ -121,12 +123,14 @@ impl<'a> Enums<'a> {
         if self.messages.bare_method().is_none() {
             definitions.extend(self.definition(&self.messages.name, "messages", &self.messages.variants()));
         }
+
         if self.queries.bare_method().is_none() && self.kind.macro_kind == MacroKind::Durable {
             definitions.extend(self.definition(&self.queries.name, "queries", &self.queries.variants()));
         }
         if self.kind.options.reply.is_none() {
             definitions.extend(self.definition(&self.replies, "replies", &self.reply_variants()));
         }
+
         definitions
     }
 
@@ -138,6 +142,7 @@ impl<'a> Enums<'a> {
                 RepliesLater
             }
         });
+
         let variants = self.messages.methods.iter().chain(&self.queries.methods).map(|method| {
             let head = variant_head(method);
             let reply = &method.checked_alias;

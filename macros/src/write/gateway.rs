@@ -35,6 +35,7 @@ impl<'a> Body<'a> {
                 (enums::tuple(arguments.iter().map(|argument| &argument.checked_alias)), enums::tuple(names))
             }
         };
+
         Self { arguments, ty, value, form }
     }
 }
@@ -65,6 +66,7 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             }
         });
     }
+
     for (method, body) in public(kind).map(|method| (method, Body::of(method))) {
         if cfg!(any(feature = "client", feature = "gateway")) && body.form == ArgumentForm::Fields {
             let conditions = &method.cfg_attributes;
@@ -74,6 +76,7 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             items.extend(quote!(#(#conditions)* #serde struct #name #fields));
         }
     }
+
     if cfg!(feature = "gateway") && public(kind).next().is_some() {
         let endpoints = public(kind).map(|method| endpoint(kind, enums, method));
         items.extend(quote! {
@@ -86,6 +89,7 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             }
         });
     }
+
     items
 }
 
@@ -102,6 +106,7 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
         (Role::Query, None) => quote!(query(#route, |#value| #request, #unwrap)),
         (_, None) => quote!(call(#route, |#value| #request, #unwrap)),
     };
+
     let description = Some(&method.description)
         .filter(|text| !text.is_empty())
         .map(|text| quote!(.description(#text)));
@@ -111,6 +116,7 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
         (_, fields) if fields.is_empty() => quote!(.field(::process_hub::gateway::Field::<()>::flattened())),
         (_, fields) => fields,
     };
+
     let conditions = &method.cfg_attributes;
     let reply = enums.checked_reply_of(method);
     quote! {
@@ -134,6 +140,7 @@ fn field(Argument { name, checked_alias: checked, attributes, .. }: &Argument) -
         (.., true) => quote!(required(#name)),
         _ => quote!(by_type(#name)),
     };
+
     let schema = (!is_custom).then(|| quote!(.schema()));
     Some(quote!(.field(::process_hub::gateway::Field::<#checked>::#field #schema)))
 }
@@ -158,9 +165,11 @@ pub(super) fn client(kind: &Kind, enums: &Enums<'_>) -> Option<(TokenStream, Tok
                 __reply
             }
         });
+
         let (output, body) = calls::future(enums.reply_of(method), &quote!(::process_hub::client::Error), &body);
         TypedMethod { method, takes_key: is_once, receiver: quote!(&self), arguments, output, body }
     };
+
     let methods = public(kind).flat_map(|it| calls::variants(kind, it).map(move |is_once| typed(it, is_once)));
     let ty = kind.ty();
     Some(calls::extension_trait(kind, "ClientCalls", &quote!(::process_hub::client::Remote<#ty>), methods))

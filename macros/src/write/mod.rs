@@ -68,6 +68,7 @@ fn invoke(method: &Method) -> TokenStream {
     if method.signature_error.is_some() {
         return quote!(::core::unreachable!());
     }
+
     // These variables must resolve like their definitions, also when the block comes from a `macro_rules!`.
     let local = |name| Ident::new(name, Span::call_site());
     let inputs = (method.role != Role::Start).then(|| local("__state")).into_iter();

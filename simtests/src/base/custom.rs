@@ -189,6 +189,7 @@ pub(crate) fn migration_modes(hub: &HubConfig) -> Vec<Migration> {
 /// The longest time that one child's handover takes, in microseconds, including the wait before a retry.
 pub(crate) fn max_handover_time(migration: &Migration) -> u64 {
     const RETRY_DELAY: u64 = SECOND;
+
     match migration {
         Migration::ColdSwap { handover: true, state_ttl, state_query_timeout } => {
             2 * micros(*state_query_timeout) + micros(*state_ttl) + RETRY_DELAY
@@ -209,16 +210,19 @@ pub(crate) fn to_fields(hub: &HubConfig) -> Vec<(&'static str, String)> {
     if let Redundancy::Custom(own) = &hub.redundancy {
         texts.push(("redundancy", format!("{} {}", own.name(), own.version())));
     }
+
     if let Migration::Custom(own) = &hub.migration {
         texts.push(("migration", format!("{} {}", own.name(), own.version())));
     }
     if let Partition::Custom(own) = &hub.partition {
         texts.push(("partition", own.name().to_owned()));
     }
+
     if let Synchronization::Custom(own) = &hub.synchronization {
         let interval = own.sync_interval().as_micros();
         texts.push(("synchronization", format!("{} {} {interval}", own.name(), own.version())));
     }
+
     texts
 }
 
@@ -243,6 +247,7 @@ pub(crate) fn parse_field(hub: &mut HubConfig, field: &str, text: &str) -> bool 
         }
         _ => return false,
     }
+
     true
 }
 
@@ -260,8 +265,10 @@ mod tests {
             hub.migration = Migration::Custom(Arc::new(ByParity::numbered(2 * version).expect("there is one")));
             hub.redundancy = Redundancy::Custom(Arc::new(redundancy));
             hub.partition = Partition::Custom(Arc::new(MoreThanLost));
+
             let own = ForwardToNext { sync_interval: Duration::from_micros(123_456), fanout: version };
             hub.synchronization = Synchronization::Custom(Arc::new(own));
+
             let mut again = HubConfig::new(hub_id());
             assert!(to_fields(&hub).iter().all(|(field, text)| parse_field(&mut again, field, text)));
             assert_eq!(hub, again);
@@ -269,8 +276,10 @@ mod tests {
             assert_eq!(hub.redundancy.model(), again.redundancy.model());
             assert_eq!(hub.synchronization.sync_interval(), again.synchronization.sync_interval());
         }
+
         let hub = HubConfig::new(hub_id());
         assert_eq!(to_fields(&hub), []);
+
         for (field, text) in hub.fields() {
             assert!(!parse_field(&mut hub.clone(), &field, &text), "{field} {text}");
         }

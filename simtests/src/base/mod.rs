@@ -29,5 +29,6 @@ pub(crate) fn grown_matrix<T: Clone>(matrix: &[T], hosts: usize, fill: &T) -> Ve
             fill
         }
     };
+
     (0..wide * wide).map(|at| cell(at).clone()).collect()
 }

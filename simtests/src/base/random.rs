@@ -111,6 +111,7 @@ impl Random {
         if low >= high {
             return low;
         }
+
         match (high - low).checked_add(1) {
             Some(span) => low + self.scaled_below(span),
             None => self.next_u64(),
@@ -124,6 +125,7 @@ impl Random {
         if low >= high {
             return low;
         }
+
         // To avoid floating point, pick a random power of two in the range, then a uniform number between that power
         // and the next.
         let from = low.ilog2();
@@ -194,6 +196,7 @@ mod tests {
         };
         assert_eq!(draw(Purpose::Network), draw(Purpose::Network));
         assert_ne!(draw(Purpose::Network), draw(Purpose::Faults));
+
         let keyed = |key| Random::keyed(7, Purpose::Network, key).next_u64();
         assert_eq!(keyed([1, 2]), keyed([1, 2]));
         assert!(keyed([1, 2]) != keyed([2, 1]) && keyed([0, 0]) != keyed([0, 1]));

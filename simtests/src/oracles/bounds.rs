@@ -91,6 +91,7 @@ fn anti_entropy_rounds(hub: &HubConfig, nodes: usize) -> u64 {
         reached *= recipients + 1;
         rounds += 1;
     }
+
     rounds + 3
 }
 
@@ -130,6 +131,7 @@ pub(crate) fn bounds(
     // Noticing that a network cut has ended can take the longest redial back-off plus one failed dial. A child that
     // failed too often waits up to `restart_window` to restart. One more second covers the remaining work.
     let constant = micros(membership.redial_max) + dial_timeout + micros(hub.restart_window) + SECOND;
+
     // These quorums use leases, which add to `quorum_takes` below: a restarted member waits, consults a quorum, and
     // then waits for the leases from before its restart to expire. One that has crashed repeatedly backs off meanwhile,
     // for longer.
@@ -144,6 +146,7 @@ pub(crate) fn bounds(
     };
     let ways = custom::migration_modes(hub);
     let moves = ways.iter().map(custom::max_handover_time).max().unwrap_or(0);
+
     // After all members have lost the quorum, children with handover wait up to `recovery_grace` for the nodes that
     // hold their states.
     let returns = if leased && ways.iter().any(Migration::hands_over) {
@@ -151,6 +154,7 @@ pub(crate) fn bounds(
     } else {
         0
     };
+
     // At worst all children move, in batches. A batch ends when the old copies have ended and the new ones are
     // announced.
     let at_a_time = u64::from(hub.concurrent_moves);
@@ -160,6 +164,7 @@ pub(crate) fn bounds(
     // strategies that delay a broadcast.
     let answers = SECOND / 4 + 12 * delay + if hub.synchronization.passes_on() { SECOND } else { 0 };
     let (quorum, mutex) = quorum_guarantees(&hub.partition, nodes);
+
     // Mutual exclusion is not promised if several copies of a child serve at once: both sides of a partition may then
     // serve until the side without a quorum has stopped.
     let mutex = mutex && (hub.redundancy.copies(usize::MAX) == 1 || hub.redundancy.model() == Model::ActivePassive);

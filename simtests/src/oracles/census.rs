@@ -16,6 +16,7 @@ fn under_replicated(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
     if !gives || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
         return Vec::new();
     }
+
     let copies = hub.copies();
     let steering = hub.steering();
     let able = |spec: &ChildSpec| {
@@ -24,6 +25,7 @@ fn under_replicated(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
             .filter(|node| !node.draining && !node.cordoned && node.weight > 0 && node.labels.cover(&spec.requires))
             .count()
     };
+
     let problem = |(id, row): (&ChildId, Lookup)| {
         let has = hub.owners(id).len();
         let should = copies.min(able(row.spec.as_deref()?));
@@ -57,12 +59,14 @@ pub(crate) fn take_census(hub: &Hub) -> Census {
 pub(crate) fn state_size(hub: &Hub) -> usize {
     /// Counts the bytes written.
     struct Counter(usize);
+
     impl std::fmt::Write for Counter {
         fn write_str(&mut self, text: &str) -> std::fmt::Result {
             self.0 += text.len();
             Ok(())
         }
     }
+
     let mut counter = Counter(0);
     // Writing to a `Counter` cannot fail.
     let _ = std::fmt::Write::write_fmt(&mut counter, format_args!("{hub:?}"));

@@ -54,6 +54,7 @@ impl Oracle for NoStaleRead {
                 let Some(read) = read else { return verdict.count_check() };
                 let Some(id) = truth.instance(host, sequence).map(|instance| &instance.id) else { return };
                 let Some((count, writer)) = self.writes_by_child.get(id) else { return };
+
                 // Accept missed writes if the writer still runs: copies on both sides of a partition may write at the
                 // same time.
                 let is_over = truth

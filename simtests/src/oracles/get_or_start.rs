@@ -40,11 +40,13 @@ impl DeclaredOnce {
             .collect();
         self.in_view_since
             .retain(|(one, other), _| one.0 != host || *one == incarnation && view.contains(other));
+
         for other in view {
             self.in_view_since
                 .entry((incarnation, other))
                 .or_insert((truth.now, self.ready_nodes.contains(&incarnation)));
         }
+
         if !truth.is_down_or_joining(host) {
             self.ready_nodes.insert(incarnation);
         }
@@ -118,6 +120,7 @@ impl Oracle for DeclaredOnce {
                 if self.listed_versions.get(id).is_some_and(|shown| shown.contains(&version)) {
                     return;
                 }
+
                 self.listed_versions.entry(id.clone()).or_default().insert(version);
                 let start = truth.ledger.starts.get(&version);
                 if ledger::is_from_get_or_start(version) && start.is_some_and(|start| start.declared_by == incarnation)

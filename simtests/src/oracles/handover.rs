@@ -46,6 +46,7 @@ impl Oracle for LastCopyStays {
         {
             self.needing_labels.insert(spec.id.clone());
         }
+
         let Seen::Effect { host, effect: Effect::Stop { id, why: StopReason::Leaving, .. } } = *seen else { return };
         if !truth.bounds.guided && !truth.bounds.by_spec && !self.needing_labels.contains(id) {
             let leaves = truth.hosts[host].phase == Some(Phase::Leaving);

@@ -112,6 +112,7 @@ impl History {
             | Seen::Ended { host, sequence } => self.on_child_event(host, sequence, seen, truth),
             _ => return,
         }
+
         let found = self.violations.drain(..);
         violations.extend(found.map(|(host, found)| Violation::of_check(found, truth.now, Some(host))));
     }
@@ -144,6 +145,7 @@ impl History {
             | Request::Send { to, payload, .. } => {
                 let operation = operation_of(payload);
                 self.record(host, to.id(), Event::Send { node, operation });
+
                 let is_awaited = match request {
                     Request::Send { options, .. } => options.is_call || options.waits_for_room,
                     other => matches!(other, Request::Call { .. }),
@@ -151,6 +153,7 @@ impl History {
                 if is_awaited {
                     self.record(host, to.id(), Event::Awaited { node, operation });
                 }
+
                 OpenRequest::Call(to.id().clone(), operation)
             }
             Request::ChangeMetadata { id: child, change, .. } => {
@@ -229,6 +232,7 @@ impl History {
         if let Seen::Input { input: Input::Child { event, .. }, .. } = *seen {
             record(Event::Observed { instance, event, order: this.stop_reason });
         }
+
         match *seen {
             Seen::Effect { effect, .. } => {
                 // A standby's token counts once the standby is to serve. A resumed instance may keep its token.
@@ -240,6 +244,7 @@ impl History {
                     Effect::Serve { .. } => this.up_at.is_none(),
                     _ => true,
                 };
+
                 if is_new && this.role == Role::Active {
                     record(Event::Granted { token });
                 }

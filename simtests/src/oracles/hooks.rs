@@ -53,6 +53,7 @@ impl HookOrder {
                         "post_children_start more often than pre_children_start".to_owned()
                     });
                     *open = open.saturating_sub(1);
+
                     let Ok(pid) = outcome else { continue };
                     let given = log.started.contains(&pid.sequence);
                     log.posted.insert(pid.sequence);
@@ -97,6 +98,7 @@ impl HookLog {
             let stages = self.stage_counts.entry((node.clone(), up)).or_default();
             stages[stage] += 1;
             verdict.count_check();
+
             if stage > 0 && stages[stage] > stages[stage - 1] {
                 let way = if up { "up" } else { "down" };
                 let text = format!("{} of {node} ({way}) before {}", STAGES[stage], STAGES[stage - 1]);
@@ -115,6 +117,7 @@ impl HookLog {
                 verdict.fails(Some(host), None, text);
             }
         }
+
         for (id, count) in &self.announced_starts {
             verdict.check(*count == 0, host, id, || "pre_children_start, and no start after it".to_owned());
         }
@@ -191,8 +194,10 @@ impl HooksFireOnce {
             }
             return;
         }
+
         let state = self.states.entry(host).or_default();
         state.has_registered |= matches!(event, HookEvent::ChildRegistered { .. });
+
         let (id, once) = match event {
             HookEvent::ChildRegistered { id, pid } => (Some(id), state.registered.insert((id.clone(), pid.clone()))),
             HookEvent::ChildUnregistered { id, pid } => (Some(id), state.registered.remove(&(id.clone(), pid.clone()))),
@@ -208,6 +213,7 @@ impl HooksFireOnce {
             HookEvent::PreNodeLeave { node } => (None, state.present.remove(node)),
             _ => return,
         };
+
         verdict.count_check();
         if !once {
             verdict.fails(Some(host), id, format!("told twice, or out of nothing: {event:?}"));
@@ -222,6 +228,7 @@ impl HooksFireOnce {
             .flat_map(|(id, lookup, _)| lookup.placements.iter().map(|placed| (id.clone(), placed.pid.clone())))
             .collect();
         verdict.count_check();
+
         if let Some((id, pid)) = listed.symmetric_difference(&state.registered).next() {
             let text = format!(
                 "{pid} is listed: {}, and was told: {}",

@@ -155,6 +155,7 @@ impl Ledger {
         if known.contains(&version) {
             return;
         }
+
         known.push(version);
         let being_stopped = ledger.early_stops.contains(id)
             || ledger.stops.values().any(|stop| stop.ids.iter().any(|(other, _)| other == id));
@@ -178,6 +179,7 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
         Seen::Died { host } => {
             let ledger = &mut truth.ledger;
             let lost = std::mem::take(&mut ledger.hosts[host]);
+
             // Mark the dead node's unanswered starts as possibly stopped: it may have abandoned them and died before
             // reporting that.
             for (_, version) in lost.starts.values().flat_map(|open| &open.versions) {
@@ -191,6 +193,7 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
             if truth.is_down_or_joining(host) {
                 return;
             }
+
             let Some(open) = truth.ledger.hosts[host].stops.get_mut(&id) else { return };
             for (child, version) in starts {
                 if !open.ids.contains(&(child.clone(), Some(*version))) {
@@ -208,6 +211,7 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
             if let Some(spec) = lookup.and_then(|lookup| lookup.spec.as_ref()) {
                 note_get_or_start(truth, host, spec);
             }
+
             let incarnation = (host, truth.hosts[host].incarnation);
             let ledger = &mut truth.ledger;
             match lookup.and_then(|lookup| lookup.spec.as_ref()) {
@@ -215,6 +219,7 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
                     let version = version(spec);
                     ledger.hosts[host].listed.insert(id.clone(), version);
                     ledger.learn(host, id, version);
+
                     if let Some(start) = ledger.starts.get_mut(&version)
                         && !start.listed_by.contains(&incarnation)
                     {
@@ -237,6 +242,7 @@ fn note_get_or_start(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
     if !is_from_get_or_start(version) || truth.ledger.starts.contains_key(&version) {
         return;
     }
+
     let by = (host, truth.hosts[host].incarnation);
     truth
         .ledger
@@ -251,6 +257,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
     if !joins {
         truth.ledger.hosts[host].early_stops.clear();
     }
+
     match input {
         Input::Request { id, request: Request::Start { children, options, .. } } => {
             let ledger = &mut truth.ledger;
@@ -260,6 +267,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
                 ledger.starts.insert(*version, start);
                 ledger.learn(host, id, *version);
             }
+
             // A start that is not awaited may be rolled back without notice.
             let may_roll_back_silently = !options.wait && options.on_failure == OnFailure::Rollback;
             ledger.hosts[host]
@@ -277,6 +285,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             if joins {
                 ledger.hosts[host].early_stops.extend(ids.iter().cloned());
             }
+
             let ids = ids
                 .iter()
                 .map(|id| (id.clone(), ledger.listed_version(host, id).filter(|_| !joins)))
@@ -318,6 +327,7 @@ fn note_child_exit(truth: &mut Truth, host: HostId, sequence: u64, reason: &Exit
     if !instance.ends_its_child(reason) {
         return;
     }
+
     // An instance that is frozen for a handover passes its state to a successor. Its exit ends the child only if that
     // state is refused.
     let goes_on = instance.frozen;
@@ -325,6 +335,7 @@ fn note_child_exit(truth: &mut Truth, host: HostId, sequence: u64, reason: &Exit
     let version = instance.version;
     let asked = instance.is_being_ended();
     truth.ledger.observe_all(host, &id);
+
     if !asked && let Some(start) = truth.ledger.starts.get_mut(&version) {
         start.maybe_stopped = true;
         start.stopped |= !goes_on;
@@ -364,6 +375,7 @@ fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
                     Ok(StartOutcome::Done(result)) => {
                         start.accepted = true;
                         start.maybe_stopped |= result.rollback;
+
                         let failure = result.errors.iter().find(|failure| failure.id == *child);
                         match failure.map(|failure| &failure.reason) {
                             Some(ChildFailure::AlreadyStarted) => start.refused = true,

@@ -26,17 +26,20 @@ impl Oracle for NothingOpen {
         if !matches!(seen, Seen::Converged) {
             return;
         }
+
         for (host, census) in &truth.census {
             verdict.count_check();
             if !census.settled {
                 verdict.fails(Some(*host), None, "it is not settled");
             }
+
             if census.open_requests > 0 {
                 verdict.fails(Some(*host), None, format!("{} requests are open", census.open_requests));
             }
             if census.moves > 0 {
                 verdict.fails(Some(*host), None, format!("{} moves are under way", census.moves));
             }
+
             let real = truth.live.iter().flat_map(|(id, keys)| keys.iter().map(move |key| (id, key)));
             let real: BTreeSet<_> = real
                 .filter(|(_, key)| key.0 == *host)
@@ -89,6 +92,7 @@ impl Oracle for QuietWhenConverged {
                 let each = |period: u64| span / period.max(1) + 1;
                 // Allow two messages for each lease renewal: one request and one grant.
                 let leases = if bounds.lease > 0 { 2 * each(bounds.lease) } else { 0 };
+
                 // Per probe period, allow a probe, its acknowledgement and one indirect probe each way. Per other node,
                 // allow the keep-alives, and a request and its answer for each comparison of registries.
                 let bound = 6 * each(bounds.probe)
@@ -100,6 +104,7 @@ impl Oracle for QuietWhenConverged {
                     if sent > bound {
                         verdict.fails(Some(*host), None, format!("{sent} messages in {span} us, {bound} are allowed"));
                     }
+
                     let changes = self.changes.get(host).copied().unwrap_or(0);
                     if changes > 0 {
                         verdict.fails(Some(*host), None, format!("{changes} batches of changes after convergence"));
@@ -188,6 +193,7 @@ impl Oracle for BoundedMemory {
             + BYTES_PER_CHILD * census.rows.len()
             + BYTES_PER_TOMBSTONE * truth.ledger.starts.len().min(MAX_TOMBSTONES);
         verdict.count_check();
+
         if size > bound {
             let text = format!("{size} bytes of state with {} children, {bound} are allowed", census.rows.len());
             verdict.fails(Some(host), None, text);

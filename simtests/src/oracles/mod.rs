@@ -126,6 +126,7 @@ impl Observer {
                     .collect()
             })
             .collect();
+
         let history = History::new(Vec::new());
         Self {
             truth: Truth::new(hosts, bounds),
@@ -153,6 +154,7 @@ impl Observer {
         self.truth.see(seen);
         self.history.see(seen, &self.truth, &mut self.violations);
         self.proofs.see(seen, &self.truth, &mut self.violations);
+
         for index in &self.wanted[seen.kind().trailing_zeros() as usize] {
             let OracleEntry { id, check_count: checked, oracle } = &mut self.oracles[*index];
             let mut verdict = Verdict { now, oracle: id, check_count: checked, violations: &mut self.violations };

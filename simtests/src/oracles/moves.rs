@@ -70,6 +70,7 @@ impl DeterministicOwners {
         if !is_by_hash || truth.older_release || census.wanted_copies != 1 {
             return;
         }
+
         let mut counts: BTreeMap<(&Labels, &NodeId), u32> = BTreeMap::new();
         for (id, row, _) in census.rows.iter().filter(|(id, ..)| id.as_str().contains(".shard.")) {
             let (Some(spec), Some(place)) = (&row.spec, row.placements.first()) else { continue };
@@ -82,10 +83,12 @@ impl DeterministicOwners {
                     0
                 }
             };
+
             let own = nodes.get(node).map_or(0, weight);
             let total = nodes.values().map(weight).sum::<u32>();
             let count = counts.entry((&spec.requires, node)).or_default();
             *count += 1;
+
             let fits = total == 0 || *count * total <= 320 * own || (*count - 1) * total < 256 * own;
             verdict.check(fits, *host, id, || format!("{node} runs {count} shards, with weight {own} of {total}"));
         }
@@ -110,6 +113,7 @@ impl Guided {
         if !truth.bounds.guided || census.locked || truth.is_down_or_joining(*first) {
             return;
         }
+
         for (id, row, _) in &census.rows {
             let Some(spec) = &row.spec else { continue };
             let Some(mapped) = self.chosen_nodes.get(&version(spec)) else { continue };
@@ -120,6 +124,7 @@ impl Guided {
                     !node.draining && !node.cordoned && node.weight > 0 && node.labels.cover(&spec.requires)
                 })
             };
+
             let away = nodes.iter().filter(|node| !takes(node)).count();
             let should = census.wanted_copies.min(mapped.len().saturating_sub(away));
             let runs = truth.live(id).iter().filter(|key| truth.survivors.contains(&key.0)).count();
@@ -180,15 +185,18 @@ impl Oracle for DeterministicOwners {
         if matches!(seen, Seen::Converged) {
             return self.judge_shards(truth, verdict);
         }
+
         self.note(seen);
         if let Some(unfit) = self.unfit.see(seen, truth) {
             self.exempt_children.insert(unfit);
             self.has_pins = true;
         }
+
         if self.settings_generation != truth.settings_generation {
             self.owners.clear();
             self.settings_generation = truth.settings_generation;
         }
+
         let Seen::Row { host, id, lookup, owners } = *seen else { return };
         if self.are_all_exempt || self.exempt_children.contains(id) || truth.has_mixed_settings {
             return;
@@ -197,12 +205,14 @@ impl Oracle for DeterministicOwners {
             verdict.check(owners.is_empty(), host, id, || format!("it is not declared and belongs to {owners:?}"));
             return;
         }
+
         let here = &truth.hosts[host];
         // Joining and leaving members are assigned no children. So the set of members determines a child's owners only
         // once all members are ready and agree on the membership (`settled_since`).
         if here.settled_since.is_none() || here.view.len() < 2 {
             return;
         }
+
         let mut names: Vec<_> = here.view.iter().map(|member| member.node.clone()).collect();
         names.sort_unstable();
         match self.owners.get(&(names.clone(), id.clone())) {
@@ -222,6 +232,7 @@ impl Oracle for DeterministicOwners {
                         Ok(at) => drop(others.remove(at)),
                         Err(at) => others.insert(at, node.clone()),
                     }
+
                     let Some(known) = self.owners.get(&(others, id.clone())) else { continue };
                     let firsts = [known.first(), owners.first()];
                     let is_minimal = firsts[0] == firsts[1] || firsts.contains(&Some(node));

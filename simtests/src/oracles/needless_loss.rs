@@ -33,6 +33,7 @@ impl Oracle for SurvivesShortOutage {
         let short = self.outage.length(truth).filter(|length| *length < truth.bounds.rides_out);
         let began = self.outage.began_at(truth);
         self.outage.see(seen, truth);
+
         let (Some(length), Some(began)) = (short, began) else { return };
         match *seen {
             Seen::Probe if self.outage.began_at(truth).is_none() => verdict.count_check(),
@@ -98,11 +99,13 @@ impl Oracle for KeepsState {
             self.outage = Outage::default();
             return;
         }
+
         self.outage.see(seen, truth);
         if self.outage.began_at(truth).is_none() {
             (self.ended_by_lock, self.adopters, self.excluded_hosts) = Default::default();
             return;
         }
+
         let key = |host: HostId, sequence| (host, truth.hosts[host].incarnation, sequence);
         match *seen {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } }
@@ -126,6 +129,7 @@ impl Oracle for KeepsState {
                         .as_ref()
                         .is_some_and(|member| truth.hosts[host].view.contains(member))
                 };
+
                 self.excluded_hosts
                     .extend((0..truth.hosts.len()).filter(|other| !is_in_view(other)));
             }

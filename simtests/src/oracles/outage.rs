@@ -66,6 +66,7 @@ impl Outage {
             self.began_at = Some(truth.now);
             self.cut_links = BTreeSet::new();
         }
+
         if on {
             self.cut_links.insert(link);
         } else if self.cut_links.remove(&link) {
@@ -90,6 +91,7 @@ fn is_healthy(truth: &Truth) -> bool {
     if truth.bounds.quorum == 0 || !truth.at_rest || truth.has_mixed_settings || truth.troubled_until > truth.now {
         return false;
     }
+
     let up = || (0..).zip(&truth.hosts).filter(|(_, host)| host.member.is_some());
     let serves = |(at, host): (HostId, &HostTruth)| {
         let rests = host.settled_since.is_some_and(|since| since + HEALTHY_AFTER <= truth.now);

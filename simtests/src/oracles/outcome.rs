@@ -32,9 +32,11 @@ impl Oracle for Agreement {
         if !matches!(seen, Seen::Converged) {
             return;
         }
+
         let Some((first, one)) = reference_census(truth) else { return };
         for (host, census) in &truth.census {
             verdict.count_check();
+
             // AGREE compares the lookups.
             let odd = census.rows.iter().zip(&one.rows).find(|(own, other)| own.2 != other.2);
             if let Some(((id, _, owners), _)) = odd {
@@ -46,6 +48,7 @@ impl Oracle for Agreement {
             } else if census.digest != one.digest {
                 verdict.fails(Some(*host), None, format!("its digest differs from that of n{}", first + 1));
             }
+
             if census.steering != one.steering {
                 let text = format!(
                     "operators have said {:?} there, and {:?} at n{}",
@@ -55,6 +58,7 @@ impl Oracle for Agreement {
                 );
                 verdict.fails(Some(*host), None, text);
             }
+
             // Compare as sets: the member list is sorted by name, so n10 comes before n2, unlike in the list of hosts.
             let view: BTreeSet<_> = truth.hosts[*host]
                 .view
@@ -85,11 +89,13 @@ impl Oracle for Placed {
         if !matches!(seen, Seen::Converged) {
             return;
         }
+
         let Some((first, census)) = reference_census(truth) else { return };
         for (id, row, owners) in &census.rows {
             let Some(spec) = &row.spec else { continue };
             let live: Vec<_> = truth.live(id).iter().filter(|key| truth.survivors.contains(&key.0)).collect();
             let version = super::ledger::version(spec);
+
             let places: Vec<_> = live.iter().map(|key| &truth.instances[*key]).collect();
             let runs_on = |node: &NodeId| places.iter().any(|place| place.pid.node == *node);
             let steering_of = |node: &NodeId| census.steering.nodes.get(node);
@@ -97,6 +103,7 @@ impl Oracle for Placed {
             // draining node keeps the copies that no other node takes.
             let owed = owners.iter().filter(|owner| !runs_on(owner));
             let spares = owed.clone().all(|owner| steering_of(owner).is_some_and(|node| node.cordoned));
+
             let odd = || places.iter().filter(|place| !owners.contains(&place.pid.node));
             let empties = |node: &NodeSteering| node.draining || node.weight == 0;
             let stays =
@@ -108,6 +115,7 @@ impl Oracle for Placed {
                 verdict.check(stays || rests, *first, id, || format!("{live:?} run off their nodes"));
                 continue;
             }
+
             // No owner runs more than one copy.
             let once = places.len() + owed.clone().count() == owners.len() + odd().count();
             // While rebalancing is paused, copies stay where they are.
@@ -122,10 +130,12 @@ impl Oracle for Placed {
                 let found = found_text(found.collect());
                 format!("start {version} belongs to {owners:?} and runs as {found}")
             });
+
             if let Some(text) = misplacement_reason(spec, &places, census, truth) {
                 verdict.fails(Some(*first), Some(id), text);
             }
         }
+
         for (id, has, should) in &census.under_replicated {
             verdict.fails(Some(*first), Some(id), format!("it belongs to {has} nodes, and could to {should}"));
         }

@@ -21,6 +21,7 @@ impl SimState {
         bytes.extend((self.source.0 as u64).to_le_bytes());
         bytes.extend(self.source.1.to_le_bytes());
         bytes.extend(self.source.2.to_le_bytes());
+
         bytes.extend(
             [operations.len() as u64]
                 .iter()

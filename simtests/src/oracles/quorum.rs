@@ -69,6 +69,7 @@ impl Oracle for TokenOrder {
             }
             _ => return,
         };
+
         let known = self.highest_tokens.get(&(host, id.clone()));
         let later = known.is_none_or(|known| is_later(token, known));
         verdict.check(later, host, id, || format!("it is {done} with token {token}, and {known:?} was known"));
@@ -92,9 +93,11 @@ impl NoStartWhenLocked {
                 self.locked_since.remove(&host);
             }
         }
+
         if self.locked_since.is_empty() {
             return;
         }
+
         for key in truth.live.values().flatten() {
             let Some(since) = self.locked_since.get(&key.0) else { continue };
             let instance = &truth.instances[key];
@@ -121,12 +124,14 @@ impl Oracle for NoStartWhenLocked {
         if matches!(seen, Seen::Probe) {
             return self.judge_locked(truth, verdict);
         }
+
         let Seen::Effect { host, effect: Effect::Start { spec, pid, .. } } = *seen else { return };
         let view = truth.hosts[host].view.len();
         let needed = truth.bounds.quorum;
         if needed > 0 {
             verdict.check(view >= needed, host, &spec.id, || format!("{pid} is started with {view} of {needed}"));
         }
+
         if truth.hosts[host].locked {
             verdict.fails(Some(host), Some(&spec.id), format!("{pid} is started, and the hub is locked"));
         }

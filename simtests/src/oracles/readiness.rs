@@ -87,6 +87,7 @@ impl Oracle for NoEarlyFounding {
                         verdict.fails(Some(host), None, text);
                     }
                 }
+
                 let mut obstacles = self.joining.remove(&host).into_iter().flatten();
                 if let Some(((addr, why), _)) = obstacles.find(|(_, until)| *until > truth.now) {
                     verdict.fails(

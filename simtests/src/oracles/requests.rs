@@ -70,6 +70,7 @@ impl AnsweredOnce {
         for (_, due) in of_locked {
             due.at = due.at.max(due.if_locked);
         }
+
         for ((host, id), due) in self.open.iter_mut().filter(|(_, due)| !due.is_reported && due.at < truth.now) {
             let (total, since) = self.stall_times.get(host).copied().unwrap_or_default();
             let stalled = total - due.stalled;
@@ -107,6 +108,7 @@ impl Oracle for AnsweredOnce {
                     }
                     request => deadline(request),
                 };
+
                 let locked_timeout = match request {
                     Request::Start { options, .. } => options.timeout,
                     Request::Stop { options, .. } => options.timeout,
@@ -172,16 +174,20 @@ impl TruthfulReplies {
                     instance.id == *id && instance.up_at.is_some() && instance.gone_at.is_none_or(|gone| gone >= *asked)
                 });
                 verdict.check(lived, key.0, id, || format!("{pid} is reported as started and did not live meanwhile"));
+
                 let ours = instance.is_some_and(|instance| versions.get(id) == Some(&instance.version));
                 verdict.check(ours, key.0, id, || format!("{pid} is reported as started and runs another start"));
             }
+
             if pids.is_empty() {
                 verdict.fails(Some(key.0), Some(id), "it is reported as started, and nowhere");
             }
         }
+
         if (result.status == Status::Ok) != result.errors.is_empty() {
             verdict.fails(Some(key.0), None, format!("status {:?} with {:?}", result.status, result.errors));
         }
+
         for id in versions.keys() {
             let started = result.started.iter().filter(|(other, _)| other == id).count();
             let failed = result.errors.iter().filter(|failure| failure.id == *id).count();
@@ -208,6 +214,7 @@ impl TruthfulReplies {
                         && instance.ordered_at < *asked
                         && instance.serves()
                 });
+
                 verdict
                     .check(left.is_none(), key.0, id, || format!("{node} confirmed the end of {left:?}, which serves"));
             }
@@ -246,6 +253,7 @@ impl Oracle for TruthfulReplies {
                     Reply::Stop(Ok(StopOutcome::Done(result))) => self.check_stop_reply(key, result, truth, verdict),
                     _ => {}
                 }
+
                 self.starts.remove(&key);
                 self.stops.remove(&key);
             }

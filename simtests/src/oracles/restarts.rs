@@ -41,6 +41,7 @@ impl RestartRule {
         if instance.is_being_ended() || instance.frozen {
             return;
         }
+
         if instance.ends_its_child(reason) {
             self.finished_starts.entry(host).or_default().insert(instance.version);
         } else {
@@ -55,18 +56,22 @@ impl RestartRule {
         if self.finished_starts.get(&host).is_some_and(|done| done.contains(&version)) {
             verdict.fails(Some(host), Some(id), format!("start {version} ended for good here, and is started again"));
         }
+
         let Some(failed) = self.failure_histories.get_mut(&(host, id.clone(), version)) else { return };
         let Some(at) = failed.at.take() else { return };
         let limited = std::mem::take(&mut failed.is_rate_limited);
         verdict.count_check();
+
         // Shorten each time span by the hub's drift, and at least by 0.1 %, because the node's clock may run too fast.
         let fast = |span: u64| span - (span / 1_000).max((span * truth.bounds.drift).div_ceil(1_000_000));
         let window = fast(truth.bounds.restart_window);
+
         // Skip a start that comes a whole `restart_window` after the failure, since no limit applies to it. The child
         // ran elsewhere meanwhile, or could not be started.
         if truth.now - at >= truth.bounds.restart_window {
             return;
         }
+
         // The back-off depends only on the earlier failures that happened within `window` of the latest failure.
         failed.earlier_failures.retain(|time| at - time < window);
         if let Some(doublings) = failed.earlier_failures.len().min(20).checked_sub(1).filter(|_| !limited) {
@@ -77,6 +82,7 @@ impl RestartRule {
                 verdict.fails(Some(host), Some(id), text);
             }
         }
+
         failed.earlier_failures.push(at);
         failed.restarts.push(truth.now);
         failed.restarts.retain(|time| truth.now - time < window);

@@ -53,6 +53,7 @@ impl Oracle for Monotonic {
             Seen::Size { host, size } => {
                 let before = self.sizes.insert(host, size).unwrap_or_default();
                 verdict.count_check();
+
                 // The size may also shrink if a malicious member (`insider`) can forge a reset, or if the settings have
                 // changed (`has_switched_settings`), because a new partition strategy starts with its own size.
                 if size < before && !self.may_shrink && !truth.has_switched_settings && truth.insider.is_none() {
@@ -97,6 +98,7 @@ impl OwnRows {
                 .get(&key)
                 .map(|instance| &instance.id)
                 .or_else(|| truth.altering.get(&key));
+
             // A row without a fencing token means that the child waits to be restarted. Such a row is valid only if the
             // child's last instance on this node exited without being ordered to stop.
             let restarts = || {
@@ -105,6 +107,7 @@ impl OwnRows {
                     .rfind(|one| one.id == row.id)
                     .is_some_and(|last| last.gone_at.is_some() && last.stop_reason.is_none())
             };
+
             let real = if (row.state, row.token) == (RowState::Starting, 0) {
                 restarts()
             } else {
@@ -226,6 +229,7 @@ impl Oracle for Mirror {
                     let same = mirror.get(*id) == Some(*row);
                     verdict.check(same, host, id, || "the registry changed and no effect said so".to_owned());
                 }
+
                 for id in mirror.keys().filter(|id| !rows.contains_key(id)) {
                     verdict.fails(Some(host), Some(id), "a row went and no effect said so");
                 }
@@ -260,8 +264,10 @@ impl Oracle for SameSettings {
                 verdict.fails(Some(host), None, format!("its view is complete, and {member} has other settings"));
             }
         }
+
         let Seen::View { host, view, .. } = *seen else { return };
         verdict.count_check();
+
         let kind = |host: HostId| truth.hosts[host].encoding;
         let other = |member: &&Member| truth.host_of(member).is_some_and(|there| kind(there) != kind(host));
         if let Some(member) = view.iter().find(other) {

@@ -135,6 +135,7 @@ pub(crate) mod kind {
     /// The kind of an effect.
     pub(super) fn of_effect(effect: &super::Effect) -> u32 {
         use super::Effect;
+
         match effect {
             Effect::Send { .. } => SENT,
             Effect::Reply { .. } => REPLY,
@@ -255,6 +256,7 @@ impl fmt::Display for Violation {
         if let Some(child) = &self.child {
             write!(f, " child {child}")?;
         }
+
         write!(f, ": {}", self.text)
     }
 }

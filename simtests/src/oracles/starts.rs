@@ -37,6 +37,7 @@ impl Oracle for UniquePids {
             }
             _ => return,
         };
+
         verdict.check(self.pids.insert(pid.clone()), host, &spec.id, || format!("pid {pid} is used twice"));
         if self.tokens.insert(token.clone(), pid.clone()).is_some() {
             verdict.fails(Some(host), Some(&spec.id), format!("token {token} is used twice"));

@@ -50,10 +50,12 @@ impl Oracle for StateArrives {
             self.unadopted_states.clear();
             return;
         }
+
         if let Seen::Serving { host, sequence } = *seen {
             self.failure_reported.remove(&(host, truth.hosts[host].incarnation, sequence));
             self.snapshot_requested.remove(&(host, truth.hosts[host].incarnation, sequence));
         }
+
         match *seen {
             Seen::Effect { host, effect: Effect::TakeState { sequence, .. } } => {
                 self.snapshot_requested.insert((host, truth.hosts[host].incarnation, *sequence));
@@ -67,6 +69,7 @@ impl Oracle for StateArrives {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } } => {
                 let key = (host, truth.hosts[host].incarnation, *sequence);
                 let Some(instance) = truth.instances.get(&key) else { return };
+
                 // Exempt a copy that has only just started. A node checks its lease before it handles an input, so it
                 // may lose its quorum before it learns that the copy is up.
                 let has_state = instance.serves() && instance.known_up && truth.just_started != Some((host, *sequence));
@@ -79,6 +82,7 @@ impl Oracle for StateArrives {
                 let Some(instance) = truth.instances.get(&key) else { return };
                 let serves = |other: &Key| truth.instances[other].serves();
                 let outranked = !truth.bounds.merges && truth.live(&instance.id).iter().any(serves);
+
                 // A lock also owes a report for a copy that never answered.
                 let is_awaited =
                     self.snapshot_requested.remove(&key) && instance.stop_reason == Some(StopReason::Locked);

@@ -21,6 +21,7 @@ pub(super) fn misplacement_reason(
     if truth.bounds.guided || truth.bounds.by_spec || census.locked {
         return None;
     }
+
     let runs_on = |name: &NodeId| places.iter().any(|place| place.pid.node == *name);
     let mut nodes = census.steering.nodes.iter();
     let (taker, _) = nodes.find(|(name, node)| {
@@ -31,6 +32,7 @@ pub(super) fn misplacement_reason(
     if let Some(place) = places.iter().find(drains) {
         return Some(format!("{} runs on a node that drains, and {taker} could take it", place.pid));
     }
+
     (places.len() < census.wanted_copies)
         .then(|| format!("{} of {} copies run, and {taker} could take one", places.len(), census.wanted_copies))
 }

@@ -47,6 +47,7 @@ impl Oracle for BoundedQueues {
                 let bound =
                     MAX_EFFECTS_PER_CHILD * (truth.max_slice + size.input_children) + 64 * truth.hosts.len() + again;
                 verdict.count_check();
+
                 if size.effects > bound {
                     let text = format!("{} effects from one input of {} items", size.effects, size.input_children);
                     verdict.fails(Some(host), None, text);
@@ -54,6 +55,7 @@ impl Oracle for BoundedQueues {
                 if bytes > 2 * truth.send_window.unwrap_or(limits::WINDOW) {
                     verdict.fails(Some(host), None, format!("{bytes} bytes to one member are not acknowledged"));
                 }
+
                 if messages > limits::WAITING_MESSAGES {
                     verdict.fails(Some(host), None, format!("{messages} messages wait for one child"));
                 }
@@ -74,6 +76,7 @@ impl Oracle for BoundedQueues {
                     HubMessage::Digests { buckets, .. } => buckets.len(),
                     _ => 0,
                 };
+
                 if list > limits::BATCH {
                     verdict.fails(Some(host), None, format!("a message with a list of {list}"));
                 }
@@ -121,10 +124,12 @@ impl Oracle for NoLoop {
             }
             _ => return,
         };
+
         verdict.count_check();
         if size.spins == MAX_SPINS {
             verdict.fails(Some(host), None, format!("{MAX_SPINS} steps in one moment"));
         }
+
         let volume = size.input_children + size.effects + size.output_children;
         if size.visited > MAX_VISITS_PER_CHILD * (truth.max_slice + volume) + MAX_EXTRA_VISITS {
             let text = format!("{} looks at children in one step, which is told and tells of {volume}", size.visited);
@@ -184,6 +189,7 @@ impl Oracle for NoNeedlessResend {
         if !truth.is_fault_free || self.is_disabled {
             return;
         }
+
         if let Seen::Input {
             host,
             input: Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }),
@@ -191,6 +197,7 @@ impl Oracle for NoNeedlessResend {
         {
             self.last_batches.retain(|(from, to, _), _| (from, to) != (host, &member.node));
         }
+
         let Seen::Effect {
             host,
             effect: Effect::Send { to, message: Packet(Message::Hub { hub, body }), .. },
@@ -199,6 +206,7 @@ impl Oracle for NoNeedlessResend {
             return;
         };
         let HubMessage::Batch { epoch, number, .. } = *body else { return };
+
         verdict.count_check();
         let last = self.last_batches.entry((host, to.node.clone(), hub.clone())).or_default();
         if (last.0, last.1) < (epoch, number) {

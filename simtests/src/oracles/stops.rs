@@ -63,6 +63,7 @@ impl ConfirmedStops {
                     .iter()
                     .filter_map(|member| truth.members.get(member).copied());
                 let shown = |id: &ChildId| Some((id.clone(), (truth.ledger.listed_version(host, id)?, false)));
+
                 // A start that an earlier stop of this node names is removed by that stop. This one may stay queued.
                 let is_first = |(id, (version, _)): &(ChildId, (u64, bool))| {
                     let mut here = self.open.iter().filter(|((at, _), _)| *at == host);
@@ -78,6 +79,7 @@ impl ConfirmedStops {
                 for (_, open) in here.filter(|(_, open)| open.asked == truth.now) {
                     let Some(start) = open.starts.get_mut(id) else { continue };
                     start.1 = true;
+
                     // Keep only the members that are still in the view: a timer that fired at the same instant may have
                     // removed one before the stop was carried out.
                     let view = &truth.hosts[host].view;

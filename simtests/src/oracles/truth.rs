@@ -270,11 +270,13 @@ impl Truth {
                 let HostTruth { met_while_joining, view, .. } = &mut self.hosts[host];
                 met_while_joining.retain(|member| member.node != *node || view.contains(member));
             }
+
             self.just_started = match input {
                 Input::Child { sequence, event: ChildEvent::Started, .. } => Some((host, *sequence)),
                 _ => None,
             };
         }
+
         match *seen {
             Seen::Booted { host, member } => {
                 let incarnation = self.hosts[host].incarnation + 1;
@@ -373,6 +375,7 @@ impl Truth {
                     stop_reason: None,
                     was_locked: false,
                 };
+
                 self.instances.insert(key, instance);
                 self.pids.insert(pid.clone(), key);
                 self.live.entry(spec.id.clone()).or_default().push(key);
@@ -409,6 +412,7 @@ impl Truth {
     fn record_gone(&mut self, key: Key) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
         instance.gone_at.get_or_insert(self.now);
+
         let id = instance.id.clone();
         if let Some(live) = self.live.get_mut(&id) {
             live.retain(|other| *other != key);
@@ -423,6 +427,7 @@ impl Truth {
         for key in keys {
             self.record_gone(key);
         }
+
         let host = &mut self.hosts[host];
         host.member = None;
         host.view.clear();
@@ -437,14 +442,17 @@ impl Truth {
         if phase == Phase::Joining {
             self.hosts[host].met_while_joining.extend(view.iter().cloned());
         }
+
         let truth = &mut self.hosts[host];
         self.members.insert(member.clone(), (host, truth.incarnation));
         truth.member = Some(member.clone());
+
         if truth.view_hash != hash || truth.view != view {
             truth.view = view.to_vec();
             truth.view_hash = hash;
             truth.view_since = self.now;
         }
+
         if truth.phase != Some(phase) {
             truth.phase = Some(phase);
             truth.disturbed_at = self.now;
@@ -480,6 +488,7 @@ impl Truth {
         if own.view.is_empty() {
             return None;
         }
+
         let inside: Vec<HostId> = own.view.iter().map(|member| self.host_of(member)).collect::<Option<_>>()?;
         let mut since = 0;
         let mut relays = 0;
@@ -489,6 +498,7 @@ impl Truth {
             if truth.stalled || !ready || truth.view_hash != own.view_hash || truth.view != own.view {
                 return None;
             }
+
             for other in inside.iter().filter(|other| one != *other && self.is_cut(*one, **other)) {
                 if !self.is_relayed(*one, *other, &inside) {
                     return None;
@@ -497,6 +507,7 @@ impl Truth {
             }
             since = since.max(truth.view_since).max(truth.disturbed_at);
         }
+
         let outside = (0..self.hosts.len()).filter(|other| !inside.contains(other));
         for other in outside.filter(|other| self.hosts[*other].member.is_some()) {
             // The view is not settled if an outside node is linked to a member, even one way: it may soon join or
@@ -506,6 +517,7 @@ impl Truth {
             }
             since = since.max(self.hosts[other].disturbed_at);
         }
+
         inside.contains(&host).then_some(since + relays)
     }
 }

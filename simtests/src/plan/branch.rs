@@ -46,6 +46,7 @@ impl FromStr for Branch {
             let fault = FAULTS.iter().position(|(name, _)| *name == fault)?;
             Some(Branch { at: at.parse().ok()?, host: host.parse::<HostId>().ok()?.checked_sub(1)?, fault })
         };
+
         read().ok_or_else(|| {
             let faults = FAULTS.map(|(name, _)| name).join(", ");
             format!(

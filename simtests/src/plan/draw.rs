@@ -125,6 +125,7 @@ impl Plan {
         net.corrupted = rate(Corrupted);
         net.misdelivered = rate(Misdelivered);
         net.acknowledged_late = rate(AckLate);
+
         net.timer_twice = rate(TimerTwice);
         world.disk_failure_rate = rate(DiskFails);
         world.child_faults = ChildFaults {
@@ -164,22 +165,27 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
     point.require(bounds.lease > 0, &[Lease, Reset]);
     point.require(bounds.mutex, &[LongStalls]);
     point.require(matches!(hub.distribution, Distribution::CentralizedLoadBalancer(_)), &[Leader]);
+
     // Callers name as many nodes as a guided child has copies.
     point.require(!bounds.guided, &[Reconfigure]);
     point.require(!point.has(Reconfigure) && !point.has(SecondHub), &[Settings]);
     point.require(!point.has(Relays), &[RelayedLate, SeedNodes]);
+
     // A forgotten node is found again only through join addresses, and only a forget in every hub frees a name.
     point.require(!point.has(SeedNodes) && !point.has(SecondHub), &[Forget, Shrinks]);
     point.require(point.has(Chain) && !point.has(Numbered) && bounds.lease > 0, &[Shrinks]);
+
     // A drill needs one release and one hub, and restarts any node.
     let hinders_drills = [SecondHub, TwoReleases, SeedNodes, Reconfigure, Relays, Permanent];
     point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled]);
+
     let spare = if point.faults() <= Faults::Crashes {
         nodes.saturating_sub(3)
     } else {
         nodes / 2
     };
     point.set(LateNodes, point.get(LateNodes).min(spare as u64));
+
     // A contract or a condition brings the fault that it is about.
     let is_idle = point.has(Variety) && !point.rows().any(|row| row.group == Group::Fault);
     for (cause, fault) in [(Planned, Restart), (Crashes, Crash), (LongStalls, Stall), (Relays, Mesh)] {
@@ -208,14 +214,17 @@ fn wanted_strategies(options: &Options, preset: &str, point: &mut Point) -> Want
     };
     let mut options = preset.split_whitespace().fold(*options, add);
     point.require(!point.has(Defaults) && options.wanted == Wanted::default(), &[Chart]);
+
     if point.has(Chart) {
         options = ["majority-quorum", "cold-handover"].into_iter().fold(options, add);
         point.set(Disks, 1_000);
     }
+
     if point.has(Chart) || point.has(Defaults) {
         options = STRATEGIES.iter().map(|kind| kind[0].0).fold(options, add);
         point.set(UsualTimeouts, 1);
     }
+
     options.wanted
 }
 
@@ -224,18 +233,22 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
     let is_healthy = point.faults() <= Faults::Crashes;
     let mut hub = usual.clone();
     let wanted = wanted_strategies(options, preset, point);
+
     let mut random = Random::new(options.seed, Stream::Hub);
     let mut sync_interval = random.millis(300, 5_000).max(Duration::from_millis(point.get(RareRepair)));
     if point.has(UsualTimeouts) {
         sync_interval = usual.synchronization.sync_interval();
     }
+
     let facts = RunFacts { nodes, sync_interval, excluded: if is_healthy { &LOSSY_STRATEGIES } else { &[] } };
     let names = strategies::draw(&mut hub, options.seed, &wanted, facts)
         .unwrap_or_else(|error| unreachable!("`Options::with` has checked the strategies: {error}"));
+
     if is_healthy || point.has(UsualTimeouts) {
         hub.lease = usual.lease;
         hub.pause_bound = usual.pause_bound;
         hub.concurrent_moves = usual.concurrent_moves;
+
         let migration = match &hub.migration {
             Migration::ColdSwap { .. } => Migration::cold_swap(),
             Migration::HotSwap { .. } => Migration::hot_swap(),
@@ -246,6 +259,7 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
         } else {
             migration
         };
+
         match &mut hub.partition {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
                 *initial_cluster_size = nodes as u32;
@@ -263,6 +277,7 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
         hub.past_lives = random.log_between(1, 7) as u32;
         hub.recovery_grace = random.millis(100, 5_000);
     }
+
     hub.clock_drift_ppm = point.size(WorstDrift).map_or(hub.clock_drift_ppm, |ppm| ppm as u32);
     (hub, names)
 }

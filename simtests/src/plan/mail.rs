@@ -45,11 +45,13 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
         Act::RollOut { ref order, .. } => (order.first().copied(), None),
         _ => return None,
     };
+
     let most = world.mail.setup.burst;
     let sent = world.counts.get("burst_message").copied().unwrap_or(0);
     if most == 0 || sent >= MESSAGE_BUDGET || !world.admits_act(&next.act) {
         return None;
     }
+
     let mut hosts = world.running_hosts();
     let mut movers = Vec::new();
     for &host in &hosts {
@@ -61,9 +63,11 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
                 .map(|child| (host, child)),
         );
     }
+
     let mut random = Random::keyed(world.config.seed, Purpose::Mail, [next.at]);
     let (home, child) = random.pick(&movers)?;
     hosts.retain(|host| leaver != Some(*host));
+
     // Bytes take time to simulate, so only a run's first burst may exceed a parcel, or even a link's queue.
     let volume: u64 = match random.below(40) {
         0 if sent == 0 => 10 << 20,
@@ -72,6 +76,7 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
     };
     let first = (1 << 48) + ((nth as u64) << 16);
     let bytes = ((volume / most) as usize).min(limits::PAYLOAD);
+
     // Casts that wait for room enter only the first half of a mailbox.
     let count = if sent == 0 || random.coin() { most } else { most / 4 };
     let mut acts = vec![Act::Burst { host: home, child, burst: Burst { first, count, bytes, waits: false } }];
@@ -84,5 +89,6 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
         };
         acts.push(Act::Burst { host: random.pick(&hosts)?, child, burst });
     }
+
     Some(acts.into_iter().map(|act| Decision { at: next.at, fault: 0, act }).collect())
 }

@@ -62,5 +62,6 @@ pub(crate) fn node_configs(nodes: usize, membership: &MembershipConfig) -> Vec<N
         config.membership = membership.clone();
         config
     };
+
     (0..nodes).map(config).collect()
 }

@@ -46,6 +46,7 @@ impl Options {
             format!("there is no strategy `{strategy}`; there are {}", names.join(", "))
         })?;
         self.wanted[kind] = Some(name);
+
         let hub = HubConfig::new(hub_id());
         strategies::draw(&mut hub.clone(), 0, &self.wanted, RunFacts::of(&hub, 3))?;
         Ok(self)
@@ -67,27 +68,32 @@ pub fn repeat(options: &Options) -> String {
     if let Some(nodes) = options.nodes {
         line += &format!(" --nodes {nodes}");
     }
+
     if let Some(children) = options.children {
         line += &format!(" --children {children}");
     }
     if let Some(seconds) = options.seconds {
         line += &format!(" --seconds {seconds}");
     }
+
     if let Some(focus) = options.focus {
         line += &format!(" --focus {}", format!("{focus:?}").to_lowercase());
     }
     if let Some(drill) = options.drill.and_then(|drill| clap::ValueEnum::to_possible_value(&drill)) {
         line += &format!(" --drill {}", drill.get_name());
     }
+
     if let Some(branch) = options.branch {
         line += &format!(" --branch {branch}");
     }
     for strategy in options.fixed_strategies() {
         line += &format!(" --with {strategy}");
     }
+
     #[cfg(feature = "sabotage")]
     if let Some(defect) = options.sabotage {
         line += &format!(" --sabotage {defect:?}");
     }
+
     line
 }

@@ -48,13 +48,16 @@ pub(super) fn words(options: &Options) -> String {
         // A strategy that the caller has chosen stays in effect.
         options.fixed_strategies().next().map(|_| "-Settings -Reconfigure"),
     ];
+
     let mut words = parts.map(Option::unwrap_or_default).join(" ");
     words.extend(options.nodes.map(|nodes| format!(" Nodes={nodes}")));
     words.extend(options.children.map(|children| format!(" Children={children}")));
     words.extend(options.seconds.map(|seconds| format!(" Seconds={seconds}")));
+
     if options.profile == Profile::Chain {
         words += &format!(" Nodes=3 {}", CHAIN_SETTINGS[(options.seed % CHAIN_SETTINGS.len() as u64) as usize]);
     }
+
     words
         .replace(" Nodes=", " -TwoNodes -ManyNodes Nodes=")
         .replace(" Children=", " -ManyChildren Children=")

@@ -231,6 +231,7 @@ impl Point {
                 Group::Fault => point.get(Feature::Variety),
                 Group::Mishap => point.get(Feature::Mishaps),
             };
+
             let value = random.log_between(row.range.0, row.range.1);
             let given = preset
                 .split_whitespace()
@@ -241,9 +242,11 @@ impl Point {
                     ("", rest) => rest.strip_prefix('=')?.parse().ok(),
                     _ => None,
                 });
+
             let is_on = random.between(1, 10_000) <= row.share * scale;
             point.set(row.feature, given.unwrap_or(if is_on { value } else { 0 }));
         }
+
         point
     }
 

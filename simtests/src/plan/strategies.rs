@@ -104,6 +104,7 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
             } else {
                 random.between(1, nodes.into()) as u32
             };
+
             // A fixed size admits no further members.
             let track_max_size = size < nodes || random.chance(700_000);
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: size, track_max_size };
@@ -129,15 +130,18 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
                 .filter(|(name, _)| !facts.excluded.contains(name));
             wanted[kind].or(random.weighted(allowed)).unwrap_or_default()
         });
+
         for name in names.iter() {
             apply(name, &mut drawn, &mut random, facts);
         }
         drawn.concurrent_moves = [1, 2, 8, 256, 256][random.below(5)];
+
         if drawn.partition.is_leased() {
             // A lease may be shorter or longer than the detection of a failure.
             drawn.lease = random.millis(512, 8_000);
             drawn.pause_bound = random.millis(200, 2_000);
         }
+
         match drawn.check() {
             Ok(()) => {
                 *hub = drawn;
@@ -146,6 +150,7 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
             Err(error) => refused = format!("{}: {error}", names.join(" ")),
         }
     }
+
     Err(refused)
 }
 

@@ -122,6 +122,7 @@ impl Host {
             }
             _ => return,
         };
+
         if self.repeated.as_ref() == Some(&call) {
             at.check("REPEAT", false, || format!("the node takes the repeated frame of {call:?} for a new call"));
         }
@@ -183,6 +184,7 @@ impl Host {
             let is_missed = self.first_delivered_at.entry(call.clone()).or_default().is_none();
             at.check("MISSED", is_missed, || format!("the node reports {call:?} as missed after delivering it"));
         }
+
         for call in report.unknown.iter().map(key) {
             let is_old = self
                 .first_delivered_at

@@ -77,6 +77,7 @@ impl Checks {
         {
             self.declared_alone.insert(start);
         }
+
         if let Some(before) = own.listed.insert(id.clone(), start).filter(|before| *before != start)
             && starts.get(&before).is_some_and(|it| it.has_succeeded && it.is_wanted())
             && let Some((loser, winner)) = self.dot_counters.get(&before).zip(self.dot_counters.get(&start))

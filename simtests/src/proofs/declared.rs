@@ -71,6 +71,7 @@ struct HighestTokens {
 
 fn context_of(body: &HubMessage) -> Option<&WireContext> {
     use HubMessage::{Digests, Listing, PullRange, Same};
+
     match body {
         Same { context, .. } | Digests { context, .. } | PullRange { context, .. } | Listing { context, .. } => {
             Some(context)
@@ -97,6 +98,7 @@ impl Checks {
                     own.check_context_join(at, to, body);
                     own.check_closing(at, &context.seen, &self.forgotten);
                 }
+
                 // DOT: a dot names one child, whichever boot a restarted node has risen to.
                 let Some((batch, _)) = batch_of(body) else { return };
                 for start in &batch.starts {
@@ -173,6 +175,7 @@ impl Replica {
             return self.learn(&batch.origins, batch.starts.iter().map(|start| &start.dot).chain(stopped));
         }
         let Some(WireContext { seen, .. }) = context_of(body) else { return };
+
         self.note_closed(seen);
         match body {
             HubMessage::Listing { origins, entries, .. } => {
@@ -198,10 +201,12 @@ impl Replica {
         if self.context.is_none() || self.comparing.get(to).is_none_or(|(last, _)| last != round) {
             return;
         }
+
         let mut learned = self.learned_dots.clone();
         for (_, (_, seen)) in self.comparing.iter().filter(|(other, _)| *other != to) {
             join(&mut learned, seen);
         }
+
         let is_mine = |origin: &Member| origin.node == crate::base::names::node_name(at.node.host);
         let is_early =
             |it: &&WireSeen| it.upto != CLOSED_COUNTER && it.upto > learned.get(&it.origin).copied().unwrap_or(0);
@@ -217,6 +222,7 @@ impl Replica {
             self.note_closed(seen);
             return self.context = Some(seen.to_vec());
         };
+
         let is_first = |it: &&WireSeen| {
             it.upto == CLOSED_COUNTER && self.closed_boots.get(&it.origin.node) < Some(&it.origin.boot)
         };
@@ -233,6 +239,7 @@ impl Replica {
                 .find(|(name, dots)| !forgotten.contains(*name) && problem(dots));
             at.check("CLOSE", silent.is_none(), || format!("it closes {closed} after {before:?}, despite {silent:?}"));
         }
+
         self.note_closed(seen);
         if self.known_names.len() < self.acknowledged_dots.len() {
             self.known_names = self.acknowledged_dots.keys().cloned().collect();

@@ -127,6 +127,7 @@ impl NodeState {
             let (Some(gap), id) = (self.gaps.get_mut(member), &spec.id) else { continue };
             let has_compared = gap.answered > gap.since;
             gap.check(at, "GAP", has_compared, || format!("the node starts {id} before comparing with {member}"));
+
             let removed = registries
                 .get(other.id)
                 .and_then(|registry| registry.removal_ticks.get(&version(spec)));

@@ -57,6 +57,7 @@ impl Checks {
         if let Some(spec) = at.starting_child(event).filter(|_| needs_grants(at.node)) {
             self.check_start(at, spec);
         }
+
         match event {
             Event::Effect(Effect::Start { spec, pid, .. } | Effect::Alter { spec, pid, .. }) => {
                 at.node_entry(&mut self.nodes)
@@ -127,6 +128,7 @@ impl Checks {
         {
             return;
         }
+
         match own.received_grants.get_mut(&(at.node.view_hash, id.clone())) {
             Some((grants, used)) if *used < grants.len() => *used += 1,
             _ => self.acts_as_home(at, at.node.view_hash, id),
@@ -143,6 +145,7 @@ impl Checks {
         at.node_entry(&mut self.nodes)
             .claimed_at
             .extend(changed.map(|id| (id.clone(), at.record.tick)));
+
         let rows = batch.rows.iter().map(|row| (&row.id, row.sequence, 0));
         for (id, sent, gone) in rows.chain(batch.gone.iter().map(|gone| (&gone.id, 0, gone.sequence))) {
             let highest = at
@@ -152,11 +155,13 @@ impl Checks {
                 .or_default();
             *highest = (highest.0.max(sent), highest.1.max(gone));
         }
+
         for grant in &batch.grants {
             let own = at.node_entry(&mut self.nodes);
             if grant.number <= own.last_grant_number {
                 continue;
             }
+
             own.last_grant_number = grant.number;
             own.withdrawals.retain(|withdrawal| withdrawal.view == grant.view);
             if grant.act.is_none() {
@@ -197,6 +202,7 @@ fn check_copies(at: &CheckContext<'_>, spec: &ChildSpec) {
                 .0,
         )
     };
+
     let agree = epoch(node).is_some() && node.stable_peers(at.record).all(|(_, other)| epoch(other) == epoch(node));
     let Some(config) = node.config.as_ref().filter(|_| agree && !truth.has_mixed_settings) else { return };
     let is_member = |host, incarnation| {

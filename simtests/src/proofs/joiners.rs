@@ -77,6 +77,7 @@ impl Joiner {
             Event::Effect(Effect::Reply { reply: Reply::Left(_) | Reply::HubLeft(Ok(_)), .. }) => self.check(at),
             _ => {}
         }
+
         false
     }
 
@@ -96,6 +97,7 @@ impl Joiner {
                 .and_then(|it| it.mark)
                 .is_some_and(|it| Some((it.view, it.number)) == own && it.view == node.view_hash)
         };
+
         let has_answers = self
             .peers
             .values()

@@ -82,6 +82,7 @@ impl Checks {
                     is_confirmed_by_others: awaits_disk && voters.len() >= node.quorum().0,
                     started: Vec::new(),
                 });
+
                 own.is_confirming = true;
                 own.min_quorum = own.min_quorum.or(Some(usize::MAX));
             }
@@ -207,11 +208,13 @@ impl NodeState {
                 .into_iter()
                 .flat_map(|(members, _)| members)
                 .filter(can_report);
+
             let witnesses: BTreeSet<_> =
                 reports.iter().filter(|(_, it)| it.reaches_back).map(|(from, _)| from).collect();
             members.all(|member| reports.iter().any(|(from, report)| from == member && is_clean(report)))
                 && Some(witnesses.len() + 1) >= self.min_quorum
         };
+
         let standby = committed
             .as_ref()
             .and_then(|(member, sequence)| instance_of(at, member, *sequence));

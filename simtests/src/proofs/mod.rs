@@ -206,6 +206,7 @@ impl CheckContext<'_> {
                 .altering
                 .contains_key(&(host, self.truth.hosts[host].incarnation, sequence))
         };
+
         match event {
             Event::Effect(Effect::Alter { spec, .. }) => Some(spec),
             Event::Effect(Effect::Start { spec, pid, .. }) if !is_altered(pid.sequence) => Some(spec),
@@ -256,12 +257,14 @@ impl Proofs {
     pub(crate) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, violations: &mut Vec<Violation>) {
         let Some((host, event)) = Event::of(seen).filter(|_| truth.insider.is_none()) else { return };
         let Some(id) = self.record.see(host, event, truth) else { return };
+
         let at = &CheckContext {
             node: &self.record.nodes[id],
             record: &self.record,
             truth,
             findings: &self.findings,
         };
+
         self.conflicts.see(at, event);
         self.gaps.see(at, event);
         self.declared.see(at, event);
@@ -270,6 +273,7 @@ impl Proofs {
         self.joiners.see(at, event);
         self.members.see(at, event);
         self.grants.see(at, event);
+
         self.unfit.see(at, event);
         self.requests.see(at, event);
         self.quorum.see(at, event);
@@ -279,6 +283,7 @@ impl Proofs {
         self.handover.see(at, event);
         self.locked.see(at, event);
         self.placement.see(at, event);
+
         if matches!(event, Event::StepEnded) {
             self.record.nodes[id].end_step();
         }

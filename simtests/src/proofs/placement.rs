@@ -72,12 +72,14 @@ fn check_grants(at: &CheckContext<'_>, batch: &Batch) {
         let is_only = node.marked_at(mark.view, mark.number).is_some();
         at.check("HOME", is_only, || format!("it marks a second view under epoch {}", mark.number));
     }
+
     let views: BTreeSet<_> = batch
         .grants
         .iter()
         .filter(|grant| grant.act.is_some())
         .map(|grant| grant.view)
         .collect();
+
     for (hash, epoch) in views {
         let members = node.views.get(&hash).into_iter().flat_map(|(members, _)| members);
         let is_silent = |member: &&Member| {
@@ -113,21 +115,26 @@ impl NodeState {
         for row in batch.rows.iter() {
             self.unclaimed.insert(row.sequence, u64::MAX);
         }
+
         let HubMessage::Batch { epoch, number, .. } = *body else { return };
         let (sent, is_listed, marked) = self.streams.entry((to.clone(), epoch)).or_default();
         if number != *sent {
             return;
         }
+
         *sent = number + 1;
         *is_listed = *is_listed || batch.snapshot == Snapshot::Last;
+
         // EPOCH: the epochs of a stream's marks only grow, and no grant is of a view whose mark the home still holds.
         if let Some(mark) = batch.installed.filter(|mark| mark.number != 0) {
             let before = std::mem::replace(marked, mark.number);
             at.check("EPOCH", before <= mark.number, || format!("the node marks epoch {} after {before}", mark.number));
         }
+
         if let Some(grant) = batch.grants.iter().rfind(|grant| grant.act.is_some() && *marked != 0) {
             at.check("EPOCH", grant.view.1 <= *marked, || format!("the node sends {grant:?} before its mark"));
         }
+
         let Some((_, installed)) = batch.installed.and_then(|mark| at.node.views.get(&mark.view)) else { return };
         if *is_listed {
             self.unclaimed

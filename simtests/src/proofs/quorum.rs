@@ -61,6 +61,7 @@ impl Checks {
         let node = at.node;
         let own = at.node_entry(&mut self.nodes);
         own.check_release_is_final(at, event);
+
         match event {
             Event::Other(&Seen::StatePersisted { promises, .. }) => {
                 own.promises_on_disk = promises.map(|(known, grantees)| (known, grantees.to_vec()));
@@ -143,6 +144,7 @@ impl Checks {
             }
             votes.retain(|_, vote| vote.fence_ends_at > now);
         }
+
         let last = votes
             .get(to)
             .filter(|last| last.by == node.id)
@@ -153,6 +155,7 @@ impl Checks {
             given_at: now,
             fence_ends_at: (now + node.true_fence_duration()).max(last.1),
         };
+
         votes.insert(to.clone(), vote);
     }
 
@@ -163,12 +166,14 @@ impl Checks {
             .filter(|(asked, _)| *asked == ballot.1)
             .map_or(at.record.tick, |(_, tick)| tick);
         own.lineage = Some(ballot.0);
+
         // The other two arguments assume that any two quorums share a member.
         if !at.truth.bounds.tokens {
             self.ballots.clear();
         } else if !at.record.has_excess_drift {
             self.check_outsiders(at, began);
         }
+
         // New settings replace the view in the very step that confirms it.
         if !at.node.has_switched {
             check_round(at, ballot.1);
@@ -222,12 +227,14 @@ fn check_round(at: &CheckContext<'_>, ballot: u64) {
             .filter_map(|member| record.node(member))
             .filter(|other| other.id != node.id)
     };
+
     let follows_marks = |answer: &LeaseAnswer| {
         let precedes = |(mark, tick): &(Mark, u64)| {
             mark.view == node.view_hash && mark.ballot < ballot && *tick < answer.round.tick
         };
         others().all(|other| other.marks.get(&answer.mark).is_some_and(precedes))
     };
+
     let is_good = |answer: &&LeaseAnswer| answer.granted && answer.round.ballot == ballot && follows_marks(answer);
     let good: Vec<&LeaseAnswer> = node.answers.iter().filter(is_good).collect();
     let all: BTreeSet<_> = good.iter().map(|answer| &answer.from).collect();
@@ -262,9 +269,11 @@ impl LeaseHolder {
         let now = at.truth.now;
         let after_lease = node.rule().map_or(0, |rule| micros(rule.after_lease));
         self.leases.push((at.record.tick, until + after_lease));
+
         if until <= std::mem::replace(&mut self.lease_until, until) {
             return;
         }
+
         let is_in_epoch = |answer: &LeaseAnswer| {
             let protocol = || {
                 at.record
@@ -273,6 +282,7 @@ impl LeaseHolder {
             };
             answer.quorum_state.epoch >= node.quorum_state.epoch || protocol() < MIN_PROTOCOL
         };
+
         // The step that switches to a shorter lease may first have got a lease of the former length.
         let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);
         let before = former
@@ -290,6 +300,7 @@ impl LeaseHolder {
             .as_ref()
             .is_some_and(|(_, grantees)| grantees.iter().any(is_me));
         let own = is_saved || !(at.truth.saves_states && node.is_guarded()) || node.has_switched;
+
         // A node that served without a lease takes its first one unasked.
         let needed = if node.has_switched && !former.is_some_and(LeaseRule::is_guarded) {
             1
@@ -320,11 +331,13 @@ impl LeaseHolder {
         if node.has_switched {
             return;
         }
+
         let has_rule = at
             .record
             .node(to)
             .is_some_and(|asker| asker.rules.iter().any(|it| it.as_ref() == node.rule()));
         at.check("GRANT", has_rule, || format!("it grants a lease to {to}, which has another rule"));
+
         if standing != Standing::Waited && at.truth.saves_states && node.is_guarded() {
             let holds = |(saved, grantees): &(Known, Vec<Member>)| {
                 saved.epoch == known.epoch && saved.ballot >= known.ballot && grantees.contains(to)

@@ -169,12 +169,14 @@ impl Node {
             .config
             .as_ref()
             .is_some_and(|last| last.shared_fields() != config.shared_fields());
+
         let rule = config.partition.is_leased().then(|| LeaseRule {
             partition: config.partition.clone(),
             lease: config.lease,
             after_lease: config.stop_timeout + config.pause_bound,
             drift: config.clock_drift_ppm,
         });
+
         self.rules.push(rule);
         self.config = Some(config.clone());
     }
@@ -184,6 +186,7 @@ impl Node {
             self.sending = known;
             self.min_size = self.min_size.min(known.size);
         }
+
         if let HubMessage::LeaseAsk { round: number, ballot, .. } = *body
             && self.rounds.back().is_none_or(|last| last.number < number)
         {
@@ -253,6 +256,7 @@ impl Record {
             self.nodes
                 .push(Node { id: self.nodes.len(), host, booted_at: truth.now, ..Node::default() });
         }
+
         let id = *self.running.get(&host)?;
         let tick = self.tick;
         match event {
@@ -292,12 +296,14 @@ impl Record {
                 let node = &mut self.nodes[id];
                 node.protocol = protocol;
                 node.ppm = ppm;
+
                 if node.config.as_ref() != Some(config) {
                     node.configure(config);
                 }
             }
             _ => {}
         }
+
         Some(id)
     }
 }

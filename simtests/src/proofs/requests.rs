@@ -92,6 +92,7 @@ impl Checks {
         author
             .goodbye_receivers
             .extend((batch.phase == Some(Phase::Leaving)).then_some(at.node.id));
+
         for OpenRequest { is_stop, received } in author.open.values_mut() {
             let mut note =
                 |id: Option<&ChildId>| _ = received.entry((at.node.id, id.cloned())).or_insert(at.record.tick);
@@ -146,6 +147,7 @@ impl Sender {
             _ => return,
         };
         let Some(Peer { arrived: upto, acknowledged, early_acks: early, .. }) = self.peer(at, from) else { return };
+
         *upto = arrived.max(*upto);
         early.extend(sender_position.map(|sender_position| (at.record.tick, sender_position)));
         let counting = early.extract_if(.., |(_, sender_position)| *sender_position <= *upto);
@@ -165,6 +167,7 @@ impl Sender {
                 .flatten()
                 .any(|tick| self.peers.get(&other).is_some_and(|it| it.acknowledged > *tick))
         };
+
         match reply {
             Reply::Stop(Ok(StopOutcome::Done(result))) => {
                 for (child, _) in &result.stopped {
@@ -176,6 +179,7 @@ impl Sender {
                             format!("the stop of {child} succeeds in an incomplete view")
                         });
                     }
+
                     let lacking = others.iter().find(|other| !has(**other, child));
                     at.check("REMOVED", lacking.is_none(), || {
                         let host = lacking.map_or(0, |other| at.record.nodes[*other].host + 1);
@@ -190,6 +194,7 @@ impl Sender {
                     .0
                     .checked_sub(1)
                     .map_or(one, |it| if node.is_guarded() { it } else { it.min(one) });
+
                 for (child, _) in &result.started {
                     let have = self.peers.keys().filter(|other| has(**other, child)).count();
                     at.check("RECORDED", have >= needed, || {

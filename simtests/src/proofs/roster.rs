@@ -108,6 +108,7 @@ impl Checks {
         let own = at.node_entry(&mut self.nodes);
         own.departure.see(at, event);
         own.check_dropped_name(at, event);
+
         match event {
             Event::Input(Input::Disk { last: Some(state), .. }) => {
                 own.inherited_from = state.promised_by();
@@ -142,9 +143,11 @@ impl Checks {
                         own.check_first_vote(at, to);
                     }
                 }
+
                 if let &HubMessage::LeaseAsk { ballot, known, .. } = body {
                     own.check_first_round(at, ballot, known.epoch);
                 }
+
                 if let HubMessage::Reset(memory) = body
                     && own.is_resetting
                 {
@@ -158,6 +161,7 @@ impl Checks {
                         format!("it follows a step to size {}, with {names} old and new names", node.size)
                     });
                 }
+
                 own.handles_lease_answer = false;
                 own.is_resetting = false;
                 own.note_reading(at);
@@ -176,6 +180,7 @@ impl Entry {
                     let (promised, _) = self.own_places.entry(from.clone()).or_default();
                     *promised = Some(*round).max(*promised);
                 }
+
                 self.handles_lease_answer = true;
                 self.witnesses
                     .extend(at.record.node(from).filter(|_| *granted).map(|node| node.id));
@@ -186,6 +191,7 @@ impl Entry {
             HubMessage::Bye => drop(self.promised_places.remove(from)),
             _ => {}
         }
+
         if let Some(WireMemory { known, names, .. }) = memory_of(body) {
             self.known_names.extend(names.iter().cloned());
             let mine = self.last_sent_names.known;
@@ -194,6 +200,7 @@ impl Entry {
                 self.joint_size = Some(names.iter().chain(&self.last_sent_names.names).collect::<BTreeSet<_>>().len());
             }
         }
+
         self.highest_quorum_epoch = self
             .highest_quorum_epoch
             .max(quorum_state_of(body).map_or(0, |known| known.epoch));
@@ -208,6 +215,7 @@ impl Entry {
             }
             self.last_sent_names.clone_from(memory);
         }
+
         if known.epoch != at.node.quorum_state.epoch {
             self.promised_places.clear();
         }
@@ -218,6 +226,7 @@ impl Entry {
         if self.has_joined || !at.node.is_guarded() {
             return;
         }
+
         let node = at.node;
         let (needed, most) = at.node.quorum();
         let last = node.rounds.back().map(|round| round.number);
@@ -239,10 +248,12 @@ impl Entry {
         if host.incarnation == 1 || self.is_unguarded || self.inherited_from.is_some() && !self.is_stale {
             return;
         }
+
         let has_waited = at.truth.now >= node.booted_at + node.true_fence_duration() || node.rules.len() > 1;
         at.check("RESTART", has_waited && (self.read_quorum.is_some() || self.may_found), || {
             format!("it votes for {to} with the disk of {:?}; it has waited: {has_waited}", self.inherited_from)
         });
+
         if !self.may_found && node.rules.len() == 1 && self.own_places.values().any(|(_, returned)| returned.is_some())
         {
             let kept = self
@@ -254,6 +265,7 @@ impl Entry {
                 format!("it votes for {to}, and has returned all but {kept} promises of a place")
             });
         }
+
         let is_new = host.member.as_ref().is_some_and(|me| !self.known_names.contains(&me.node));
         if let Some(needed) = self.read_quorum.filter(|_| is_new && node.grows() && !self.may_found) {
             at.check("GROW", self.witnesses.len() >= needed || node.rules.len() > 1, || {
@@ -278,12 +290,14 @@ impl Entry {
         self.promised_places
             .entry(to.clone())
             .and_modify(|last| *last = round.max(*last));
+
         let node = at.node;
         let is_new = |member: &Member| !self.known_names.contains(&member.node);
         let is_current = self.last_sent_names.known.epoch == self.highest_quorum_epoch && !node.has_switched;
         if !node.is_guarded() || node.grows() || self.inherited_from.is_some() || !is_current || !is_new(to) {
             return;
         }
+
         self.promised_places
             .retain(|member, _| is_new(member) && !at.truth.has_died(member));
         if self.promised_places.keys().all(|member| member.node != to.node) {
@@ -299,6 +313,7 @@ impl Entry {
         if matches!(event, Event::Received(_, HubMessage::LeaseGrant { .. })) {
             self.dropped_in = None;
         }
+
         let (Some(list), Some(me)) = (memory_of(body), &at.truth.hosts[at.node.host].member) else { return };
         let step = (list.known.epoch, list.known.lineage);
         let is_listed = list.names.contains(&me.node);
@@ -326,6 +341,7 @@ impl Entry {
             .filter(|it| last.known.epoch + 1 == next.known.epoch && !next.names.contains(it));
         let member = dropped.find(|name| at.node.stable_peers(at.record).any(|(member, _)| member.node == **name));
         at.check("LEAVERS", member.is_none() || !at.node.is_guarded(), || format!("it drops the member {member:?}"));
+
         if next.known.size < at.node.size_before && !has_forgotten {
             let mut rules = at.record.nodes.iter().flat_map(|node| node.rules.iter().flatten());
             let is_allowed = rules.any(|rule| match rule.partition {
@@ -348,6 +364,7 @@ impl Entry {
             };
             node.answers.iter().filter(move |answer| answer.granted && has_marked(answer))
         };
+
         // The input that completes a round can also change the view, after the quorum's step.
         let is_before = count(within(node.view_hash_before)) + 1 == node.view_before().len();
         let (hash, view) = if is_before {
@@ -405,6 +422,7 @@ impl Departure {
                 if !waits || self.ticket.is_none() || !node.is_guarded() || !has_quorum {
                     return;
                 }
+
                 let is_ready = |host: HostId| at.truth.hosts[host].phase == Some(Phase::Ready);
                 let all_leave = node
                     .stable_peers(at.record)

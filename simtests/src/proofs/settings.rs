@@ -86,14 +86,17 @@ impl Checks {
                 if let Some((_, rank)) = own.offered.take().filter(|(from, _)| at.has_member(from)) {
                     own.highest_rank = own.highest_rank.map(|own| own.max(rank.unwrap_or(own)));
                 }
+
                 let is_ready = |it: &&Member| {
                     at.truth
                         .host_of(it)
                         .is_some_and(|it| at.truth.hosts[it].phase == Some(Phase::Ready))
                 };
+
                 if node.view_hash != node.view_hash_before {
                     own.met_members.extend(node.view.iter().filter(is_ready).cloned());
                 }
+
                 let is_author = !std::mem::take(&mut own.may_adopt) && node.has_switched;
                 let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {
                     return;
@@ -104,9 +107,11 @@ impl Checks {
                     .filter(is_ready)
                     .filter(|member| !node.view.contains(member))
                     .count();
+
                 at.check("WISH", lost < node.view.len() || self.has_forgotten_or_reset, || {
                     format!("the node changes the settings in {:?}, without {lost} nodes", node.view)
                 });
+
                 for (member, _) in node.stable_peers(at.record) {
                     let has_wished = own.wishes.contains(&(member.clone(), digest(&next)));
                     at.check("WISH", has_wished, || format!("it imposes {next:?} on {member}"));

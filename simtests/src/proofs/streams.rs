@@ -92,6 +92,7 @@ impl Checks {
                     format!("the node continues a stream that {to} has dropped")
                 });
                 out.has_grants |= !batch.grants.is_empty();
+
                 if out.stream_epoch < *epoch {
                     out.stream_epoch = *epoch;
                     out.began = at.truth.now;

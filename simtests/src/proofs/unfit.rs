@@ -45,10 +45,12 @@ impl Checks {
                         sent.insert(to.clone(), *epoch);
                     }
                 }
+
                 let next = streams.entry(to.clone()).or_default();
                 if (*epoch, *number) != (*epoch, 0).max(*next) {
                     return;
                 }
+
                 *next = (*epoch, number + 1);
                 if batch.snapshot == Snapshot::Last {
                     let omitted = reports

@@ -76,6 +76,7 @@ impl Run {
             Act::Crash { host, .. } if world.is_up(*host) => EVENTS[1],
             _ => return,
         };
+
         self.world.count(event);
     }
 
@@ -88,6 +89,7 @@ impl Run {
             }
             _ => is_reported(row) && generator.plan.point.has(row.feature),
         };
+
         let features = ROWS.iter().filter(counts).map(|row| row.name).chain(generator.plan.strategies);
         let events = || EVENTS.iter().filter(|event| self.world.counts.contains_key(*event));
         features
@@ -135,6 +137,7 @@ impl Summary {
             Profile::Production => words("CALLS AGREE REST QUIET MEMORY healed_partition crash left"),
             _ => words("CALLS SINGLE TOKENS LOCKED HANDOVER healed_partition crash left"),
         };
+
         let is_sized = options.nodes.or(options.children).is_some() || options.seconds.is_some();
         let mut pairs: Vec<_> = reported_features().flat_map(pairs).filter(|_| is_whole && !is_sized).collect();
         if self.seeds < SEEDS_FOR_RARE {
@@ -151,6 +154,7 @@ impl Summary {
             names.retain(|name| self.seeds >= SEEDS_FOR_ALL || !words(RAREST).contains(name));
             pairs.extend(strategies::all_pairs());
         }
+
         names.retain(|name| {
             [&self.checked, &self.faults, &self.branches]
                 .iter()

@@ -25,5 +25,6 @@ pub fn golden_traces(seeds: u64) -> String {
             let _ = writeln!(lines, "{}  # {} inputs: {}", report.repeat, report.inputs, report.trace_hash);
         }
     }
+
     lines
 }

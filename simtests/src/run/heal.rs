@@ -21,16 +21,19 @@ impl Run {
         match &mut self.source {
             DecisionSource::Drawn(generator) => {
                 self.world.run_until(end);
+
                 // A part that serves under another partition rule than the rest may have to adopt their rule, under
                 // which it has no quorum.
                 let serves = serving_part(&self.world).is_some() && self.world.has_one_partition_rule();
                 let act = generator.heal(&self.world);
                 self.apply_unplanned_act(end, act);
                 self.restart_nodes();
+
                 if self.world.contract_state.contract.faults > Faults::Crashes {
                     self.reset_size(self.world.now, serves);
                     self.cut_links_permanently();
                 }
+
                 // Also process the events due at this very instant, as a replay does.
                 self.world.run_until(self.world.now);
             }
@@ -46,6 +49,7 @@ impl Run {
                 }
             }
         }
+
         self.survivors().filter(|_| self.can_meet && !self.is_over()).cloned()
     }
 
@@ -59,20 +63,24 @@ impl Run {
         {
             return Some(());
         }
+
         self.advance_until(MAX_ONGOING_FAULT, |run| !survivors.iter().any(|host| run.world.is_leaving(*host)))?;
         for host in survivors.iter() {
             self.world.boot(*host, false);
         }
+
         if survivors.iter().any(|host| self.world.needs_restart(*host)) && self.world.insider.is_none() {
             self.quiet_phase();
             self.ok_so_far()?;
         }
+
         for host in &survivors {
             if self.world.needs_restart(*host) {
                 self.world.crash(*host, false);
                 self.world.boot(*host, false);
             }
         }
+
         self.world.resume_work(&survivors);
         Some(())
     }
@@ -89,6 +97,7 @@ impl Run {
         if self.world.may_have_other_settings() && self.bounds().lease > 0 && survivors.len() < self.world.hosts.len() {
             return false;
         }
+
         let nodes = self.world.hosts.len();
         let partition = &self.world.config.hub.partition;
         let size = match partition {
@@ -99,6 +108,7 @@ impl Run {
         let (Some(needed), Some(most)) = (grants(partition, size), most_names(partition, size)) else { return true };
         let needed = needed as usize;
         let most = most as usize;
+
         // Recovery needs all possible nodes, or a quorum of nodes that never restarted, or an operator's size reset.
         // The end of the faults restarts the nodes that are leaving.
         let stays = |host: HostId| {
@@ -107,6 +117,7 @@ impl Run {
                 .as_ref()
                 .is_some_and(|process| process.leaving.is_none())
         };
+
         let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].incarnation == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
@@ -116,6 +127,7 @@ impl Run {
             .rev()
             .map(|done| &done.act)
             .take_while(|act| !boots(act));
+
         let has_size_reset = || since.chain(next.front().map(|next| &next.act)).any(resets);
         let has_no_leases = self.world.insider.is_some() || self.bounds().lease == 0;
         survivors.len() >= needed
@@ -146,6 +158,7 @@ impl Run {
         else {
             return;
         };
+
         let at = usize::try_from(self.setup.seed / PERMANENT_CUT_ONE_IN).unwrap_or(0) % survivors.len();
         let cuts = if self.setup.relays { survivors.len() - 2 } else { 1 };
         let pairs: Vec<_> = (1..=cuts)
@@ -165,12 +178,14 @@ impl Run {
         if self.bounds().lease == 0 || needless && !self.setup.seed.is_multiple_of(4) {
             return;
         }
+
         let Some(Decision { act: Act::Heal { core: survivors, .. }, .. }) = self.applied_decisions.last() else {
             return;
         };
         if survivors.len() < nodes {
             return;
         }
+
         let Some(host) = survivors.first().copied() else { return };
         let size = u32::try_from(nodes).unwrap_or(u32::MAX);
         self.apply_unplanned_act(healed + self.bounds().converge / 4, Act::ResetSize { host, size });

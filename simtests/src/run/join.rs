@@ -35,6 +35,7 @@ impl Run {
         if !self.world.may_have_other_settings() {
             return;
         }
+
         let before = self.world.hub_in_effect().shared_fields();
         self.world.notify_oracles(&Seen::Healed { survivors });
         self.world.align_wishes(survivors[0]);
@@ -54,15 +55,18 @@ impl Run {
         if !self.quorum_admits_newcomer() {
             return survivors;
         }
+
         // Notify the oracles that the quiet period is over.
         self.world.notify_oracles(&Seen::Healed { survivors: &survivors });
         let bound = self.converges_within(&survivors);
         let request = self.start_new_child(first, &survivors, Duration::from_micros(bound));
         self.run_until(self.world.now + PROBE_INTERVAL);
+
         let newcomer = self.world.add_host(&survivors);
         let all = [survivors, vec![newcomer]].concat();
         self.world.notify_oracles(&Seen::Healed { survivors: &all });
         self.world.boot(newcomer, false);
+
         let until = self.world.now + bound + PROBE_INTERVAL;
         let mut problem = Some(String::new());
         while problem.is_some() && self.world.now < until && !self.is_over() {
@@ -73,10 +77,12 @@ impl Run {
                 problem = Some("not all agree with a new node".to_owned());
             }
         }
+
         if !self.is_over() {
             self.world
                 .notify_oracles(&Seen::Joined { host: newcomer, problem: problem.as_deref() });
         }
+
         all
     }
 

@@ -228,11 +228,13 @@ impl Run {
         plan.set_rates(&mut run.world);
         run.about = plan.describe();
         run.strategies = plan.strategies.to_vec();
+
         if plan.point.has(Feature::Endless) {
             run.last_stage = Stage::Faults;
         } else if !plan.setup.long_quiet {
             run.last_stage = Stage::Convergence;
         }
+
         run
     }
 
@@ -243,11 +245,13 @@ impl Run {
         let mut run = Self::new(setup, config, DecisionSource::Recorded(decisions.decisions.iter().cloned().collect()));
         run.world.dice = dice;
         run.about = format!("{} decisions and {} quirks", decisions.decisions.len(), decisions.quirks.len());
+
         if !decisions.heals() {
             run.last_stage = Stage::Faults;
         } else if !run.setup.long_quiet {
             run.last_stage = Stage::Convergence;
         }
+
         Ok(run)
     }
 
@@ -255,6 +259,7 @@ impl Run {
         let watch = Observer::new(config.nodes.len(), config.bounds);
         let mut world = World::new(config, watch);
         setup.prepare(&mut world);
+
         let about = String::new();
         let strategies = Vec::new();
         let done = Vec::new();
@@ -305,6 +310,7 @@ impl Run {
             .iter()
             .map(|host| (host.config.name.as_str().to_owned(), false))
             .collect();
+
         let about = self.about.clone();
         let late_after = self.bounds().delay;
         About { title, key, repeat, about, late_after, lanes, most_steps: About::MOST_STEPS }
@@ -324,36 +330,44 @@ impl Run {
         if self.is_over() || self.last_stage == Stage::Faults {
             return;
         }
+
         self.stage = Stage::Convergence;
         let Some(survivors) = self.heal() else { return };
         let healed = self.world.now;
         let bound = self.converges_within(&survivors) + self.search_after_loss(&survivors);
         self.convergence_bound = bound;
         self.converged_after = self.converge(&survivors, bound);
+
         if self.is_over() {
             return;
         }
+
         if self.last_stage != Stage::Convergence {
             self.stage = Stage::Quiet;
             while self.world.now < healed + 3 * bound && !self.is_over() {
                 self.run_until(self.world.now + 10 * PROBE_INTERVAL);
                 self.world.notify_oracles(&Seen::Probe);
             }
+
             if self.is_over() {
                 return;
             }
+
             self.world.notify_oracles(&Seen::Finished);
         }
+
         // The drills and trials have faults of their own.
         if self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes) {
             return;
         }
+
         self.stage = Stage::Join;
         self.align_wishes(&survivors);
         self.check_lasting_steering(&survivors);
         if let Some(drill) = self.fitting_drill(&survivors) {
             return self.drill(drill, &survivors);
         }
+
         let survivors = self.join(survivors);
         self.trial(&survivors);
     }
@@ -378,9 +392,11 @@ impl Run {
             self.run_until(until);
             self.resume_rebalancing(survivors, healed + bound / 4);
             self.world.notify_oracles(&Seen::Probe);
+
             if !self.has_converged(survivors) {
                 last_bad = Some(self.world.now);
             }
+
             let agreed_for = self.world.now - last_bad.unwrap_or(healed);
             // If a link is cut for good, require agreement for longer, because nodes take a while to detect the cut.
             let enough = if self.world.counts.contains_key(PERMANENT_CUT_COUNTER) {
@@ -389,18 +405,21 @@ impl Run {
                 MIN_AGREEMENT_TIME
             };
             let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
+
             // Also wait for the nodes to agree on the shared settings. Until its death is detected, a dead node's
             // settings still count, even if the node is in no hub's view.
             if is_done && self.world.settings_problem(survivors).is_none() && self.world.is_at_rest(survivors) {
                 break;
             }
         }
+
         if survivors.iter().any(|host| self.world.awaits_lost_member(*host, survivors)) {
             self.ends_at = self.world.now;
         }
         if self.is_over() {
             return None;
         }
+
         self.census(survivors, healed + bound);
         self.world.judge_converged(survivors);
         self.world.notify_oracles(&Seen::Converged);
@@ -435,6 +454,7 @@ impl Run {
             Act::Quiet => self.quiet_phase(),
             _ => {}
         }
+
         self.count_event(&decision.act);
         decision.act.carry_out(&mut self.world);
         self.applied_decisions.push(decision);
@@ -456,6 +476,7 @@ impl Run {
             if next > self.setup.faults_until {
                 break;
             }
+
             if next == world {
                 self.world.run_one();
                 if let DecisionSource::Drawn(generator) = &mut self.source {
@@ -480,6 +501,7 @@ impl Run {
                 Some(decision) => decision.at,
             },
         };
+
         next.max(self.world.now)
     }
 
@@ -493,6 +515,7 @@ impl Run {
             }
             DecisionSource::Recorded(decisions) => Vec::from_iter(decisions.pop_front()),
         };
+
         for decision in decisions {
             // A replay, too, handles what the last decision has caused at this instant.
             self.world.run_until(at);
@@ -505,6 +528,7 @@ impl Run {
         let hubs: Option<Vec<&Hub>> = survivors.iter().map(|host| self.world.hub(*host)).collect();
         let Some(hubs) = hubs else { return false };
         let Some(first) = hubs.first() else { return false };
+
         let same = |hub: &&Hub| {
             hub.view_hash() == first.view_hash()
                 && hub.registry().declared_digest() == first.registry().declared_digest()
@@ -516,6 +540,7 @@ impl Run {
                 && !hub.is_locked()
                 && (!hub.steering().paused || self.world.has_lasting_steering)
         };
+
         // If a link is cut for good, also compare the registries entry by entry. Relayed messages may be late, so a
         // node may not know of a running copy yet although all nodes agree on the owners.
         let is_parted = self.world.counts.contains_key(PERMANENT_CUT_COUNTER);
@@ -527,11 +552,13 @@ impl Run {
         if is_parted && !hubs.iter().all(|hub| entries(hub) == entries(first)) {
             return false;
         }
+
         if self.world.has_lasting_steering {
             // Skip the count of running copies: under cordons, drains or a pause, children may wait, or run on nodes
             // other than their owners.
             return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == survivors.len();
         }
+
         let truth = &self.world.observer.truth;
         let live = truth.live.values().flatten().filter(|key| survivors.contains(&key.0));
         // Do not count stopping instances: they may take long to end.
@@ -549,11 +576,13 @@ impl Run {
         while self.world.now < deadline && self.world.second_hub_problem(survivors).is_some() {
             self.world.run_until(self.world.now + 1_000);
         }
+
         if let Some(problem) = self.world.second_hub_problem(survivors) {
             self.world
                 .observer
                 .fail("CONVERGED", self.world.now, format!("the second hub: {problem}"));
         }
+
         // Wait in a loop, because settled hubs can become busy again. A restarted node may have to wait before it
         // counts towards a quorum, and its admission then causes more work for the other nodes.
         let settled = |world: &World| survivors.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
@@ -564,9 +593,11 @@ impl Run {
             // Let the last changes reach all nodes.
             self.world.run_until(self.world.now + 20 * self.bounds().delay + PROBE_INTERVAL);
         }
+
         if let Some(problem) = self.world.settings_problem(survivors) {
             self.world.observer.fail("CFG", self.world.now, problem);
         }
+
         for host in survivors {
             let Some(hub) = self.world.hub(*host) else { continue };
             let size = (!self.setup.brief).then(|| state_size(hub));
@@ -585,6 +616,7 @@ impl Run {
             .violations
             .first()
             .map(|violation| violation.oracle.to_owned());
+
         let report = Report {
             seed,
             repeat,
@@ -602,6 +634,7 @@ impl Run {
             branches: self.world.reached_branches,
             violations: self.world.observer.violations,
         };
+
         (report, decisions)
     }
 }

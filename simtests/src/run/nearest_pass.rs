@@ -22,6 +22,7 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
     let mut failing = Run::repeat(decisions)?;
     let log = failing.execute_with_log();
     let Some(time) = failing.world.observer.violations.first().map(|violation| violation.time) else { return Ok(None) };
+
     let mut run = decisions.clone();
     if failing.stage == Stage::Faults {
         // Drop the decisions after the violation, which cannot have caused it. Then run for the whole time allowed for
@@ -29,15 +30,18 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
         run.decisions.retain(|decision| decision.at <= time && !is_heal(&decision.act));
         run.setup.faults_until = time + failing.bounds().converge;
     }
+
     let mut search = Search { run, log, inputs_left: 0 };
     let Some((same, out)) = search.nearest() else { return Ok(None) };
     let without = search.describe(&out);
     let rest = search.without(&out);
     let parted = search.log.get(same).map_or(time, |(at, _)| *at);
     let mut run = Run::repeat(&rest)?;
+
     // Let the passing run continue past the time of the violation, by as much time as passed between the divergence of
     // the two runs and the violation.
     run.ends_at = time + PROBE_INTERVAL.max(time.saturating_sub(parted));
+
     let about = run.history_metadata(
         format!("without {}", without.join(", ")),
         format!("{}-beside", history.key),
@@ -78,6 +82,7 @@ impl Search {
     fn nearest(&mut self) -> Option<(usize, Piece)> {
         let pieces = self.pieces();
         self.inputs_left = INPUT_BUDGET;
+
         let mut best: Option<(usize, Piece)> = None;
         for piece in pieces.iter().rev() {
             let same = self.try_without(piece);
@@ -85,6 +90,7 @@ impl Search {
                 best = same.map(|same| (same, piece.clone()));
             }
         }
+
         best.or_else(|| self.omit_several(&pieces))
     }
 
@@ -97,12 +103,14 @@ impl Search {
             if count >= pieces.len() {
                 return None;
             }
+
             count = (2 * count).min(pieces.len());
             let last = &pieces[pieces.len() - count..];
             if let Some(same) = self.try_without(&last.concat()) {
                 break (same, last.to_vec());
             }
         };
+
         let mut at = 0;
         while at < out.len() {
             let piece = out.remove(at);
@@ -114,6 +122,7 @@ impl Search {
                 }
             }
         }
+
         Some((same, out.concat()))
     }
 
@@ -123,6 +132,7 @@ impl Search {
         let decisions = self.run.decisions.len();
         let quirks = self.run.quirks.len();
         let mut pieces: Vec<(usize, Piece)> = (0..quirks).map(|at| (at * decisions, vec![decisions + at])).collect();
+
         let mut faults: BTreeMap<u32, Piece> = BTreeMap::new();
         for (at, decision) in self
             .run
@@ -138,6 +148,7 @@ impl Search {
                 faults.entry(decision.fault).or_default().push(at);
             }
         }
+
         pieces.extend(faults.into_values().map(|piece| (piece[0] * quirks.max(1), piece)));
         pieces.sort();
         pieces.into_iter().map(|(_, piece)| piece).collect()
@@ -162,10 +173,12 @@ impl Search {
         if self.inputs_left == 0 {
             return None;
         }
+
         let mut run = Run::repeat(&self.without(out)).ok()?;
         let log = run.execute_with_log();
         // Charge a fixed 200 inputs on top, because even a run that fails at once takes some time to set up.
         self.inputs_left = self.inputs_left.saturating_sub(run.world.input_count + 200);
+
         let same = || log.iter().zip(&self.log).take_while(|(one, other)| one == other).count();
         run.world.observer.violations.is_empty().then(same)
     }
@@ -177,6 +190,7 @@ impl Search {
             }
             None => self.run.quirks[*at - self.run.decisions.len()].to_string(),
         };
+
         out.iter().map(word).collect()
     }
 }

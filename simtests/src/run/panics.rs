@@ -28,6 +28,7 @@ pub(crate) fn catch_panic(run: impl FnOnce()) -> Result<(), String> {
     let before = IS_EXPECTED.replace(true);
     let outcome = catch_unwind(AssertUnwindSafe(run));
     IS_EXPECTED.set(before);
+
     let place = PLACE.take().map(|place| format!(" at {place}")).unwrap_or_default();
     outcome.map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();

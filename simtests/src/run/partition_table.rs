@@ -95,13 +95,16 @@ fn simulate(shape: &Shape, partition: Partition, later: Duration) -> Outcome {
     cluster.start("n1", &children);
     cluster.settle();
     cluster.run_for(later);
+
     for from in 1..=shape.nodes {
         for to in (1..=shape.nodes).filter(|to| *to != from && (shape.cut)(from, *to)) {
             cluster.cut_one_way(&format!("n{from}"), &format!("n{to}"));
         }
     }
+
     let mut twice = OverlapTracker::default();
     twice.watch(&mut cluster, CUT_DURATION);
+
     let serving = cluster
         .placed()
         .into_values()
@@ -110,12 +113,14 @@ fn simulate(shape: &Shape, partition: Partition, later: Duration) -> Outcome {
         .collect();
     let locked = cluster.up().into_iter().filter(|node| cluster.is_locked(node)).collect();
     cluster.heal();
+
     let before = cluster.now();
     let bound = cluster.convergence_bound();
     while !cluster.has_settled() && cluster.now() - before < bound {
         twice.watch(&mut cluster, SAMPLE_INTERVAL);
     }
     assert!(cluster.has_settled(), "{} does not heal", shape.name);
+
     let healed = cluster.now() - before;
     cluster.assert_converged();
     Outcome { serving, locked, longest_overlap: twice.longest, healed }
@@ -178,6 +183,7 @@ pub fn partition_table() -> String {
             let _ = writeln!(text, "| {} | {name} | {serving} | {locked} | {twice} | {healed} |", shape.name);
         }
     }
+
     text
 }
 

@@ -31,6 +31,7 @@ impl Run {
         }
         self.world.end_quiet_phase();
         self.probed_at = self.world.now;
+
         if let DecisionSource::Drawn(generator) = &mut self.source
             && !self.world.healed
         {
@@ -58,6 +59,7 @@ impl Run {
                 Err(_) => at_rest = 0,
             }
         }
+
         Vec::new()
     }
 
@@ -74,9 +76,11 @@ impl Run {
         let id = self
             .world
             .request(host, Request::Call { hub: self.world.hub_id().clone(), to, payload, timeout: TIMEOUT });
+
         self.advance(PROBE_INTERVAL)?;
         self.advance_until(micros(TIMEOUT), |run| run.world.replies.contains_key(&(host, id)))?;
         self.world.keep_replies = kept;
+
         let reply = self.world.replies.remove(&(host, id));
         let problem = (!matches!(reply, Some(Reply::Call(Ok(_))))).then(|| format!("answered with {reply:?}"));
         self.report_check(host, "a call in a quiet phase", problem)

@@ -71,6 +71,7 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
                     if seed >= seeds.end {
                         return;
                     }
+
                     let report = run_seed(&Options { seed, ..*options });
                     done(&report);
                     summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner).add(report);
@@ -78,6 +79,7 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
             });
         }
     });
+
     let mut summary = summary.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     summary.finish(options);
     summary
@@ -118,6 +120,7 @@ impl Summary {
         }
         self.inputs += report.inputs;
         self.simulated += report.simulated;
+
         for (oracle, checked) in &report.checked {
             *self.checked.entry(oracle).or_default() += checked;
             *self.judged.entry(oracle).or_default() += u64::from(*checked > 0);
@@ -125,18 +128,21 @@ impl Summary {
         for (fault, times) in &report.faults {
             *self.faults.entry(fault).or_default() += times;
         }
+
         for pair in strategies::pairs_of(&report.strategies) {
             *self.pairs.entry(pair).or_default() += 1;
         }
         for pair in &report.meetings {
             *self.meetings.entry(pair.clone()).or_default() += 1;
         }
+
         if let Some(after) = report.converged_after {
             let ratio = after * 100 / report.bound.max(1);
             if ratio > self.worst_convergence.0 {
                 self.worst_convergence = (ratio, report.seed);
             }
         }
+
         if !report.violations.is_empty() {
             self.failed.push(report);
         }

@@ -41,6 +41,7 @@ impl Run {
         if self.setup.seed % TRIAL_ONE_IN == 1 && self.world.may_have_other_settings() {
             return self.change_setting(survivors);
         }
+
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self
             .setup
@@ -48,29 +49,34 @@ impl Run {
             .is_multiple_of(if is_balanced { TRIAL_ONE_IN / 2 } else { TRIAL_ONE_IN });
         let is_by_ring = self.world.hub_in_effect().distribution == Distribution::ConsistentHashing;
         let has_shards = is_by_ring && self.setup.seed % SHARDS_ONE_IN == SHARDS_ONE_IN - 1;
+
         // Under a quorum, run a trial only if all nodes are present: after losing nodes for good, the quorum may not
         // survive another loss.
         let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| survivors.contains(&host));
         if !(drawn || has_shards) || !spare || survivors.len() < 2 || self.is_over() {
             return;
         }
+
         if self.world.has_lasting_steering {
             // Undo any drain or cordon that is left from when the cluster had a single node. The trial may remove the
             // only other node.
             self.end_steering(survivors);
         }
+
         self.wait_until_idle(survivors);
         let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.world.notify_oracles(&Seen::Healed { survivors });
         if has_shards {
             return self.spread_shards(survivors, &mut random);
         }
+
         self.check_requests(survivors, &mut random);
         self.move_some(survivors, &mut random);
         if random.chance(250_000) {
             self.world.child_faults.state_refused = STATE_REFUSAL_RATE;
             self.world.child_faults.adopt_refused = STATE_REFUSAL_RATE;
         }
+
         match random.below(6) {
             _ if self.is_over() => {}
             _ if is_balanced && random.coin() => self.lose_leader(survivors, &mut random),
@@ -96,6 +102,7 @@ impl Run {
                 .iter()
                 .any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()))
         };
+
         while (self.world.counts_departed_member(survivors) || is_busy(&self.world))
             && self.world.now < until
             && !self.is_over()
@@ -124,10 +131,12 @@ impl Run {
     pub(super) fn check_requests(&mut self, survivors: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(survivors) else { return };
         self.trial_starts += 1;
+
         let hub = self.world.hub_id().clone();
         let child = NEW_CHILD + self.trial_starts;
         let timeout = TRIAL_TIMEOUT;
         let id = child_id(child);
+
         let start = self.start_request(child, host, survivors, timeout);
         self.expect_reply(
             host,
@@ -135,6 +144,7 @@ impl Run {
             start,
             |reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Ok),
         );
+
         let payload = bytes::Bytes::copy_from_slice(&(FIRST_OPERATION + self.trial_starts as u64).to_le_bytes());
         let call = Request::Call { hub, to: Target::Child(id.clone()), payload, timeout };
         self.expect_reply(host, "a call", call, |reply| matches!(reply, Reply::Call(Ok(_))));
@@ -169,10 +179,12 @@ impl Run {
         let is_move = matches!(request, Request::Steer { act: Steer::Migrate { .. }, .. });
         let within = self.bounds().answers + if is_custom && is_move { SECOND } else { 0 };
         self.world.keep_replies = true;
+
         let id = self.world.request(host, request);
         self.expect_within(host, description, within, |run| {
             (!run.world.replies.contains_key(&(host, id))).then(|| "it is not answered".to_owned())
         });
+
         if let Some(reply) = self.world.replies.remove(&(host, id)).filter(|reply| !good(reply)) {
             self.world.notify_oracles(&Seen::TrialRequest {
                 host,
@@ -194,6 +206,7 @@ impl Run {
         while problem(self).is_some() && self.world.now < until && !self.is_over() {
             self.run_until((self.world.now + 1_000).min(until));
         }
+
         if !self.is_over() {
             let problem = problem(self).map(|problem| format!("{problem} after {within} us"));
             self.world
@@ -209,13 +222,16 @@ impl Run {
         for host in cordoned.iter() {
             self.world.steer(*host, Steer::Cordon);
         }
+
         let mut order = survivors.to_vec();
         random.shuffle(&mut order);
+
         let gap = random.log_between(1, 10_000);
         for host in order {
             self.world.request(host, Request::Leave { deadline: TRIAL_TIMEOUT });
             self.run_until(self.world.now + random.between(0, gap));
         }
+
         let seeks_heir = !self.setup.disks && survivors.len() < self.world.hosts.len();
         let within =
             self.bounds().leaves * survivors.len() as u64 / 2 + if seeks_heir { SUCCESSOR_SEARCH_TIME } else { 0 };
@@ -232,11 +248,13 @@ impl Run {
         if self.is_over() {
             return;
         }
+
         self.world.count("trial_restart_of_all");
         for host in survivors {
             self.run_until(self.world.now + random.log_between(1, SECOND));
             self.world.boot(*host, false);
         }
+
         // Cordons are saved on disk and survive the restart, and a new child cannot start while all nodes are cordoned.
         if all_are_cordoned {
             self.world.steer(survivors[0], Steer::Uncordon);
@@ -252,25 +270,31 @@ impl Run {
         if !self.world.can_rejoin(survivors) {
             return;
         }
+
         self.world.count("trial_roll_out");
         let declared = |run: &Run| -> BTreeSet<ChildId> {
             let hub = survivors.first().and_then(|host| run.world.hub(*host));
             let rows = hub.into_iter().flat_map(|hub| hub.registry().iter());
             rows.filter(|(_, row)| row.spec.is_some()).map(|(id, _)| id.clone()).collect()
         };
+
         let before = declared(self);
         let mut order = survivors.to_vec();
         random.shuffle(&mut order);
+
         let setting = random.coin().then(|| random.below(5) as u8);
         let deadline = u64::try_from(TRIAL_TIMEOUT.as_micros()).unwrap_or(u64::MAX);
         self.world.roll_out(&order, deadline, setting);
+
         let within = (self.bounds().leaves + self.converges_within(survivors)) * survivors.len() as u64;
         self.expect_within(survivors[0], "a rolling restart", within, |run| {
             run.world.operator.is_rolling_out().then(|| "not all are back".to_owned())
         });
+
         if self.is_over() {
             return;
         }
+
         self.check_recovery(survivors, random);
         let lost: Vec<_> = before.difference(&declared(self)).map(ToString::to_string).collect();
         let problem = (!lost.is_empty()).then(|| format!("{} are no longer declared", lost.join(", ")));
@@ -304,6 +328,7 @@ impl Run {
     fn crash_migration_target(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_lost_target");
         let (Some(target), Some(by)) = (random.pick(survivors), random.pick(survivors)) else { return };
+
         let ids = self.some_children(by, 4, random);
         self.migrate(by, ids, target);
         self.run_until(self.world.now + random.log_between(1, SECOND));
@@ -321,6 +346,7 @@ impl Run {
             .hub(survivors[0])
             .and_then(|hub| self.world.host_named(hub.leader()?));
         let Some(leader) = leader else { return };
+
         let stay: Vec<_> = survivors.iter().copied().filter(|host| *host != leader).collect();
         // The remaining nodes must still have a quorum, if one is needed.
         let serves = match self.world.hub_in_effect().partition {
@@ -330,6 +356,7 @@ impl Run {
         if !serves {
             return;
         }
+
         self.world.count("trial_lost_leader");
         for _ in 0..random.between(1, 4) {
             let Some(by) = random.pick(&stay) else { return };
@@ -338,11 +365,13 @@ impl Run {
             self.world.request(by, start);
             self.run_until(self.world.now + random.log_between(1, 2_000));
         }
+
         self.world.crash(leader, random.coin());
         self.agree(&stay);
         if self.is_over() {
             return;
         }
+
         self.world.boot(leader, false);
         self.check_recovery(survivors, random);
     }
@@ -371,6 +400,7 @@ impl Run {
         let Some(lost) = random.pick(survivors) else { return };
         let stay: Vec<_> = survivors.iter().copied().filter(|host| *host != lost).collect();
         let Some(by) = random.pick(&stay) else { return };
+
         self.world.steer(by, Steer::Pause);
         for _ in 0..random.between(0, 3) {
             self.run_until(self.world.now + random.log_between(1, SECOND));
@@ -378,9 +408,11 @@ impl Run {
             let to = random.pick(survivors).unwrap_or(by);
             self.migrate(by, ids, to);
         }
+
         self.run_until(self.world.now + random.log_between(1, 2 * SECOND));
         self.world.crash(lost, random.coin());
         self.world.notify_oracles(&Seen::Healed { survivors: &stay });
+
         let within = self.converges_within(&stay);
         self.expect_within(by, "a rescue in a pause", within, |run| {
             run.describe_unserved_child(&stay).filter(|_| !run.is_locked(&stay))
@@ -406,6 +438,7 @@ impl Run {
             live.filter(|copy| copy.serves())
                 .any(|copy| copy.role == Role::Active || !truth.bounds.one_active)
         };
+
         let mut wanted = hub
             .registry()
             .iter()
@@ -420,10 +453,12 @@ impl Run {
         self.world.count("trial_refused_newcomer");
         let newcomer = self.world.add_host(survivors);
         self.world.boot(newcomer, false);
+
         for _ in 0..random.between(1, 3) {
             self.run_until(self.world.now + random.log_between(1, 2 * SECOND));
             self.check_requests(survivors, random);
         }
+
         self.run_until(self.world.now + PROBE_INTERVAL);
         self.world.crash(newcomer, random.coin());
         self.check_recovery(survivors, random);

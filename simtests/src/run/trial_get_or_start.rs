@@ -22,6 +22,7 @@ impl Run {
         if self.is_over() || self.world.hub_in_effect().distribution == Distribution::Guided {
             return;
         }
+
         self.world.count("trial_getters");
         let mut asked = Vec::new();
         for &host in survivors {
@@ -33,6 +34,7 @@ impl Run {
                     .map(|(_, request)| (host, self.world.request(host, request))),
             );
         }
+
         // Allow twice the usual time: forwarding the start and waiting for the child to appear in the registry take as
         // long as a second request.
         let description = "a get-or-start on each node";
@@ -41,9 +43,11 @@ impl Run {
             let open = asked.iter().find(|key| !run.world.replies.contains_key(*key));
             open.map(|(host, _)| format!("it is not answered on n{}", host + 1))
         });
+
         if self.is_over() {
             return;
         }
+
         let replies: Vec<_> = asked.iter().filter_map(|key| self.world.replies.remove(key)).collect();
         let count = |outcome| {
             replies
@@ -51,6 +55,7 @@ impl Run {
                 .filter(|reply| matches!(reply, Reply::GetOrStart(Ok(got)) if *got == outcome))
                 .count()
         };
+
         if (count(Started), count(Found)) != (1, survivors.len() - 1) {
             self.world.notify_oracles(&Seen::TrialRequest {
                 host,

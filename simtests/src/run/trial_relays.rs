@@ -15,9 +15,11 @@ impl Run {
         if survivors.len() < 3 || self.is_over() {
             return;
         }
+
         self.world.count("trial_relayed");
         self.wait_until_idle(survivors);
         self.world.notify_oracles(&Seen::Healed { survivors });
+
         let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
         for _ in 0..CHILDREN {
             self.check_requests(survivors, &mut random);

@@ -56,13 +56,16 @@ impl Run {
         else {
             return;
         };
+
         self.world.steer(heavy, Steer::Weight(HEAVY_WEIGHT));
         self.agree(survivors);
+
         let hub = self
             .world
             .hub(by)
             .filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
         let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, survivors)) else { return };
+
         self.world.count("trial_shards");
         self.offer_shards(survivors, survivors, &labels);
         for (id, owner) in &shards {
@@ -72,14 +75,17 @@ impl Run {
                 (found != Some(owner)).then(|| format!("{id} belongs to {found:?} instead of {owner}"))
             });
         }
+
         // The ring stays the same, so only the label can move the shard.
         if let Some(owner) = self.world.host_named(&shards[0].1) {
             self.offer_shards(survivors, &[owner], &Labels::default());
             self.offer_shards(survivors, &[owner], &labels);
         }
+
         if self.is_over() {
             return;
         }
+
         self.world.notify_oracles(&Seen::Healed { survivors });
         self.world.crash(victim, random.coin());
         self.run_until(self.world.now + random.log_between(1, 20 * SECOND));
@@ -102,13 +108,16 @@ impl Run {
         if self.is_over() {
             return;
         }
+
         self.world.notify_oracles(&Seen::Healed { survivors });
         self.trial_starts += 1;
+
         let mut start = self.start_request(NEW_CHILD + self.trial_starts, by, survivors, TRIAL_TIMEOUT);
         if let Request::Start { children, .. } = &mut start {
             children[0].id = id.clone();
             children[0].requires = labels.clone();
         }
+
         self.expect_reply(
             by,
             "the start of a shard",

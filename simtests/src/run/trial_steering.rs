@@ -56,9 +56,11 @@ impl Run {
         if survivors.len() < 2 {
             return self.undo_drains_if_guided(survivors);
         }
+
         self.world.count("rests_steered");
         // Notify the oracles that the quiet period is over.
         self.world.notify_oracles(&Seen::Healed { survivors });
+
         let mut random = Random::new(self.setup.seed, Stream::SteeredTrial);
         for host in survivors {
             let act = match random.below(4) {
@@ -69,12 +71,14 @@ impl Run {
             self.world.steer(*host, act);
             self.run_until(self.world.now + random.log_between(1, SECOND));
         }
+
         if random.chance(300_000) {
             self.world.steer(survivors[0], Steer::Pause);
         }
         self.run_until(self.world.now + PROBE_INTERVAL);
         self.agree(survivors);
         self.world.notify_oracles(&Seen::Healed { survivors });
+
         for _ in 0..CHILDREN_STARTED {
             self.start_avoiding_cordons(survivors, &mut random);
         }
@@ -110,6 +114,7 @@ impl Run {
         if hub.is_locked() || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
             return;
         }
+
         let nodes = hub.steering().nodes;
         let by_weight = hub.config().distribution == Distribution::ConsistentHashing;
         let share = |weight: u32| !by_weight || weight > 0;
@@ -120,6 +125,7 @@ impl Run {
         if free.len() < hub.copies() {
             return;
         }
+
         self.trial_starts += 1;
         let start = self.start_request(NEW_CHILD + self.trial_starts, host, survivors, TRIAL_TIMEOUT);
         self.expect_reply(host, "a start beside nodes that are spared", start, |reply| {

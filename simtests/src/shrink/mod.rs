@@ -59,6 +59,7 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     let violation = violation.ok_or("the run violates nothing: there is nothing to shrink")?;
     let mut best = decisions.clone();
     best.violates = Some(violation.oracle.to_owned());
+
     let before = best.len();
     let failed = BTreeSet::new();
     let seed = best.setup.seed;
@@ -72,6 +73,7 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
         seed,
         reseeds: 0,
     };
+
     shrinker.truncate();
     loop {
         let size = shrinker.size();
@@ -80,14 +82,17 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
             break;
         }
     }
+
     let Shrinker { mut best, violation, stage, tries, .. } = shrinker;
     if stage == Stage::Faults {
         best.setup.faults_until = violation.time;
     }
+
     // Renumber the remaining decisions.
     for (number, decision) in best.decisions.iter_mut().enumerate() {
         decision.fault = u32::try_from(number).unwrap_or(u32::MAX);
     }
+
     let events = (before, best.len());
     Ok(Shrunk { decisions: best, violation, events, tries })
 }
@@ -127,13 +132,16 @@ impl Shrinker {
         if self.is_budget_spent() || smaller == self.best || smaller.check().is_err() {
             return false;
         }
+
         let print = stable_hash(format!("{smaller:?}").as_bytes());
         if !self.tried_hashes.insert(print) {
             return false;
         }
+
         self.tries += 1;
         let Ok((stage, violation, inputs)) = replay_until(&smaller, self.stage) else { return false };
         self.inputs += inputs + SETUP_COST;
+
         match violation.filter(|violation| is_same(violation, &self.violation)) {
             Some(violation) => {
                 self.best = smaller;
@@ -168,6 +176,7 @@ impl Shrinker {
         self.without_hosts();
         self.without_children();
         self.without_events(Grouping::ByTypeAndHosts);
+
         self.plainer_setup();
         self.fewer_nodes();
         self.cap_all_waits();
@@ -176,6 +185,7 @@ impl Shrinker {
         self.trim_request_children();
         self.merge_decisions();
         self.at_one_host();
+
         self.without_hosts();
         self.fewer_nodes();
         self.smaller_quorum();
@@ -190,6 +200,7 @@ impl Shrinker {
     fn with_other_delays(&mut self) -> bool {
         while self.best.len() > RESEED_THRESHOLD && self.reseeds < MAX_RESEEDS && !self.is_budget_spent() {
             self.reseeds += 1;
+
             // Keep the seed's low bits, because some choices in a run are made directly from them, such as whether it
             // ends with a trial.
             let seed = self.seed.wrapping_add(self.reseeds << 20);
@@ -197,6 +208,7 @@ impl Shrinker {
                 return true;
             }
         }
+
         false
     }
 
@@ -235,12 +247,14 @@ impl Shrinker {
             if next.is_empty() {
                 return;
             }
+
             let out = gone.iter().copied().chain(next.iter().copied()).collect();
             let mut smaller = whole.clone();
             leave_out(&mut smaller, &out);
             if self.stage == Stage::Faults {
                 end_at(&mut smaller, self.violation.time);
             }
+
             if smaller == self.best || self.try_candidate(smaller) {
                 gone = out;
                 likely.record_removable(next.len());
@@ -255,15 +269,18 @@ impl Shrinker {
         let mut pieces: BTreeMap<_, (BTreeSet<usize>, bool)> = BTreeMap::new();
         let run = &self.best;
         let decisions = run.decisions.len();
+
         for (at, decision) in run.decisions.iter().enumerate() {
             let Some(key) = together.decision_key(run, at) else { continue };
             let piece = pieces.entry(key).or_default();
             piece.0.insert(at);
             piece.1 |= self.is_named_in_violation(&decision.act);
         }
+
         for at in 0..run.quirks.len() {
             pieces.entry(together.quirk_key(run, at)).or_default().0.insert(decisions + at);
         }
+
         let pieces: Vec<_> = pieces.into_values().collect();
         self.remove_pieces(
             pieces.len(),
@@ -300,6 +317,7 @@ impl Shrinker {
             .iter()
             .flat_map(|decision| pieces::children(&decision.act))
             .collect();
+
         let named: Vec<usize> = named.into_iter().collect();
         let child = self.violation.child.clone();
         self.remove_pieces(

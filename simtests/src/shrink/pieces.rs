@@ -115,6 +115,7 @@ pub(super) fn without_host(run: &mut Decisions, host: HostId) {
             _ => {}
         }
     }
+
     run.decisions
         .retain(|decision| is_heal(&decision.act) || !decision.act.hosts().contains(&host));
     run.quirks
@@ -188,6 +189,7 @@ pub(super) fn join(run: &mut Decisions, one: usize, other: usize) {
         }
         _ => false,
     };
+
     if joined {
         run.decisions.remove(other);
     }
@@ -214,6 +216,7 @@ pub(super) fn remove_unused_hosts(run: &mut Decisions) {
             *host = place(*host).unwrap_or(0);
         }
     }
+
     run.quirks.retain(|quirk| named.contains(&quirk.host));
     for quirk in &mut run.quirks {
         quirk.host = place(quirk.host).unwrap_or(0);
@@ -222,10 +225,12 @@ pub(super) fn remove_unused_hosts(run: &mut Decisions) {
             quirk.of = node_name(now).as_str().into();
         }
     }
+
     let setup = &mut run.setup;
     setup.clocks = named.iter().filter_map(|host| setup.clocks.get(*host).copied()).collect();
     setup.nodes = named.len();
     setup.seeds = setup.seeds.min(setup.nodes);
+
     let pairs = setup.aliases.iter();
     setup.aliases = pairs.filter_map(|(one, other)| Some((place(*one)?, place(*other)?))).collect();
     setup.insider = setup.insider.and_then(place);

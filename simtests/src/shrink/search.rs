@@ -24,6 +24,7 @@ impl UndecidedPieces {
     pub(super) fn next(&mut self) -> Vec<usize> {
         self.open.retain(|(_, likelihood)| *likelihood < PROBABILITY_ONE);
         self.open.sort_by_key(|(_, likelihood)| *likelihood);
+
         let mut best = 0;
         let mut most = 0;
         let mut none_is = PROBABILITY_ONE;
@@ -35,6 +36,7 @@ impl UndecidedPieces {
                 most = gain;
             }
         }
+
         let best = best.max(usize::from(!self.open.is_empty()));
         self.open[..best].iter().map(|(piece, _)| *piece).collect()
     }
@@ -75,6 +77,7 @@ mod tests {
             if out.is_empty() {
                 return (left, tries);
             }
+
             tries += 1;
             if out.iter().any(|piece| needed.contains(piece)) {
                 likely.record_needed(out.len());

@@ -25,6 +25,7 @@ impl Shrinker {
                 run.setup.faults_until = time;
             });
         }
+
         if self.stage > Stage::Faults {
             self.change(|run| run.setup.long_quiet = false);
             self.change(|run| run.setup.brief = true);
@@ -48,6 +49,7 @@ impl Shrinker {
         self.change(|run| run.setup.mailbox = None);
         self.change(|run| run.setup.mail = Default::default());
         self.change(|run| run.setup.window = None);
+
         self.change(|run| run.setup.slice = None);
         self.change(|run| run.setup.part = None);
         self.change(|run| run.setup.apart = 0);
@@ -55,8 +57,10 @@ impl Shrinker {
         self.change(|run| run.setup.jitter = 0);
         self.change(|run| run.setup.prompt = true);
         self.change(|run| run.setup.delay = 500);
+
         let plain = ClockSetup { offset: 1, ppm: 0 };
         self.change(|run| run.setup.clocks.iter_mut().for_each(|clock| *clock = plain));
+
         let fields: Vec<String> = self.best.setup.hub.keys().cloned().collect();
         for field in fields {
             self.change(|run| drop(run.setup.hub.remove(&field)));
@@ -69,6 +73,7 @@ impl Shrinker {
         if named.is_empty() || named.len() == self.best.setup.nodes || self.change(pieces::remove_unused_hosts) {
             return;
         }
+
         let nodes = named.last().map_or(1, |host| host + 1);
         self.change(|run| {
             run.setup.nodes = nodes;
@@ -90,9 +95,11 @@ impl Shrinker {
             .hub
             .get("partition")
             .filter(|_| nodes > 3 && self.best.len() <= MAX_DECISIONS);
+
         if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
             return;
         }
+
         match &mut hub.partition {
             Partition::StaticQuorum { quorum_size, .. } => *quorum_size = 2,
             Partition::MajorityQuorum { initial_cluster_size, .. } => {
@@ -100,6 +107,7 @@ impl Shrinker {
             }
             _ => return,
         }
+
         for three in (0_u32..1 << nodes.min(7)).filter(|set| set.count_ones() == 3) {
             let smaller = |run: &mut Decisions| {
                 let (stay, go): (Vec<HostId>, Vec<HostId>) =
@@ -111,6 +119,7 @@ impl Shrinker {
                 pieces::remove_unused_hosts(run);
                 run.setup.hub.insert("partition".to_owned(), hub.partition.to_string());
             };
+
             if self.change(smaller) {
                 return;
             }
@@ -125,6 +134,7 @@ impl Shrinker {
                 if self.best.quirks.get(quirk).is_none_or(|quirk| quirk.nth == 0) {
                     break;
                 }
+
                 self.change(|run| {
                     let mut at = 0..;
                     run.decisions
@@ -159,6 +169,7 @@ impl Shrinker {
                 at += 1;
                 continue;
             };
+
             let alike = |other: &usize| {
                 std::mem::discriminant(&decisions[*other].act) == std::mem::discriminant(&decisions[at].act)
                     && decisions[*other].act.hosts() == [host]
@@ -183,6 +194,7 @@ impl Shrinker {
                 }
                 end_sooner(run, by);
             };
+
             if self.change(sooner) {
                 break;
             }
@@ -203,6 +215,7 @@ impl Shrinker {
                     }
                     end_sooner(run, by);
                 };
+
                 if shorter < wait && self.change(sooner) {
                     break;
                 }

@@ -416,12 +416,14 @@ impl Act {
         if matches!(self, Act::Pause { .. } | Act::SlowNode { .. }) {
             world.note_stall();
         }
+
         match self {
             Act::SlowLink { .. } | Act::SlowNode { .. } => world.note_trouble(u64::MAX),
             Act::Disconnect { .. } | Act::Congest { .. } => world.note_trouble(MAX_EFFECT_DELAY),
             Act::StallDisk { span, .. } => world.note_trouble(span.saturating_add(MAX_EFFECT_DELAY)),
             _ => {}
         }
+
         match *self {
             Act::Boot { host, lower } => boot(world, host, lower),
             Act::Crash { host, silent } => world.crash(host, silent),
@@ -498,6 +500,7 @@ impl Act {
         if !world.is_up(host) {
             return;
         }
+
         world.count(match &request {
             Request::Start { .. } => "request_start",
             Request::GetOrStart { .. } => "request_get_or_start",
@@ -508,6 +511,7 @@ impl Act {
             Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. } => "leave",
             _ => "request_other",
         });
+
         if let Request::GetOrStart { spec, .. } = &request {
             world.count_race(host, &spec.id);
         }
@@ -591,10 +595,12 @@ fn boot(world: &mut World, host: HostId, lower: bool) {
     if world.is_up(host) {
         return;
     }
+
     let again = world.hosts[host].incarnation > 0;
     if again {
         world.count("restart");
     }
+
     if again && lower {
         world.count("restart_with_lower_boot");
     }

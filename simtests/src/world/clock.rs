@@ -71,15 +71,18 @@ impl HostClock {
                 boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
             }
         }
+
         if may_jump && random.chance(200_000) {
             // Set the clock a second to a day ahead. The next incarnation then gets a lower boot number, unless its
             // clock is ahead too.
             boot.0 += random.log_between(1_000_000, 86_400_000_000);
             cx.count("clock_ahead");
         }
+
         while self.boots.contains(&boot) {
             boot.0 += 1;
         }
+
         self.boots.push(boot);
         self.stepped_at = cx.now;
         self.spins = 0;

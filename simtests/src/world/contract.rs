@@ -39,6 +39,7 @@ impl Contract {
         premises.faults = self.faults;
         premises.has_quorum = self.quorum && 2 * bounds.quorum > nodes;
         premises.has_long_pauses = bounds.tokens && !bounds.mutex;
+
         // A guided child waits for its nodes, but runs no more copies than any other.
         premises.moves_may_time_out = bounds.guided;
         premises.has_replicas = bounds.copies > 0;
@@ -126,10 +127,12 @@ impl World {
         premises.accounts_for_casts = true;
         premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
         premises.may_fail_messages = self.mail.may_fail;
+
         let mut checks = contract.checks(bounds, self.contract_state.nodes, premises);
         if contract.faults == Faults::Unforgotten && self.contract_state.changes_survive {
             checks.push(Check::Survives);
         }
+
         checks
     }
 
@@ -162,6 +165,7 @@ impl World {
             needed = Contract { faults: needed.faults.min(signed.faults), quorum: needed.quorum || signed.quorum };
         }
         self.lower(needed, needed.faults <= Faults::Remembered || self.loses_one_node_at_most(act));
+
         match *act {
             Act::Crash { host, .. } | Act::Leave { host, .. } | Act::RestoreBackup { host } if self.is_up(host) => {
                 if std::mem::take(&mut self.contract_state.is_whole) {
@@ -182,6 +186,7 @@ impl World {
             Act::Disconnect { .. } => self.observer.history.checker.link_broke(),
             _ => {}
         }
+
         if let Act::RestoreBackup { host } | Act::Forget { gone: host, .. } = act {
             self.contract_state.voters.remove(host);
         }
@@ -245,9 +250,11 @@ impl World {
         if self.contract_state.is_whole {
             return;
         }
+
         for host in 0..self.hosts.len() {
             self.note_loner(host);
         }
+
         let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].incarnation > 0).collect();
         let Some(first) = booted.first().and_then(|host| self.hub(*host)) else { return };
         let with_metadata = self.share_metadata(&booted);
@@ -296,6 +303,7 @@ impl World {
                 Faults::Remembered
             })
         };
+
         let hosts = 0..self.hosts.len();
         match *act {
             Act::Boot { lower: false, .. } | Act::Save { .. } | Act::Quiet | Act::Uncut { .. } => contract,
@@ -391,6 +399,7 @@ impl World {
         if !self.is_up(host) {
             return contract;
         }
+
         let stays = |other: &HostId| {
             *other != host && !self.is_leaving(*other) && self.observer.truth.hosts[*other].phase == Some(Phase::Ready)
         };

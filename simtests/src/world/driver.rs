@@ -26,6 +26,7 @@ impl World {
             self.note_moment(host, &effect);
         }
         self.count_get_or_start(host, &effect);
+
         let Some(effect) = self.apply_to_mail(host, effect) else { return };
         let Host { children, clock, .. } = &mut self.hosts[host];
         match effect {
@@ -82,6 +83,7 @@ impl World {
         if random.chance(250_000) {
             return;
         }
+
         let children = self.hosts[host].children.count();
         let sample = LoadSample {
             cpu_permille: u32::try_from(random.between(0, 1_000)).unwrap_or(0),
@@ -97,6 +99,7 @@ impl World {
             self.note_answer(host, matches!(reply, Reply::Stop(_)));
         }
         self.count_monitor(&reply);
+
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
             self.departed_hosts.push(host);
         }
@@ -104,6 +107,7 @@ impl World {
             process.leaving.take_if(|leave| *leave == id);
             self.count("stayed_for_quorum");
         }
+
         if self.keep_replies {
             self.replies.insert((host, id), reply);
         }
@@ -126,6 +130,7 @@ impl World {
                 // Deliver a delayed relayed message over the current link to the node that relayed it (`from`).
                 let Some(member) = self.open_link(host, from).map(|link| link.member.clone()) else { return };
                 self.count("relayed_frame_astray");
+
                 // A frame that crosses a cut makes the link look alive, so the relays take over that much later.
                 if self.net.is_cut(from, host) {
                     self.notify_oracles(&Seen::Disturbed { host });
@@ -175,12 +180,14 @@ impl World {
             self.moments
                 .extend(self.host_named(&to.node).map(|target| (target, Moment::Commit)));
         }
+
         if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
             && let Some(moment) = Moment::of_exchange(body)
         {
             let receiver = self.host_named(&to.node).filter(|_| self.input_count.is_multiple_of(2));
             self.moments.push((receiver.unwrap_or(host), moment));
         }
+
         let is_receipt = match effect {
             Effect::Send {
                 message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), ..
@@ -189,11 +196,13 @@ impl World {
             }
             other => matches!(other, Effect::Serve { .. }),
         };
+
         // Offer only a third of these effects as targets for a fault. A waiting fault takes the first one offered, so
         // it would otherwise nearly always hit the first of a move's three steps.
         if is_receipt && self.input_count.is_multiple_of(3) {
             self.moments.push((host, Moment::Receipt));
         }
+
         let moment = match effect {
             Effect::Start { .. } => Moment::Start,
             Effect::TakeState { .. } | Effect::GiveState { .. } | Effect::Serve { .. } => Moment::Move,

@@ -43,7 +43,9 @@ impl World {
         if newer == 0 {
             return;
         }
+
         self.count("frame_of_other_encoding");
+
         // Compute the version byte that the sender would write. Incompatible encodings are as many versions apart as a
         // build supports.
         let apart = i8::try_from(VERSIONS.len()).unwrap_or(i8::MAX);

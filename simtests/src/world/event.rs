@@ -148,6 +148,7 @@ mod tests {
         queue.push(3, Event::Tick { host: 1 });
         queue.push(5, Event::Tick { host: 2 });
         assert_eq!(queue.next_time(), Some(3));
+
         let order: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
         let expected = [(3, 1), (5, 0), (5, 2)].map(|(time, host)| (time, Event::Tick { host }));
         assert_eq!(order, expected);

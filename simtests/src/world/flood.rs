@@ -20,6 +20,7 @@ impl World {
         if !self.net.flood(context!(self), link.socket, span / (FILLERS * 3 / 4)) {
             return;
         }
+
         self.notify_oracles(&Seen::Disturbed { host: from });
         for _ in 0..FILLERS {
             let message = Packet(Message::Swim(Bytes::from_static(&FILLER)));

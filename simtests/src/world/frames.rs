@@ -25,29 +25,35 @@ impl World {
             self.record_lost(number, "there was no link");
             return self.apply_to_links(host, Effect::Send { to, lane, message: Packet(message) });
         };
+
         let socket = link.socket;
         let is_full = link.is_congested && lane == Lane::Bulk;
         self.sent[host] += 1;
+
         if let Some(pulse) = self.pulse(host, socket) {
             pulse.note_write();
         }
         if let Some(traffic) = &mut self.traffic {
             *traffic.entry(MessageClass::of(&message)).or_default() += 1;
         }
+
         if let Message::Hub { body: HubMessage::Batch { batch, .. }, .. } = &message
             && !(batch.starts.is_empty() && batch.stops.is_empty() && batch.rows.is_empty() && batch.gone.is_empty())
         {
             self.batches += 1;
         }
+
         let message = self.forge(host, peer, message);
         self.check_codec(&message);
         self.check_version(socket, &message);
+
         let letter = InFlight { number, message };
         let sender = self.hosts[host].process.as_ref();
         let route = (host, (peer, self.hosts[peer].incarnation));
         if sender.is_some_and(|it| self.detours.delay_ack(context!(self), it.node.member(), route, &letter)) {
             return;
         }
+
         if is_full {
             self.count("frame_dropped_by_congestion");
             self.record_lost(number, "the queue of its link was full");
@@ -66,6 +72,7 @@ impl World {
             self.observer
                 .fail("ROBUST", self.now, "a call changes if its payload is not copied".to_owned());
         }
+
         if self.net_faults.uses_codec {
             self.count("codec_round_trip");
             let decoded = super::codec::round_trip(message);
@@ -100,9 +107,11 @@ impl World {
                 return self.observer.fail("ROBUST", self.now, text);
             }
         };
+
         if let Some(pulse) = self.pulse(host, id).filter(|_| letter.message.is_urgent()) {
             pulse.take_news();
         }
+
         if self
             .detours
             .delay_or_duplicate(context!(self), (peer, (host, self.hosts[host].incarnation)), &letter)
@@ -111,6 +120,7 @@ impl World {
         }
         let Some(bytes) = self.corrupt(host, &from, &bytes) else { return self.deliver_to_node(host, from, letter) };
         self.record_lost(number, "it was corrupted");
+
         match decode(&bytes).map_err(|error| error.to_string()) {
             // The transport's checksum catches what the decoder cannot.
             Ok(_) => {
@@ -143,6 +153,7 @@ impl World {
             .dice
             .roll_for(QuirkKind::Corrupted, rate, Occasion::Frame, host, from.node.as_str())?;
         self.count("frame_corrupted");
+
         let (mut bytes, at) = (bytes.to_vec(), roll.below(bytes.len()));
         bytes[at] ^= 1 << roll.below(8);
         match roll.below(4) {
@@ -150,6 +161,7 @@ impl World {
             2 => bytes.rotate_left(at),
             _ => {}
         }
+
         Some(bytes.into())
     }
 

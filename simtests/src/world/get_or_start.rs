@@ -27,6 +27,7 @@ impl World {
         if !races || ledger.listed_version(host, id).is_some() {
             return;
         }
+
         let was_stopped = ledger
             .starts
             .values()

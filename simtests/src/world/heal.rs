@@ -12,6 +12,7 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.note_quirk();
     world.observer.truth.troubled_until = world.observer.truth.troubled_until.min(world.now);
     world.operator.interrupt();
+
     world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
@@ -20,9 +21,11 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
         uses_codec: world.net_faults.uses_codec,
         ..NetFaults::default()
     };
+
     for number in world.detours.lose_all() {
         world.record_lost(number, "it went astray");
     }
+
     let hosts = world.hosts.len();
     let encoding = world.common_encoding();
     for host in 0..hosts {
@@ -31,6 +34,7 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
         world.wake_at(host, world.now);
         world.end_hangs(host);
         world.set_encoding(host, encoding);
+
         if crashed.contains(&host) || silenced.contains(&host) {
             world.crash(host, silenced.contains(&host));
         }
@@ -38,12 +42,14 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
             world.boot(host, false);
         }
     }
+
     // The final checks need a single set of settings, so crash the hosts outside the core.
     if world.settings_differ() {
         for host in (0..hosts).filter(|host| !survivors.contains(host)) {
             world.crash(host, false);
         }
     }
+
     world.net.end_slowdowns();
     for from in 0..hosts {
         for to in 0..hosts {
@@ -54,6 +60,7 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
             }
         }
     }
+
     for id in world.net.flooded() {
         world.end_flood(id);
     }

@@ -46,6 +46,7 @@ impl World {
         let Some(mut roll) = self.dice.roll_for(QuirkKind::HookAsks, rate, Occasion::Hook, host, id.as_str()) else {
             return;
         };
+
         let child = if roll.coin() { number } else { number ^ 1 };
         let id = self.next_request_id();
         let act = match roll.below(3) {
@@ -56,6 +57,7 @@ impl World {
                     restart: Restarts::Permanent,
                     tagged: false,
                 };
+
                 let hub = &self.config.hub;
                 let guided = hub.distribution == Distribution::Guided;
                 let mapped = if guided { hub.redundancy.copies(self.config.nodes.len()) } else { 0 };
@@ -73,6 +75,7 @@ impl World {
             1 => Act::Stop { host, children: vec![child], wait: true, timeout: TIMEOUT },
             _ => Act::Explain { host, child },
         };
+
         if let Some((_, request)) = act.request(self) {
             self.count("hook_asks");
             self.defer_arrival(host, Arrival::Request { id, request });

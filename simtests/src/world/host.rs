@@ -201,6 +201,7 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
         },
         partition => *partition = Partition::DynamicQuorum { quorum_size: own.min(100), threshold_time: tick },
     }
+
     match which % 8 {
         0 if hub.distribution == Distribution::ConsistentHashing => {
             hub.distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());

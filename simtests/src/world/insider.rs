@@ -23,6 +23,7 @@ impl World {
         if self.insider != Some(host) || !self.may_forge(body) {
             return;
         }
+
         if self.insider_captures.len() == MAX_CAPTURED {
             self.insider_captures.pop_front();
         }
@@ -38,6 +39,7 @@ impl World {
         if !self.may_forge(body) {
             return message;
         }
+
         let of = node_name(peer);
         let Some(mut roll) = self
             .dice
@@ -45,6 +47,7 @@ impl World {
         else {
             return message;
         };
+
         let hub = hub.clone();
         let ways = if self.observer.truth.insider_impersonates { 4 } else { 3 };
         let forged = match roll.below(ways) {
@@ -57,9 +60,11 @@ impl World {
                 origin.zip(body).map(|(origin, body)| Message::Relayed { origin, hub, body })
             }
         };
+
         if forged.is_some() {
             self.count("forged");
         }
+
         forged.unwrap_or(message)
     }
 
@@ -85,12 +90,14 @@ fn flip_bits(message: &Message, roll: &mut Roll) -> Option<Message> {
             bytes[at] ^= 1 << roll.below(8);
         }
     });
+
     let same = |changed: &Message| match (changed, message) {
         (Message::Hub { body: new, .. }, Message::Hub { body: old, .. }) => {
             carries_third_party_data(new) <= carries_third_party_data(old)
         }
         _ => false,
     };
+
     changed.ok().filter(|changed| same(changed) && changed != message)
 }
 

@@ -109,6 +109,7 @@ impl World {
                 if let Some(belongings) = self.pack_belongings(host, &id, &state) {
                     self.send_child_event(host, sequence, ChildEvent::Belongings { attempt, belongings });
                 }
+
                 let state = if refuses { Err("told to refuse".into()) } else { Ok(state) };
                 self.send_child_event(host, sequence, ChildEvent::State { attempt, state, queued });
             }

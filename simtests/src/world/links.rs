@@ -90,6 +90,7 @@ impl World {
         let is_used = self.net.is_used(id);
         let Some((driver, node)) = self.link_driver(host) else { return };
         driver.needs_write |= !(is_used && matches!(event, SocketEvent::Received { .. }));
+
         match event {
             SocketEvent::Accepted => match driver.links.accepted(now, node) {
                 Some(link) => self.register_socket(host, id, link),
@@ -134,6 +135,7 @@ impl World {
         if std::mem::replace(&mut driver.is_pumping, true) {
             return;
         }
+
         while let Some((driver, _)) = self.link_driver(host) {
             match (driver.links.next_input(), read) {
                 (Some(Input::Frame { from, bytes }), Some(id)) => self.receive(host, id, from, bytes),
@@ -159,10 +161,12 @@ impl World {
                 .map_or(0, |id| self.net.write(context!(self), *id, bytes, waits))
         });
         *needs_write = false;
+
         let jobs: Vec<Job> = std::iter::from_fn(|| links.socket()).collect();
         if let Some(at) = links.next_timeout() {
             timer.set(&mut self.queue, clock.fires_at(self.now, at), Event::LinksTimeout { host });
         }
+
         for job in jobs {
             match job {
                 Job::Connect(link, addr) => self.connect(host, link, &addr),
@@ -190,6 +194,7 @@ impl World {
             _ => ("dial_unanswered", None),
         };
         self.count(counter);
+
         let peer = self.host_named(&member?.node)?;
         let open = &mut self.link_driver(host)?.0.open;
         match event {
@@ -200,6 +205,7 @@ impl World {
                     self.count("link_replaced");
                 }
                 self.net.take_into_use(socket, old.map(|old| old.socket))?;
+
                 // `Links` itself sends a link's first frame.
                 let number = self.history.as_mut()?.sent(self.now, host, peer, &Message::Keepalive);
                 self.record_queued(socket, number, &Message::Keepalive);
@@ -213,6 +219,7 @@ impl World {
             }
             _ => drop(open.remove(&peer)),
         }
+
         Some(())
     }
 }

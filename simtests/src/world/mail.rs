@@ -121,6 +121,7 @@ impl World {
             }
             other => return Some(other),
         }
+
         None
     }
 
@@ -139,6 +140,7 @@ impl World {
             }
             self.note_message_may_fail();
         }
+
         let event = match call {
             Some(call) if cause == DropCause::MailboxFull => ChildEvent::Refused { call },
             Some(call) => ChildEvent::Replied { call, reply: Err("no such instance runs".into()) },
@@ -168,6 +170,7 @@ impl World {
             .setup
             .has_belongings
             .then(|| (stable_hash(state), Belongings::default()))?;
+
         let field = |word: u64| Bytes::from(word.to_le_bytes().repeat((word % 3) as usize));
         packed.timers = field(snapshot);
         packed.watches = field(snapshot >> 8);
@@ -183,13 +186,16 @@ impl World {
             payload[..size_of::<u64>()].copy_from_slice(&burst.first.to_le_bytes());
             burst.first += 1;
             burst.count -= 1;
+
             let mut options = SendOptions::call(Duration::from_secs(5));
             options.is_call = burst.waits && burst.count == 0;
             options.waits_for_room = burst.waits;
+
             let id = self.next_request_id();
             let to = Target::Child(child_id(child));
             self.mail.senders.extend(burst.waits.then_some((id, (child, burst))));
             self.count("burst_message");
+
             let request = Request::Send { hub: hub_id(), to, payload: payload.into(), options };
             self.arrive(host, Arrival::Request { id, request });
             if burst.waits {

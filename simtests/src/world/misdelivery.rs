@@ -29,6 +29,7 @@ impl World {
             return;
         };
         let Some(me) = self.member(host) else { return };
+
         let hub = hub.clone();
         let body = body.clone();
         let wrong = match roll.below(3) {
@@ -36,12 +37,14 @@ impl World {
             1 => Message::Relay { to: Member { boot: Boot(me.boot.0 - 1), ..me }, hub, body },
             _ => Message::Relayed { origin: me, hub, body },
         };
+
         self.count("misdelivered");
         let hubs = |world: &Self| world.node(host).map(|node| node.hubs().cloned().collect::<Vec<Hub>>());
         let before = hubs(self);
         self.is_misdelivering = true;
         self.step(host, Input::Message { from: from.clone(), message: Packet(wrong) });
         self.is_misdelivering = false;
+
         if self.is_up(host) && hubs(self) != before {
             let text = format!("n{} takes a message for somebody else for its own", host + 1);
             self.observer.fail("ROBUST", self.now, text);

@@ -205,12 +205,14 @@ impl World {
         watch.truth.max_slice = config.hub.slice.map_or(limits::SLICE + limits::PASS, |slice| 2 * slice);
         // An earlier run on this thread may have ended in a panic.
         take_rare_branches().for_each(drop);
+
         let seed = config.seed;
         let count = config.nodes.len();
         let hosts = config.nodes.iter().zip(&config.clocks).enumerate();
         let hosts = hosts.map(|(host, (node, clock))| Host::new(host, node.clone(), *clock));
         let terms = ContractState::new(None, config.bounds, count);
         watch.history = crate::oracles::history::History::new(terms.checks.clone());
+
         Self {
             now: 0,
             contract_state: terms,
@@ -292,6 +294,7 @@ impl World {
             self.observe_rest();
             self.observe_whole_cluster();
         }
+
         if let Some(history) = &mut self.history {
             history.see(self.now, seen);
         }
@@ -303,6 +306,7 @@ impl World {
         if !self.is_up(host) || self.hosts[host].busy_until >= until {
             return;
         }
+
         self.hosts[host].busy_until = until;
         self.notify_oracles(&Seen::Stalled { host, on: true });
         self.trace.record(self.now, host, "pause", until - self.now);
@@ -329,15 +333,18 @@ impl World {
             }
             _ => {}
         }
+
         if leaves && let Some(joining) = self.joining_phase(host) {
             self.count(joining.leave_counter_name());
         }
+
         if let Some(process) = self.hosts[host].process.as_mut().filter(|_| leaves) {
             process.leaving = Some(id);
             if self.want_moments {
                 self.moments.push((host, Moment::Leave));
             }
         }
+
         self.arrive(host, Arrival::Request { id, request });
         id
     }
@@ -401,6 +408,7 @@ impl World {
         if !self.is_up(host) {
             return;
         }
+
         let this = &self.hosts[host];
         let is_urgent = matches!(arrival, Arrival::Socket(..)) && arrival.overtakes();
         let waits = if this.disk.is_restoring() {
@@ -408,11 +416,13 @@ impl World {
         } else {
             !this.inbox.is_empty()
         };
+
         if this.busy_until > self.now || waits {
             let at = this.busy_until.max(self.now);
             self.queue_up(host, arrival);
             return self.wake_at(host, at);
         }
+
         self.handle_arrival(host, arrival);
     }
 
@@ -428,6 +438,7 @@ impl World {
             let until = self.hosts[host].busy_until;
             return self.wake_at(host, until);
         }
+
         if self.observer.truth.hosts[host].stalled {
             self.notify_oracles(&Seen::Stalled { host, on: false });
             self.plan_tick(host);
@@ -435,6 +446,7 @@ impl World {
         if self.hosts[host].disk.is_restoring() {
             return;
         }
+
         while self.hosts[host].busy_until <= self.now {
             if self.is_timer_overdue(host) {
                 self.step(host, Input::Tick);
@@ -443,6 +455,7 @@ impl World {
                 self.handle_arrival(host, arrival);
             }
         }
+
         let until = self.hosts[host].busy_until;
         self.wake_at(host, until);
     }
@@ -455,12 +468,15 @@ impl World {
         if this.busy_until > self.now {
             return this.tick.set(&mut self.queue, this.busy_until, Event::Tick { host });
         }
+
         let Some(wanted) = this.process.as_ref().and_then(Process::next_timeout) else { return };
         if this.clock.at(self.now) < wanted {
             return self.plan_tick(host);
         }
+
         self.report_stall(host);
         self.step(host, Input::Tick);
+
         let rate = self.net_faults.timer_twice;
         if self
             .dice
@@ -485,6 +501,7 @@ impl World {
         self.note_turn(host, &input);
         let time = self.hosts[host].clock.at(self.now);
         let Some(number) = self.hosts[host].process.as_ref().map(|process| process.number) else { return };
+
         self.input_count += 1;
         self.note_quirk();
         if !self.is_misdelivering && !self.is_second_hub_input(&input) {
@@ -493,17 +510,20 @@ impl World {
                 self.observe_starts(host, *id, ids);
             }
         }
+
         let input_size = step_size::of_input(&input);
         self.trace.input(self.now, host, &input);
         if let Some(history) = &mut self.history {
             history.begin(self.now, host, &input);
         }
+
         let mut effects = std::mem::take(&mut self.effects);
         let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting());
         let (before, held, (unacknowledged, queued)) = self.hub(host).map_or((0, 0, (0, 0)), of_hub);
         let lister = multipart::listing_sender(&input).filter(|_| self.want_moments);
         let is_tick = matches!(input, Input::Tick);
         self.handle(host, time, input, &mut effects);
+
         for branch in take_rare_branches() {
             let now = self.has_random_faults().then_some(self.now);
             if self.want_moments && !self.reached_branches.contains_key(branch) {
@@ -511,15 +531,19 @@ impl World {
             }
             self.reached_branches.entry(branch).or_default().add(now);
         }
+
         if self.want_moments {
             self.note_partial_transfers(host, lister.as_ref(), &effects);
         }
+
         let looked = self.hub(host).map_or(0, Hub::looked).saturating_sub(before);
         let mut output = 0;
         let count = effects.len();
         self.charge_step_time(host, (count + looked) as u64, is_tick);
+
         let viewed = self.observe_view(host);
         self.observe_lease(host);
+
         let mut changed = Vec::new();
         for effect in effects.drain() {
             self.trace.effect(host, &effect);
@@ -527,13 +551,16 @@ impl World {
             if let Some(history) = &mut self.history {
                 history.effect(&effect);
             }
+
             if self.is_second_hub_effect(&effect) {
                 self.apply_second_hub_effect(host, effect);
                 continue;
             }
+
             self.observer.see(self.now, &Seen::Effect { host, effect: &effect });
             self.apply_effect(host, effect, &mut changed);
         }
+
         self.effects = effects;
         if let Some(history) = &mut self.history {
             history.end(self.hosts[host].process.as_ref().map(|process| &process.node));
@@ -541,6 +568,7 @@ impl World {
         if self.hosts[host].process.as_ref().is_none_or(|process| process.number != number) {
             return;
         }
+
         self.observe_rows(host, viewed, changed);
         let spins = self.hosts[host].clock.count_spin(self.now);
         let hub = self.hub(host);
@@ -557,11 +585,13 @@ impl World {
             unacknowledged_bytes: unacknowledged,
             spins,
         };
+
         self.notify_oracles(&Seen::Step { host, size });
         if self.input_count.is_multiple_of(AUDIT_INTERVAL) {
             self.audit_registry(host);
         }
         self.plan_tick(host);
+
         while let Some(host) = self.departed_hosts.pop() {
             self.exit(host);
         }

@@ -22,6 +22,7 @@ impl World {
         else {
             return;
         };
+
         let hub = self.hub_id().clone();
         let id = child.clone();
         let request = match roll.below(3) {

@@ -42,11 +42,13 @@ impl World {
                 _ => {}
             }
         }
+
         // A node that has sent a batch and has a timer due at once also counts as midway through a transfer.
         let goes_on = |node: &Node| node.next_timeout().is_some_and(|at| at <= self.hosts[host].clock.at(self.now));
         if sends_part || !receivers.is_empty() && self.node(host).is_some_and(goes_on) {
             self.moments.push((host, Moment::Part));
         }
+
         if let Some(lister) = lister.filter(|_| asks).and_then(|lister| self.host_named(&lister.node)) {
             self.moments.push((lister, Moment::Part));
         }

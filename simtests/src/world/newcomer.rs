@@ -20,6 +20,7 @@ impl World {
         self.sent.push(0);
         self.observer.truth.add_host();
         self.set_encoding(host, self.hosts[0].encoding);
+
         if let Some(history) = &mut self.history {
             history.join(node_name(host).as_str());
         }
@@ -27,6 +28,7 @@ impl World {
             self.cut(host, other);
             self.cut(other, host);
         }
+
         host
     }
 
@@ -73,6 +75,7 @@ impl World {
                 .join
                 .iter()
                 .any(|join| join.as_str() == addr || join.as_str() == alias(&addr));
+
             let stays = |process: &&Process| process.leaving.is_none() && !self.needs_restart(one);
             let that = &self.hosts[other];
             let leaves = that.process.as_ref().map_or(that.has_left, |process| process.leaving.is_some());
@@ -92,6 +95,7 @@ impl World {
                             .any(|info| info.member.node == name && is_known(info))
                     })
         };
+
         let mut found: Vec<HostId> = hosts.iter().copied().take(1).collect();
         let mut at = 0;
         while let Some(one) = found.get(at).copied() {
@@ -100,6 +104,7 @@ impl World {
             let new: Vec<_> = hosts.iter().copied().filter(new).collect();
             found.extend(new);
         }
+
         found.len() == hosts.len()
     }
 }

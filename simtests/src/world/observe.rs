@@ -39,36 +39,44 @@ impl World {
     pub(super) fn observe_view(&mut self, host: HostId) -> bool {
         let Some(process) = self.hosts[host].process.as_mut() else { return false };
         let Some(hub) = process.node.hub(&self.config.hub.id) else { return false };
+
         let hash = hub.view_hash();
         let phase = hub.phase();
         let known = self.observer.truth.hosts[host].member.as_ref();
         let viewed = hash != process.view_hash || process.phase != Some(phase) || known != Some(process.node.member());
         process.view_hash = hash;
         process.phase = Some(phase);
+
         let size = hub.cluster_size();
         let locked = hub.is_locked();
         self.observer.truth.hosts[host].locked = locked;
+
         let is_resized = std::mem::replace(&mut process.cluster_size, size) != size;
         self.observe_settings(host, viewed);
         if self.want_moments && phase == Phase::Joining {
             self.moments
                 .extend(self.joining_phase(host).map(|joining| (host, Moment::Joining(joining))));
         }
+
         if is_resized {
             self.observer.see(self.now, &Seen::Size { host, size });
         }
+
         let Some(process) = self.hosts[host].process.as_ref() else { return false };
         if let Some(hub) = process.node.hub(&self.config.hub.id).filter(|_| viewed) {
             let config = hub.config();
             let protocol = hub.max_protocol();
             let ppm = self.hosts[host].clock.ppm();
             self.observer.see(self.now, &Seen::Configured { host, config, protocol, ppm });
+
             let view = hub.view();
             self.contract_state.is_whole &= view == self.observer.truth.hosts[host].view;
+
             let member = process.node.member();
             for caller in view.iter().filter(|it| !self.observer.truth.hosts[host].view.contains(it)) {
                 self.detours.repeat_call(context!(self), (host, process.number), caller);
             }
+
             let seen = Seen::View { host, member, view: &view, hash, phase };
             self.observer.see(self.now, &seen);
             if self.want_moments {
@@ -76,6 +84,7 @@ impl World {
             }
             self.check_protocols(host);
         }
+
         viewed
     }
 
@@ -93,6 +102,7 @@ impl World {
             self.observer
                 .see(self.now, &Seen::Leased { host, until: this.clock.true_time_of(until) });
         }
+
         let before = std::mem::replace(&mut process.ballot, ballot);
         if let Some(ballot) = ballot.filter(|now| before.is_some_and(|before| before != *now)) {
             self.observer.see(self.now, &Seen::Confirmed { host, ballot });
@@ -108,6 +118,7 @@ impl World {
                 .map(|spec| (id.clone(), ledger::version(spec)))
                 .collect()
         };
+
         let starts: Vec<_> = ids.iter().flat_map(of).collect();
         self.observer.see(self.now, &Seen::StopObserved { host, id, starts: &starts });
     }
@@ -123,6 +134,7 @@ impl World {
     pub(super) fn observe_rows(&mut self, host: HostId, viewed: bool, mut changed: Vec<ChildId>) {
         let Some(process) = self.hosts[host].process.as_ref() else { return };
         let Some(hub) = process.node.hub(&self.config.hub.id) else { return };
+
         if viewed {
             let rows: Vec<_> = hub.registry().iter().map(|(id, row)| (id.clone(), row)).collect();
             for (id, row) in &rows {
@@ -131,6 +143,7 @@ impl World {
                 self.observer.see(self.now, &seen);
             }
         }
+
         changed.sort_unstable();
         changed.dedup();
         for id in &changed {

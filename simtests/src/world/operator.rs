@@ -86,6 +86,7 @@ impl Operator {
             if let Some(ended) = self.rollout.take_if(|it| it.order.is_empty() || it.until < cx.now) {
                 cx.count(if ended.order.is_empty() { "rolled_out" } else { "roll_out_given_up" });
             }
+
             let rollout = self.rollout.as_mut()?;
             let host = *rollout.order.front()?;
             match (rollout.step, is_ready(host)) {

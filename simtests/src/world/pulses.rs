@@ -38,17 +38,20 @@ impl World {
         else {
             return true;
         };
+
         let stall = Duration::from_micros(if this.busy_until > self.now { self.now - turned_at } else { 0 });
         let period = this.config.membership.keepalive;
         let pulse = pulses.links.entry(id).or_default();
         let mut packets = vec![packet];
         pulse.note_read(frame.len());
+
         let mut receivers = Vec::from_iter(pulse.answer_pings(&mut packets, || stall).then_some(member));
         // Frames arrive often enough to stand in for the driver's timer.
         if Duration::from_micros(self.now - pulses.reviewed_at) >= period {
             pulses.reviewed_at = self.now;
             receivers.extend(self.peers_by_pulse(host, |pulse| pulse.needs_keepalive(stall, period)));
         }
+
         for to in receivers {
             self.send(host, to, Lane::Probe, Message::Keepalive);
             self.pump_links(host, None);
@@ -56,6 +59,7 @@ impl World {
         if packets.is_empty() {
             self.note_read(id, frame.len());
         }
+
         !packets.is_empty()
     }
 

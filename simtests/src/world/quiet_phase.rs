@@ -50,6 +50,7 @@ impl World {
                 |one, other| [truth.is_cut(one, other), truth.is_cut(other, one)] == [!part.contains(&other); 2];
             part.iter().all(|one| up.iter().all(|other| is_right(*one, *other)))
         };
+
         let parts = up
             .iter()
             .map(|host| (host, part_of(*host)))
@@ -74,15 +75,18 @@ impl World {
                     continue;
                 }
             };
+
             let oracle = Check::Rest.name();
             let text = format!("the node {text}, in a part of {} nodes", part.len());
             return Err(Violation { oracle, time: self.now, host: Some(host), child: None, text });
         }
+
         let knows_all = serving.len() == self.hosts.len() || self.contract_state.checks.contains(&Check::Stopped);
         let clusters = self.split_by_settings(part, serving);
         for cluster in &clusters {
             self.judge(cluster, knows_all && clusters.len() == 1)?;
         }
+
         Ok(clusters.into_iter().next().unwrap_or_default())
     }
 
@@ -107,6 +111,7 @@ impl World {
         if !self.has_conflicting_settings(part) {
             return vec![serving];
         }
+
         // A newcomer that sees both clusters stays unready, but takes its share of the children.
         let truth = &self.observer.truth;
         let members = serving
@@ -119,6 +124,7 @@ impl World {
         };
         let unready: BTreeSet<_> = members.filter(|host| part.contains(host) && is_unready(host)).collect();
         serving.extend(unready);
+
         let settings = |host: &HostId| self.hub(*host).map(|hub| hub.config().shared_fields());
         serving.sort_by_key(settings);
         serving
@@ -135,6 +141,7 @@ impl World {
             _ => (1..=part.iter().filter(|it| self.contract_state.voters.contains_key(it)).count())
                 .contains(&self.contract_state.quorum),
         };
+
         match reason {
             NotReady::Leaving => self.is_forgotten(host),
             NotReady::ConfigMismatch => self.has_conflicting_settings(part),
@@ -189,6 +196,7 @@ impl World {
                 }
             }
         }
+
         let Some((_, hub)) = hubs().next() else { return part };
         let config = hub.config();
         let steering = hub.steering();
@@ -199,6 +207,7 @@ impl World {
                 .and_then(|it| self.hub(it))
                 .is_some_and(Hub::is_locked)
         };
+
         // Below such a quorum, only the nodes that have once seen the quorum are locked.
         let judges_alone = match config.partition {
             Partition::StaticQuorum { quorum_size, startup_confirm: false } => hub.view().len() < quorum_size as usize,
@@ -207,6 +216,7 @@ impl World {
         let has_locked_member = judges_alone && hub.view().iter().any(is_locked);
         let is_minority = hub.is_locked() && !(1..=hosts.len()).contains(&self.observer.truth.bounds.quorum);
         let copies = |nodes| if is_minority { 0 } else { config.redundancy.copies(nodes).min(nodes) };
+
         // A locked member stays an owner, and so counts for the number of copies.
         let is_outside = |member: &&Member| !hosts.iter().any(|host| name(host) == member.node);
         let locked = hub
@@ -216,6 +226,7 @@ impl World {
             .filter(|member| judges_alone && is_locked(member))
             .count();
         let most = copies(hosts.len() + locked).min(hosts.len());
+
         // Protocol 2 cannot report an unreadable child.
         let lacks_reports = hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));
         for (id, spec) in hub.registry().iter().filter_map(|(id, row)| Some((id, row.spec?))) {
@@ -227,11 +238,13 @@ impl World {
             let may_wait = has_locked_member || lacks_reports && hosts.iter().any(|host| self.cannot_read(*host, id));
             let able = if may_wait { 0 } else { steering.nodes.iter().filter(is_able).count() };
             part.expects(id, copies(able)..=most);
+
             // Only a hub with leases keeps states through a lock.
             if has_locked_member && config.partition.is_leased() && hubs().any(|(_, hub)| !hub.is_locked()) {
                 part.may_await_state(id);
             }
         }
+
         // The copy that waits for a locked member may be the active one.
         part.one_active(config.redundancy.model() == Model::ActivePassive && !has_locked_member)
     }

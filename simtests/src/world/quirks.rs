@@ -204,6 +204,7 @@ impl Dice {
         let count = self.counts.entry((occasion, host, of.clone())).or_default();
         let nth = *count;
         *count += 1;
+
         let key = [occasion as u64, host as u64, stable_hash(of.as_bytes()), u64::from(nth)];
         let random = Random::keyed(self.seed, Purpose::Children, key);
         Roll { host, subject: of, nth, random, uses_min_durations: self.uses_min_durations }
@@ -231,6 +232,7 @@ impl Dice {
             }
             Source::Recorded(noted) => !noted.is_empty() && noted.contains(&quirk()),
         };
+
         self.has_new_quirk |= odd && !matches!(kind, QuirkKind::TailLost | QuirkKind::TimerTwice | QuirkKind::Watched);
         odd
     }
@@ -262,6 +264,7 @@ mod tests {
         let was = odd(&mut drawn, 1, 50);
         let mut notes = drawn.recorded();
         assert_eq!(odd(&mut Dice::replaying(5, &notes, false), 1, 50), was);
+
         let gone = notes.remove(0);
         let is = odd(&mut Dice::replaying(5, &notes, false), 1, 50);
         let differ: Vec<_> = (0..50).filter(|at| was[*at] != is[*at]).collect();

@@ -39,12 +39,14 @@ impl World {
             Some((false, false)) if random.coin() => PROTOCOL - 1 - u16::from(random.coin()),
             _ => PROTOCOL,
         };
+
         self.hosts[host].protocols.push(protocol);
         match former {
             Some(former) if former < protocol => self.count("release_rolled_forward"),
             Some(former) if former > protocol => self.count("release_rolled_back"),
             _ => {}
         }
+
         let mut options = HubOptions::default();
         options.max_protocol = protocol;
         options.reports_room = self.mail.setup.reports_room && !self.mail.has(MailDefect::PourIntoMailbox);
@@ -61,6 +63,7 @@ impl World {
     pub(super) fn check_version(&mut self, id: SocketId, message: &Message) {
         let Some(version) = self.net.version_of(id).filter(|version| *version < PROTOCOL) else { return };
         self.count("frame_of_previous_version");
+
         let written = encode_in(version, message, &mut Vec::with_capacity(256));
         // The error is a violation only if the run has no malicious member, because such a member may claim to support
         // any version.
@@ -82,6 +85,7 @@ impl World {
             let spoken = other.and_then(|other| self.hosts[other].protocols.last());
             spoken.is_some_and(|spoken| known.get(&member.node) != Some(spoken))
         });
+
         if is_wrong || known.values().min() != Some(&used) {
             let text = format!("n{} uses protocol {used}, and takes its members to speak {known:?}", host + 1);
             self.observer.fail("CFG", self.now, text);
@@ -119,6 +123,7 @@ impl World {
         else {
             return;
         };
+
         let checked = self.hosts[host]
             .retyped
             .as_mut()
@@ -126,6 +131,7 @@ impl World {
         if checked == Some(Some(start)) {
             return;
         }
+
         self.count("spec_unreadable");
         self.defer_arrival(host, Arrival::Unreadable { id: child.clone() });
     }

@@ -48,6 +48,7 @@ impl World {
         if self.is_embedded() || !self.observer.truth.is_down_or_joining(host) {
             return;
         }
+
         let event = match outcome.clone() {
             LinkEvent::Up { addr, dialled: Some(at), .. } => SearchEvent::Answered { is_direct: at == addr, at },
             LinkEvent::Failed { addr: at, reason: DialFailure::Refused, .. } => SearchEvent::Refused { at },

@@ -43,6 +43,7 @@ impl World {
         if !self.has_second_hub {
             return;
         }
+
         // A drill may restart all nodes at once, which loses the children again.
         let has_all = |hub: &Hub| hub.registry().iter().count() == CHILDREN;
         if !(0..self.hosts.len()).any(|other| self.second_hub(other).is_some_and(has_all)) {
@@ -58,6 +59,7 @@ impl World {
         if !self.has_second_hub {
             return;
         }
+
         // Start all children even if some exist already: a node that was lost during an earlier start may have
         // announced only some of them.
         let options = StartOptions { wait: false, check_existing: false, ..StartOptions::default() };
@@ -133,6 +135,7 @@ impl World {
             // Ignore all other effects: the second hub's children have no mailboxes and receive no calls.
             _ => return,
         };
+
         self.count("second_hub");
         self.defer_arrival(host, Arrival::Child { hub: name(), sequence, event });
     }
@@ -142,14 +145,17 @@ impl World {
         if !self.has_second_hub {
             return None;
         }
+
         let hubs: Option<Vec<&Hub>> = survivors.iter().map(|host| self.second_hub(*host)).collect();
         let Some(hubs) = hubs else { return Some("some node does not have it".to_owned()) };
         let first = hubs.first()?;
+
         // Accept a second hub that stays locked: if its nodes lose their saved quorum state, no operator resets its
         // cluster size.
         if hubs.iter().any(|hub| hub.is_locked()) {
             return None;
         }
+
         let state = |hub: &Hub| (hub.view_hash(), hub.registry().declared_digest());
         if let Some(odd) = hubs.iter().find(|hub| state(hub) != state(first)) {
             return Some(format!(
@@ -160,6 +166,7 @@ impl World {
                 state(first)
             ));
         }
+
         let wanted: usize = first.registry().iter().map(|(id, _)| first.owners(id).len()).sum();
         let runs: usize = hubs.iter().map(|hub| hub.local_len()).sum();
         // Faults may lose any number of children, since this hub has no disk. A later start declares them all again,
@@ -173,6 +180,7 @@ impl World {
         if runs != wanted {
             return Some(format!("{runs} of {wanted} copies run"));
         }
+
         hubs.iter()
             .any(|hub| !hub.is_settled())
             .then(|| "some node is not at rest".to_owned())

@@ -71,6 +71,7 @@ impl World {
             let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
             fields.map(|(field, value)| (field.to_string(), value.to_string())).collect()
         };
+
         // Read the value in effect again for each field: setting one field may make all nodes' configurations equal,
         // and their values for the other fields then take effect.
         for field in in_effect(self).keys() {
@@ -79,6 +80,7 @@ impl World {
                 self.run_until(self.now + 10 * self.config.bounds.delay + 1_000);
             }
         }
+
         // Include two more hosts, which may join later.
         self.settings.flags = (0..self.hosts.len() + 2).map(|host| (host, in_effect(self))).collect();
     }
@@ -136,14 +138,17 @@ impl World {
         let takes_part = hub.phase() != Phase::Joining;
         let config = viewed.then(|| hub.config().clone());
         self.observer.truth.hosts[host].is_settled = is_settled;
+
         let Some(config) = config else { return };
         self.contract_state
             .voters
             .retain(|voter, rule| *voter != host || *rule == config.partition);
+
         if self.settings.last_seen_configs.get(&host) != Some(&config) {
             let history = &mut self.observer.truth.hosts[host].settings_digests;
             let has_switched = history.last().is_some_and(|last| *last != digest(&config));
             history.push(digest(&config));
+
             if has_switched {
                 self.observer.truth.has_switched_settings = true;
                 self.count(if takes_part { "settings_switched" } else { "settings_adopted" });
@@ -151,6 +156,7 @@ impl World {
             self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
             self.settings.last_seen_configs.insert(host, config.clone());
         }
+
         let now = self.observer.truth.hosts[host].settings_digests.last().copied();
         if takes_part && now.is_some_and(|now| self.settings.covered_digests.insert(now)) {
             self.set_bounds(self.config.bounds.mixed_with(&self.bounds_of(&config)));
@@ -163,6 +169,7 @@ impl World {
         if !self.observer.truth.has_mixed_settings {
             return;
         }
+
         let truth = &self.observer.truth;
         let up = self.running_hosts();
         let hubs: Vec<&Hub> = up.iter().filter_map(|host| self.hub(*host)).collect();
@@ -174,6 +181,7 @@ impl World {
             .iter()
             .filter_map(|host| truth.hosts[*host].settings_digests.last().copied())
             .collect();
+
         // Wait a while after the last view change, because placement orders (grants) and registry updates may still be
         // in flight.
         let is_old = up
@@ -182,6 +190,7 @@ impl World {
         if digests.len() != 1 || !(should_rest || is_calm && is_old) {
             return;
         }
+
         let all = hubs.iter().map(|hub| self.bounds_of(hub.config()));
         let Some(one) = all.reduce(|one, other| one.mixed_with(&other)) else { return };
         self.set_bounds(one.with_times_of(&self.config.bounds));
@@ -206,6 +215,7 @@ impl World {
         let membership = MembershipConfig::default();
         let plain = |config| bounds(config, &membership, nodes, base.delay / 2, self.config.dial_timeout);
         let mut bounds = plain(config);
+
         // Add the extra convergence time that the run's initial limits allow for disks and handlers.
         bounds.converge += base.converge.saturating_sub(plain(&self.config.hub).converge);
         bounds.mutex &= base.mutex || !self.settings.stalled;
@@ -256,6 +266,7 @@ impl World {
             .iter()
             .flat_map(|_| self.running_hosts())
             .filter_map(|host| self.hub(host));
+
         hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())])
             .collect::<BTreeSet<_>>()
             .len()
@@ -277,6 +288,7 @@ impl World {
             };
             digest(hub.config()) != digest(first.config()) || !settings.behind.is_empty() || waits_in_vain
         };
+
         hubs.iter()
             .find(is_wrong)
             .map(|hub| format!("the settings have not converged: {:?}", hub.settings()))

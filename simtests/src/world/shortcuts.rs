@@ -49,6 +49,7 @@ impl World {
         if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
             return self.count(taken);
         }
+
         let (Some(Process { node, shortcuts, .. }), hub) = (&mut self.hosts[host].process, &self.config.hub.id) else {
             return;
         };
@@ -60,8 +61,10 @@ impl World {
             };
             return node.step(now, input, effects);
         }
+
         let is_periodic = matches!(input, Input::Tick) && shortcuts.recall_at.take_if(|at| *at <= now).is_some();
         let recalled = shortcuts.before_step(node, now, &input, is_periodic, effects);
+
         // A needless tick would hide a timer that the core has forgotten.
         if !is_periodic || node.next_timeout().is_some_and(|at| at <= now) {
             node.step(now, input, effects);
@@ -69,6 +72,7 @@ impl World {
         for effect in effects.iter() {
             shortcuts.update_routes(node, hub, effect);
         }
+
         shortcuts.lend(node, hub, now, effects);
         if recalled > 0 {
             self.count("shortcut_recalled");
@@ -92,12 +96,15 @@ impl World {
                 .members
                 .get(to)
                 .and_then(|(peer, _)| this.link_driver.as_ref()?.open.get(peer));
+
             let has_room = link.is_some_and(|link| !link.is_congested);
             if has_room {
                 effects.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
             }
+
             has_room
         };
+
         let taken = match input {
             Input::Request { id, request } => {
                 let (hub, to, payload, options) = match request {
@@ -127,16 +134,20 @@ impl World {
                     if fits {
                         effects.push(Effect::Deliver { hub: ours.clone(), id: id.clone(), sequence, call, payload });
                     }
+
                     fits
                 };
+
                 if let Taken::Answered(id, reply) = open.get_mut(from)?.receive(message, deliver)? {
                     effects.push(Effect::Reply { id, reply });
                     return Some("shortcut_answered");
                 }
+
                 "shortcut_delivered"
             }
             _ => return None,
         };
+
         recall_at.get_or_insert(now + PERIOD);
         Some(taken)
     }
@@ -158,6 +169,7 @@ impl Shortcuts {
             Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) => self.close(Some(member)),
             _ => {}
         }
+
         let concern = Concern::of(input);
         let mut calls = 0;
         for (peer, shortcut) in &mut self.open {
@@ -167,6 +179,7 @@ impl Shortcuts {
                 self.pending_updates.insert(peer.clone());
             }
         }
+
         calls
     }
 
@@ -179,6 +192,7 @@ impl Shortcuts {
                     self.open.get_mut(to).into_iter().for_each(Shortcut::overtake);
                     self.pending_updates.insert(to.clone());
                 }
+
                 if let Traffic::ToChild { id, reply: true, .. } = traffic
                     && let Some((peer, copy)) = node.remote_copy(ours, id)
                 {

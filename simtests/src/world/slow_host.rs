@@ -22,6 +22,7 @@ impl World {
         if this.service_time == 0 {
             return;
         }
+
         this.busy_until =
             this.busy_until.max(self.now) + this.service_time + this.service_time * units / UNITS_PER_INPUT;
         if is_tick {

@@ -23,6 +23,7 @@ impl World {
                 self.steer(*host, act);
             }
         }
+
         if let Some(host) = hosts.first() {
             // A pause applies to the whole hub, so one resume is enough.
             self.steer(*host, Steer::Resume);
@@ -36,6 +37,7 @@ impl World {
         for host in self.running_hosts() {
             self.crash(host, false);
         }
+
         (self.config.hub, self.config.bounds) = *later;
         self.observer.truth.bounds = self.config.bounds;
         self.observer.truth.settings_generation += 1;
@@ -68,6 +70,7 @@ impl World {
         if !self.is_up(host) {
             return;
         }
+
         self.count("request_forget");
         let names = self.hosts.len() - self.operator.forget((gone, self.hosts[gone].incarnation));
         if self.config.bounds.majority {
@@ -86,6 +89,7 @@ impl World {
         if !self.is_up(host) {
             return;
         }
+
         self.count("reset_size");
         if self.config.bounds.majority {
             self.lower_quorum(size as usize / 2 + 1);

@@ -16,6 +16,7 @@ impl World {
             self.observer.fail("ROBUST", self.now, text);
         }
         self.observer.truth.saves_states = self.has_disks;
+
         if self.has_disks {
             let last = self.hosts[host].disk.read_state().map(Box::new);
             self.step(host, Input::Disk { hub: self.hub_id().clone(), last });
@@ -55,16 +56,19 @@ impl World {
             let is_last = part.is_last();
             let request = Request::Restore { hub: self.hub_id().clone(), part: Box::new(part) };
             self.count("restored");
+
             // If disks must be up to date, a process saves whenever it ends, and so needs its restore at once.
             if !self.slow_disks || !self.disks_lag {
                 self.request(host, request);
                 continue;
             }
+
             let id = self.next_request_id();
             self.step(host, Input::Request { id, request });
             if !is_last {
                 return self.hosts[host].disk.schedule_read(context!(self));
             }
+
             self.wake_at(host, self.now);
         }
     }

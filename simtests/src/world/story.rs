@@ -32,6 +32,7 @@ impl Story {
             (None, Some(host)) => line.contains(host),
             (None, None) => true,
         };
+
         if always || concerns {
             if self.lines.len() == MAX_LINES {
                 self.lines.pop_front();

@@ -21,6 +21,7 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
     c.start("n1", &(0..CHILDREN).map(|child| format!("c{child}")).collect::<Vec<_>>());
     c.children_start_slowly(true);
     c.boot("n3");
+
     let mut missing = 0;
     let mut spare = 0;
     for _ in 0..20_000 {
@@ -29,9 +30,11 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
         missing = missing.max(CHILDREN - copies.iter().filter(|copies| **copies > 0).count());
         spare = spare.max(copies.iter().map(|copies| copies.saturating_sub(1)).sum());
     }
+
     let is_there = |copies: &&Vec<Pid>| copies.first().is_some_and(|pid| pid.node.as_str() == "n3");
     let moved = c.placed().values().filter(is_there).count();
     assert!(moved > 10, "n3 has its share: {moved}");
+
     c.children_start_slowly(false);
     c.settle();
     c.assert_converged();
@@ -71,12 +74,15 @@ fn failing_moves_do_not_block_others() {
     c.boot("n1");
     c.boot("n2");
     c.settle();
+
     c.start("n1", &(0..CHILDREN).map(|child| format!("c{child}")).collect::<Vec<_>>());
     c.starts_fail_on("n3", true);
     c.boot("n3");
     c.run_for_secs(20);
+
     let gone = CHILDREN - c.placed().values().filter(|copies| !copies.is_empty()).count();
     assert!(gone > 10, "they left one after the other although none came up: {gone}");
+
     c.starts_fail_on("n3", false);
     c.settle();
     c.assert_converged();

@@ -18,6 +18,7 @@ pub(crate) fn cluster(migration: &str, mailbox: usize) -> Script {
             setup.long_quiet = false;
             setup.brief = true;
         });
+
     script.boot("n1").boot("n2").boot("n3");
     script.at(8 * SECOND).start("n1", &["c0"]);
     script.at(9 * SECOND).migrate("n1", "c0", "n1", 5 * SECOND).at(10 * SECOND);

@@ -20,6 +20,7 @@ fn five(migration: Migration) -> Cluster {
     });
     c.start("n1", &names());
     assert_eq!(count(&mut c), [1; 15]);
+
     c
 }
 
@@ -47,6 +48,7 @@ fn states_outlast_outages_that_end_node_by_node() {
                 c.partition(&groups);
                 c.run_for_secs(if connected == 1 { seconds } else { 2 });
             }
+
             c.settle();
             assert_eq!((count(&mut c), reports(&c)), (vec![value; 15], 0));
         }
@@ -66,6 +68,7 @@ fn absent_node_keeps_its_states_unless_they_were_taken_over() {
         } else {
             c.pause("n5", Duration::from_secs(seconds));
         }
+
         c.run_for_secs(seconds + 1);
         c.heal();
         c.settle();

@@ -84,17 +84,21 @@ fn i15_states_move_to_nodes_that_join() {
     let mut c = Cluster::unbooted(6, hot);
     c.boot("n1");
     c.settle();
+
     let children = names(1_000);
     c.start("n1", &children);
     count_up(&mut c, "n1", &children);
+
     for node in ["n2", "n3", "n4", "n5", "n6"] {
         c.boot(node);
         c.settle();
     }
+
     let hosts = hosts(&c, &children);
     let moved = hosts.values().filter(|host| *host != "n1").count();
     assert!(moved > 700, "{moved} of 1000 have moved");
     assert_counters_continue(&mut c, "n3", &children, 1);
+
     let delivered: usize = c
         .hooks("n1")
         .map(|event| {
@@ -130,11 +134,13 @@ fn hot_swap_leaves_no_duplicates() {
     let mut c = Cluster::unbooted(3, |hub| hub.migration = Migration::hot_swap());
     c.boot("n1");
     c.settle();
+
     let children = names(200);
     c.start("n1", &children);
     c.boot("n2");
     c.boot("n3");
     c.settle();
+
     let hosts = hosts(&c, &children);
     assert!(hosts.values().filter(|host| *host != "n1").count() > 80);
     c.assert_converged();
@@ -148,8 +154,10 @@ fn hot_handover_settles_without_losing_state() {
     let children = names(200);
     c.start("n1", &children);
     count_up(&mut c, "n1", &children);
+
     let drained = c.steer("n2", Steer::Drain { deadline: 30 * SECOND });
     assert_eq!(drained, Ok(Steered::Drained(0)));
+
     c.settle();
     assert_counters_continue(&mut c, "n2", &children, 1);
     c.assert_converged();
@@ -168,12 +176,14 @@ fn an_operator_moves_a_child_with_its_state() {
         let children = names(5);
         c.start("n1", &children);
         count_up(&mut c, "n1", &children);
+
         for child in &children {
             let (_, to) = elsewhere(&c, child);
             assert!(matches!(c.migrate("n1", child, &to), Ok(Steered::Migrated(_))));
             assert_eq!(c.host_of(child), to);
         }
         assert_counters_continue(&mut c, "n1", &children, 1);
+
         c.settle();
         c.assert_converged();
     }
@@ -186,12 +196,14 @@ fn a_large_state_comes_in_parts() {
     c.start("n1", &children);
     count_up(&mut c, "n1", &children);
     c.states_are_large(true);
+
     for child in &children {
         let (_, to) = elsewhere(&c, child);
         assert!(matches!(c.migrate("n1", child, &to), Ok(Steered::Migrated(_))));
     }
     assert_eq!(c.counted("state_big"), 4);
     assert_counters_continue(&mut c, "n1", &children, 1);
+
     c.settle();
     c.assert_converged();
 }
@@ -206,15 +218,18 @@ fn child_keeps_serving_while_handover_fails() {
         let mut c = Cluster::with(2, hot);
         c.start("n1", &["c"]);
         assert_eq!(c.call("n1", "c"), Ok(1));
+
         let (from, to) = elsewhere(&c, "c");
         fault(&mut c, true);
         c.ask("n1", migrate("c", &to));
         c.run_for_secs(20);
         assert_eq!(c.call("n1", "c"), Ok(2));
         assert_eq!(c.host_of("c"), from, "the old copy keeps serving");
+
         let deferred =
             hook_count(&c, &from, HookKind::MigrationDeferred) + hook_count(&c, &from, HookKind::MigrationFailed);
         assert!(deferred > 0, "no hook reported the failed move");
+
         fault(&mut c, false);
         c.run_until_on("c", &to, 30 * SECOND);
         c.settle();
@@ -236,10 +251,12 @@ fn state_survives_crash_of_its_target() {
     c.crash("n2");
     c.takers_hang(false);
     c.settle();
+
     let hosts = hosts(&c, &children);
     // The states of n2's own children are lost with n2. But n1 has kept the states that it was handing over to n2, and
     // delivers them to n3.
     assert!(hosts.values().all(|host| host == "n3"));
+
     let kept = c.hooks("n1").filter_map(|event| match event {
         HookEvent::HandoverDelivered { children, .. } => Some(children.len()),
         _ => None,
@@ -266,18 +283,21 @@ fn calls_follow_a_child_that_moves() {
     for settings in [hot, cold] {
         let mut c = Cluster::with(3, settings);
         c.start("n1", &["c"]);
+
         let (_, to) = elsewhere(&c, "c");
         let mut asked = Vec::new();
         for number in 0..200_u64 {
             if number == 50 {
                 c.ask("n1", migrate("c", &to));
             }
+
             let from = ["n1", "n2", "n3"][number as usize % 3];
             let payload = Bytes::copy_from_slice(&(1_000_000 + number).to_le_bytes());
             let to = Target::Child(child("c"));
             asked.push((from, c.ask(from, Request::Call { hub: hub(), to, payload, timeout: 5 * SECOND })));
             c.run_for(Duration::from_micros(300));
         }
+
         let mut values: Vec<u64> = Vec::new();
         for (node, request) in asked {
             match c.answer(node, request) {
@@ -287,9 +307,11 @@ fn calls_follow_a_child_that_moves() {
                 other => panic!("{other:?}"),
             }
         }
+
         values.sort_unstable();
         assert_eq!(values, (1..=200).collect::<Vec<u64>>(), "each call is counted once, and the state never forks");
         assert_eq!(c.host_of("c"), to);
+
         c.settle();
         c.assert_converged();
     }
@@ -304,9 +326,11 @@ fn a_copy_that_lost_is_merged_once() {
     c.settle();
     c.partition(&[&["n1"], &["n2"]]);
     c.run_for_secs(15);
+
     for child in &children {
         assert_eq!(c.call("n1", child), Ok(1));
     }
+
     c.heal();
     c.run_for_secs(10);
     c.settle();
@@ -327,19 +351,23 @@ fn full_move_budgets_do_not_deadlock() {
         c.boot("n1");
         c.boot("n2");
         c.settle();
+
         let children = names(60);
         c.start("n1", &children);
         c.partition(&[&["n1"], &["n2"], &["n3"]]);
         c.boot("n3");
         c.run_for_secs(15);
+
         for side in ["n1", "n2"] {
             count_up(&mut c, side, &children);
         }
+
         c.heal();
         c.run_for_secs(10);
         c.settle();
         // There may be more than 60 merges: n3 may have run some children too, before it learnt where they already ran.
         assert!(c.counted("state_merged") >= 60, "each child ran on both sides, and one copy lost");
+
         c.assert_converged();
         assert_counters_continue(&mut c, "n3", &children, 1);
     }
@@ -350,11 +378,13 @@ fn autonomous_nodes_converge() {
     let mut c = Cluster::unbooted(4, |hub| hub.migration = Migration::Autonomous);
     c.boot("n1");
     c.settle();
+
     let children = names(200);
     c.start("n1", &children);
     for node in ["n2", "n3", "n4"] {
         c.boot(node);
     }
+
     c.settle();
     c.crash("n2");
     c.settle();
@@ -388,6 +418,7 @@ fn custom_migration_applies_per_child() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| hub.migration = Migration::Custom(Arc::new(ByName)));
     c.boot("n1");
     c.settle();
+
     let of = |prefix: &str| -> Vec<String> { (0..30).map(|number| format!("{prefix}{number}")).collect() };
     let hot = of("h");
     let cold = of("s");
@@ -396,14 +427,17 @@ fn custom_migration_applies_per_child() {
         c.start("n1", children);
         count_up(&mut c, "n1", children);
     }
+
     for node in ["n2", "n3"] {
         c.boot(node);
         c.settle();
     }
+
     for children in [&hot, &cold] {
         assert!(hosts(&c, children).values().any(|host| host != "n1"), "some have moved");
         assert_counters_continue(&mut c, "n2", children, 1);
     }
+
     for (at, (child, host)) in hosts(&c, &plain).into_iter().enumerate() {
         let before = plain.iter().position(|name| *name == child).unwrap_or(at) as u64 % 5 + 1;
         let value = if host == "n1" { before + 1 } else { 1 };

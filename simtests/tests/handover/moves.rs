@@ -11,6 +11,7 @@ fn finished_move_does_not_block_a_joiner() {
     script.set("redundancy", "every-second 1");
     script.at(0).boot("n1");
     script.at(0).boot("n3");
+
     script.at(0).act(Act::Start {
         host: 0,
         children: vec![Declared { child: 4, version: 7, restart: Restarts::Permanent, tagged: false }],
@@ -20,6 +21,7 @@ fn finished_move_does_not_block_a_joiner() {
         rollback: true,
         mapped: 0,
     });
+
     script.at(3000).migrate("n3", "c4", "n1", 65131);
     script.at(3000).heal_without(&["n1", "n2", "n3"], &[], &[]);
     script.assert_holds();

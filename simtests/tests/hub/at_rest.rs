@@ -42,6 +42,7 @@ fn load_balancer_keeps_state_during_drain() {
     let mut c = Cluster::with(3, balanced);
     c.start("n1", &["a"]);
     c.settle();
+
     let done = (0..3).map(|_| c.call("n1", "a").expect("it serves")).last();
     for _ in 0..2 {
         let host = c.host_of("a");
@@ -62,9 +63,11 @@ fn child_waits_while_its_label_is_missing() {
         let spec = c.spec("a").requires(["fast"]);
         c.start_specs("n2", vec![spec], StartOptions::default()).expect("it is started");
         assert_eq!(c.host_of("a"), "n1");
+
         c.steer("n1", fast(&[])).expect("it may have none");
         c.run_for_secs(10);
         assert!(c.placed().get("a").is_none_or(Vec::is_empty), "{:?}", c.placed());
+
         c.steer("n3", fast(&["fast"])).expect("it may have labels");
         c.run_for_secs(10);
         assert_eq!(c.host_of("a"), "n3");
@@ -81,11 +84,13 @@ fn one_copy_stays_when_all_nodes_drain() {
         c.partition(&[&["n1", "n2"], &["n3", "n4"]]);
         c.run_for_secs(20);
         assert_eq!(c.placed()["a"].len(), 2, "each side has one");
+
         for node in c.up() {
             // Drain all nodes at once. If they drained in turn, the last request would be rejected.
             let hub = HubId::new("hub").expect("a name");
             c.ask(&node, Request::Steer { hub, act: DRAIN });
         }
+
         c.run_for_secs(5);
         c.heal();
         c.run_for_secs(20);
@@ -99,6 +104,7 @@ fn children_keep_running_without_eligible_owners() {
     let mut c = Cluster::new(3);
     c.start("n1", &["a", "b", "c"]);
     c.settle();
+
     for (node, act) in [("n1", DRAIN), ("n2", DRAIN), ("n3", Steer::Weight(0))] {
         c.steer(node, act).expect("the request is valid");
         c.run_for_secs(1);
@@ -119,20 +125,24 @@ fn pins_do_not_block_promotion_while_paused() {
             });
             c.start("n1", &["a"]);
             c.settle();
+
             let active = |c: &Cluster| c.roles("a").into_iter().find(|(_, role)| *role == Role::Active);
             let (lost, _) = active(&c).expect("one is active");
             let others: Vec<String> = c.up().into_iter().filter(|node| *node != lost).collect();
             c.steer(&others[0], Steer::Pause).expect("the request is valid");
+
             let free: Vec<String> = others
                 .iter()
                 .filter(|node| !c.roles("a").contains_key(*node))
                 .cloned()
                 .collect();
+
             for to in free.iter().take(moves) {
                 // Do not wait for the reply: it comes only once a copy runs on the target, which is after the pause.
                 let _ = c.ask(&others[0], migration("a", to));
                 c.run_for_secs(1);
             }
+
             c.crash(&lost);
             c.run_for_secs(20);
             assert!(active(&c).is_some(), "{copies} copies, {moves} moves: {:?}", c.roles("a"));
@@ -151,14 +161,17 @@ fn drain_completes_while_rebalancing_is_paused() {
     });
     c.crash("n2");
     c.run_for_secs(10);
+
     let names: Vec<String> = (0..20).map(|child| format!("c{child}")).collect();
     c.start("n1", &names);
     c.steer("n1", Steer::Pause).expect("the request is valid");
     c.boot("n2");
     c.settle();
     assert!(c.placed().values().flatten().all(|pid| pid.node.as_str() != "n2"), "copies stay where they are");
+
     c.steer("n1", DRAIN).expect("others can take it");
     c.run_for_secs(10);
+
     let nodes = |copies: &Vec<Pid>| copies.iter().map(|pid| pid.node.to_string()).collect::<BTreeSet<_>>();
     let odd: Vec<_> = c
         .placed()
@@ -188,11 +201,13 @@ fn cordoned_owner_leaves_no_surplus_copies() {
     let names: Vec<String> = (0..20).map(|child| format!("c{child}")).collect();
     c.start("n1", &names);
     c.settle();
+
     for (node, act) in [("n4", Steer::Cordon), ("n1", DRAIN), ("n2", DRAIN), ("n6", DRAIN)] {
         let hub = HubId::new("hub").expect("a name");
         c.ask(node, Request::Steer { hub, act });
     }
     c.run_for_secs(20);
+
     let too_many: Vec<_> = c.placed().into_iter().filter(|(_, copies)| copies.len() > 3).collect();
     assert!(too_many.is_empty(), "{too_many:?}");
 }
@@ -214,6 +229,7 @@ fn full_shutdown_does_not_wait() {
             let names: Vec<String> = (0..20).map(|child| format!("c{child}")).collect();
             c.start("n1", &names);
             c.settle();
+
             let took = c.leave_together(&["n3", "n1", "n5", "n2", "n4"], Duration::from_millis(3));
             assert!(took < SECOND, "{partition:?}, {synchronization:?}, {migration}: {took:?}");
         }

@@ -37,6 +37,7 @@ fn started_and_removed(mut c: Cluster, count: usize) {
     }
     c.settle();
     c.assert_converged();
+
     let first: Vec<_> = children.iter().map(|child| c.lookup("n1", child)).collect();
     for node in c.up() {
         assert_eq!(hook_count(&c, &node, |event| matches!(event, HookEvent::ChildRegistered { .. })), count, "{node}");
@@ -47,8 +48,10 @@ fn started_and_removed(mut c: Cluster, count: usize) {
             assert_eq!(spec.as_deref().and_then(|spec| spec.metadata.tag()), Some("all"));
         }
     }
+
     let stopped = c.stop("n2", &children);
     assert_eq!((stopped.status, stopped.stopped.len()), (Status::Ok, count));
+
     c.settle();
     for node in c.up() {
         assert_eq!(c.declared(&node), 0);
@@ -69,6 +72,7 @@ fn i1_started_and_removed_under_the_load_balancer() {
         hub.distribution = Distribution::CentralizedLoadBalancer(balancer);
     });
     c.run_for_secs(3);
+
     let scored =
         |event: &HookEvent| matches!(event, HookEvent::ScoreboardUpdated { scoreboard, .. } if scoreboard.len() == 6);
     assert!(c.up().iter().any(|node| hook_count(&c, node, scored) > 0), "no node reported a full scoreboard");
@@ -85,6 +89,7 @@ fn i3_guided_start_and_removal() {
         let specs = children.iter().map(|child| c.spec(child)).collect();
         c.start_specs("n1", specs, StartOptions { child_mapping: mapping, ..StartOptions::default() })
     };
+
     let mapping = |pairs: &[(&str, &[&str])]| -> ChildMapping {
         let pair = |(child, nodes): &(&str, &[&str])| {
             let id = process_hub_core::id::ChildId::new(*child).expect("a name");
@@ -92,27 +97,32 @@ fn i3_guided_start_and_removal() {
         };
         pairs.iter().map(pair).collect()
     };
+
     let refused = start(&mut c, &["a", "b"], None);
     assert!(matches!(refused, Err(StartError::MissingChildMapping(_))), "{refused:?}");
     let refused = start(&mut c, &["a", "b"], Some(mapping(&[("a", &["n2"])])));
     assert!(matches!(refused, Err(StartError::ChildMappingMismatch(_))), "{refused:?}");
+
     let refused = start(&mut c, &["a", "b"], Some(mapping(&[("a", &["n2", "n3"]), ("b", &["n4"])])));
     assert!(
         matches!(refused, Err(StartError::ChildReplicationMismatch { nodes: 2, copies: 1, .. })),
         "{refused:?}"
     );
     assert_eq!(c.declared("n1"), 0);
+
     match start(&mut c, &["a", "b"], Some(mapping(&[("a", &["n2"]), ("b", &["n4"])]))) {
         Ok(StartOutcome::Done(started)) => assert_eq!(started.status, Status::Ok),
         other => panic!("{other:?}"),
     }
     c.settle();
+
     let placed: BTreeMap<String, Vec<String>> = c
         .placed()
         .into_iter()
         .map(|(child, pids)| (child, pids.into_iter().map(|pid| pid.node.to_string()).collect()))
         .collect();
     assert_eq!(placed, BTreeMap::from([("a".into(), vec!["n2".into()]), ("b".into(), vec!["n4".into()])]));
+
     c.assert_converged();
     assert_eq!(c.stop("n6", &["a", "b"]).status, Status::Ok);
     c.settle();
@@ -137,15 +147,18 @@ fn i6_missed_changes_are_repaired_by_gossip() {
     let mut c = Cluster::with(6, gossip);
     let first = names("a", 1_000);
     let second = names("b", 1_000);
+
     c.start("n1", &first);
     c.partition(&[&["n1", "n2"], &["n3", "n4", "n5", "n6"]]);
     c.run_for_secs(8);
     c.stop("n1", &first);
     c.start("n2", &second);
     assert!(c.lookup("n5", "b0").is_none() && c.lookup("n5", "a0").is_some());
+
     c.heal();
     c.settle();
     c.assert_converged();
+
     for node in c.up() {
         assert_eq!(c.declared(&node), 1_000);
         assert!(c.lookup(&node, "a0").is_none() && c.lookup(&node, "b0").is_some());

@@ -84,6 +84,7 @@ fn converges_under_faults(c: &mut Cluster) {
     let children = names("c", 40);
     let before = c.declared("n3");
     assert_eq!(c.start("n3", &children).status, Status::Ok);
+
     c.settle();
     c.assert_converged();
     c.crash("n2");
@@ -93,6 +94,7 @@ fn converges_under_faults(c: &mut Cluster) {
     c.settle();
     c.assert_converged();
     c.partition(&[&["n1", "n4"], &["n2", "n3", "n5"]]);
+
     c.run_for_secs(12);
     c.stop("n1", &children[..10]);
     c.start("n5", &names("late", 10));
@@ -137,19 +139,23 @@ fn ownerless_child_waits_without_blocking_others() {
     let Ok(StartOutcome::Done(started)) = c.start_specs("n1", children, options) else { panic!("it is awaited") };
     assert_eq!((started.status, started.started.len(), started.errors.len()), (Status::Error, 2, 2), "{started:?}");
     assert!(started.errors.iter().all(|failure| failure.id.as_str().starts_with('x')));
+
     c.declare("n2", &["x3", "x4"]);
     c.settle();
     c.assert_converged();
     converges_under_faults(&mut c);
+
     let waiting: Vec<_> = names("x", 5)
         .into_iter()
         .filter(|child| c.lookup("n4", child).is_some())
         .collect();
     assert!(waiting.contains(&"x3".to_owned()) && waiting.contains(&"x4".to_owned()), "{waiting:?}");
+
     for child in &waiting {
         assert_eq!((c.owners("n4", child), c.placed().get(child)), (vec![], None));
         assert!(c.call("n5", child).is_err());
     }
+
     c.stop("n4", &waiting);
     c.settle();
     assert!(waiting.iter().all(|child| c.lookup("n1", child).is_none()));
@@ -198,10 +204,12 @@ fn custom_redundancy_sets_the_copy_count() {
     for (child, pids) in c.placed() {
         assert_eq!((pids.len(), active(&c, &child)), (3, 1), "{child}");
     }
+
     for node in ["n1", "n2"] {
         c.leave(node);
     }
     c.settle();
+
     for (child, pids) in c.placed() {
         assert_eq!((pids.len(), active(&c, &child)), (2, 1), "{child}");
     }
@@ -243,10 +251,12 @@ fn never_holding_rule_locks_all_nodes() {
     let mut c = with_rule(false);
     let spec = c.spec("a");
     assert!(matches!(c.start_specs("n1", vec![spec], StartOptions::default()), Err(StartError::Locked(_))));
+
     c.crash("n2");
     c.run_for_secs(10);
     c.boot("n2");
     c.settle();
+
     for node in c.up() {
         assert!(c.is_locked(&node) && matches!(c.call(&node, "a"), Err(CallError::Locked(_))), "{node}");
         let lost = c

@@ -38,10 +38,12 @@ fn d2_child_survives_two_owner_crashes() {
     let children = names("c", 200);
     c.start("n1", &children);
     c.settle();
+
     let orphans = on(&c, "n2");
     let before = begun(&c, "n3");
     c.children_start_slowly(true);
     c.crash("n2");
+
     let taken_over = |c: &Cluster| -> BTreeSet<String> {
         let begun: BTreeSet<_> = begun(c, "n3").difference(&before).cloned().collect();
         begun.intersection(&orphans).cloned().collect()
@@ -52,9 +54,11 @@ fn d2_child_survives_two_owner_crashes() {
         }
         c.run_for(Duration::from_millis(1));
     }
+
     let twice = &taken_over(&c) - &on(&c, "n3");
     assert!(twice.len() > 5, "n3 was to have been starting some of them: {twice:?}");
     c.crash("n3");
+
     let has_registered = |node: &str, child: &str| {
         c.hooks(node).any(|event| {
             matches!(event, HookEvent::ChildRegistered { id, pid } if id.as_str() == child && pid.node.as_str() == "n3")
@@ -66,9 +70,11 @@ fn d2_child_survives_two_owner_crashes() {
         .cloned()
         .collect();
     assert!(unheard.len() > 5, "{unheard:?}");
+
     c.children_start_slowly(false);
     c.settle();
     assert_eq!(c.placed().values().filter(|pids| pids.len() == 1).count(), 200);
+
     for child in &unheard {
         assert!(["n1", "n4"].contains(&c.host_of(child).as_str()));
         assert!(c.call("n4", child).is_ok(), "{child}");
@@ -86,6 +92,7 @@ fn d8_stale_listings_remove_nothing() {
     c.cut("n1", "n2");
     c.cut("n3", "n4");
     c.run_for_secs(3);
+
     let mut all = Vec::new();
     for round in 0..15 {
         let children = names(&format!("r{round}c"), 8);
@@ -94,6 +101,7 @@ fn d8_stale_listings_remove_nothing() {
         c.run_for(Duration::from_millis(700));
     }
     assert!(c.counted("relayed_frame_late") > 20, "{}", c.counted("relayed_frame_late"));
+
     // Wait until all delayed frames have arrived.
     c.run_for_secs(21);
     for node in c.up() {
@@ -103,6 +111,7 @@ fn d8_stale_listings_remove_nothing() {
             .count();
         assert_eq!((removed, c.declared(&node)), (0, all.len()), "{node}");
     }
+
     c.declare("n1", &names("last", 8));
     c.run_for(Duration::from_millis(20));
     c.crash("n2");
@@ -127,6 +136,7 @@ fn assert_nothing_is_left(c: &mut Cluster) {
     c.settle();
     c.run_for_secs(5);
     assert_eq!(c.placed().values().flatten().count(), 0);
+
     for node in c.up() {
         assert_eq!(c.declared(&node), 0, "{node}");
     }
@@ -166,10 +176,12 @@ fn d16_rollback_stops_late_starters() {
 fn d16_rollback_reaches_a_partitioned_node() {
     let mut c = Cluster::new(3);
     c.partition(&[&["n1", "n2"], &["n3"]]);
+
     let children = names("c", 60);
     let result = rolled_back(&mut c, &children, Duration::from_millis(300));
     assert!(result.rollback && result.errors.iter().all(|failure| failure.reason == ChildFailure::Timeout));
     assert!(result.errors.len() > 10, "those of n3: {}", result.errors.len());
+
     c.heal();
     assert_nothing_is_left(&mut c);
 }

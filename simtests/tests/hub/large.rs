@@ -54,10 +54,12 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
         let messages = c.messages();
         let runs = c.started();
         change(&mut c);
+
         let took = c.settle();
         c.assert_converged();
         let moved = c.started() - runs;
         assert!((MANY / 6..MANY / 3).contains(&moved), "{label}: {moved} moved");
+
         let inputs = per_mille(c.inputs(), inputs, moved);
         let messages = per_mille(c.messages(), messages, moved);
         println!("{label}: {took:?}, {moved} moved, {inputs} inputs and {messages} messages a thousand of them");
@@ -81,6 +83,7 @@ fn f7_start_work_grows_linearly() {
         assert_eq!(c.start("n1", &names("c", children)).status, Status::Ok);
         (per_mille(c.inputs(), inputs, children), per_mille(c.messages(), messages, children))
     };
+
     let small = work(500);
     let large = work(5_000);
     println!("inputs and messages a thousand children: {small:?} of 500, {large:?} of 5000");
@@ -97,17 +100,21 @@ fn a_step_never_goes_through_all_children() {
         c.boot(node);
     }
     c.settle();
+
     let children = names("c", 3_000);
     assert_eq!(c.start("n1", &children).status, Status::Ok);
+
     let changes: [fn(&mut Cluster); 4] =
         [|c| c.boot("n4"), |c| c.crash("n2"), |c| c.partition(&[&["n1", "n3"], &["n4"]]), |c| c.heal()];
     for change in changes {
         change(&mut c);
         c.run_for_secs(10);
     }
+
     c.settle();
     c.assert_converged();
     assert_eq!(c.declared("n1"), children.len());
+
     c.stop("n3", &children);
     c.settle();
     assert_eq!(c.declared("n1"), 0);
@@ -124,11 +131,13 @@ fn large_requests_run_in_bounded_steps() {
     }
     c.settle();
     c.children_start_slowly(true);
+
     let done = |c: &mut Cluster, request| match c.answer("n1", request) {
         Reply::Start(Ok(StartOutcome::Done(result))) => (result.status, result.rollback),
         other => panic!("{other:?}"),
     };
     let all = c.ask_for("n1", &names("c", 3_000), StartOptions::default());
+
     c.run_for(Duration::from_millis(100));
     c.leave("n5");
     c.boot("n4");
@@ -137,14 +146,17 @@ fn large_requests_run_in_bounded_steps() {
     c.run_for_secs(10);
     c.heal();
     assert_eq!(done(&mut c, all), (Status::Ok, false));
+
     c.starts_fail_on("n3", true);
     let undone = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
     let some = c.ask_for("n1", &names("d", 1_500), undone);
     assert_eq!(done(&mut c, some), (Status::Error, true));
+
     c.starts_fail_on("n3", false);
     c.settle();
     c.assert_converged();
     assert_eq!(c.declared("n2"), 3_000);
+
     c.migrate_all("n1", &names("c", 500), "n4");
     c.settle();
     c.assert_converged();

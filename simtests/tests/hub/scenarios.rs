@@ -61,6 +61,7 @@ fn missed_changes_are_repaired() {
     let count = if crate::long() { 1_000 } else { 100 };
     let first = names("a", count);
     let second = names("b", count);
+
     c.start("n1", &first);
     c.partition(&[&["n1", "n2"], &["n3", "n4", "n5", "n6"]]);
     c.run_for_secs(6);
@@ -68,9 +69,11 @@ fn missed_changes_are_repaired() {
     c.start("n2", &second);
     assert_eq!((c.declared("n1"), c.declared("n3")), (count, count));
     assert!(c.lookup("n3", "b0").is_none() && c.lookup("n3", "a0").is_some());
+
     c.heal();
     c.settle();
     c.assert_converged();
+
     for node in c.up() {
         assert_eq!(c.declared(&node), count);
         assert!(c.lookup(&node, "a0").is_none() && c.lookup(&node, "b0").is_some());
@@ -85,23 +88,27 @@ fn failed_children_are_restarted() {
     let children = names("c", 100);
     c.start("n1", &children);
     c.settle();
+
     let before = c.placed();
     for child in children.iter() {
         c.fail_child(child);
     }
     c.run_for_secs(1);
     c.settle();
+
     let after = c.placed();
     for child in &children {
         assert_eq!(after[child].len(), 1);
         assert_eq!(before[child][0].node, after[child][0].node);
         assert_ne!(before[child], after[child]);
     }
+
     let updated = |node: &String| {
         c.hooks(node)
             .filter(|event| matches!(event, HookEvent::ChildPidUpdated { .. }))
             .count()
     };
+
     for node in c.up() {
         assert_eq!(updated(&node), 100, "{node} reports each new instance, wherever it runs");
         for child in &children {
@@ -120,6 +127,7 @@ fn hooks_fire_before_and_after_moves() {
     c.start("n1", &names("c", 40));
     c.boot("n2");
     c.settle();
+
     let mut announced = Vec::new();
     let mut completed = Vec::new();
     for event in c.hooks("n1") {
@@ -136,9 +144,11 @@ fn hooks_fire_before_and_after_moves() {
             _ => {}
         }
     }
+
     announced.sort();
     completed.sort();
     assert_eq!(announced, completed);
+
     let moved = c.placed().values().filter(|pids| pids[0].node.as_str() == "n2").count();
     assert!(moved > 5 && announced.len() == moved, "{moved} moved, {} were announced", announced.len());
     c.assert_converged();
@@ -154,6 +164,7 @@ fn starting_children_are_reported_as_forwarded() {
     c.declare("n1", &names("c", 400));
     c.boot("n2");
     c.settle();
+
     let mut forwarded = 0;
     for event in c.hooks("n1") {
         if let HookEvent::ChildrenForwarded { node, children } = event {
@@ -172,6 +183,7 @@ fn instances_of_crashed_nodes_are_unregistered() {
     let mut c = Cluster::new(3);
     c.start("n1", &names("c", 60));
     c.settle();
+
     let theirs: Vec<_> = c
         .placed()
         .into_values()
@@ -179,6 +191,7 @@ fn instances_of_crashed_nodes_are_unregistered() {
         .filter(|pid| pid.node.as_str() == "n3")
         .collect();
     assert!(theirs.len() > 5);
+
     c.crash("n3");
     c.settle();
     for node in c.up() {
@@ -188,6 +201,7 @@ fn instances_of_crashed_nodes_are_unregistered() {
         });
         let mut gone: Vec<_> = gone.collect();
         let mut theirs = theirs.clone();
+
         gone.sort();
         theirs.sort();
         assert_eq!(gone, theirs, "{node}");
@@ -218,17 +232,20 @@ fn nodes_come_and_go() {
     }
     c.settle();
     c.start("n1", &names("c", 120));
+
     for node in 7..=12 {
         c.boot(&format!("n{node}"));
         c.settle();
         assert_eq!(c.placed().values().filter(|pids| pids.len() == 1).count(), 120);
     }
     assert_eq!(shares(&c).len(), 12);
+
     for node in (7..=12).rev() {
         c.leave(&format!("n{node}"));
         c.settle();
         assert_eq!(c.placed().values().filter(|pids| pids.len() == 1).count(), 120);
     }
+
     for node in c.up() {
         let left = c
             .hooks(&node)
@@ -269,22 +286,26 @@ fn i10_each_membership_change_reports_redistribution() {
     }
     c.settle();
     c.start("n1", &names("c", 120));
+
     let assert_never_locked = |c: &Cluster| {
         let locked =
             |node: &String| c.is_locked(node) || c.hooks(node).any(|it| matches!(it, HookEvent::QuorumLost { .. }));
         assert!(!c.up().iter().any(locked));
     };
+
     for node in 7..=12 {
         c.boot(&format!("n{node}"));
         c.settle();
         assert_never_locked(&c);
     }
+
     let up = TopologyChange::NodeUp;
     let down = TopologyChange::NodeDown;
     for node in c.up() {
         assert_eq!((redistributing(&c, &node, up), redistributed(&c, &node, up)), (12, 12), "{node}");
         assert_eq!((redistributing(&c, &node, down), redistributed(&c, &node, down)), (0, 0), "{node}");
     }
+
     for node in (7..=12).rev() {
         let name = format!("n{node}");
         if node % 2 == 0 {
@@ -292,11 +313,14 @@ fn i10_each_membership_change_reports_redistribution() {
         } else {
             c.crash(&name)
         }
+
         c.settle();
         assert_never_locked(&c);
     }
+
     let gone: usize = c.up().iter().map(|node| redistributed(&c, node, down)).sum();
     assert_eq!((c.up().len(), gone), (6, 6 * 6));
+
     for node in c.up() {
         assert_eq!((redistributing(&c, &node, down), redistributed(&c, &node, up)), (6, 12), "{node}");
     }
@@ -314,10 +338,12 @@ fn stop_during_partition_survives_the_heal() {
     c.run_for_secs(10);
     c.stop("n2", &children[..25]);
     assert_eq!(c.declared("n5"), 50, "the other side cannot know");
+
     c.run_for_secs(10);
     c.heal();
     c.settle();
     c.run_for_secs(20);
+
     for node in c.up() {
         assert_eq!(c.declared(&node), 25);
     }
@@ -337,6 +363,7 @@ fn a_node_restarts_under_its_name() {
     c.crash("n3");
     c.run_for_secs(5);
     assert_eq!(shares(&c).len(), 3, "the others have taken its children");
+
     c.boot_with_older_clock("n3");
     c.settle();
     assert_eq!(shares(&c).len(), 4);
@@ -377,9 +404,11 @@ fn a_bridge_is_one_component() {
     c.settle();
     c.partition(&[&["n1", "n2"], &["n4", "n5"]]);
     c.run_for_secs(15);
+
     for node in c.up() {
         assert_eq!(c.view(&node).len(), 5, "{node}");
     }
+
     c.start("n1", &names("d", 100));
     c.settle();
     assert!(c.counted("relayed_frame") > 0);
@@ -394,12 +423,14 @@ fn relayed_frames_may_come_late_and_twice() {
     c.relays_misbehave(true, true);
     c.partition(&[&["n1", "n2"], &["n4", "n5"]]);
     c.run_for_secs(5);
+
     for round in 0..5 {
         let children = names("c", 40);
         c.start("n1", &children);
         c.run_for_secs(2);
         c.stop(if round % 2 == 0 { "n5" } else { "n1" }, &children);
     }
+
     c.relays_misbehave(false, false);
     c.heal();
     c.settle();
@@ -417,6 +448,7 @@ fn repeated_call_is_handled_once_after_reconnect() {
     script.setup(|setup| setup.prompt = false);
     script.quirk("relayed_twice", "n3", "n4", 0);
     script.at(0).boot("n3").boot("n1").boot("n4");
+
     script.at(0).act(Act::Start {
         host: 0,
         children: vec![Declared { child: 3, version: 365, restart: Restarts::Permanent, tagged: false }],
@@ -426,6 +458,7 @@ fn repeated_call_is_handled_once_after_reconnect() {
         rollback: false,
         mapped: 0,
     });
+
     script.at(3_000).cut("n1", "n3");
     script
         .at(1_761_035)
@@ -443,12 +476,15 @@ fn join_moves_only_the_joiners_share() {
     for node in ["n1", "n2", "n3"].iter() {
         c.boot(node);
     }
+
     c.settle();
     c.start("n1", &names("c", 1_000));
     c.settle();
+
     let before = c.placed();
     c.boot("n4");
     c.settle();
+
     let after = c.placed();
     let moved: Vec<_> = before.iter().filter(|(child, pids)| after[*child] != **pids).collect();
     assert!(moved.iter().all(|(child, _)| after[*child][0].node.as_str() == "n4"));
@@ -466,10 +502,12 @@ fn started_and_stopped_at_once_on_six_nodes() {
     let children = names("c", 1_000);
     let before = c.now();
     assert_eq!(c.start("n1", &children).status, Status::Ok);
+
     let stopped = c.stop("n1", &children);
     assert_eq!((stopped.status, stopped.stopped.len()), (Status::Ok, 1_000));
     assert!((c.now() - before).as_secs() < 2);
     assert_eq!(c.placed().values().flatten().count(), 0);
+
     c.settle();
     c.assert_converged();
 }
@@ -482,9 +520,11 @@ fn calls_reach_a_child_from_every_node() {
     for (times, node) in ["n1", "n2", "n3"].into_iter().enumerate() {
         assert_eq!(c.call(node, "c"), Ok(times as u64 + 1));
     }
+
     let host = c.placed()["c"][0].node.as_str().to_owned();
     c.crash(&host);
     c.settle();
+
     for node in c.up() {
         assert!(c.call(&node, "c").is_ok());
     }
@@ -498,6 +538,7 @@ fn slow_node_stays_without_delaying_others() {
     let mut c = Cluster::new(4);
     let children: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
     c.start("n1", &children);
+
     let before = c.placed();
     let reported = |c: &Cluster| {
         let left = |event: &&HookEvent| matches!(event, HookEvent::PreNodeLeave { .. });
@@ -507,17 +548,20 @@ fn slow_node_stays_without_delaying_others() {
             .sum::<usize>()
     };
     c.slow("n2", Duration::from_millis(20));
+
     for round in 0..30 {
         c.run_for_secs(1);
         let begun = c.now();
         for child in children.iter().filter(|child| before[*child][0].node.as_str() != "n2") {
             c.call("n1", child).unwrap();
         }
+
         let later = vec![format!("later{round}")];
         c.start("n3", &later);
         assert!(c.now() - begun < Duration::from_secs(2), "{:?}", c.now() - begun);
     }
     assert_eq!(reported(&c), 0);
+
     c.slow("n2", Duration::ZERO);
     c.settle();
     c.assert_converged();
@@ -529,14 +573,17 @@ fn slow_node_stays_without_delaying_others() {
 fn nodes_rejoin_after_upgrade_rollback() {
     let mut c = Cluster::new(4);
     c.start("n4", &["c"]);
+
     let views = |c: &Cluster| ["n1", "n2", "n3", "n4"].map(|node| c.view(node).join(" "));
     for node in ["n1", "n2"] {
         c.upgrade(node, 1);
     }
+
     c.run_for_secs(30);
     assert_eq!(views(&c), ["n1", "n2", "n3 n4", "n3 n4"]);
     assert!(c.counted("dial_rejected") > 0);
     assert_eq!((c.declared("n1"), c.declared("n3")), (0, 1));
+
     for node in ["n1", "n2"] {
         c.upgrade(node, 0);
     }

@@ -45,10 +45,12 @@ fn crash_loop_costs_one_takeover() {
     for disks in [true, false] {
         let mut c = majority(disks);
         crash_loop(&mut c, 20, 1, 5);
+
         let down = c.downtime();
         let once = after_one_kill(disks);
         println!("disks: {disks}; down for {down:?}, and after one kill for {once:?}");
         assert!(down <= once + SLACK);
+
         c.settle();
         c.assert_converged();
     }
@@ -60,6 +62,7 @@ fn one_restart_prolongs_no_takeover() {
         let mut c = majority(true);
         crash_loop(&mut c, 1, after, 10 - after);
         assert!(is_ready(&c, "n3"), "restarted after {after} s");
+
         c.run_for_secs(10);
         let down = c.downtime();
         let once = after_one_kill(true);
@@ -86,8 +89,10 @@ fn back_off_is_bounded_and_forgotten() {
     crash_loop(&mut c, 6, 1, 5);
     c.run_for_secs(30);
     assert_eq!(c.hub("n3").unwrap().readiness().map_err(|why| why.code()), Err("backing_off"));
+
     c.run_for_secs(2);
     assert!(is_ready(&c, "n3"));
+
     c.run_for_secs(40);
     crash_loop(&mut c, 1, 10, 1);
     assert!(is_ready(&c, "n3"));
@@ -114,6 +119,7 @@ fn back_off_keeps_no_member_from_leaving() {
             guards_last_copies: true,
         },
     );
+
     c.run_for_secs(6);
     assert_eq!(c.up(), ["n1", "n3"]);
     assert!(is_ready(&c, "n1") && is_ready(&c, "n3"));
@@ -125,6 +131,7 @@ fn restarted_node_votes_at_once() {
     let mut c = majority(true);
     crash_loop(&mut c, 1, 1, 1);
     c.switch_off("n2");
+
     for _ in 0..150 {
         c.run_for(Duration::from_millis(100));
         assert!(!c.is_locked("n1"));

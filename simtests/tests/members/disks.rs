@@ -14,6 +14,7 @@ fn raised_boot_numbers_do_not_collide() {
     });
     script.at(0).boot("n2");
     script.start("n2", &["c18"]).save("n2").switch_off("n2");
+
     script.boot_lower("n2").boot("n1");
     script.at(12_000).switch_off("n2").boot_lower("n2");
     script.until(1_751_574);
@@ -30,6 +31,7 @@ fn a_brief_run_waits_for_a_lone_restored_node() {
         setup.brief = true;
         setup.long_quiet = false;
     });
+
     script.at(0).boot("n1").boot("n2");
     script.at(4_000_000).start("n1", &["c0"]);
     script.at(5_000_000).crash("n1").crash("n2").heal_without(&["n1"], &["n2"], &[]);

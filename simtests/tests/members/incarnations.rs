@@ -19,6 +19,7 @@ fn restart_and_declare(c: &mut Cluster, node: &str, at: usize) {
     c.boot(node);
     // Wait a fixed time instead of settling, since some nodes may be unreachable.
     c.run_for_secs(8);
+
     let child = format!("{node}-{at}");
     assert_eq!(c.start(node, &[&child]).status, Status::Ok);
     assert_eq!(c.stop("n1", &[&child]).status, Status::Ok);
@@ -35,13 +36,16 @@ fn past_incarnations_compact_to_one_number() {
         restart_and_declare(&mut c, "n2", at);
     }
     c.run_for_secs(ROUNDS);
+
     for node in c.up() {
         // Expect at most four incarnations in the registry: the three current ones, and the one that declared `kept`.
         assert!(c.lives(&node) <= 4, "{node}: {} lives", c.lives(&node));
         assert_eq!(c.declared(&node), 1);
     }
+
     c.settle();
     c.assert_converged();
+
     // A node that joins now receives only a summary of the earlier incarnations, not an entry for each.
     c.crash("n1");
     c.boot("n1");
@@ -49,9 +53,11 @@ fn past_incarnations_compact_to_one_number() {
     c.run_for_secs(ROUNDS);
     assert!(c.lives("n1") <= 5, "{} lives", c.lives("n1"));
     assert!(c.lookup("n1", "kept").is_some() && c.lookup("n1", "n3-3").is_none());
+
     c.stop("n1", &["kept"]);
     c.run_for_secs(ROUNDS);
     assert!(c.up().iter().all(|node| c.lives(node) <= 3), "past incarnations are compacted");
+
     c.settle();
     c.assert_converged();
 }
@@ -65,6 +71,7 @@ fn recent_incarnations_are_not_compacted() {
         restart_and_declare(&mut c, "n3", at);
     }
     c.run_for_secs(ROUNDS);
+
     for node in c.up() {
         // Expect four or five incarnations in the registry: three past ones of n3, its current one, and possibly one of
         // another node.
@@ -79,11 +86,13 @@ fn nothing_is_compacted_before_all_have_acknowledged_it() {
     let mut c = compacting_cluster(4);
     c.partition(&[&["n1", "n2", "n3"], &["n4"]]);
     c.run_for_secs(20);
+
     for at in 0..6 {
         restart_and_declare(&mut c, "n2", at);
     }
     c.run_for_secs(ROUNDS);
     assert!(c.lives("n1") >= 6, "{} lives", c.lives("n1"));
+
     c.heal();
     c.settle();
     c.run_for_secs(ROUNDS);
@@ -97,18 +106,22 @@ fn nothing_is_compacted_before_all_have_acknowledged_it() {
 fn forgotten_node_does_not_block_compaction() {
     let mut c = compacting_cluster(3);
     assert_eq!(c.forget("n1", "n3"), Err(SteerError::StillHere("n3".parse().unwrap())));
+
     c.switch_off("n3");
     c.run_for_secs(30);
     c.settle();
     for at in 0..6 {
         restart_and_declare(&mut c, "n2", at);
     }
+
     c.run_for_secs(ROUNDS);
     assert!(c.lives("n1") >= 6, "{} lives", c.lives("n1"));
     assert_eq!(c.forget("n1", "n9"), Err(SteerError::UnknownName("n9".parse().unwrap())));
     assert_eq!(c.forget("n1", "n3"), Ok(()));
+
     c.run_for_secs(ROUNDS);
     assert!(c.up().iter().all(|node| c.lives(node) <= 3), "{} and {}", c.lives("n1"), c.lives("n2"));
+
     // The forgotten node returns with no state, like any new node.
     c.boot("n3");
     c.settle();
@@ -126,17 +139,20 @@ fn running_forgotten_node_is_rejected() {
     c.stop("n1", &["a"]);
     c.declare("n3", &["there"]);
     assert_eq!(c.forget("n1", "n3"), Ok(()));
+
     // Let n2 learn that n3 is forgotten before n3 is reachable again.
     c.run_for_secs(ROUNDS);
     c.heal();
     c.run_for_secs(30);
     assert_eq!(c.view("n1"), ["n1", "n2"]);
     assert!(c.lookup("n1", "there").is_none());
+
     let reports = c
         .hooks("n3")
         .filter(|event| matches!(event, HookEvent::NameForgotten { .. }))
         .count();
     assert_eq!(reports, 1);
+
     c.crash("n3");
     c.boot("n3");
     c.settle();
@@ -154,21 +170,26 @@ fn incarnation_with_older_clock_loses_nothing() {
     for at in 0..4 {
         restart_and_declare(&mut c, "n3", at);
     }
+
     c.run_for_secs(ROUNDS);
     c.crash("n3");
     c.partition(&[&["n1", "n2"], &["n3"]]);
     c.boot_with_older_clock("n3");
     c.run_for_secs(10);
+
     let started = c.start("n3", &["a", "b", "c", "d"]);
     assert_eq!(started.status, Status::Ok);
+
     c.heal();
     c.settle();
     c.run_for_secs(ROUNDS);
+
     for node in c.up() {
         assert_eq!(c.declared(&node), 4, "{node}");
     }
     assert_eq!(c.stop("n1", &["a"]).status, Status::Ok);
     assert_eq!(c.start("n3", &["e"]).status, Status::Ok);
+
     c.settle();
     c.run_for_secs(ROUNDS);
     assert!(c.up().iter().all(|node| c.declared(node) == 4));
@@ -197,6 +218,7 @@ fn churn_leaves_nothing_behind() {
     c.start("n1", &names(0));
     c.settle();
     c.run_for_secs(4);
+
     let before: Vec<usize> = c.up().iter().map(|node| c.state_size(node)).collect();
     let rounds = if crate::long() { 1_000 } else { 100 };
     for round in 1..rounds {
@@ -205,6 +227,7 @@ fn churn_leaves_nothing_behind() {
         assert_eq!(c.start(from, &names(round)).status, Status::Ok);
         assert_eq!(c.stop(to, &names(round - 1)).status, Status::Ok);
     }
+
     c.settle();
     c.run_for_secs(4);
     for (node, before) in c.up().iter().zip(before) {
@@ -215,6 +238,7 @@ fn churn_leaves_nothing_behind() {
         // An end prints in less than 128 bytes, and a reason in 8.
         assert!(ends.len() <= 8_192 * 128, "{node}: {} bytes of ends", ends.len());
         assert!(reasons.len() <= 65_536 * 8, "{node}: {} bytes of reasons", reasons.len());
+
         let now = c.state_size(node) - ends.len() - reasons.len();
         println!("{node}: {before} bytes, then {now}");
         assert!(now * 10 <= before * 12, "{node}: {before} bytes, then {now}");
@@ -228,14 +252,17 @@ fn partly_forgotten_node_rejoins() {
     for nodes in [3, 5] {
         let mut c = compacting_cluster(nodes);
         c.start("n2", &["a", "b", "c", "d", "e", "f"]);
+
         let rest: Vec<String> = c.up().into_iter().skip(1).collect();
         for node in rest.iter() {
             c.cut("n1", node);
         }
+
         c.run_for_secs(20);
         c.stop("n2", &["a"]);
         c.declare("n3", &["there"]);
         assert_eq!(c.forget("n1", "n3"), Ok(()));
+
         c.run_for_secs(ROUNDS);
         c.heal();
         c.settle();
@@ -255,6 +282,7 @@ fn assert_runs_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
         assert_eq!(pids.iter().filter(|pid| pid.node.as_str() != forgotten).count(), pids.len(), "{child}");
         assert_eq!(pids.len(), 1, "{child}");
     }
+
     c.crash(forgotten);
     c.boot(forgotten);
     c.settle();
@@ -268,11 +296,13 @@ fn newcomer_ignores_a_forgotten_node() {
     for node in ["n1", "n2", "n3"].iter() {
         c.boot(node);
     }
+
     c.settle();
     c.start("n1", &["a", "b", "c", "d", "e", "f"]);
     c.partition(&[&["n1", "n2"], &["n3"]]);
     c.run_for_secs(20);
     assert_eq!(c.forget("n1", "n3"), Ok(()));
+
     c.run_for_secs(ROUNDS);
     c.heal();
     c.run_for_secs(10);

@@ -22,6 +22,7 @@ fn scaled_down(disks: bool) -> Cluster {
         c.leave(node);
         c.run_for_secs(1);
     }
+
     c
 }
 
@@ -40,6 +41,7 @@ fn disks_remember_a_leaver() {
     for node in ["n1", "n2"] {
         c.crash(node);
     }
+
     for node in ["n1", "n2", "n3"] {
         c.boot(node);
     }
@@ -53,11 +55,13 @@ fn members_pass_a_leaver_on() {
     for node in ["n1", "n2", "n3", "n4", "n5"] {
         c.boot(node);
     }
+
     c.settle();
     c.leave("n5");
     c.roll_out(&["n4", "n3", "n2", "n1"], None);
     c.boot("n6");
     c.run_for_secs(25);
+
     let margin = c.hub("n1").unwrap().margin().unwrap();
     assert_eq!((margin.needed, margin.spare(), margin.absent), (3, 2, vec![]));
 }
@@ -78,6 +82,7 @@ fn hasty_roll_loses_no_child() {
                 c.boot(&node);
                 c.run_for(Duration::from_millis(pace));
             }
+
             c.run_for_secs(20);
             assert_eq!(c.declared("n1"), 50, "{nodes} nodes under {partition}, {pace} ms apart");
             c.assert_converged();
@@ -92,6 +97,7 @@ fn last_node_does_not_wait_for_processes_that_have_ended() {
     c.leave("n1");
     c.crash("n2");
     c.settle();
+
     let took = c.leave_together(&["n3"], Duration::ZERO);
     assert!(took < Duration::from_millis(100), "{took:?}");
 }

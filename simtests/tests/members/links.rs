@@ -12,6 +12,7 @@ fn congestions(pause: Duration) -> [u64; 2] {
     let mut c = Cluster::new(2);
     c.start("n1", &["c0"]);
     c.settle();
+
     let sender = if c.owners("n1", "c0") == ["n1"] { "n2" } else { "n1" };
     for operation in 1_000..1_064_u64 {
         let mut payload = operation.to_le_bytes().to_vec();
@@ -21,6 +22,7 @@ fn congestions(pause: Duration) -> [u64; 2] {
         c.ask(sender, Request::Cast { hub, to, payload: payload.into() });
         c.run_for(pause);
     }
+
     c.run_for_secs(1);
     c.call(sender, "c0").unwrap();
     ["congestion", "link_drained"].map(|counter| c.counted(counter))

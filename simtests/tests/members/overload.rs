@@ -16,6 +16,7 @@ fn cluster(running: usize) -> Cluster {
         hub.barrier_timeout = usual.barrier_timeout;
         hub.partition = Partition::Divergence;
     });
+
     c.cost_of(|c| c.boot_in_turn(running));
     c
 }
@@ -62,6 +63,7 @@ fn sudden_growth_on_slow_hosts_drops_no_node() {
     for node in 4..=NODES {
         c.boot(&format!("n{node}"));
     }
+
     c.run_for_secs(30);
     assert_no_drops(&c, &[]);
     c.assert_converged();
@@ -72,15 +74,18 @@ fn sudden_growth_on_slow_hosts_drops_no_node() {
 fn storm_ends_with_the_overload() {
     let mut c = cluster(NODES);
     let calm = c.frames_at_rest();
+
     for node in c.up().iter() {
         c.slow(node, Duration::from_millis(100));
     }
     c.crash("n2");
     c.run_for_secs(40);
+
     for node in c.up().iter() {
         c.slow(node, Duration::ZERO);
     }
     c.settle();
+
     let after = c.frames_at_rest();
     assert!(after <= 2 * calm, "{calm} frames before, {after} after");
     c.assert_converged();

@@ -11,10 +11,12 @@ fn saved() -> Cluster {
     let mut c = Cluster::new(3);
     c.start("n1", &["a", "b", "c", "d", "e", "f"]);
     assert_eq!(c.stop("n2", &["f"]).status, Status::Ok);
+
     c.settle();
     for node in NODES.iter() {
         c.save(node);
     }
+
     c
 }
 
@@ -37,9 +39,11 @@ fn a_whole_cluster_comes_back_with_its_children() {
         assert_eq!(c.declared(node), 5, "{node}");
         assert!(c.lookup(node, "f").is_none());
     }
+
     c.assert_converged();
     // A restored child can be stopped like any other, and stays stopped.
     assert_eq!(c.stop("n3", &["a"]).status, Status::Ok);
+
     c.crash("n1");
     c.boot("n1");
     c.settle();
@@ -65,11 +69,13 @@ fn old_disk_restores_no_stopped_child() {
     c.crash("n3");
     c.run_for_secs(5);
     assert_eq!(c.stop("n1", &["a", "b"]).status, Status::Ok);
+
     c.start("n2", &["g"]);
     c.boot("n3");
     c.settle();
     assert_eq!(c.declared("n3"), 4);
     assert!(c.lookup("n3", "a").is_none() && c.lookup("n3", "g").is_some());
+
     c.assert_converged();
     // A stopped child also stays stopped if all nodes restart and only one disk, n2's, records the stop.
     c.stop("n1", &["c"]);
@@ -87,6 +93,7 @@ fn disk_of_compacted_incarnation_is_harmless() {
     c.start("n3", &["a", "b"]);
     c.settle();
     c.save("n3");
+
     for at in 0..4 {
         c.crash("n3");
         c.boot("n3");
@@ -95,6 +102,7 @@ fn disk_of_compacted_incarnation_is_harmless() {
         assert_eq!(c.stop("n1", &[format!("x{at}")]).status, Status::Ok);
     }
     assert_eq!(c.stop("n1", &["a"]).status, Status::Ok);
+
     c.run_for_secs(16);
     c.crash("n3");
     c.boot_with_older_clock("n3");
@@ -110,11 +118,14 @@ fn a_lone_node_waits_for_the_others() {
     for node in NODES.iter() {
         c.crash(node);
     }
+
     c.boot("n1");
     c.run_for_secs(8);
     assert_eq!((c.declared("n1"), c.placed().len()), (5, 0), "it is within the grace");
+
     c.run_for_secs(3);
     assert_eq!(c.placed().len(), 5, "the grace has expired");
+
     c.boot("n2");
     c.boot("n3");
     c.settle();

@@ -11,11 +11,13 @@ fn survives(nodes: usize, arrange: impl Fn(&mut Cluster), setting: Option<u8>) {
     c.start("n1", &CHILDREN);
     c.settle();
     arrange(&mut c);
+
     for turn in 0..nodes {
         let mut order = NODES[..nodes].to_vec();
         order.rotate_left(turn);
         c.roll_out(&order, setting);
         c.settle();
+
         for node in &order {
             assert_eq!(c.declared(node), CHILDREN.len(), "{node} of {nodes}, in the order {order:?}");
         }
@@ -42,6 +44,7 @@ fn restart_of_seedless_node_loses_nothing() {
             c.joins(node, &["n1"]);
         }
     };
+
     for nodes in 2..=5 {
         survives(nodes, first_only, None);
     }

@@ -50,6 +50,7 @@ fn node_killed_during_its_leave_joins_again() {
         c.ask("n1", Request::Leave { deadline: Duration::from_secs(10) });
         c.run_for(pause);
         assert_eq!(c.up().len(), 5, "n1 is still leaving");
+
         c.crash("n1");
         c.boot("n1");
         c.settle();
@@ -73,11 +74,13 @@ fn old_incarnation_leaves_before_the_new_one_joins() {
     assert_recovers(|c, pause| {
         c.settle();
         let seen = c.hooks("n5").count();
+
         // No socket closes, so the members learn of the loss only after the restart.
         c.switch_off("n2");
         c.run_for(pause);
         c.boot("n2");
         c.settle();
+
         let events = c.hooks("n5").skip(seen).filter_map(|event| match event {
             HookEvent::PreNodeLeave { node } if node.node.as_str() == "n2" => Some("leave"),
             HookEvent::PreNodeJoin { node } if node.node.as_str() == "n2" => Some("join"),
@@ -93,6 +96,7 @@ fn last_hook_of_a_node_that_returns_during_a_redistribution_is_its_join() {
     c.start("n1", &CHILDREN);
     c.settle();
     let seen = c.hooks("n1").count();
+
     // The stalled member marks no view, so one redistribution covers both changes.
     c.pause("n3", Duration::from_millis(500));
     for act in [Steer::Drain { deadline: Duration::from_secs(10) }, Steer::Undrain] {
@@ -100,6 +104,7 @@ fn last_hook_of_a_node_that_returns_during_a_redistribution_is_its_join() {
         c.run_for(Duration::from_millis(100));
     }
     c.settle();
+
     let events = c.hooks("n1").skip(seen).filter_map(|event| match event {
         HookEvent::PreNodeJoin { .. } => Some("returns"),
         HookEvent::PostNodeLeave { .. } => Some("left"),

@@ -63,17 +63,20 @@ fn slow_members_drop_no_survivor_of_several_crashes() {
         hub.synchronization = usual.synchronization;
         hub.barrier_timeout = usual.barrier_timeout;
     });
+
     c.cost_of(|c| c.boot_in_turn(NODES));
     c.start("n1", &(0..100).map(|child| format!("c{child}")).collect::<Vec<_>>());
     c.run_for_secs(2);
     let nodes = c.up();
     let (survivors, victims) = nodes.split_at(NODES - 4);
+
     for node in nodes.iter() {
         c.slow(node, Duration::from_millis(16));
     }
     for node in victims.iter() {
         c.crash(node);
     }
+
     c.run_for_secs(60);
     for node in survivors {
         assert_eq!(c.hooks(node).filter(|hook| hook.kind() == HookKind::PreNodeLeave).count(), victims.len(), "{node}");

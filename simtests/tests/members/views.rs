@@ -11,10 +11,12 @@ use process_hub_simtests::decisions::*;
 fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);
     script.set("partition", "static:3:startup-confirm");
+
     let nodes = ["n1", "n2", "n3", "n4"];
     for node in nodes {
         script.at(0).boot(node);
     }
+
     for node in ["n3", "n4"] {
         script.at(10_000_000).crash(node);
         script.at(10_000_000).boot(node);
@@ -22,6 +24,7 @@ fn reset_applies_after_its_epoch_arrived() {
     for node in ["n3", "n4"] {
         script.at(20_000_000).slow_link("n1", node, 500);
     }
+
     script.at(21_000_000).act(Act::ResetSize { host: 0, size: 4 });
     for node in ["n3", "n4"] {
         script.at(25_000_000).slow_link("n1", node, 1);
@@ -40,6 +43,7 @@ fn survivor_serves_after_a_reset_to_one() {
     script.at(40_000_000).crash("n2").crash("n3");
     script.at(70_000_000).act(Act::ResetSize { host: 0, size: 1 });
     script.at(100_000_000).start("n1", &["c0"]).until(110_000_000);
+
     let report = process_hub_simtests::replay(script.decisions(), false).unwrap();
     assert_eq!(report.violations, []);
     assert!(report.checked["LOCKED"] > 0, "the child has not started");
@@ -57,6 +61,7 @@ fn silent_member_does_not_block_comparisons() {
     script.at(0).boot("n1");
     script.at(0).boot("n2");
     script.at(2944000).cut("n1", "n4");
+
     script.at(2944000).act(Act::Start {
         host: 1,
         children: vec![Declared { child: 0, version: 26, restart: Restarts::Temporary, tagged: true }],
@@ -66,6 +71,7 @@ fn silent_member_does_not_block_comparisons() {
         rollback: false,
         mapped: 0,
     });
+
     script.at(2944000).cut("n2", "n1");
     script.at(2944000).boot("n4");
     script.at(3055000).heal_without(&["n1", "n2"], &[], &[]);

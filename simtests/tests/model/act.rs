@@ -151,6 +151,7 @@ impl Cluster {
         let Some(ask) = self.scenario.script.get(state.asked).copied() else { return };
         let id = RequestId(state.asked as u64);
         state.asked += 1;
+
         let hub = self.scenario.config.id.clone();
         let child = |name: &str| ChildId::new(name).unwrap();
         let patient = Duration::from_secs(24 * 3_600);
@@ -167,6 +168,7 @@ impl Cluster {
                 options: StopOptions { timeout: patient, ..StopOptions::default() },
             },
         };
+
         self.feed(state, ask.at(), HubInput::Request { id, request });
     }
 
@@ -175,6 +177,7 @@ impl Cluster {
         state.boots[at] = Boot(state.boots[at].0 + 1);
         let boot = state.boots[at];
         state.nodes[at] = Some(self.boot(at, boot, false));
+
         for other in (0..NODES).filter(|other| *other != at) {
             state.linked[at][other] = true;
             state.linked[other][at] = true;
@@ -183,6 +186,7 @@ impl Cluster {
             // new one.
             state.peer_status[other][at] = PeerStatus::Down;
             state.wires.remove(&(other, at));
+
             // The previous incarnation's last messages get a separate queue, so they may arrive at any time.
             if let Some(late) = state.wires.remove(&(at, other)) {
                 state.wires.insert((at + NODES, other), late);
@@ -195,6 +199,7 @@ impl Cluster {
         let Some(side) = &state.nodes[at] else { return };
         let mut hub = Hub::clone(&side.hub);
         let mut host = Instances::clone(&side.host);
+
         let mut now = side.now;
         let soon = now + SOON;
         let mut next = Some((now, input));
@@ -207,7 +212,9 @@ impl Cluster {
                 state.broken.insert("LOCAL, ROBUST");
                 return;
             }
+
             self.carry_out(state, at, &hub, outputs);
+
             // Acknowledgements stay deferred only while a row may come to carry them, or no state would be at rest.
             let mut instances = state.nodes[at].iter().flat_map(|side| side.instances.values());
             if instances.all(|instance| instance.phase != InstancePhase::Starting) {
@@ -215,6 +222,7 @@ impl Cluster {
             }
             next = hub.next_timeout().filter(|due| *due <= soon).map(|due| (due, HubInput::Tick));
         }
+
         self.note_removed(state, at, &hub);
         if let Some(side) = &mut state.nodes[at] {
             side.advance(hub, host, now);
@@ -229,6 +237,7 @@ impl Cluster {
             side.sees = sees;
         }
         self.prune_shared_views(state);
+
         let locked = hub.is_locked();
         for output in outputs {
             match output {
@@ -272,6 +281,7 @@ impl Cluster {
         {
             state.broken.insert("UNDONE");
         }
+
         let Some(other) = (0..NODES).find(|&other| node(other) == to.node) else { return };
         if state.linked[at][other] && state.nodes[other].is_some() {
             let letter = InFlight::new(body, (to.boot, state.boots[at]));
@@ -289,10 +299,12 @@ impl Cluster {
         if elsewhere >= self.copies() {
             state.broken.insert("COLD");
         }
+
         let Some(side) = &mut state.nodes[at] else { return };
         if side.removed.contains(child) {
             state.broken.insert("UNDONE");
         }
+
         let instance = Instance {
             child: child.clone(),
             phase: InstancePhase::Starting,
@@ -300,6 +312,7 @@ impl Cluster {
             shared_view: beside,
             active_shared_view: beside,
         };
+
         side.instances.insert(sequence, instance);
         if role == Role::Active && self.has_one_active() {
             self.activate(state, at, sequence);
@@ -311,6 +324,7 @@ impl Cluster {
         let beside = mutual(state, at);
         let Some(mine) = instance(state, at, sequence) else { return };
         mine.active_shared_view = beside;
+
         let child = mine.child.clone();
         let other_active = state.alive().filter(|(other, _)| *other != at).any(|(_, side)| {
             let mut copies = side.instances_of(&child);
@@ -384,6 +398,7 @@ fn break_links(state: &mut State, at: usize, both: bool) {
         if both {
             state.wires.remove(&(at, other));
         }
+
         for (a, b) in [(at, other), (other, at)] {
             if state.peer_status[a][b] == PeerStatus::Up {
                 state.peer_status[a][b] = PeerStatus::Broken;

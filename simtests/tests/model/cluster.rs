@@ -63,6 +63,7 @@ impl Scenario {
         // Disable the periodic registry comparisons, since they would never end. Nodes still compare their registries
         // when they exchange hello messages.
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(300 * 24 * 3_600) };
+
         Self {
             config,
             up: NODES,
@@ -110,25 +111,30 @@ impl Cluster {
             agenda: VecDeque::new(),
             broken: BTreeSet::new(),
         };
+
         let mut cluster = Self { children: named.collect(), initial: state.clone(), scenario };
         let mut state = state;
         for at in 0..cluster.scenario.up {
             state.nodes[at] = Some(cluster.boot(at, Boot(1), at == 0));
         }
+
         for (a, b) in pairs() {
             if state.nodes[a].is_some() && state.nodes[b].is_some() {
                 cluster.apply(&mut state, Action::Meet { at: a, with: b });
             }
         }
+
         cluster.run_to_rest(&mut state);
         let script = std::mem::take(&mut cluster.scenario.script);
         cluster.scenario.script.clone_from(&cluster.scenario.before);
+
         while state.asked < cluster.scenario.script.len() {
             cluster.apply(&mut state, Action::Ask);
             cluster.run_to_rest(&mut state);
         }
         cluster.scenario.script.extend(script);
         assert!(state.broken.is_empty(), "before anything has happened: {:?}", state.broken);
+
         state.budget = Budget { delays: cluster.scenario.delays.unwrap_or(0), ..cluster.scenario.budget };
         cluster.update_agenda(&mut state);
         cluster.initial = state;
@@ -147,6 +153,7 @@ impl Cluster {
             if self.is_calm(state) {
                 return;
             }
+
             let event = self.reports(state).into_iter().next();
             let message = state.wires.keys().next().map(|&(from, to)| Action::Deliver { from, to });
             let next = message.or(event).unwrap_or_else(|| {
@@ -171,6 +178,7 @@ impl Cluster {
         if self.scenario.delays.is_none() {
             return;
         }
+
         let mut due: Vec<Action> = self.reports(state);
         due.extend(
             state
@@ -179,6 +187,7 @@ impl Cluster {
                 .filter(|(from, _)| *from < NODES)
                 .map(|&(from, to)| Action::Deliver { from, to }),
         );
+
         self.membership_events(state, &mut due);
         state.agenda.retain(|action| due.contains(action));
         for action in due {
@@ -196,6 +205,7 @@ impl Cluster {
             actions.extend(self.reports(state));
             return self.membership_events(state, actions);
         }
+
         actions.extend(state.agenda.front());
         let late = state.wires.keys().filter(|(from, _)| *from >= NODES);
         actions.extend(late.map(|&(from, to)| Action::Deliver { from, to }));
@@ -216,6 +226,7 @@ impl Cluster {
                 }
             }
         }
+
         reports
     }
 
@@ -227,6 +238,7 @@ impl Cluster {
             if state.budget.repeats > 0 {
                 actions.push(Action::Repeat { from, to });
             }
+
             if state.budget.overtakes > 0 && letters.len() > 1 {
                 actions.push(Action::Overtake { from, to });
             }
@@ -242,16 +254,19 @@ impl Cluster {
             if left.crashes > 0 && self.scenario.crashable.contains(&at) {
                 actions.push(Action::Crash { at });
             }
+
             let linked = (0..NODES).any(|other| other != at && state.nodes[other].is_some() && state.linked[at][other]);
             if left.cuts > 0 && linked && self.scenario.cuttable.contains(&at) {
                 actions.push(Action::Cut { at });
             }
         }
+
         for at in 0..NODES {
             if left.restarts > 0 && state.nodes[at].is_none() {
                 actions.push(Action::Boot { at });
             }
         }
+
         if pairs().any(|(a, b)| state.is_parted(a, b)) {
             actions.push(Action::Heal);
         }
@@ -263,6 +278,7 @@ impl Cluster {
             if state.nodes[at].is_none() {
                 continue;
             }
+
             let reachable = state.nodes[with].is_some() && state.linked[at][with];
             match state.peer_status[at][with] {
                 PeerStatus::Up => {}
@@ -300,8 +316,10 @@ impl Model for Cluster {
         if !state.broken.is_empty() {
             return;
         }
+
         self.progress_actions(state, actions);
         self.message_faults(state, actions);
+
         let next = self.scenario.script.get(state.asked);
         if next.is_some_and(|ask| state.nodes[ask.at()].is_some()) {
             actions.push(Action::Ask);
@@ -324,6 +342,7 @@ impl Model for Cluster {
                 .iter()
                 .map(|(name, holds)| Property::sometimes(name, *holds)),
         );
+
         properties
     }
 }

@@ -81,7 +81,9 @@ pub(crate) fn compare(target: &str, name: &str, count: usize) {
     if large() {
         return;
     }
+
     static FILE: Mutex<()> = Mutex::new(());
+
     let _one_at_a_time = FILE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut counts = read(target);
     if writes() {
@@ -89,6 +91,7 @@ pub(crate) fn compare(target: &str, name: &str, count: usize) {
         let lines: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}\n")).collect();
         return std::fs::write(file(target), lines.concat()).unwrap();
     }
+
     assert_eq!(
         counts.get(name),
         Some(&count),

@@ -71,6 +71,7 @@ fn is_right(cluster: &Cluster, state: &State) -> bool {
     if digests.len() > 1 {
         return true;
     }
+
     let owners = |side: &LiveNode, child| side.hub.owners(child).len();
     state.alive().all(|(_, side)| {
         cluster.children.iter().all(|child| {
@@ -104,5 +105,6 @@ fn active(state: &State, child: &ChildId) -> usize {
             .filter(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active)
             .count()
     };
+
     state.alive().map(|(_, side)| active(side)).sum()
 }

@@ -46,6 +46,7 @@ fn component(graph: &Graph, node: usize) -> u32 {
         if next == reached {
             return reached;
         }
+
         reached = next;
     }
 }
@@ -124,6 +125,7 @@ fn counting_direct_neighbours_is_unsafe() {
             })
             .count()
     };
+
     // With three nodes, the three path graphs fail. With four, the three rings fail, as do the six graphs that lack one
     // link.
     assert_eq!([1, 2, 3, 4, 5].map(fails), [0, 0, 3, 3 + 6, 597]);
@@ -142,6 +144,7 @@ fn any_two_leases_share_a_granter() {
             .filter(|rule| is_safe(rule, nodes))
             .filter_map(|rule| grants(rule, nodes))
             .collect();
+
         for graph in directed(nodes as usize) {
             let both_ways = |node: usize| {
                 (0..nodes as usize)
@@ -149,6 +152,7 @@ fn any_two_leases_share_a_granter() {
                     .fold(0, |set, at| set | 1 << at)
                     & graph[node]
             };
+
             let granters: Vec<u32> = (0..nodes as usize).map(both_ways).collect();
             for needed in &safe {
                 let held: Vec<u32> = granters.iter().copied().filter(|set| set.count_ones() >= *needed).collect();

@@ -10,6 +10,7 @@ use crate::scenarios::{CHILD_OF_N3, crash_and_restart, stopped_across_a_cut};
 fn finds(defect: Sabotage, mut scenario: Scenario) -> (&'static str, usize) {
     scenario.config.sabotage = Some(defect);
     scenario.sometimes.clear();
+
     let failed = HasDiscoveries::AnyFailures;
     let checker = Cluster::new(scenario)
         .checker()
@@ -17,12 +18,14 @@ fn finds(defect: Sabotage, mut scenario: Scenario) -> (&'static str, usize) {
         .finish_when(failed)
         .spawn_bfs()
         .join();
+
     let mut found: Vec<_> = checker
         .discoveries()
         .into_iter()
         .map(|(name, path)| (name, path.into_actions()))
         .collect();
     found.sort_by_key(|(name, actions)| (actions.len(), *name));
+
     let (name, actions) = found.into_iter().next().expect("the defect is found");
     println!("{defect:?}: {name}, after {} steps: {actions:?}", actions.len());
     (name, actions.len())

@@ -29,11 +29,14 @@ fn check(name: &str, scenario: Scenario) {
         .target_state_count(limit.unwrap_or(0))
         .spawn_dfs()
         .join();
+
     if limit.is_some() {
         return counts::assert_no_counterexample(&checker);
     }
+
     checker.assert_properties();
     println!("{name}: {} states, {} transitions", checker.unique_state_count(), checker.state_count());
+
     // With the `sabotage` feature hubs have extra state, so the counts differ.
     if !cfg!(feature = "sabotage") {
         counts::compare("model", name, checker.unique_state_count());
@@ -165,6 +168,7 @@ fn a_stop_while_the_owner_crashes() {
         sometimes: sometimes.into(),
         ..starts(CHILD_OF_N3)
     };
+
     check("stop, crash of the owner, a loss, all orders", scenario);
 }
 
@@ -205,6 +209,7 @@ fn stop_survives_crash_and_partition() {
             healed && over && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
         }),
     ];
+
     let left = Budget { crashes: 1, cuts: 1, losses: u8::from(large()), ..Budget::default() };
     let crashable = vec![2];
     let cuttable = vec![0];
@@ -217,6 +222,7 @@ fn stop_survives_crash_and_partition() {
         sometimes: sometimes.into(),
         ..starts(CHILD_OF_N3)
     };
+
     check("stop, crash of the owner, another cut off", scenario);
 }
 
@@ -228,6 +234,7 @@ fn a_child_is_started_behind_a_cut() {
             state.budget.cuts == 0 && at_rest(state) && serves(state, 0) && !serves(state, 2)
         }),
     ];
+
     let scenario = Scenario {
         before: vec![],
         script: vec![Ask::Start(2, CHILD_OF_N1)],
@@ -249,9 +256,11 @@ fn join_races_with_a_stop() {
                         .any(|copy| matches!(copy.phase, InstancePhase::Ending { .. }))
                 })
             };
+
             state.asked == 1 && (ends(0) || ends(1)) && state.nodes[2].is_some()
         }),
     ];
+
     let left = Budget { restarts: 1, ..Budget::default() };
     let script = vec![Ask::Stop(1, CHILD_OF_N3)];
     check(
@@ -326,6 +335,7 @@ fn replica_is_promoted_after_a_crash() {
         sometimes: sometimes.into(),
         ..starts(CHILD_OF_N3)
     };
+
     check("active and passive, crash, a loss, a timer", pair(scenario));
 }
 
@@ -340,6 +350,7 @@ fn one_copy_stays_active_after_heal() {
             state.budget.cuts == 0 && met && at_rest(state)
         }),
     ];
+
     let left = Budget { cuts: 1, ..Budget::default() };
     let scenario = Scenario {
         budget: left,
@@ -360,6 +371,7 @@ fn nothing_starts_without_a_quorum() {
             state.nodes[2].as_ref().is_some_and(|side| side.hub.is_locked()) && holds(0) && holds(1)
         }),
     ];
+
     let left = Budget { cuts: 1, wakes: 1, ..Budget::default() };
     let mut scenario = Scenario {
         budget: left,
@@ -369,6 +381,7 @@ fn nothing_starts_without_a_quorum() {
         script: vec![Ask::Start(2, CHILD_OF_N1)],
         ..starts(CHILD_OF_N3)
     };
+
     scenario.config.partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     check("static quorum, cut, start, a timer", scenario);
 }

@@ -86,6 +86,7 @@ impl LiveNode {
                 (false, false) => InstancePhase::Starting,
             };
         }
+
         self.fingerprint = print::of_hub(&hub, now);
         self.hub = Arc::new(hub);
         self.host = Arc::new(host);
@@ -179,6 +180,7 @@ impl Hash for State {
                 .map(|side| (side.fingerprint, &side.instances, &side.removed))
                 .hash(hasher);
         }
+
         (self.boots, self.linked, self.peer_status, self.budget).hash(hasher);
         for (ends, letters) in &self.wires {
             ends.hash(hasher);

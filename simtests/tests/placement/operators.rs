@@ -17,6 +17,7 @@ fn lone_drained_node_takes_mapped_children() {
         script.at(0).boot("n1");
         script.at(1000).boot("n2");
         script.at(1_000_000).act(empty);
+
         // Children that are mapped to n1 may have to wait until n1 can take children again.
         let children = (0..4).map(|child| Declared { child, version: 1, restart: Restarts::Permanent, tagged: false });
         script.at(1_600_000).act(Act::Start {
@@ -28,6 +29,7 @@ fn lone_drained_node_takes_mapped_children() {
             rollback: false,
             mapped: 1,
         });
+
         script.at(2_000_000).heal_without(&["n1"], &[], &["n2"]);
         script.assert_holds();
     }

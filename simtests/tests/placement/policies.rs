@@ -95,6 +95,7 @@ fn some_act() -> impl Strategy<Value = Act> {
         to: node_id(to),
         timeout: Duration::from_secs(1),
     });
+
     prop_oneof![
         6 => (0..NODES, steer).prop_map(|(at, act)| Act::Steer(at, act)),
         3 => (0..NODES, moves).prop_map(|(at, act)| Act::Steer(at, act)),
@@ -116,6 +117,7 @@ fn some_hub() -> impl Strategy<Value = (Distribution, Redundancy, Migration)> {
         balancer,
         Distribution::Custom(Arc::new(InTurn)),
     ];
+
     let one = (
         Just(Redundancy::Singularity),
         select(vec![
@@ -126,12 +128,14 @@ fn some_hub() -> impl Strategy<Value = (Distribution, Redundancy, Migration)> {
             Migration::Autonomous,
         ]),
     );
+
     let several = select(vec![
         copies(2, Model::ActiveActive),
         copies(2, Model::ActivePassive),
         copies(3, Model::ActivePassive),
         Redundancy::Custom(Arc::new(Half)),
     ]);
+
     let several = (several, select(vec![Migration::cold_swap(), Migration::hot_swap()]));
     (select(distributions), prop_oneof![one, several])
         .prop_map(|(distribution, (redundancy, migration))| (distribution, redundancy, migration))
@@ -169,9 +173,11 @@ proptest! {
             hub.redundancy = redundancy;
             hub.migration = migration;
         });
+
         c.steer("n1", Steer::Labels(["fast"].into_iter().collect())).expect("it may have labels");
         c.steer("n2", Steer::Labels(["fast"].into_iter().collect())).expect("it may have labels");
         declare(&mut c, 0, 0b111_1111, guided, copies);
+
         for act in acts {
             match act {
                 Act::Steer(at, act) => drop(c.ask(&node(at), Request::Steer { hub: HubId::new("hub").expect("a name"), act })),
@@ -199,6 +205,7 @@ proptest! {
             }
             c.run_for(Duration::from_millis(300));
         }
+
         c.heal();
         let wants = c.pending_grants_when_idle();
         prop_assert!(wants.is_empty(), "{wants:#?}");

@@ -49,11 +49,13 @@ fn i8_a_copy_on_every_node() {
     let started = c.start("n1", &children);
     assert_eq!(started.status, Status::Ok);
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 6), "answered before all copies are up");
+
     c.settle();
     for (child, nodes) in nodes_of(&c) {
         assert_eq!(nodes, c.up());
         assert_eq!(active(&c, &child).len(), 6);
     }
+
     for node in c.up() {
         let reported = c
             .hooks(&node)
@@ -61,9 +63,11 @@ fn i8_a_copy_on_every_node() {
             .count();
         assert_eq!(reported, 200 * 6, "{node}");
     }
+
     c.assert_converged();
     let stopped = c.stop("n4", &children);
     assert!(stopped.stopped.iter().all(|(_, nodes)| nodes.len() == 6), "every host confirms");
+
     c.settle();
     c.assert_converged();
 }
@@ -75,13 +79,16 @@ fn i14_copies_spread_when_nodes_come() {
     let mut c = Cluster::unbooted(6, copies(Factor::Copies(2), Model::ActiveActive));
     c.boot("n1");
     c.settle();
+
     let children = names("c", 200);
     let started = c.start("n1", &children);
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 1), "there is one node");
+
     for node in 2..=6 {
         c.boot(&format!("n{node}"));
     }
     c.settle();
+
     for (child, nodes) in nodes_of(&c) {
         assert_eq!(nodes, owners_of(&c, &child));
         assert_eq!(nodes.len(), 2);
@@ -96,6 +103,7 @@ fn i17_one_of_four_is_active() {
     let children = names("c", 200);
     let started = c.start("n2", &children);
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 4));
+
     c.settle();
     for child in &children {
         assert_eq!(nodes_of(&c)[child], owners_of(&c, child));
@@ -115,12 +123,14 @@ fn the_survivor_of_two_is_promoted() {
     let children = names("c", 50);
     c.start("n1", &children);
     c.settle();
+
     let tokens: BTreeMap<_, _> = children
         .iter()
         .map(|child| (child, c.lookup("n2", child).expect("declared").placements[0].token.clone()))
         .collect();
     assert!(children.iter().any(|child| active(&c, child) == ["n1"]));
     assert!(children.iter().any(|child| active(&c, child) == ["n2"]));
+
     c.crash("n1");
     c.settle();
     for child in &children {
@@ -139,6 +149,7 @@ fn hosting_node_reports_role_changes() {
     let children = names("c", 20);
     c.start("n1", &children);
     c.settle();
+
     let reported = |c: &Cluster, node: &str| -> Vec<(String, Role)> {
         c.hooks(node)
             .filter_map(|event| match event {
@@ -150,22 +161,27 @@ fn hosting_node_reports_role_changes() {
             })
             .collect()
     };
+
     c.partition(&[&["n1"], &["n2"]]);
     c.run_for_secs(20);
+
     let mut promoted: Vec<String> = ["n1", "n2"]
         .iter()
         .flat_map(|node| reported(&c, node))
         .map(|(id, _)| id)
         .collect();
     promoted.sort();
+
     let mut expected = children.clone();
     expected.sort();
     for child in &expected {
         assert!(promoted.contains(child), "{child} was promoted on the side that lacked its active copy");
     }
+
     let before = (reported(&c, "n1").len(), reported(&c, "n2").len());
     c.heal();
     c.settle();
+
     let since = reported(&c, "n1")
         .split_off(before.0)
         .into_iter()
@@ -176,6 +192,7 @@ fn hosting_node_reports_role_changes() {
             id
         })
         .collect();
+
     stepped_back.sort();
     assert_eq!(stepped_back, expected);
     c.assert_converged();
@@ -189,12 +206,15 @@ fn the_active_copy_stays_where_it_is() {
         c.boot(node);
     }
     c.settle();
+
     let children = names("c", 100);
     c.start("n1", &children);
     c.settle();
+
     let before: BTreeMap<_, _> = children.iter().map(|child| (child, active(&c, child))).collect();
     c.boot("n4");
     c.settle();
+
     let mut stayed = 0;
     for child in &children {
         let owners = c.owners("n1", child);
@@ -216,12 +236,14 @@ fn heal_demotes_one_of_two_active_copies() {
     c.settle();
     c.partition(&[&["n1", "n2"], &["n3", "n4"]]);
     c.run_for_secs(15);
+
     for child in &children {
         let active = active(&c, child);
         let left = active.iter().filter(|node| ["n1", "n2"].contains(&node.as_str())).count();
         assert_eq!((left, active.len()), (1, 2), "{child}: {active:?}");
         assert!(c.call("n1", child).is_ok() && c.call("n4", child).is_ok());
     }
+
     c.heal();
     c.settle();
     for child in &children {
@@ -238,11 +260,13 @@ fn a_failed_copy_comes_back() {
     let children = names("c", 30);
     c.start("n1", &children);
     c.settle();
+
     for child in children.iter() {
         c.fail_child(child);
     }
     c.run_for_secs(1);
     c.settle();
+
     for child in &children {
         assert_eq!((active(&c, child).len(), c.roles(child).len()), (1, 3));
     }
@@ -258,6 +282,7 @@ fn a_leaver_is_replaced() {
     c.settle();
     c.leave("n3");
     c.settle();
+
     for (child, nodes) in nodes_of(&c) {
         assert_eq!(nodes, owners_of(&c, &child));
         assert!(!nodes.contains(&"n3".to_owned()) && nodes.len() == 2);

@@ -18,9 +18,11 @@ fn rest(c: &mut Cluster, node: &str) -> usize {
     c.run_for_secs(10);
     c.settle();
     c.assert_converged();
+
     let placed = c.placed();
     c.run_for_secs(5);
     assert_eq!(c.placed(), placed);
+
     placed.values().flatten().filter(|pid| pid.node.as_str() == node).count()
 }
 

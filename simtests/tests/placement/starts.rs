@@ -15,6 +15,7 @@ fn unawaited_request_is_answered_after_last_slice() {
     let options = StartOptions { wait: false, ..StartOptions::default() };
     assert_eq!(c.start_specs("n1", children, options), Ok(StartOutcome::Initiated));
     assert_eq!(c.declared("n1"), names.len());
+
     let hub = HubId::new("hub").expect("a name");
     let ids = names.map(|name| ChildId::new(name).expect("a name")).to_vec();
     let options = StopOptions { wait: false, ..StopOptions::default() };

@@ -24,16 +24,19 @@ fn move_target_waits_for_all_claims() {
     let owner = c.owners("n1", "a").remove(0);
     let others: Vec<String> = c.up().into_iter().filter(|node| *node != owner).collect();
     let mover = &others[0];
+
     let heir = &others[1];
     c.cut_one_way(&owner, heir);
     c.declare(mover, &["a"]);
     c.run_for(Duration::from_millis(20));
     assert_eq!(c.placed()["a"].len(), 1, "it runs at its owner, unknown to the target");
     let moved = c.ask(mover, migrate("a", heir));
+
     // The simulator's check COLD (see `simtests/README.md`) fails the test if the two copies run at the same time.
     c.run_for(Duration::from_millis(200));
     c.heal();
     assert!(matches!(c.answer(mover, moved), Reply::Steered(Ok(Steered::Migrated(pid))) if pid.node.as_str() == heir));
+
     c.settle();
     c.assert_converged();
 }
@@ -49,9 +52,11 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
     let mut c = Cluster::with(5, |hub| hub.migration = migration);
     c.start("n1", &["a"]);
     c.settle();
+
     let owner = c.owners("n1", "a").remove(0);
     let others: Vec<String> = c.up().into_iter().filter(|node| *node != owner).collect();
     let [a, b, x, y] = &others[..] else { panic!("there are five nodes") };
+
     c.partition(&[&[&owner], &[a, b], &[x, y]]);
     c.run_for_secs(20);
     c.crash(&owner);

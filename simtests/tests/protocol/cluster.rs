@@ -67,6 +67,7 @@ impl Cluster {
         // Record which nodes are still in touch before applying the effects: a node that drops a member may act on the
         // loss in the same step.
         self.truth.part(&self.nodes);
+
         for effect in effects {
             match effect {
                 Effect::Send { to, body } => self.send(at, to, body),
@@ -92,6 +93,7 @@ impl Cluster {
                 .iter()
                 .any(|message| matches!(message.body, Body::Listing(..)))
         };
+
         // If the receiver has dropped the sender, the message is lost, unless it begins a new stream or follows a
         // `Listing` in flight that begins one.
         let is_followed = begins(&body) || self.nodes[to].peers[from] == boot || begins_before();
@@ -114,6 +116,7 @@ impl Cluster {
             .any(|child| {
                 let mut known = node.declared[child];
                 let is_unknown = node.reports[other.at].claims[child].is_some_and(|claim| !known.has_seen(claim.start));
+
                 for message in self.wires.iter().flat_map(|wires| &wires[node.at]) {
                     match &message.body {
                         Body::Listing(_, declared) => known.merge(hub, &declared[child]),
@@ -121,6 +124,7 @@ impl Cluster {
                         _ => {}
                     }
                 }
+
                 let before = known;
                 known.merge(hub, &other.declared[child]);
                 known != before || is_unknown && hub.home(child, &node.view) == Some(node.at)

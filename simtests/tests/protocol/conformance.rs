@@ -19,6 +19,7 @@ fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
     let seeds = 0..counts::size(10, 40, 1000);
     let traces: BTreeMap<Trace, u64> = seeds.map(|seed| (beginning.clone().run(seed), seed)).collect();
     println!("{} different traces", traces.len());
+
     for (trace, seed) in &traces {
         if let Err(count) = trace.check(scenario) {
             panic!("seed {seed}: the model follows only the first {count} events of {trace:?}");

@@ -18,9 +18,11 @@ pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &
     } else {
         decision.place();
     }
+
     if hub.copies > 1 {
         decision.assign_roles();
     }
+
     decision.acts
 }
 
@@ -50,6 +52,7 @@ impl Decision<'_> {
         let replaced = if self.hub.hot { serving.len().min(wanted) - placed } else { 0 };
         self.end(&serving[placed + replaced..]);
         self.end(&self.misplaced(Phase::Waiting));
+
         let missing = wanted.saturating_sub(self.claims.len() - replaced);
         self.fill(missing, if replaced > 0 { Act::Replace } else { Act::Run });
     }
@@ -63,13 +66,16 @@ impl Decision<'_> {
         {
             return;
         }
+
         let mut serving = self.all(Phase::Serving);
         let standbys = self.all(Phase::Standby);
+
         if self.hub.leases {
             // At the end of a move, the old and the new copy are both reported as `Serving`. Under leases states are
             // never merged, so keep the newer copy, which ranks higher.
             serving.sort_by_key(|claim| Reverse(rank(claim)));
         }
+
         self.end(&self.misplaced(Phase::Waiting));
         match (&serving[..], self.targets.first()) {
             ([_, _, ..], _) => {
@@ -112,6 +118,7 @@ impl Decision<'_> {
         for (node, _) in self.all(Phase::Serving).into_iter().filter(|(_, claim)| claim.active).skip(1) {
             self.grant(node, Act::Demote);
         }
+
         let is_sound = |node: &&usize| self.claim(**node).is_none_or(|claim| claim.phase != Phase::Waiting);
         let serving: Vec<usize> = self.all(Phase::Serving).into_iter().map(|(node, _)| node).collect();
         // Do not delay the promotion until a misplaced copy is replaced: the replacement may never come up.
@@ -121,6 +128,7 @@ impl Decision<'_> {
         } else {
             self.targets.iter().find(is_sound)
         };
+
         if let Some(first) = first
             && serving.contains(first)
             && self.claims.iter().all(|(_, claim)| !claim.active)
@@ -158,6 +166,7 @@ impl Decision<'_> {
             .copied()
             .filter(|node| self.claim(*node).is_none())
             .collect();
+
         for node in free.into_iter().take(count) {
             self.grant(node, act);
         }

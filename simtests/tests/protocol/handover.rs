@@ -111,6 +111,7 @@ impl Node {
             None if self.claims(child).any(succeeds) => return self.end(child),
             None => true,
         };
+
         if resumes {
             self.instances[child].heir = None;
             self.renew_token(child);

@@ -24,6 +24,7 @@ impl Node {
         if hub.home(child, &self.view) != Some(self.at) || self.lease.locked {
             return;
         }
+
         let counts = |(_, claim): &(usize, Claim)| claim.phase != Phase::Waiting || hub.keeps(Rule::LastingClaims);
         let claims: Vec<_> = self.claims(child).filter(counts).collect();
         if self.complete
@@ -32,14 +33,17 @@ impl Node {
         {
             self.write(hub, child, self.declared[child].repin(wanted.start, self.at, &nodes), effects);
         }
+
         let decision = self.decision(hub, child, &claims);
         if !self.withdraw_others(child, &decision, effects) && hub.keeps(Rule::AwaitWithdrawals) {
             return;
         }
+
         for grant in decision {
             if !self.complete && !self.has_continuity(hub, &grant) {
                 continue;
             }
+
             if grant.to == self.at {
                 if self.can_carry_out(hub, &grant) {
                     self.carry_out(hub, &grant, effects);
@@ -63,6 +67,7 @@ impl Node {
             claim: self.reports[to].claim_without_token(child),
             act,
         };
+
         decide(hub, start, claims, &wanted.targets(claims))
             .into_iter()
             .map(grant)
@@ -81,6 +86,7 @@ impl Node {
             }
             is_clear &= withdrawn.is_none();
         }
+
         is_clear
     }
 
@@ -131,6 +137,7 @@ impl Node {
         }
         self.withdrawals = 0;
         self.grant_peers = Nodes::default();
+
         if hub.keeps(Rule::GrantViews) {
             self.received = [None; CHILDREN];
         }

@@ -82,6 +82,7 @@ impl Node {
         if in_my_view {
             lease.round.in_my_view.add(by);
         }
+
         if lease.round.granted.len() > NODES / 2 {
             lease.until = lease.until.max(lease.round.asked + LEASE);
             lease.locked &= now >= lease.until;
@@ -94,10 +95,12 @@ impl Node {
         if !hub.leases || self.lease.locked || now < self.lease.until {
             return;
         }
+
         self.lease.locked = true;
         self.lease.round.confirms = false;
         self.continuity = [false; CHILDREN];
         self.own_mut().term += 1;
+
         for child in 0..CHILDREN {
             self.unclaim(child);
         }

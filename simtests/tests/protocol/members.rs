@@ -99,6 +99,7 @@ impl Node {
         {
             self.end(child);
         }
+
         self.resolve_commit(hub, child, effects);
         let claim = self.own().claim_without_token(child);
         self.received[child].take_if(|grant| grant.claim != claim && hub.keeps(Rule::NamedClaims));

@@ -211,10 +211,12 @@ impl Node {
             self.begin_streams(hub, begins);
             self.mark(hub, now);
             self.complete_view(hub);
+
             for child in 0..hub.children {
                 self.reconcile(hub, child, &mut effects);
             }
         }
+
         self.send_changes(begins, &before, &mut effects);
         effects
     }
@@ -269,6 +271,7 @@ impl Node {
             Event::Tick => self.expire(hub, now),
             Event::Lease { by, in_my_view } => self.leased(now, by, in_my_view),
         }
+
         Nodes::default()
     }
 
@@ -289,6 +292,7 @@ impl Node {
                     self.reports[from].mark.members = [0; NODES];
                     self.lose_continuity(hub);
                 }
+
                 if !known {
                     self.reports[from] = Report::default();
                 }
@@ -303,6 +307,7 @@ impl Node {
                 }
                 self.joining = false;
                 self.peers[from] = message.boot;
+
                 if !self.streams.has(from) {
                     begins.add(from);
                 }
@@ -320,6 +325,7 @@ impl Node {
             Body::Withdrawn { view, number } if view == self.view => self.acknowledged(hub, from, number),
             Body::Withdrawn { .. } => {}
         }
+
         begins
     }
 
@@ -362,6 +368,7 @@ impl Node {
                 instance.published = None;
             }
         }
+
         let report = self.published();
         for to in 0..NODES {
             if begins.has(to) {
@@ -371,6 +378,7 @@ impl Node {
                 effects.push(Effect::Send { to, body: Body::Update(report) });
             }
         }
+
         effects.sort_by_key(|effect| match effect {
             Effect::Send { body: Body::Listing(..), .. } => 0,
             Effect::Send { body: Body::Declare { .. }, .. } => 1,

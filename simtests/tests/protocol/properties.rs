@@ -91,6 +91,7 @@ fn is_served(scenario: &Scenario, part: &[&Node], child: usize) -> bool {
         .filter_map(|node| Some((node.at, node.own().claims[child]?)))
         .collect();
     let Some(wanted) = part[0].wanted(hub, child) else { return claims.is_empty() };
+
     let active = claims.iter().filter(|(_, claim)| claim.active).count();
     claims
         .iter()

@@ -43,10 +43,12 @@ fn config(scenario: &Scenario) -> HubConfig {
     if let Migration::HotSwap { handover, .. } = &mut config.migration {
         *handover = scenario.hub.hands_over();
     }
+
     if scenario.hub.copies > 1 {
         let factor = Factor::Copies(scenario.hub.copies as u32);
         config.redundancy = Redundancy::Replication { factor, model: Model::ActivePassive, signal: Signal::None };
     }
+
     config
 }
 
@@ -93,6 +95,7 @@ impl<'a> RealCluster<'a> {
             budget: Budget::default(),
             seen: vec![],
         };
+
         for at in 0..NODES {
             real.input(at, HubInput::Tick);
         }
@@ -100,10 +103,12 @@ impl<'a> RealCluster<'a> {
             real.input(at, HubInput::MemberUp(member(other)));
         }
         real.run(0);
+
         if let Some(start) = scenario.runs {
             real.ask(0, u64::MAX, Ask::Start { at: 0, child: 0, start });
             assert_eq!(real.run(0).owners, scenario.first_owners());
         }
+
         Self { open: (0..scenario.script.len()).collect(), budget: scenario.budget, ..real }
     }
 
@@ -120,6 +125,7 @@ impl<'a> RealCluster<'a> {
                 2
             }
         };
+
         let mut last_event = self.now;
         for _ in 0..10_000 {
             let count = self.seen.len();
@@ -137,6 +143,7 @@ impl<'a> RealCluster<'a> {
                     .collect();
                 return Trace { events: std::mem::take(&mut self.seen), owners };
             }
+
             // Fire the timers that pace the core's batches. They are due in less than a millisecond.
             while self.fire_timer(self.now + Duration::from_millis(1)) {}
             if self.seen.len() > count {
@@ -171,11 +178,14 @@ impl<'a> RealCluster<'a> {
                 Some(Phase::Serving) if self.budget.failures > 0 => actions.push(Action::Fail(at, 0)),
                 _ => {}
             }
+
             if self.budget.crashes > 0 && self.scenario.crashable.contains(&at) {
                 actions.push(Action::Crash(at));
             }
+
             let suspects = (0..NODES).filter(|other| *other != at && self.budget.suspicions > 0);
             actions.extend(suspects.map(|other| Action::Suspect(at, other)));
+
             let can_ask = |which: &&usize| match self.scenario.script[**which] {
                 Ask::Start { at: node, .. } | Ask::Steer { at: node, .. } => node == at,
                 Ask::Stop { at: node, .. } => node == at && self.is_declared(hub),
@@ -183,6 +193,7 @@ impl<'a> RealCluster<'a> {
             };
             actions.extend(self.open.iter().filter(can_ask).map(|which| Action::Ask(*which, at)));
         }
+
         actions
     }
 
@@ -243,9 +254,11 @@ impl<'a> RealCluster<'a> {
                     Steer::Pause(true) => Steering::Pause,
                     Steer::Pause(false) => Steering::Resume,
                 };
+
                 Request::Steer { hub, act }
             }
         };
+
         self.input(at, HubInput::Request { id: RequestId(number), request });
     }
 
@@ -258,6 +271,7 @@ impl<'a> RealCluster<'a> {
             self.seen
                 .extend(after.and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));
             before = after;
+
             match output {
                 Output::Send(to, body) => {
                     self.wires[at][index(&to.node)].push_back(HubInput::Message { from: member(at), body });
@@ -273,6 +287,7 @@ impl<'a> RealCluster<'a> {
                 Output::Effect(_, Some(due)) => answers.extend(Instances::answer(due, Ok("state".into()))),
             }
         });
+
         for (_, sequence, event) in answers {
             self.input(at, HubInput::Child { sequence, event });
         }

@@ -120,6 +120,7 @@ impl Search {
             *mine = Memory { size: if is_next { theirs.size.max(both) } else { theirs.size }, ..theirs };
             node.stepped = false;
             node.unaware = node.leads & !(1 << at);
+
             if node.counts && mine.names >> at & 1 == 0 {
                 if self.keeps(Rule::JoinAgain) {
                     *node = Node { memory: *mine, ..Node::default() };
@@ -137,6 +138,7 @@ impl Search {
             change(&mut next);
             found.extend((next != cluster).then_some(next));
         };
+
         for (at, node) in cluster.nodes.into_iter().enumerate() {
             let me: Set = 1 << at;
             let memory = node.memory;
@@ -148,6 +150,7 @@ impl Search {
                     change(&|next| next.nodes[at].unaware &= !(1 << other));
                 }
             }
+
             let voters = cluster.voters(memory);
             if !node.counts && cluster.joins < self.joins && voters.count_ones() >= memory.needed() {
                 let witnesses = if self.keeps(Rule::Witnesses) { memory.needed() as u8 } else { 0 };
@@ -157,9 +160,11 @@ impl Search {
                     self.learn(&mut next.nodes[at], at, Memory { names: me, ..memory });
                 });
             }
+
             if node.witnesses > 0 && voters.count_ones() >= u32::from(node.witnesses) {
                 change(&|next| next.nodes[at].witnesses = 0);
             }
+
             // Form each possible view that has a quorum and has this node as its first member.
             let is_view = |view: &Set| view.trailing_zeros() as usize == at && view.count_ones() >= memory.needed();
             for view in subsets(voters).filter(|view| cluster.views < self.views && is_view(view)) {
@@ -172,6 +177,7 @@ impl Search {
                     }
                 });
             }
+
             let is_known = node.unaware == 0 || !self.keeps(Rule::AwaitMembers);
             let has_quorum = (node.leads & memory.names).count_ones() >= memory.needed();
             if is_known && has_quorum && cluster.steps < self.steps {
@@ -210,6 +216,7 @@ impl Search {
                 self.next(cluster, &mut open);
             }
         }
+
         Ok(seen.len())
     }
 
@@ -223,6 +230,7 @@ impl Search {
                 next.clear();
                 self.next(cluster, &mut next);
                 dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+
                 let Some(chosen) = next.get((dice >> 33) as usize % next.len().max(1)) else { break };
                 cluster = *chosen;
                 if cluster.is_split() {
@@ -230,6 +238,7 @@ impl Search {
                 }
             }
         }
+
         None
     }
 }
@@ -262,11 +271,13 @@ impl Roll {
         let counting = self.cluster.nodes_where(|node| node.counts);
         let first = counting.trailing_zeros() as usize;
         let leader = now.nodes[first];
+
         let after = next.nodes[first].memory;
         let has_view = leader.leads == counting && members(counting).all(|at| now.nodes[at].view == now.views);
         if next.views > now.views {
             return !has_view && next.nodes[first].view == next.views && next.nodes[first].leads == counting;
         }
+
         if next.steps > now.steps {
             let Memory { size, names, quorum_epoch: epoch } = leader.memory;
             let surplus = names.count_ones().saturating_sub(CONFIGURED) as usize;
@@ -276,6 +287,7 @@ impl Roll {
             let wanted = Memory { quorum_epoch: epoch + 1, size, names: names & !dropped };
             return (dropped != 0 || is_large) && has_view && after == wanted;
         }
+
         // A join that overlaps a step must be repeated. Allow that once, or the search would not end.
         let is_calm = members(counting).all(|at| now.nodes[at].memory == leader.memory);
         let overlaps_again = next.joins > now.joins && now.joins > 0 && !is_calm;
@@ -285,6 +297,7 @@ impl Roll {
     fn next(self) -> Vec<Self> {
         let mut clusters = Vec::new();
         Self::SEARCH.next(self.cluster, &mut clusters);
+
         let allowed = clusters.into_iter().filter(|next| self.allows(next));
         let mut found: Vec<Self> = allowed.map(|cluster| Self { cluster, ..self }).collect();
         for at in RESTARTS..NODES {
@@ -309,6 +322,7 @@ impl Roll {
             }
             found.extend((next != self).then_some(next));
         }
+
         found
     }
 
@@ -323,6 +337,7 @@ impl Roll {
             if !seen.insert(roll) {
                 continue;
             }
+
             assert!(!roll.cluster.is_split(), "{roll:?}");
             let next = roll.next();
             if next.is_empty() {
@@ -332,6 +347,7 @@ impl Roll {
             }
             open.extend(next);
         }
+
         margins
     }
 
@@ -346,6 +362,7 @@ impl Roll {
                 Node { view: u8::from(node.view == *views), ..*node }
             };
         }
+
         *views = 1;
         *steps = 0;
         *joins = 1.min(*joins);
@@ -363,6 +380,7 @@ fn changing_names_never_makes_two_quorums() {
     for search in quick.iter().chain(&large).take(crate::counts::size(2, 5, 9)) {
         assert!(search.run().unwrap() > 500, "{search:?}");
     }
+
     for founders in 3..=5 {
         assert_eq!(search(founders, 3, 6, 3).walk(crate::counts::size(100, 3_000, 1_000_000)), None);
     }
@@ -376,6 +394,7 @@ fn omitted_name_rules_make_two_quorums() {
         (Rule::AwaitMembers, search(5, 1, 3, 0)),
         (Rule::JoinAgain, search(5, 1, 3, 0)),
     ];
+
     for (rule, search) in cases {
         assert!(Search { without: Some(rule), ..search }.run().is_err(), "{rule:?}");
     }

@@ -105,6 +105,7 @@ impl Scenario {
         let is_busy = |from: usize, to: usize| !cluster.wires[from][to].is_empty();
         let deliveries = pairs().filter(|(from, to)| is_busy(*from, *to) && cluster.nodes[*to].is_up());
         actions.extend(deliveries.map(|(from, to)| Action::Deliver(from, to)));
+
         for node in cluster.up() {
             let at = node.at;
             for child in 0..self.hub.children {
@@ -113,6 +114,7 @@ impl Scenario {
                     Some(Phase::Waiting) if !node.unseen[child] => actions.push(Action::Restart(at, child)),
                     _ => {}
                 }
+
                 if node.due(&self.hub, child).is_some() {
                     actions.push(Action::Obey(at, child));
                 }
@@ -120,6 +122,7 @@ impl Scenario {
                     actions.push(Action::Commit(at, child));
                 }
             }
+
             for other in cluster.nodes.iter().filter(|other| other.at != at) {
                 let peer = node.peers[other.at];
                 let parted = cluster.is_parted(at, other.at);
@@ -128,6 +131,7 @@ impl Scenario {
                 } else if peer != 0 && other.peers[at] == node.boot && cluster.lags(&self.hub, node, other) {
                     actions.push(Action::Compare(at, other.at));
                 }
+
                 let begins = |message: &Message| matches!(message.body, Body::Hello { .. } | Body::Listing(..));
                 let meets = |from: usize, to: usize| cluster.wires[from][to].iter().any(begins);
                 let is_new = peer == 0 && other.is_up() && !other.joining;
@@ -135,6 +139,7 @@ impl Scenario {
                     actions.push(Action::Greet(at, other.at));
                 }
             }
+
             let all_joining = || cluster.up().all(|other| other.joining) && !pairs().any(|(a, b)| is_busy(a, b));
             if node.joining && all_joining() {
                 actions.push(Action::Alone(at));
@@ -148,6 +153,7 @@ impl Scenario {
             .iter()
             .enumerate()
             .filter(|(which, _)| cluster.asked & (1 << which) == 0);
+
         for (which, ask) in open {
             let can_ask = |node: &&Node| {
                 let is_declared = |child: usize| node.declared[child].winner().is_some();
@@ -171,19 +177,23 @@ impl Scenario {
                 actions.extend((left.restarts > 0).then_some(Action::Boot(at)));
                 continue;
             }
+
             if left.crashes > 0 && self.crashable.contains(&at) {
                 actions.push(Action::Crash(at));
             }
             if left.splits > 0 && self.splittable.contains(&at) && !cluster.is_cut() {
                 actions.push(Action::Split(at));
             }
+
             for child in 0..self.hub.children {
                 let Some(claim) = node.own().claims[child] else { continue };
+
                 // A handover commit that its source no longer resends may or may not arrive, so it is offered here with
                 // the faults.
                 if node.accepts_commit(child).is_some() && !is_commit_repeated(cluster, node, child) {
                     actions.push(Action::Commit(at, child));
                 }
+
                 if left.ends > 0 {
                     actions.push(Action::End(at, child));
                 }
@@ -192,16 +202,19 @@ impl Scenario {
                 }
             }
         }
+
         for (from, to) in pairs() {
             let node = &cluster.nodes[from];
             let other = &cluster.nodes[to];
             if !node.is_up() {
                 continue;
             }
+
             let is_whole = !cluster.cut[from][to];
             if left.cuts > 0 && is_whole && other.is_up() {
                 actions.push(Action::Cut(from, to));
             }
+
             if left.suspicions > 0 && node.peers[to] != 0 && node.peers[to] == other.boot {
                 actions.push(Action::Suspect(from, to));
             }
@@ -209,6 +222,7 @@ impl Scenario {
                 actions.push(Action::Lose(from, to));
             }
         }
+
         if cluster.is_cut() {
             actions.push(Action::Heal);
         }
@@ -219,12 +233,14 @@ impl Scenario {
         if cluster.budget.ticks > 0 {
             actions.push(Action::Tick);
         }
+
         actions.extend(
             cluster
                 .up()
                 .filter(|node| node.lease.may_ask(now))
                 .map(|node| Action::AskLease(node.at)),
         );
+
         let can_grant = |(to, by): &(usize, usize)| {
             let asks = &cluster.nodes[*to];
             let grants = &cluster.nodes[*by];
@@ -323,6 +339,7 @@ impl Scenario {
         let members = view.members;
         let mut reports = members.map(|boot| if boot == 0 { Report::default() } else { Report::first(view) });
         let mut truth = Truth::default();
+
         let mut declared = [Starts::default(); CHILDREN];
         if let Some(start) = self.runs {
             declared[0] = Starts::start(start);
@@ -332,6 +349,7 @@ impl Scenario {
                 truth.serves_for_all(at, 0, up, active);
             }
         }
+
         let lease = if self.hub.leases { Lease::new(1) } else { Lease::default() };
         let node = |at: usize| {
             let streams = self.up.iter().copied().filter(|other| *other != at).collect();
@@ -346,9 +364,11 @@ impl Scenario {
                 lease,
                 ..Node::default()
             };
+
             node.complete_view(&self.hub);
             node
         };
+
         Cluster {
             nodes: std::array::from_fn(|at| if up.has(at) { node(at) } else { Node::down(at) }),
             boots: members,
@@ -374,6 +394,7 @@ impl Model for Scenario {
         if cluster.truth.too_many {
             return;
         }
+
         self.progress_actions(cluster, actions);
         self.requests(cluster, actions);
         self.faults(cluster, actions);

@@ -28,6 +28,7 @@ pub(crate) fn calm() -> Scenario {
         mapping: [None, Some(1), Some(0), None],
         without: None,
     };
+
     Scenario {
         hub,
         up: vec![0, 1, 2],
@@ -81,9 +82,11 @@ fn explore(name: &str, scenario: Scenario) {
         .target_state_count(limit.unwrap_or(0))
         .spawn_bfs()
         .join();
+
     if limit.is_some() {
         return counts::assert_no_counterexample(&checker);
     }
+
     println!("{name}: {} states, at most {} steps", checker.unique_state_count(), checker.max_depth() - 1);
     checker.assert_properties();
     counts::compare("protocol", name, checker.unique_state_count());
@@ -163,6 +166,7 @@ fn a_node_is_lost_during_a_hot_move() {
         splittable: either,
         ..hot()
     };
+
     explore("hot move, crash", scenario);
 }
 
@@ -289,6 +293,7 @@ fn replicas_follow_drain_cordon_and_pause() {
     let with = |script| Scenario { runs: Some(PLAIN), script, budget: left, ..two_copies() };
     explore("two copies: drain, cordon", with(vec![drain, cordon]));
     explore("two copies: drain, pause, resume", with(vec![drain, pause, steer(0, Steer::Pause(false))]));
+
     if large() {
         explore("two copies: drain, cordon, pause", with(vec![drain, cordon, pause]));
     }

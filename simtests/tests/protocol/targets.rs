@@ -28,6 +28,7 @@ fn distinct(nodes: impl Iterator<Item = usize>, most: usize) -> Vec<usize> {
             first.push(node);
         }
     }
+
     first
 }
 
@@ -62,11 +63,13 @@ impl Wanted {
         };
         let mut running: Vec<_> = claims.iter().filter(runs).collect();
         running.sort_by_key(|claim| Reverse(rank(claim)));
+
         for (node, _) in &running {
             if !targets.contains(node) && (untaken || paused && self.view.owns(*node)) {
                 targets.push(*node);
             }
         }
+
         if paused && targets.len() > self.copies {
             let claim = |node: usize| running.iter().find(|(at, _)| *at == node);
             targets.sort_by_key(|node| Reverse(claim(*node).map(|(_, claim)| claim.phase == Phase::Serving)));

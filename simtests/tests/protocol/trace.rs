@@ -80,6 +80,7 @@ fn events(scenario: &Scenario, before: &Cluster, action: Action, after: &Cluster
         let role = (claim.active != last.is_some_and(|last| last.active)).then(|| Seen::role(claim.active));
         events.extend(phase.into_iter().chain(role).map(|seen| (after.at, seen)));
     }
+
     events
 }
 
@@ -95,6 +96,7 @@ impl Trace {
             if done == self.events.len() && self.may_end_in(scenario, &cluster) {
                 return Ok(());
             }
+
             let siblings = open.len();
             for (action, next) in scenario.next_steps(&cluster) {
                 let events = events(scenario, &cluster, action, &next);
@@ -102,9 +104,11 @@ impl Trace {
                     open.push((next, done + events.len()));
                 }
             }
+
             // Sort the new states so that those that match the most events of the trace are tried first.
             open[siblings..].sort_by_key(|(_, done)| *done);
         }
+
         Err(furthest)
     }
 

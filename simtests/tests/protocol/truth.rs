@@ -78,11 +78,13 @@ impl Truth {
             let own = nodes[at].own();
             let is_empty = own.claims.iter().all(Option::is_none);
             self.refilled |= own.seat.draining && !is_empty && self.emptied.has(at);
+
             if own.seat.draining && is_empty {
                 self.emptied.add(at);
             } else {
                 self.emptied.remove(at);
             }
+
             for (child, claim) in own.claims.iter().enumerate() {
                 let near = if claim.is_some() { near } else { Nodes::default() };
                 self.serving[at][child].keep(near);

@@ -24,6 +24,7 @@ impl Node {
                 member(self.peers[node], self.reports[node].term)
             }
         };
+
         let members = std::array::from_fn(of);
         let seats = self.reports.map(|report| report.seat);
         let view = View { epoch: self.view.epoch, members, seats, pauses: self.own().pauses };
@@ -35,6 +36,7 @@ impl Node {
             .fold(0, u8::max);
         let is_new = !is_alike(hub, &view, &self.view);
         self.view = view;
+
         if this > view.epoch && (is_new || hub.keeps(Rule::Epochs)) {
             self.enter(hub, this);
         } else if is_new {

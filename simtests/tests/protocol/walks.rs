@@ -59,6 +59,7 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
         ends: 1,
         ..Budget::default()
     };
+
     Scenario {
         runs: None,
         script,

@@ -116,6 +116,7 @@ fn unsaved_grants_allow_two_instances() {
                 scenario.progress_actions(&cluster, &mut next);
             }
         }
+
         cluster.nodes.iter().filter(|node| node.may_serve(0)).count()
     };
     assert_eq!(serving(restarts_under_leases()), 1);

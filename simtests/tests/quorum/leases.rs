@@ -26,11 +26,13 @@ fn rejected_node_does_not_delay_stops() {
     for node in ["n1", "n2", "n3"].iter() {
         c.boot(node);
     }
+
     c.settle();
     c.start("n1", &names(12));
     c.boot("n4");
     c.run_for_secs(30);
     assert_eq!(c.view("n1").len(), 3, "n4 is not admitted");
+
     for (node, child) in [("n1", "c1"), ("n2", "c2"), ("n3", "c3")] {
         let began = c.now();
         assert_eq!(c.stop(node, &[child]).status, Status::Ok);
@@ -45,6 +47,7 @@ fn newcomers_form_no_second_quorum() {
         let mut c = Cluster::unbooted(5, |hub| {
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         });
+
         // The simulator sets `first_start`, which lets a node count in a quorum at once, only on a node's first boot.
         // Boot and crash n4 and n5 in isolation, so that they later join without it.
         c.partition(&[&["n1", "n2", "n3"], &["n4"], &["n5"]]);
@@ -52,20 +55,25 @@ fn newcomers_form_no_second_quorum() {
             c.boot(node);
             c.crash(node);
         }
+
         c.heal();
         for node in ["n1", "n2", "n3"].iter() {
             c.boot(node);
         }
+
         c.settle();
         c.start("n1", &names(12));
         c.partition(&[&["n1", "n2"], &["n3", "n4", "n5"]]);
         c.run_for_secs(wait);
+
         for node in ["n4", "n5"].iter() {
             c.boot(node);
         }
         c.run_for_secs(60);
+
         let instances: usize = c.placed().values().map(Vec::len).sum();
         assert_eq!(instances, 12, "newcomers after {wait} s");
+
         c.heal();
         c.settle();
         c.assert_converged();
@@ -96,10 +104,12 @@ fn stalled_node_has_older_tokens() {
     script.set("lease", "3s").set("pause_bound", "100ms").set("stop_timeout", "1s");
     script.setup(|setup| setup.overlong = true);
     script.at(0).boot("n1").boot("n2").boot("n3");
+
     let children = names(20);
     let children: Vec<&str> = children.iter().map(String::as_str).collect();
     script.at(10_000_000).start("n1", &children);
     script.at(20_000_000).pause("n2", 20_000_000);
+
     for at in 0..20 {
         for child in &children {
             let child: usize = child[1..].parse().unwrap();
@@ -108,6 +118,7 @@ fn stalled_node_has_older_tokens() {
             script.at(35_000_000 + at * 500_000).act(act);
         }
     }
+
     script.until(60_000_000);
     let report = replay(script.decisions(), false).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(report.violations, []);
@@ -123,6 +134,7 @@ fn reset_starts_new_token_lineage_everywhere() {
     c.start("n1", &names(6));
     c.reset_size("n1", 3);
     c.run_for_secs(2);
+
     let later: Vec<String> = (0..12).map(|at| format!("later{at}")).collect();
     c.start("n2", &later);
     for child in &later {
@@ -158,6 +170,7 @@ fn last_place_admits_only_one_newcomer() {
             c.boot(node);
         }
         c.settle();
+
         // Two members meet n5 first and two meet n6. They reach the other newcomer through relays, or not at all.
         if alone {
             c.partition(&[&["n1", "n2", "n5"], &["n3", "n4", "n6"]]);
@@ -167,12 +180,14 @@ fn last_place_admits_only_one_newcomer() {
                 c.cut(one, other);
             }
         }
+
         for node in ["n5", "n6"].iter() {
             c.boot(node);
         }
         c.run_for(Duration::from_millis(millis));
         c.heal();
         c.run_for_secs(60);
+
         for node in ["n1", "n2", "n3", "n4", "n5"] {
             assert_eq!(c.view(node), ["n1", "n2", "n3", "n4", "n5"], "{millis} ms, {alone}");
         }
@@ -194,6 +209,7 @@ fn members_agree_on_the_last_newcomer() {
             c.boot(node);
         }
         c.settle();
+
         let cuts = [("n1", "n5"), ("n2", "n5"), ("n3", "n6"), ("n4", "n6"), ("n5", "n6")];
         for (one, other) in cuts.iter() {
             c.cut(one, other);
@@ -201,9 +217,11 @@ fn members_agree_on_the_last_newcomer() {
         for node in ["n5", "n6"].iter() {
             c.boot(node);
         }
+
         c.run_for(Duration::from_millis(millis));
         c.heal();
         c.run_for_secs(60);
+
         for node in ["n1", "n2", "n3", "n4", "n5"] {
             assert_eq!(c.view(node), ["n1", "n2", "n3", "n4", "n5"], "{millis} ms");
         }
@@ -222,11 +240,13 @@ fn surplus_node_displaces_no_member() {
     for node in all.iter() {
         c.boot(node);
     }
+
     c.settle();
     c.partition(&[&all, &["n1"]]);
     c.boot("n1");
     c.run_for_secs(10);
     c.heal();
+
     for _ in 0..20 {
         c.run_for_secs(1);
         assert_eq!(c.view("n2"), all);
@@ -241,11 +261,13 @@ fn early_leaver_does_not_enlarge_quorum() {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     });
     use_up_first_start(&mut c, &["n4", "n5", "n6"]);
+
     for node in ["n1", "n2", "n3"].iter() {
         c.boot(node);
     }
     c.settle();
     c.run_for_secs(30);
+
     for node in ["n4", "n5", "n6"] {
         c.boot(node);
         c.run_for_secs(2);
@@ -266,13 +288,16 @@ fn a_newcomer_that_leaves_returns_its_promised_place() {
     for node in ["n1", "n2", "n3", "n4"].iter() {
         c.boot(node);
     }
+
     c.settle();
     for node in ["n3", "n4"].iter() {
         c.crash(node);
     }
+
     c.boot("n6");
     c.run_for_secs(20);
     c.leave("n6");
+
     for node in ["n3", "n4", "n5"].iter() {
         c.boot(node);
     }

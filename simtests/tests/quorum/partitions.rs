@@ -50,6 +50,7 @@ fn serving(c: &Cluster) -> Vec<String> {
         .flatten()
         .map(|pid| pid.node.as_str().to_owned())
         .collect();
+
     nodes.sort();
     nodes.dedup();
     nodes
@@ -75,12 +76,15 @@ fn static_quorum_with_confirmed_start() {
     boot(&mut c, 1..=6);
     c.run_for_secs(10);
     assert_eq!(locked(&c), 6);
+
     boot(&mut c, 7..=8);
     c.settle();
     assert_eq!(locked(&c), 0);
+
     c.start("n1", &names(20));
     lose(&mut c, 8);
     assert_eq!(locked(&c), 0);
+
     lose(&mut c, 7);
     assert_eq!((locked(&c), serving(&c)), (6, vec![]));
 }
@@ -96,6 +100,7 @@ fn dynamic_quorum_locks_at_more_than_a_fifth() {
     c.settle();
     boot(&mut c, 7..=10);
     c.settle();
+
     for node in [10, 9] {
         lose(&mut c, node);
         assert_eq!(locked(&c), 0);
@@ -115,6 +120,7 @@ fn dynamic_quorum_forgets_losses_by_its_own_timer() {
     c.switch_off("n3");
     c.run_for_secs(15);
     assert_eq!((locked(&c), serving(&c)), (2, vec![]));
+
     c.run_for_secs(30);
     c.settle();
     assert_eq!(locked(&c), 0);
@@ -131,11 +137,13 @@ fn majority_quorum_of_ten() {
     boot(&mut c, 7..=10);
     c.settle();
     c.start("n1", &names(20));
+
     for node in [10, 9, 8, 7] {
         lose(&mut c, node);
         assert_eq!(locked(&c), 0, "{node}");
     }
     assert_eq!(c.placed().values().map(Vec::len).sum::<usize>(), 20);
+
     lose(&mut c, 6);
     assert_eq!((locked(&c), serving(&c)), (5, vec![]));
 }
@@ -146,6 +154,7 @@ fn majority_of_one_and_one_of_five() {
     let mut c = Cluster::with(1, majority(1));
     c.start("n1", &["a"]);
     assert_eq!(locked(&c), 0);
+
     let mut c = Cluster::unbooted(1, majority(5));
     c.boot("n1");
     c.run_for_secs(20);
@@ -183,11 +192,14 @@ fn the_largest_size_is_remembered_and_reset_everywhere() {
     lose(&mut c, 5);
     lose(&mut c, 4);
     assert_eq!(locked(&c), 0);
+
     lose(&mut c, 3);
     assert_eq!(locked(&c), 2);
+
     c.reset_size("n1", 2);
     c.settle();
     assert_eq!(locked(&c), 0);
+
     c.start("n2", &names(6));
     lose(&mut c, 2);
     assert_eq!(locked(&c), 1);
@@ -200,9 +212,11 @@ fn quorum_loss_before_first_lease_locks() {
         hub.partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
     });
     boot(&mut c, 1..=3);
+
     while c.view("n1").len() < 3 {
         c.run_for(Duration::from_millis(1));
     }
+
     c.crash("n2");
     c.crash("n3");
     c.run_for_secs(20);
@@ -220,9 +234,11 @@ fn a_reset_forgets_losses_on_all_nodes() {
     c.crash("n5");
     c.run_for_secs(20);
     assert_eq!(locked(&c), 2);
+
     c.reset_size("n1", 2);
     c.run_for_secs(5);
     assert_eq!((c.is_locked("n1"), c.is_locked("n2")), (false, false), "n2 counts the three no more either");
+
     c.start("n2", &names(6));
     c.settle();
     c.assert_converged();
@@ -238,10 +254,12 @@ fn missed_reset_restores_no_losses() {
     c.crash("n4");
     c.crash("n5");
     c.cut("n1", "n2");
+
     c.run_for_secs(20);
     c.reset_size("n1", 2);
     c.run_for_secs(5);
     assert_eq!((c.is_locked("n1"), c.is_locked("n2")), (false, true), "the reset has not reached n2");
+
     c.heal();
     c.run_for_secs(20);
     assert_eq!(locked(&c), 0);
@@ -269,9 +287,11 @@ fn reset_reevaluates_a_custom_rule() {
     c.crash("n1");
     c.run_for_secs(20);
     assert_eq!(locked(&c), 2, "the first name is not among them");
+
     c.reset_size("n3", 2);
     c.run_for_secs(5);
     assert_eq!(locked(&c), 0);
+
     c.start("n2", &names(6));
     c.assert_converged();
 }
@@ -283,13 +303,16 @@ fn a_locked_hub_refuses_and_resumes() {
     c.start("n1", &names(9));
     c.partition(&[&["n1"], &["n2", "n3"]]);
     c.run_for_secs(20);
+
     let spec = c.spec("new");
     assert!(matches!(c.start_specs("n1", vec![spec], StartOptions::default()), Err(StartError::Locked(_))));
     assert!(matches!(c.call("n1", "c0"), Err(CallError::Locked(_))));
     assert_eq!(c.declared("n1"), 9, "lookups still work");
+
     let lost = |event: &&HookEvent| matches!(event, HookEvent::QuorumLost { .. });
     let regained = |event: &&HookEvent| matches!(event, HookEvent::QuorumRegained { .. });
     assert_eq!(c.hooks("n1").filter(lost).count(), 1);
+
     c.heal();
     c.settle();
     assert_eq!(c.hooks("n1").filter(regained).count(), 2, "at the beginning, and again");
@@ -303,13 +326,16 @@ fn takeover_waits_for_the_lease_of_the_lost() {
     let mut c = Cluster::with(5, fixed(3));
     c.start("n1", &names(30));
     c.partition(&[&["n1", "n2", "n3"], &["n4", "n5"]]);
+
     // Less than the sum of lease, stop timeout and pause bound, so the takeover has not happened yet.
     c.run_for_secs(8);
     assert_eq!(locked(&c), 2);
     assert!(c.placed().values().map(Vec::len).sum::<usize>() < 30);
+
     c.run_for_secs(12);
     assert_eq!(c.placed().values().map(Vec::len).sum::<usize>(), 30);
     assert_eq!(serving(&c), ["n1", "n2", "n3"]);
+
     c.heal();
     c.settle();
     c.assert_converged();
@@ -337,6 +363,7 @@ fn a_bridge_is_one_component() {
     }
     c.run_for_secs(30);
     assert_eq!((locked(&c), serving(&c).len()), (0, 5));
+
     c.heal();
     c.settle();
     c.assert_converged();
@@ -352,8 +379,10 @@ fn receive_only_minority_stops_serving() {
             c.cut_one_way(from, to);
         }
     }
+
     c.run_for_secs(30);
     assert_eq!(serving(&c), ["n1", "n2", "n3"]);
+
     c.heal();
     c.settle();
     c.assert_converged();
@@ -372,6 +401,7 @@ fn a_restart_inside_a_minority_makes_no_quorum() {
     c.run_for_secs(40);
     assert!(c.is_locked("n4") && c.is_locked("n5"));
     assert_eq!(serving(&c), ["n1", "n2", "n3"]);
+
     c.heal();
     c.settle();
     c.assert_converged();
@@ -386,14 +416,17 @@ fn full_restart_waits_for_all_nodes() {
     for node in ["n1", "n2", "n3"] {
         c.crash(node);
     }
+
     for node in ["n1", "n2"] {
         c.boot(node);
     }
     c.run_for_secs(30);
     assert_eq!(locked(&c), 2, "the third may remember what they have forgotten");
+
     c.boot("n3");
     c.settle();
     assert_eq!(locked(&c), 0);
+
     c.start("n1", &names(6));
     let lineages = c.lookup("n1", "c0").map(|row| row.placements[0].token.lineage);
     assert!(lineages.is_some_and(|lineage| lineage > 0));
@@ -409,6 +442,7 @@ fn surplus_joiner_is_rejected() {
     c.run_for_secs(20);
     assert!(c.is_locked("n4") && !c.is_locked("n1"));
     assert_eq!(c.view("n1"), ["n1", "n2", "n3"]);
+
     let refused = |event: &&HookEvent| matches!(event, HookEvent::JoinerRefused { names: 3, .. });
     assert_eq!(c.hooks("n1").filter(refused).count(), 1);
 }
@@ -476,25 +510,31 @@ fn static_quorum_without_confirmed_start() {
     c.boot("n1");
     c.settle();
     assert_eq!(locked(&c), 0);
+
     c.start("n1", &names(10));
     assert_eq!(serving(&c), ["n1"]);
+
     c.boot("n2");
     c.settle();
     assert_eq!(locked(&c), 0);
+
     // Two nodes split without ever having had a quorum, so both keep serving.
     c.partition(&[&["n1"], &["n2"]]);
     c.run_for_secs(20);
     assert_eq!((locked(&c), serving(&c)), (0, vec!["n1".to_owned(), "n2".to_owned()]));
+
     c.heal();
     c.settle();
     c.assert_converged();
     boot(&mut c, 3..=4);
     c.settle();
     assert_eq!((locked(&c), serving(&c).len()), (0, 4));
+
     lose(&mut c, 4);
     assert_eq!(locked(&c), 0);
     lose(&mut c, 3);
     assert_eq!((locked(&c), serving(&c)), (2, vec![]), "the quorum was seen before");
+
     c.boot("n3");
     c.settle();
     assert_eq!((locked(&c), c.placed().values().map(Vec::len).sum::<usize>()), (0, 10));
@@ -506,10 +546,12 @@ fn static_quorum_without_confirmed_start() {
 fn tokens_grow_across_takeovers() {
     let mut c = Cluster::with(3, fixed(2));
     c.start("n1", &["a"]);
+
     let token = |c: &Cluster, node: &str| c.lookup(node, "a").map(|row| row.placements[0].token.clone());
     let first = token(&c, "n1");
     let host = c.placed()["a"][0].node.as_str().to_owned();
     let other = if host == "n1" { "n2" } else { "n1" };
+
     c.switch_off(&host);
     c.run_for_secs(25);
     let second = token(&c, other);
@@ -538,6 +580,7 @@ fn custom_rule_chooses_the_serving_side() {
     c.partition(&[&["n1"], &["n2", "n3"]]);
     c.run_for_secs(20);
     assert_eq!((locked(&c), serving(&c)), (2, vec!["n1".to_owned()]));
+
     c.heal();
     c.settle();
     assert_eq!(locked(&c), 0);
@@ -555,11 +598,13 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
             clock.ppm = ppm;
         }
     });
+
     script.at(0).boot("n1").boot("n2").boot("n3");
     script.at(10_000_000);
     for child in ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7"] {
         script.start("n1", &[child]).quirk("hangs_on_stop", "n1", child, 0);
     }
+
     script
         .at(20_000_000)
         .cut("n1", "n2")
@@ -567,6 +612,7 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
         .cut("n1", "n3")
         .cut("n3", "n1");
     script.until(45_000_000);
+
     let report = replay(script.decisions(), false).unwrap_or_else(|error| panic!("{error}"));
     report.violations.iter().map(|violation| violation.oracle).collect()
 }
@@ -590,6 +636,7 @@ fn a_restarted_member_admits_no_surplus_node() {
     c.boot("n1");
     c.run_for_secs(20);
     assert!(c.is_locked("n1"));
+
     c.crash("n4");
     c.cut("n4", "n2");
     c.cut("n4", "n3");
@@ -598,6 +645,7 @@ fn a_restarted_member_admits_no_surplus_node() {
     c.heal();
     c.run_for_secs(40);
     assert_eq!((c.is_locked("n1"), locked(&c)), (true, 1));
+
     c.partition(&[&["n1", "n4"], &["n2", "n3"]]);
     c.run_for_secs(40);
     assert_eq!(serving(&c), ["n2", "n3"]);

@@ -15,6 +15,7 @@ fn three(children: usize, slice: Option<usize>) -> Cluster {
         hub.migration = Migration::cold_swap().with_handover();
         hub.slice = slice;
     });
+
     // These starts take no simulated time, and ROBUST limits the steps of one moment.
     for ids in (0..children)
         .map(|number| format!("c{number}"))
@@ -24,6 +25,7 @@ fn three(children: usize, slice: Option<usize>) -> Cluster {
         c.start("n1", ids);
         c.settle();
     }
+
     c
 }
 
@@ -38,16 +40,19 @@ fn events(c: &Cluster, kind: HookKind) -> usize {
 fn take_over(mut c: Cluster, service: Duration) {
     let before = c.placed();
     let locks = events(&c, HookKind::QuorumLost);
+
     for node in ALL.iter() {
         c.slow(node, service);
     }
     c.crash("n3");
     c.run_for_secs(13);
+
     let unfinished = c.unplaced("n1");
     c.run_for_secs(60);
     assert_eq!(events(&c, HookKind::QuorumLost), locks, "a survivor has locked");
     assert!(unfinished > 0, "the takeover is too easy");
     assert_eq!(c.unplaced("n1"), 0);
+
     let after = c.placed();
     for (child, pids) in before.iter().filter(|(_, pids)| pids[0].node.as_str() != "n3") {
         assert_eq!(after[child], *pids, "{child}");
@@ -74,6 +79,7 @@ fn lock_keeps_snapshots_that_wait_in_the_backlog() {
     for child in children.iter() {
         assert_eq!(c.call("n1", child), Ok(1));
     }
+
     c.slow("n1", Duration::from_millis(10));
     c.partition(&[&["n1"], &["n2"], &["n3"]]);
     c.run_for_secs(20);
@@ -81,6 +87,7 @@ fn lock_keeps_snapshots_that_wait_in_the_backlog() {
     c.heal();
     c.settle();
     assert_eq!(events(&c, HookKind::MigrationFailed), 0);
+
     for child in children.iter() {
         assert_eq!(c.call("n1", child), Ok(2), "{child}");
     }

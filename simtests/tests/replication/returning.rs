@@ -42,6 +42,7 @@ fn moved_children_do_not_move_back() {
     let (mut c, children) = cluster(Migration::cold_swap());
     let own: Vec<&String> = children.iter().filter(|child| c.host_of(child) == "n1").collect();
     cut_off_n1(&mut c);
+
     for child in own {
         let to = if c.host_of(child) == "n2" { "n3" } else { "n2" };
         c.migrate("n2", child, to).unwrap();
@@ -56,6 +57,7 @@ fn comparisons_do_not_prolong_a_join() {
     for at in 1..8 {
         c.boot(&format!("n{at}"));
     }
+
     c.settle();
     c.start("n2", &(0..300).map(|at| format!("c{at}")).collect::<Vec<_>>());
     c.boot("n8");

@@ -69,6 +69,7 @@ fn invalid_recipients(sender: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
 fn converges_under_faults(mut c: Cluster, asked: &AtomicUsize) {
     let children = names("c", 60);
     assert_eq!(c.start("n3", &children).status, Status::Ok);
+
     c.settle();
     c.assert_converged();
     c.crash("n2");
@@ -78,6 +79,7 @@ fn converges_under_faults(mut c: Cluster, asked: &AtomicUsize) {
     c.assert_converged();
     c.partition(&[&["n1", "n4"], &["n2", "n3", "n5", "n6"]]);
     c.run_for_secs(10);
+
     c.stop("n1", &children[..20]);
     c.start("n5", &names("late", 10));
     c.heal();

@@ -45,6 +45,7 @@ fn lease_change_during_partition_is_safe() {
             script.at(0).boot("n1").boot("n2").boot("n3");
             script.at(2_000_000).act(start(0, 0..12));
             script.at(3_000_000).order("n2", "lease", after);
+
             script
                 .at(3_000_000 + late)
                 .cut("n1", "n2")
@@ -68,6 +69,7 @@ fn children_of_displaced_member_are_hidden() {
         setup.prompt = true;
         setup.clocks_jump = true;
     });
+
     script.set("partition", "majority");
     script
         .at(0)
@@ -75,6 +77,7 @@ fn children_of_displaced_member_are_hidden() {
         .wish("n2", "partition", "divergence")
         .boot("n2")
         .pause("n2", 8_204_375);
+
     script
         .at(3_000_000)
         .act(start(1, [10]))

@@ -18,13 +18,16 @@ fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
             clock.ppm = ppm;
         }
     });
+
     for _ in 0..times {
         script.at(0).boot("n1").boot("n2").boot("n3");
     }
     script.at(10_000_000);
+
     for child in children {
         script.start("n1", &[child]).quirk("hangs_on_stop", "n1", child, 0);
     }
+
     for _ in 0..times {
         script
             .at(20_000_000)
@@ -33,6 +36,7 @@ fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
             .cut("n1", "n3")
             .cut("n3", "n1");
     }
+
     script.until(45_000_000);
     script.decisions().clone()
 }
@@ -51,6 +55,7 @@ fn compared(decisions: &Decisions) -> Beside {
     let mut rules: Vec<_> = history.violations.iter().map(|pin| pin.rule.as_str()).collect();
     rules.dedup();
     assert_eq!(rules, ["COLD"]);
+
     let found = beside(decisions, &history, 1_000_000).unwrap().unwrap();
     let other = &found.history;
     let parts = usize::try_from(found.parts).unwrap();
@@ -58,6 +63,7 @@ fn compared(decisions: &Decisions) -> Beside {
     assert!(other.end > history.end, "it goes on after the moment of the violation");
     assert_eq!(history.steps[..parts], other.steps[..parts]);
     assert!(parts < history.steps.len() && history.steps[parts] != other.steps[parts]);
+
     found
 }
 

@@ -50,6 +50,7 @@ fn custom_strategies_replay_exactly() {
         let options = own.into_iter().try_fold(options, Options::with).expect("they go together");
         let (report, decisions) = record(&options);
         assert!(own.iter().all(|name| report.strategies.contains(name)), "{:?}", report.strategies);
+
         let read = Decisions::from_json(&decisions.to_json()).expect("it was just written");
         let again = replay(&read, false).expect("it was just run");
         assert_eq!((again.trace_hash, again.inputs), (report.trace_hash, report.inputs), "seed {seed}");

@@ -11,6 +11,7 @@ fn traces_match_the_fixture() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulator/golden.txt");
         return std::fs::write(path, golden_traces(GOLDEN_SEEDS)).unwrap();
     }
+
     let traces = golden_traces(if crate::long() { GOLDEN_SEEDS } else { 1 });
     let changed: Vec<_> = traces
         .lines()

@@ -17,11 +17,13 @@ fn history_tracks_messages_without_changing_runs() {
     for seed in if crate::long() { 0..6 } else { 1..2 } {
         let history = history(seed);
         assert!(history.steps.is_sorted_by_key(|step| step.t), "seed {seed}");
+
         for message in &history.messages {
             fates.insert(message.fate);
             let handled = message.handled.map(|step| &history.steps[usize::try_from(step).unwrap()]);
             let arrived = matches!(message.fate, Fate::Arrived | Fate::Late | Fate::Copy);
             assert_eq!(handled.is_some(), arrived, "seed {seed}: {message:?}");
+
             if let Some(step) = handled {
                 assert_eq!((step.lane, step.what), (message.to, What::Message), "seed {seed}: {message:?}");
                 assert!(step.t >= message.t, "seed {seed}: {message:?}");
@@ -29,10 +31,12 @@ fn history_tracks_messages_without_changing_runs() {
         }
         whats.extend(history.steps.iter().map(|step| step.what));
     }
+
     // A single seed does not produce every kind of event, so only the long run checks for them.
     if !crate::long() {
         return;
     }
+
     for fate in [Fate::Arrived, Fate::Late, Fate::Lost] {
         assert!(fates.contains(&fate), "{fate:?} never happened in {fates:?}");
     }
@@ -49,6 +53,7 @@ fn truncated_history_matches_the_full_one() {
     let (_, last) = run_with_history(&options, 500);
     assert_eq!(last.steps[..], all.steps[all.steps.len() - 500..]);
     assert_eq!(last.first_step, all.first_step + all.steps.len() as u64 - 500);
+
     let at = usize::try_from(last.first_message).unwrap();
     assert_eq!(last.messages.len(), all.messages.len() - at);
     History::read(&last.json().unwrap()).unwrap();

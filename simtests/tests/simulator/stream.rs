@@ -40,6 +40,7 @@ fn random_decisions_exercise_oracles_and_faults() {
         );
         faults.extend(report.faults.into_keys());
     }
+
     for oracle in [
         "LOCAL",
         "UNDONE",
@@ -56,6 +57,7 @@ fn random_decisions_exercise_oracles_and_faults() {
     ] {
         assert!(checked.contains(oracle), "{oracle} has nothing to check: {checked:?}");
     }
+
     for fault in ["restart", "leave", "relayed_frame", "dial_timeout"] {
         assert!(faults.contains(fault), "there is no {fault}: {faults:?}");
     }

@@ -19,6 +19,7 @@ impl Service {
             .env("TOKEN", TOKEN)
             .current_dir(dir)
             .stdout(Stdio::piped());
+
         let mut service = Self(command.spawn().unwrap());
         let url = BufReader::new(service.0.stdout.take().unwrap())
             .lines()

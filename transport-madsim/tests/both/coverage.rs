@@ -43,6 +43,7 @@ async fn bid(cluster: Arc<Cluster>, seconds: u64) {
 fn a_test_that_requires_a_bid_and_places_none_fails() {
     let simulation = lots().require([Reached::Mark("bid"), Reached::Success]);
     simulation.clone().run(|cluster| bid(cluster, 3));
+
     let failure = simulation.clone().try_run(|cluster| bid(cluster, 0)).unwrap_err();
     assert_eq!(failure.promise, Promise::Reached);
     assert!(
@@ -51,6 +52,7 @@ fn a_test_that_requires_a_bid_and_places_none_fails() {
             .all(|it| failure.message.contains(it)),
         "{failure}"
     );
+
     simulation.case("1").run(|cluster| bid(cluster, 0));
 }
 
@@ -64,6 +66,7 @@ fn the_summary_counts_and_warns() {
         lots().faults(faults).run(async |_| {});
         return;
     }
+
     let printed = in_another_process();
     assert!(
         printed.contains("tested 0 takeovers, 2 moves, 0 aborted moves, 0 locks, 2 successful calls"),
@@ -98,6 +101,7 @@ fn a_story_shows_a_watch_and_its_end() {
             .stop_children(["vase".parse::<process_hub::ChildId>().unwrap()])
             .await
             .unwrap();
+
         cluster.quiet().await;
         panic!("the end");
     });

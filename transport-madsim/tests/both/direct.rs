@@ -54,6 +54,7 @@ impl Child for Notes {
 async fn moves_under_calls(cluster: Arc<Cluster>) {
     cluster.hub(0).get_or_start::<Notes>("c", ()).await.unwrap();
     cluster.quiet().await;
+
     let child = |node| cluster.hub(node).child_ref::<Notes>("c").unwrap();
     let burst = async |number: u64| {
         let [caller, to] = ["caller", "to"].map(|purpose| cluster.pick((purpose, number), &[0, 1, 2]));
@@ -67,13 +68,17 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
                 .migrate(child.id(), &hub.member().node, Duration::from_secs(5))
                 .await;
         }
+
         for note in notes.clone() {
             child.call(Some(Note(note, true))).await.unwrap();
         }
+
         notes
     };
+
     let sent = cluster.workload(30, burst).await;
     cluster.quiet().await;
+
     let notes = child(0).call(None).await.unwrap();
     DIRECT.fetch_add(notes.iter().filter(|(_, direct)| *direct).count() as u64, Ordering::Relaxed);
     MOVES.fetch_add((0..3).map(|node| cluster.node(node).stats().children_ended).sum(), Ordering::Relaxed);
@@ -87,12 +92,14 @@ fn direct_calls_apply_once_during_migration() {
         |config| config.migration = Migration::cold_swap().with_handover(),
     ];
     let dense = Faults::none().between(Duration::from_secs(1)..Duration::from_secs(2));
+
     // Recording the nodes' inputs turns off the direct path (local calls without encoding). So use only the seeds that
     // the harness runs without recording: 3, 7, 11 and so on.
     for (migration, seed) in migrations.into_iter().cycle().zip((3..24).step_by(4)) {
         let simulation = Simulation::of(|hub| hub.child::<Notes>()).hub(migration).faults(dense.clone());
         simulation.seeds(seed..seed + 1).run(moves_under_calls);
     }
+
     let direct = DIRECT.load(Ordering::Relaxed);
     let moves = MOVES.load(Ordering::Relaxed);
     assert!(direct > 500 && moves > 12, "{direct} direct calls, {moves} moves");

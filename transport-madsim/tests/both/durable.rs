@@ -68,6 +68,7 @@ impl<const SLEEPY: bool> Durable for Account<SLEEPY> {
                 ctx.sleep(Duration::from_millis(millis)).await;
             }
         }
+
         self.query(())
     }
 
@@ -83,6 +84,7 @@ impl<const SLEEPY: bool> Durable for Account<SLEEPY> {
             "flaky" if self.deposits.is_empty() => return Err(ChildError::new("the account is empty")),
             _ => {}
         }
+
         Ok(())
     }
 }
@@ -100,6 +102,7 @@ pub(crate) async fn busy_day(cluster: Arc<Cluster>) {
             operate::<false>(&cluster, number).await
         }
     };
+
     cluster.workload(90, operation).await;
     // Let the last alarms become due.
     cluster.sleep(Duration::from_secs(4)).await;
@@ -119,6 +122,7 @@ async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
         14 => Ask::Close,
         _ => Ask::Dawdle(cluster.pick(("delay", number), &[100, TOO_LONG])),
     };
+
     if cluster.pick(("caller", number), &[true, false]) {
         let result = cluster.call_durable::<Account<SLEEPY>>(name, ask.clone()).await;
         assert_eq!(
@@ -172,6 +176,7 @@ fn each_deposit_is_booked_once() {
                 .unwrap();
             number
         };
+
         let acknowledged = cluster.workload(60, deposit).await;
         let mut booked = Vec::new();
         for name in NAMES {
@@ -229,6 +234,7 @@ fn states_survive_a_rolling_upgrade_and_its_reversal() {
                 };
                 let acknowledged = cluster.workload(40, deposit).await;
                 cluster.quiet().await;
+
                 let mut booked = Vec::new();
                 for name in NAMES {
                     booked.extend(cluster.query_durable::<Upgraded<0>>(name, ()).await.unwrap());

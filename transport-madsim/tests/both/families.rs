@@ -64,6 +64,7 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
             let boots = || [0, 1, 2].map(|index| cluster.node(index).member().boot);
             cluster.sleep(Duration::from_millis(300)).await;
             start(&cluster).await;
+
             let before = boots();
             let steering = cluster.hub(0).operator().steering();
             let call = async |id| {
@@ -76,8 +77,10 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
                 .await;
                 note("steering", cluster.hub(0).operator().steering() != steering);
             };
+
             let calls = cluster.workload(60, call).await.len() as u64;
             cluster.quiet().await;
+
             let counts = cluster.shared::<Counts>();
             note("move", counts.starts.load(Ordering::Relaxed) > NAMES.len() as u64);
             note("repeat", counts.messages.load(Ordering::Relaxed) > calls);
@@ -87,6 +90,7 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
             assert_eq!(cluster.hub(0).children().count(), NAMES.len());
         }
     });
+
     all.lock().unwrap().clone()
 }
 
@@ -97,6 +101,7 @@ fn only<const N: usize>(families: [Fault; N]) -> Simulation {
 #[test]
 fn each_family_has_its_symptom() {
     use Fault::*;
+
     for (symptom, families) in [
         ("reboot", &[Crash, Restart, Settings, Upgrade][..]),
         ("all reboot", &[PowerLoss]),

@@ -16,6 +16,7 @@ async fn device(host: Host) -> io::Result<()> {
     let boots = host.shared::<AtomicU64>().fetch_add(1, Ordering::Relaxed) + 1;
     let listener = TcpListener::bind("0.0.0.0:80").await?;
     note("listens");
+
     loop {
         let (mut stream, _) = listener.accept().await?;
         host.spawn(async move {
@@ -45,6 +46,7 @@ impl Reader {
             stream.flush().await?;
             stream.read_u64().await.inspect(|_| self.0 = Some(stream))
         };
+
         tokio::time::timeout(Duration::from_millis(100), exchange).await.ok()?.ok()
     }
 
@@ -57,6 +59,7 @@ impl Reader {
             .read_to_end(&mut bytes)
             .await
             .unwrap();
+
         bytes.into_iter().eq((0..=250).cycle().take(40_000))
     }
 }
@@ -103,6 +106,7 @@ fn each_host_fault_is_detected_shrunk_and_reported() {
             cluster.sleep(Duration::from_millis(50)).await;
         }
     };
+
     for (family, line) in [
         (Fault::HostCut, "n1 and device cannot reach each other"),
         (Fault::HostSlow, "The packets of device are delayed"),
@@ -135,6 +139,7 @@ fn a_host_delivers_all_bytes_before_its_close() {
             stream.flush().await?;
         }
     };
+
     for name in ["bank", "bank:80"] {
         readers()
             .host(name, sender)

@@ -47,6 +47,7 @@ impl Ledger {
             let mut next = self.book.clone();
             next.payments.push(id);
             next.seen.insert(id);
+
             let unchanged = |stored: Option<Book>| {
                 stored.unwrap_or_default().payments == self.book.payments || self.bug == Some(Bug::Overwrites)
             };
@@ -78,6 +79,7 @@ impl Child for Ledger {
             }
             Ask::Pay { id } | Ask::Save { id } => self.save(ctx.id().as_str(), id).await,
         }
+
         "paid".to_owned()
     }
 
@@ -111,12 +113,14 @@ async fn payday(cluster: Arc<Cluster>, bug: Option<Bug>) {
         .start_children(names.map(|name| ChildSpec::of::<Ledger>(name, bug).unwrap()))
         .await
         .unwrap();
+
     let pay = async |id| {
         cluster.call::<Ledger>(cluster.pick(id, &names), Ask::Pay { id }).await;
         id
     };
     let acknowledged = cluster.workload(60, pay).await;
     cluster.quiet().await;
+
     let mut booked = Vec::new();
     for name in names {
         booked.extend(cluster.database().get::<Book>(name).await.unwrap_or_default().payments);
@@ -130,15 +134,18 @@ fn find(bug: Bug, promise: Promise) -> Box<Failure> {
     println!("{failure}");
     assert_eq!(failure.promise, promise);
     assert!(failure.drawn > 60 && failure.events <= 8);
+
     let page = std::fs::read_to_string(failure.page.clone().unwrap().unwrap()).unwrap();
     assert!(
         page.contains(&promise.to_string()) && page.contains("Pay { id: ") && page.contains("\"fate\":\"arrived\"")
     );
+
     let again = simulation()
         .case(&failure.case)
         .try_run(move |cluster| payday(cluster, Some(bug)))
         .unwrap_err();
     assert_eq!((&again.message, &again.story), (&failure.message, &failure.story));
+
     simulation().case(&failure.case).run(|cluster| payday(cluster, None));
     failure
 }

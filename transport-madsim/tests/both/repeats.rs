@@ -22,6 +22,7 @@ impl Dice {
         let go = watch::Sender::new(());
         let (sender, mut rolls) = mpsc::unbounded_channel();
         let mut all = Vec::new();
+
         for task in 0..8 {
             let mut go = go.subscribe();
             let sender = sender.clone();
@@ -30,11 +31,13 @@ impl Dice {
                 sender.send((task, tokio::select! { side = ready(0) => side, side = ready(1) => side }))
             });
         }
+
         tokio::time::sleep(Duration::from_millis(2)).await;
         go.send_replace(());
         while all.len() < 8 {
             all.extend(rolls.recv().await);
         }
+
         all
     }
 }
@@ -53,6 +56,7 @@ fn select_and_watch_repeat_in_another_process() {
         });
         return;
     }
+
     let rolls = || {
         BTreeSet::from_iter(
             in_another_process()

@@ -49,6 +49,7 @@ impl Durable for Depot {
             Some(_) => ctx.map(SHELF).remove(&place).unwrap(),
             None => ctx.map(SHELF).put(&place, self.shelf.entry(place).or_insert(goods)).unwrap(),
         }
+
         let last = ctx.log(JOURNAL).append(&number).unwrap();
         self.journal.push(number);
         if self.journal.len() > 12 {
@@ -80,6 +81,7 @@ pub(crate) async fn restock(cluster: &Cluster) -> Vec<u64> {
         assert_eq!(cluster.query_durable::<Depot>(name, ()).await, Ok(true));
         number
     };
+
     let acknowledged = cluster.workload(60, operation).await;
     cluster.quiet().await;
     acknowledged
@@ -92,6 +94,7 @@ fn rows_match_their_state_and_every_event_is_stored() {
         let mut published = Vec::new();
         for name in NAMES {
             assert_eq!(cluster.call_durable::<Depot>(name, 1_000).await, Ok(true));
+
             let mut updates = cluster
                 .hub(0)
                 .durable_ref::<Depot>(name)
@@ -99,6 +102,7 @@ fn rows_match_their_state_and_every_event_is_stored() {
                 .subscribe_after(0)
                 .await
                 .unwrap();
+
             loop {
                 match updates.next().await {
                     Some(Update::Event(_, number)) if *number == 1_000 => break,

@@ -61,6 +61,7 @@ async fn open<const VERSION: u8>(node: NodeHandle) -> Result<Hub, OpenHubError> 
     tills.migration = Migration::cold_swap().with_handover();
     clerks.redundancy = Redundancy::replication(2);
     node.hub(tills).child::<Till>().start().await?;
+
     node.hub(clerks)
         .child::<Clerk>()
         .resource(VERSION)
@@ -78,13 +79,16 @@ async fn trade(cluster: Arc<Cluster>) {
     cluster
         .until("the tills' hub is ready", || cluster.hub(0).readiness().is_ok())
         .await;
+
     let specs = TILLS
         .into_iter()
         .chain(["spare"])
         .map(|id| ChildSpec::of::<Till>(id, ()).unwrap());
     cluster.hub(0).start_children(specs).await.unwrap();
+
     let _monitor = cluster.hub(0).monitor(&"spare".parse().unwrap()).await;
     cluster.hub(1).stop_children(ChildId::new("spare")).await.unwrap();
+
     let charge = async |id| {
         cluster
             .ask(cluster.pick(id, &TILLS), async |it: ChildRef<Till>| it.charge().await)
@@ -125,6 +129,7 @@ fn every_check_judges_planned_moves() {
             all.lock().unwrap().extend(cluster.checks());
         }
     });
+
     let judges = Vec::from_iter(judges.lock().unwrap().iter().copied()).join(" ");
     let all = "AGREE CALLS COLD FRESH LISTED LOCAL MONITORS MOVED REST SERVED SINGLE STARTED \
                STATE STOPPED SURVIVES TOKENS TRUTH UNDONE";
@@ -147,6 +152,7 @@ fn a_crash_strikes_at_a_mark_and_threads_find_the_same_case() {
     };
     let simulation = shop(Faults::only([Fault::Restart]).at_most(2)).shrink_runs(0);
     let failure = simulation.clone().try_run(scenario).unwrap_err();
+
     let mark = failure
         .story
         .iter()

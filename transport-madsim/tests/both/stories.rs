@@ -59,6 +59,7 @@ async fn post(cluster: &Cluster, count: u64) -> Vec<String> {
             .await;
         line
     };
+
     cluster.workload(count, post).await
 }
 
@@ -89,10 +90,12 @@ fn a_long_story_keeps_its_subject_its_faults_and_the_tests_lines() {
         post(&cluster, 30).await;
         panic!("m15 is wrong");
     };
+
     let failure = rooms().seeds(1..2).shrink_runs(0).try_run(scenario).unwrap_err();
     let report = failure.to_string();
     println!("{report}");
     assert!(failure.story.len() > 200 && report.lines().count() < 75);
+
     for words in
         ["A caller sends \"m15\"", ": the history stores m15", "\"m15\" is acknowledged", "The test restarts n2."]
     {
@@ -124,12 +127,14 @@ pub(super) fn in_another_process() -> String {
     for variable in ["RUST_TEST_NOCAPTURE", "SIM_CASE", "SIM_SEEDS", "MADSIM_TEST_SEED"] {
         command.env_remove(variable);
     }
+
     let output = command
         .args(["--exact", std::thread::current().name().unwrap()])
         .env("INNER_TEST", "1")
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
+
     String::from_utf8(output.stderr).unwrap()
 }
 
@@ -151,6 +156,7 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
         assert_eq!((failure.promise, failure.seed), (Promise::Assertion, 5));
         return assert!(failure.to_string().contains("raise `shrink_time`"), "{failure}");
     }
+
     let name = std::thread::current().name().unwrap().to_owned();
     let printed = in_another_process();
     let lines: Vec<_> = printed.lines().collect();
@@ -201,6 +207,7 @@ fn story_names_each_ask_with_its_reply() {
         cluster.sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.query_durable::<Greeter>("ann", ()).await.unwrap(), 1);
     };
+
     let simulation = Simulation::of(|hub| hub.durable::<Greeter>()).nodes(1).faults(Faults::none());
     let failure = simulation.seeds(0..1).try_run(greet).unwrap_err();
     let result = r#"greeter "ann" handles the reply 7 to its ask "Hello" to greeter "bob""#;

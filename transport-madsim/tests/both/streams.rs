@@ -48,6 +48,7 @@ impl Durable for Room {
             }
             Ask::Close(millis) => ctx.set_alarm("close", Duration::from_millis(millis)),
         }
+
         self.posts
     }
 
@@ -90,6 +91,7 @@ impl Child for Radio {
             self.0 += 1;
             ctx.publish(&(self.0, text)).unwrap();
         }
+
         ctx.stream(stream::iter(0..times * 100))
     }
 
@@ -157,6 +159,7 @@ pub(crate) async fn chatter(cluster: Arc<Cluster>) {
             subscribe(&cluster, number, node, name, is_durable);
         }
     }
+
     let operation = async |number| {
         let name = cluster.pick(("name", number), &NAMES);
         let is_durable = cluster.pick(number, &[true, false]);
@@ -166,11 +169,13 @@ pub(crate) async fn chatter(cluster: Arc<Cluster>) {
             3 => Ask::Close(cluster.pick(("delay", number), &[0, 2_000])),
             _ => Ask::Post(number, cluster.pick(("times", number), &[1, 1, 6])),
         };
+
         match is_durable {
             true => _ = cluster.call_durable::<Room>(name, ask).await.unwrap(),
             false => call_radio(&cluster, node, name, ask),
         }
     };
+
     cluster.workload(80, operation).await;
     // Wait until the last alarms have fired, and long enough that the harness counts any undelivered event as overdue.
     cluster.sleep(Duration::from_secs(4)).await;
@@ -190,6 +195,7 @@ fn a_subscription_to_a_durable_child_survives_sleep_and_moves_without_a_gap() {
         for name in (0..12).map(|number| format!("r{number}")) {
             subscriptions.push((hub.durable_ref::<Room>(&name).unwrap().subscribe().await.unwrap(), name));
         }
+
         for round in 1..=3 {
             for (updates, name) in &mut subscriptions {
                 cluster.call_durable::<Room>(name, Ask::Post(9, 1)).await.unwrap();
@@ -197,6 +203,7 @@ fn a_subscription_to_a_durable_child_survives_sleep_and_moves_without_a_gap() {
             }
             cluster.sleep(Duration::from_secs(12)).await;
             assert!((0..3).all(|node| process_hub_durable::simulation::awake(&cluster.hub(node)) == 0));
+
             if round < 3 {
                 cluster
                     .hub(round as usize)

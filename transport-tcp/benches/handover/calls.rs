@@ -114,10 +114,12 @@ async fn cluster(children: usize, rounds: usize) {
         nodes.push(start(&name, Some(&first)).await);
         settled(&hub, &nodes, children).await;
         took[0].push(began.elapsed());
+
         let (node, drained) = nodes.remove(0);
         book.lock().unwrap().phase = "drain";
         took[1].push(timed(async { assert_eq!(drained.operator().drain(TIMEOUT).await.unwrap(), 0) }).await);
         assert_eq!(drained.children().local().running().len(), 0);
+
         book.lock().unwrap().phase = "taking back";
         let back = async {
             drained.operator().undrain().await.unwrap();
@@ -155,10 +157,12 @@ async fn call(hub: Hub, caller: u64, book: Arc<Mutex<CallLog>>) {
             if book.is_finished {
                 return;
             }
+
             let child = usize::try_from(number).unwrap() % book.children.len();
             book.children[child].attempted.insert(number);
             child
         };
+
         let began = Instant::now();
         let counter = hub.child(&id(child)).typed::<Counter>().with_timeout(Duration::from_secs(30));
         let done = counter.call(Ask::Increment(number)).await;
@@ -199,6 +203,7 @@ async fn check(hub: &Hub, book: &Mutex<CallLog>) {
     let book = std::mem::take(&mut *book.lock().unwrap());
     let mut attempted = 0;
     let mut acknowledged = 0;
+
     let mut applied = 0;
     for (n, sent) in book.children.iter().enumerate() {
         let reply = hub
@@ -210,20 +215,25 @@ async fn check(hub: &Hub, book: &Mutex<CallLog>) {
             .unwrap();
         let once: BTreeSet<u64> = reply.iter().copied().collect();
         assert_eq!(once.len(), reply.len(), "{}: an increment was applied twice", id(n));
+
         let lost: Vec<_> = sent.acknowledged.difference(&once).collect();
         assert!(lost.is_empty(), "{}: acknowledged and lost: {lost:?}", id(n));
         assert!(once.is_subset(&sent.attempted), "{}: an increment was applied but never sent", id(n));
+
         attempted += sent.attempted.len();
         acknowledged += sent.acknowledged.len();
         applied += once.len();
     }
     assert!(acknowledged <= applied && applied <= attempted, "{acknowledged} <= {applied} <= {attempted}");
+
     row("acknowledged ≤ applied ≤ attempted", format!("{acknowledged} ≤ {applied} ≤ {attempted}"));
     for ((phase, error), count) in &book.errors {
         row(&format!("not acknowledged, {phase}: {error}"), count);
     }
+
     let mut pauses: Vec<Duration> = book.children.iter().map(|sent| sent.longest).collect();
     pauses.sort();
+
     let at = |permille: usize| pauses[(pauses.len() * permille / 1_000).min(pauses.len() - 1)];
     row(
         "longest wait of a call, by child: p50 / p99 / all",

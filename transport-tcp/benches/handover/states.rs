@@ -54,6 +54,7 @@ impl Child for Blob {
             }
             self.bytes = bytes.into();
         }
+
         self.bytes.chunks(8).eq(content(self.seed, self.words))
     }
 
@@ -76,10 +77,12 @@ pub(crate) fn run(count: usize, mib: usize) {
     let mut destination = NodeProcess::start("destination", count, mib, &["--join".to_owned(), addr]);
     destination.expect_line("ready");
     source.send_line("go");
+
     let given = bytes(&source.expect_line("took"));
     let taken = bytes(&destination.expect_line("took"));
     println!("| {count} states of {mib} MiB from one process to another | |\n|---|---|");
     row("until all are there, and known to be whole", format!("{:.1?}", began.elapsed()));
+
     // The source's baseline already includes its states, so it may use one extra copy of a state.
     let bound = size + MAX_OVERHEAD;
     row(
@@ -87,10 +90,12 @@ pub(crate) fn run(count: usize, mib: usize) {
         format!("{:.1} MiB of {} MiB", mebi(given), bound / MIB),
     );
     assert!(given <= bound);
+
     // The destination ends up with all `count` states, and may use one extra copy of a state.
     let bound = (count as u64 + 1) * size + MAX_OVERHEAD;
     row("the new end took in all, at most", format!("{:.1} MiB of {} MiB", mebi(taken), bound / MIB));
     assert!(taken <= bound);
+
     for end in [source, destination] {
         end.finish();
     }
@@ -118,6 +123,7 @@ impl NodeProcess {
         command
             .args([role, "--count", &count.to_string(), "--mib", &mib.to_string()])
             .args(more);
+
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let to = process.stdin.take().unwrap();
         let from = BufReader::new(process.stdout.take().unwrap());
@@ -170,15 +176,19 @@ pub(crate) fn source(count: usize, mib: usize) {
             .map(|n| ChildSpec::of::<Blob>(id(n), (n as u64, words)).unwrap())
             .collect();
         assert_eq!(hub.start_children(specs).timeout(TIMEOUT).await.unwrap().errors(), []);
+
         all_are(&hub, count, || Ask::Fill).await;
         let before = memory("VmRSS:");
         forget_peak();
         println!("listens {}", node.listens_at());
+
         // Wait for "go". Some children migrate as soon as the destination joins; the drain below moves the rest.
         wait_for_stdin().await;
+
         // Wait before draining, because this node may not see the destination as a member yet.
         until("it can take all", || hub.operator().steering().nodes.len() == 2).await;
         assert_eq!(hub.operator().drain(TIMEOUT).await.unwrap(), 0);
+
         println!("took {}", memory("VmHWM:").saturating_sub(before));
         wait_for_stdin().await;
     });
@@ -193,6 +203,7 @@ pub(crate) fn destination(count: usize, _: usize) {
         until("both agree", || hub.members().len() == 2 && hub.children().count() == count).await;
         println!("ready");
         until("all are here", || hub.children().local().running().len() == count).await;
+
         let peak = memory("VmHWM:");
         all_are(&hub, count, || Ask::Check).await;
         println!("took {}", peak.saturating_sub(before));

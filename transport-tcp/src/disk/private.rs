@@ -48,8 +48,10 @@ mod tests {
             .start()
             .await
             .unwrap();
+
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;
+
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         // `data` has the lock file and the hub's file. `record` has the first file of the node's recording.
         for (dir, files) in [(data, 2), (record, 1)] {

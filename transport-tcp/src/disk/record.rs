@@ -53,10 +53,12 @@ impl RecordFiles {
     pub fn create(dir: impl Into<PathBuf>, limit: u64) -> io::Result<Self> {
         let dir = dir.into();
         private::create_dir(&dir)?;
+
         // Check now that the directory is writable, so that the caller gets an error instead of a later log line.
         let probe = dir.join(".probe");
         private::create(&probe)?;
         fs::remove_file(&probe)?;
+
         let (to_writer, pieces) = channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         let limit = limit.max(MIN_LIMIT);
@@ -84,7 +86,9 @@ impl RecordSink for RecordFiles {
         if waiting > 0 && waiting + size > MAX_BACKLOG_BYTES {
             return Err(piece);
         }
+
         self.backlog_bytes.fetch_add(size, Ordering::AcqRel);
+
         // Sending fails only if the writer thread has exited.
         match &self.to_writer {
             Some(to_writer) => to_writer.send(piece).map_err(|refused| refused.0),
@@ -125,6 +129,7 @@ impl Writer {
             let size = size(&piece);
             let written = self.write(piece);
             self.backlog_bytes.fetch_sub(size, Ordering::AcqRel);
+
             match &written {
                 Err(error) if !failing => {
                     tracing::error!(target: LOG, dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
@@ -149,6 +154,7 @@ impl Writer {
                     finished: Vec::new(),
                     earlier_files: former,
                 };
+
                 self.record.insert(record).write_steps(&self.dir, 0, 0, |_| Ok(()))?;
                 self.make_room();
             }
@@ -163,6 +169,7 @@ impl Writer {
                 record.write_steps(&self.dir, first, count, |file| file.gap(first, count))?;
             }
         }
+
         Ok(())
     }
 
@@ -198,6 +205,7 @@ impl Writer {
             } else {
                 break;
             };
+
             // Another process may have deleted the file already.
             if let Err(error) = fs::remove_file(&path).or_else(|error| match error.kind() {
                 io::ErrorKind::NotFound => Ok(()),
@@ -222,6 +230,7 @@ impl Writer {
                 files.push((entry.path(), entry.metadata().map_or(0, |file| file.len())));
             }
         }
+
         // A file name ends in `-BOOT-NUMBER`. Strip the number to group files by incarnation.
         let incarnation = |path: &PathBuf| {
             path.to_string_lossy()
@@ -247,6 +256,7 @@ impl Record {
             self.file = Some((self.next_segment, begin(dir, &self.beginning, self.next_segment, self.next_step)?));
             self.next_segment += 1;
         }
+
         let Some((segment, mut file)) = self.file.take() else { return Ok(()) };
         let missing = first.saturating_sub(self.next_step);
         let gap_written = if missing > 0 { file.gap(self.next_step, missing) } else { Ok(()) };
@@ -254,6 +264,7 @@ impl Record {
             self.finished.push((segment, file.written()));
             return Err(error);
         }
+
         self.next_step = first + count;
         self.file = Some((segment, file));
         Ok(())
@@ -304,8 +315,10 @@ mod tests {
                 thread::yield_now();
             }
         };
+
         let config = NodeConfig::new(NodeId::new("n1").unwrap(), Addr::new("here"));
         put(Piece::Beginning(Box::new(Beginning { config, boot: Boot(7), seed: 0 })));
+
         // Each step is large enough to fill a file.
         let step = |first| Piece::Steps { first, count: 1, bytes: vec![0; 70_000] };
         put(step(0));
@@ -313,9 +326,11 @@ mod tests {
         put(step(1));
         put(step(2));
         fs::create_dir(&records).unwrap();
+
         for first in 3..40 {
             put(step(first));
         }
+
         let bytes = fs::read(records.join("n1-00000000000000000007-000001.phrec")).unwrap();
         let segment = Segment::open(&bytes).unwrap();
         assert_eq!(segment.head().first, 1);
@@ -337,12 +352,14 @@ mod tests {
                     thread::yield_now();
                 }
             };
+
             put(Piece::Beginning(Box::new(Beginning { config: config(), boot: Boot(boot), seed: 0 })));
             let count = if boot == 8 { 4 } else { 40 };
             for first in 0..count {
                 put(Piece::Steps { first, count: 1, bytes: vec![0; 70_000] });
             }
         }
+
         let kept = |boot: u64, file: u32| dir.path().join(format!("n1-{boot:020}-{file:06}.phrec")).exists();
         assert!(!kept(6, 0) && kept(7, 0) && kept(8, 0));
     }
@@ -365,6 +382,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("n1-00000000000000000007-000000.phrec");
         assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+
         let node = crate::Node::builder("n1")
             .boot(Boot(7))
             .record(dir.path(), 1 << 20)
@@ -372,6 +390,7 @@ mod tests {
             .await
             .unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
+
         let ended = tokio::time::timeout(Duration::from_secs(120), node.shutdown()).await;
         // Opening the FIFO unblocks the writer thread, so that the test process can exit.
         let _reader = std::fs::File::open(&file).unwrap();

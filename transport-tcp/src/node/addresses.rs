@@ -22,6 +22,7 @@ pub(super) fn check_addr_syntax(addr: &str) -> Result<(), StartError> {
             Err(_) => "its port is not a number up to 65535",
         },
     };
+
     Err(StartError::BadAddress { addr: Addr::new(addr), problem: problem.to_owned() })
 }
 
@@ -32,6 +33,7 @@ pub(super) async fn resolve(addr: &str) -> Result<Vec<SocketAddr>, StartError> {
     if addr.rsplit_once(':').is_some_and(|(host, _)| host.is_empty()) {
         return Err(bad("it has no host".to_owned()));
     }
+
     let unresolved = |source| StartError::Unresolved { addr: Addr::new(addr), source };
     match tokio::net::lookup_host(addr).await.map(Vec::from_iter) {
         Ok(found) if found.is_empty() => Err(unresolved(io::Error::other("it has no address"))),
@@ -62,6 +64,7 @@ pub(super) fn check_exposure(
     if resolved.iter().all(|addr| addr.ip().to_canonical().is_loopback()) {
         return Ok(());
     }
+
     let addr = Addr::new(addr);
     if !may_leave {
         return Err(StartError::PlaintextRefused { addr });
@@ -69,6 +72,7 @@ pub(super) fn check_exposure(
     if no_cookie {
         return Err(StartError::CookieNeeded { addr });
     }
+
     Ok(())
 }
 

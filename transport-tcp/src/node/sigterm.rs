@@ -25,6 +25,7 @@ pub(crate) async fn report_while_unhandled(node: NodeHandle) {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(target: LOG, "{PROBLEM}: {REMEDY}");
             }
+
             let layer = Layer::of(hub);
             // Finding `sigterm_unhandled` (note): while a node has peers, and its program
             //   [does not handle SIGTERM](../operate/running.md#your-own-program). Only on Linux

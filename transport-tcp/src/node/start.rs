@@ -50,11 +50,13 @@ impl NodeBuilder {
             }
             None => driver::start(options, runtime, BusyPoll::new(Tcp, window)).await,
         };
+
         #[cfg(not(feature = "tls"))]
         let started = driver::start(options, runtime, BusyPoll::new(Tcp, window)).await;
         if let Ok(node) = &started {
             tokio::spawn(sigterm::report_while_unhandled(node.clone()));
         }
+
         started.map_err(|error| match error {
             StartNodeError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
                 StartError::PortInUse { addr: listen }
@@ -79,30 +81,37 @@ impl NodeBuilder {
         options.cookies = self.cookies.map_err(|error| StartError::Node(error.into()))?;
         let resolved = resolve(&self.listen).await?;
         check_exposure(&self.listen, &resolved, may_leave, options.cookies.is_empty())?;
+
         let nowhere = resolved.iter().any(|addr| addr.ip().is_unspecified());
         if nowhere && self.advertise.is_none() {
             return Err(StartError::AdvertiseNeeded { addr: Addr::new(&self.listen) });
         }
+
         for addr in self.advertise.iter().chain(&self.join) {
             check_addr_syntax(addr)?;
         }
+
         // Bind the checked IP address, not the host name, which could resolve differently by now.
         options.listen = Addr::new(first_bindable(&resolved).to_string());
         options.advertise = self.advertise.as_deref().map(Addr::new);
         options.join = self.join.iter().map(Addr::new).collect();
+
         // By default, wait for former peers only on a fixed port. A port chosen by the system changes on each restart,
         // so they cannot reconnect to it.
         options.awaits_others = self
             .awaits_others
             .unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
+
         if options.cookies.is_empty() {
             tracing::warn!(target: LOG, "no cookie was given: using the public development cookie, on loopback only");
             let public = Cookie::new(DEVELOPMENT_COOKIE).map_err(|error| StartError::Node(error.into()))?;
             options.cookies.push(public);
         }
+
         if let Some(cluster) = self.cluster {
             options.cluster = cluster.into();
         }
+
         options.membership = self.membership;
         options.weight = self.weight;
         options.labels = self.labels;
@@ -117,6 +126,7 @@ impl NodeBuilder {
             Some(Record::Custom(sink)) => Some(sink),
             None => None,
         };
+
         options.store = match self.data {
             Some(Data::Dir(dir)) => {
                 let cluster = options.cluster.clone();
@@ -129,6 +139,7 @@ impl NodeBuilder {
             Some(Data::Custom(store)) => Some(store),
             None => None,
         };
+
         Ok(options)
     }
 }
@@ -230,6 +241,7 @@ mod tests {
             .unwrap();
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;
+
         // The data directory has a lock file and the hub's file.
         assert_eq!([data, record].map(|dir| std::fs::read_dir(dir).unwrap().count()), [2, 1]);
         assert!(!unused.exists());

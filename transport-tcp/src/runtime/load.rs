@@ -48,6 +48,7 @@ impl LoadMeter {
             last.at = now;
             last.cpu_used = used;
         }
+
         last.cpu_permille
     }
 }
@@ -82,6 +83,7 @@ mod tests {
         while used.elapsed() < Duration::from_millis(60) || begin.elapsed() < MIN_INTERVAL {
             std::hint::black_box(begin.elapsed());
         }
+
         let sample = meter.sample(&Handle::current());
         // On a heavily loaded machine, the share can round down to zero.
         assert!(sample.cpu_permille > 0 || begin.elapsed() > Duration::from_secs(10), "{sample:?}");

@@ -44,6 +44,7 @@ mod quota {
                 }
                 _ => return None,
             };
+
             // Check all ancestors too: a container sees its own group as the root, and `path` may exist
             // only on the host.
             let group = root.join(path.trim_start_matches('/'));
@@ -53,6 +54,7 @@ mod quota {
                 .filter_map(limit)
                 .min()
         });
+
         limits.min()
     }
 
@@ -78,6 +80,7 @@ mod quota {
                 fs::create_dir_all(&group).unwrap();
                 fs::write(group.join(file), text).unwrap();
             };
+
             let of = |groups| of(groups, dir.path());
             write("pods/a/b", "cpu.max", "max 100000\n");
             write("pods/a", "cpu.max", "150000 100000\n");
@@ -85,10 +88,12 @@ mod quota {
             assert_eq!(of("0::/pods/a/b\n"), Some(1_500));
             assert_eq!(of("0::/pods\n"), Some(4_000));
             assert_eq!(of("0::/\n"), None);
+
             // cgroups v1, with the group mounted as the root, as in a container.
             write("cpu,cpuacct", "cpu.cfs_quota_us", "50000\n");
             write("cpu,cpuacct", "cpu.cfs_period_us", "100000\n");
             assert_eq!(of("7:memory:/x\n4:cpu,cpuacct:/docker/0123\n"), Some(500));
+
             write("cpu,cpuacct", "cpu.cfs_quota_us", "-1\n");
             assert_eq!(of("4:cpu,cpuacct:/docker/0123\n0::/\n"), None);
         }

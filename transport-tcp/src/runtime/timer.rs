@@ -56,6 +56,7 @@ mod tests {
                 () = runtime.sleep_until(runtime.now() + Duration::from_millis(10)) => {}
             }
         };
+
         tokio::time::timeout(Duration::from_secs(60), limited).await.unwrap();
     }
 }

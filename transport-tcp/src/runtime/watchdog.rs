@@ -40,6 +40,7 @@ impl Watchdog {
                 }
             }
         };
+
         if let Err(error) = std::thread::Builder::new().name("hub-watchdog".into()).spawn(watch) {
             tracing::warn!(
                 target: LOG,
@@ -47,6 +48,7 @@ impl Watchdog {
                 "the watchdog's thread cannot start, so one blocking callback can stall this node: raise the limit on threads"
             );
         }
+
         Self { _keep: keep }
     }
 }
@@ -67,6 +69,7 @@ mod tests {
                 .unwrap();
             let _runtime = tokio.block_on(async { crate::Tokio::current() });
             let (release, released) = mpsc::channel();
+
             let (block, blocks) = mpsc::channel();
             let blocker = tokio.spawn(async move {
                 // The worker that waits for timers continues this task.
@@ -74,6 +77,7 @@ mod tests {
                 block.send(()).unwrap();
                 released.recv_timeout(Duration::from_secs(60))
             });
+
             blocks.recv().unwrap();
             tokio.block_on(async { sleep(Duration::from_millis(10)).await });
             let _ = release.send(());

@@ -79,6 +79,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for BusyPoll<S> {
             // still be read, only later.
             let _ = pin!(tokio::task::yield_now()).poll(cx);
         }
+
         read
     }
 }
@@ -109,18 +110,22 @@ mod tests {
     async fn polls(window: Duration) -> usize {
         let (mut there, here) = tokio::io::duplex(8);
         there.write_all(b"1").await.unwrap();
+
         let reader = tokio::spawn(async move {
             let mut here = BusyPoll::new(here, window);
             let mut polls = 0;
             here.read_u8().await.unwrap();
+
             let mut next = pin!(here.read_u8());
             let counted = poll_fn(|cx| {
                 polls += 1;
                 next.as_mut().poll(cx)
             });
             assert_eq!(counted.await.unwrap(), b'2');
+
             polls - 1
         });
+
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
@@ -135,9 +140,11 @@ mod tests {
         let mut there = listener.accept().unwrap().0;
         let peeker = here.try_clone().unwrap();
         here.set_nonblocking(true).unwrap();
+
         let mut here = BusyPoll::new(tokio::net::TcpStream::from_std(here).unwrap(), Duration::from_secs(3_600));
         io::Write::write_all(&mut there, b"1").unwrap();
         here.read_u8().await.unwrap();
+
         let mut next = pin!(here.read_u8());
         let mut polls = 0;
         poll_fn(|cx| {
@@ -148,6 +155,7 @@ mod tests {
                     std::thread::yield_now();
                 }
             }
+
             polls += 1;
             if read.is_ready() || polls == 1_000 {
                 Poll::Ready(polls - 1)

@@ -56,6 +56,7 @@ impl Transport for Tcp {
                 found.push(addr);
             }
         }
+
         Ok(found)
     }
 
@@ -67,6 +68,7 @@ impl Transport for Tcp {
         if stream.local_addr()? == peer {
             return Err(ConnectError::Refused);
         }
+
         Ok(connection(stream, Peer { addr: text(peer), ip: Some(peer.ip().to_canonical()) })?)
     }
 
@@ -102,6 +104,7 @@ async fn connect_first(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Resul
             None if tries.is_empty() => return Err(failed),
             None => {}
         }
+
         match timeout(ATTEMPT_DELAY, tries.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => failed = error,
@@ -127,8 +130,10 @@ async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
                 return connected;
             }
         }
+
         Err(io::ErrorKind::TimedOut.into())
     };
+
     let mut first = pin!(TcpStream::connect(addr));
     let mut repeated = pin!(repeated);
     poll_fn(|cx| match first.as_mut().poll(cx) {
@@ -166,17 +171,20 @@ mod tests {
         let there = listener.local_addr().unwrap();
         let full = tokio::net::TcpSocket::new_v4().unwrap();
         full.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
         let full = full.listen(1).unwrap();
         let silent = full.local_addr().unwrap();
         let mut queued = Vec::new();
         while let Ok(stream) = timeout(Duration::from_millis(100), TcpStream::connect(silent)).await {
             queued.push(stream.unwrap());
         }
+
         let stream = timeout(Duration::from_secs(60), connect_first([silent, there].into_iter()))
             .await
             .unwrap()
             .unwrap();
         assert_eq!(stream.peer_addr().unwrap(), there);
+
         let refused = listener.local_addr().unwrap();
         drop(listener);
         assert_eq!(connect_first([refused].into_iter()).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);

@@ -56,6 +56,7 @@ impl Tls {
             })
             .await?;
         }
+
         Ok(self.0.credentials.configs())
     }
 
@@ -118,6 +119,7 @@ impl Transport for Tls {
     ) -> Result<Connection<Self::Stream>, ConnectError> {
         let Connection { stream, peer, .. } = Tcp.connect(addr).await?;
         on_accept();
+
         let placeholder = ServerName::try_from(PLACEHOLDER_NAME).map_err(io::Error::other)?;
         let stream = TlsConnector::from(self.configs().await?.client)
             .connect(placeholder, stream)
@@ -134,6 +136,7 @@ impl Transport for Tls {
         if !matches!(stream.peek(&mut [0]).await, Ok(1..)) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
+
         let stream = TlsAcceptor::from(self.configs().await?.server).accept(stream).await;
         let mut stream = stream.map_err(handshake_error)?;
         let channel = self.channel(stream.get_mut().1)?;
@@ -188,6 +191,7 @@ mod tests {
             let uri = Ia5String::try_from(identity(name).to_string()).unwrap();
             params.subject_alt_names = vec![SanType::URI(uri)];
             change(&mut params);
+
             let key = KeyPair::generate().unwrap();
             let certificate = params.signed_by(&key, &self.0).unwrap();
             let write = |file: &str, text: String| {
@@ -223,6 +227,7 @@ mod tests {
             read.map_err(|error| from.explain(&error).unwrap_or_else(|| error.to_string()))?;
             Ok(dialled.channel)
         };
+
         let welcome = async {
             let (incoming, _) = listener.accept().await.unwrap();
             let mut accepted = to.establish(incoming).await.map_err(|error| error.to_string())?;
@@ -230,6 +235,7 @@ mod tests {
             accepted.stream.flush().await.map_err(|error| error.to_string())?;
             Ok(accepted.channel)
         };
+
         let (dialled, accepted) = tokio::join!(dial, welcome);
         [dialled, accepted]
     }
@@ -245,6 +251,7 @@ mod tests {
             (dialled.certified, accepted.certified),
             (Some(vec!["n2".parse().unwrap()]), Some(vec!["n1".parse().unwrap()]))
         );
+
         let [again, _] = link(&n1, &n2).await.map(Result::unwrap);
         assert_ne!(dialled.exporter, again.exporter);
     }
@@ -261,6 +268,7 @@ mod tests {
             (|params| params.extended_key_usages = vec![Usage::ClientAuth], 1),
             (|params| params.extended_key_usages = vec![Usage::ServerAuth], 1),
         ];
+
         for (at, (change, ways)) in changes.into_iter().enumerate() {
             let files = authority.files("n2", change);
             assert!(
@@ -269,6 +277,7 @@ mod tests {
                     .to_string()
                     .contains("no node would take")
             );
+
             let n2 = Tls::with(Credentials::unchecked(files, identity("n2")).unwrap());
             assert_eq!(refused(&n1, &n2).await, ways, "{at}");
         }
@@ -282,6 +291,7 @@ mod tests {
         // n2 trusts both authorities, so only n1 rejects its peer's certificate.
         let files = other.files("n2", |_| ());
         std::fs::write(&files.authority, authority.0.pem() + &other.0.pem()).unwrap();
+
         let n2 = Tls::new(files, identity("n2")).unwrap();
         let [dialled, _] = link(&n2, &authority.node("n1")).await;
         let why = dialled.unwrap_err();
@@ -329,16 +339,20 @@ mod tests {
         let n2 = Tls::new(files.clone(), identity("n2")).unwrap();
         let own = || n2.0.credentials.configs().own_chain;
         let first = own();
+
         let TlsFiles { key, certificate, .. } = files;
         let old_key = std::fs::read(&key).unwrap();
         authority.files("n2", |params| params.subject_alt_names.push(SanType::DnsName("n2".try_into().unwrap())));
+
         let new_key = std::fs::read(&key).unwrap();
         std::fs::write(&key, old_key).unwrap();
         assert!(link(&n1, &n2).await.iter().all(Result::is_ok));
         assert_eq!(own(), first);
+
         touch(&key, &new_key);
         assert!(link(&n1, &n2).await.iter().all(Result::is_ok));
         assert_ne!(own(), first);
+
         std::fs::remove_file(certificate).unwrap();
         assert!(link(&n1, &n2).await.iter().all(Result::is_ok));
     }
@@ -352,10 +366,12 @@ mod tests {
         let files = authority.files("n1", |_| ());
         let next = files.key.with_extension("next");
         std::fs::copy(&files.key, &next).unwrap();
+
         for path in [&files.key, &next] {
             let file = std::fs::File::options().write(true).open(path).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         }
+
         let before = stamp(&files);
         assert_eq!(stamp(&files), before);
         std::fs::rename(next, &files.key).unwrap();
@@ -370,9 +386,11 @@ mod tests {
             authority.files("n1", |params| params.not_after = (SystemTime::now() + EXPIRY_WARNING_PERIOD).into());
         let n1 = Tls::new(files, identity("n1")).unwrap();
         n1.0.credentials.take_warning();
+
         let _listener = n1.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
         tokio::time::sleep(CHECK_INTERVAL * 3 / 2).await;
         assert!(n1.0.credentials.take_warning().is_some());
+
         let inner = Arc::downgrade(&n1.0);
         drop(n1);
         assert!(inner.upgrade().is_none(), "the background check must not keep the transport alive");

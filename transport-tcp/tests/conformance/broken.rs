@@ -130,6 +130,7 @@ impl Runtime for Flawed {
             "far sleeps panic" => at.0.checked_mul(1_000).unwrap() / 1_000,
             _ => at.0,
         };
+
         let at = self.origin + Duration::from_micros(micros.min(1 << 44));
         async move {
             let mut sleep = Box::pin(if flaw == "sleeps from the first poll" {
@@ -189,6 +190,7 @@ impl Memory {
             "certifies the wrong node" => Channel { exporter: [0; 32], certified: Some(vec!["n1".parse().unwrap()]) },
             _ => Channel::default(),
         };
+
         Connection {
             stream: Stream { flaw: self.flaw, inner: Some(stream), waker: None },
             peer: peer(),
@@ -215,9 +217,11 @@ impl Transport for Memory {
             "second node cannot listen" if addr.starts_with("n2") => true,
             _ => listeners.get(&addr).is_some_and(|listener| !listener.is_closed()),
         };
+
         if is_taken {
             return Err(ErrorKind::AddrInUse.into());
         }
+
         let (sender, incoming) = mpsc::channel(if self.flaw == "backlog of one" { 1 } else { 128 });
         listeners.insert(addr.clone(), sender);
         Ok(Accepting(

@@ -45,11 +45,13 @@ fn checked_copy(path: &Path) -> Outcome<(File, u64)> {
     };
     let mut copy = BufWriter::new(tempfile::tempfile().map_err(no_copy)?);
     let mut count = 0;
+
     for id in IdList::new(source) {
         let id = id.map_err(|(number, problem)| bad(format!(", line {number}: {problem}")))?;
         writeln!(copy, "{id}").map_err(no_copy)?;
         count += 1;
     }
+
     let mut copy = copy.into_inner().map_err(|error| no_copy(error.into_error()))?;
     copy.rewind().map_err(no_copy)?;
     Ok((copy, count))
@@ -62,6 +64,7 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
     if let Some(message) = message {
         body["message"] = parse_json_argument("the message", message)?;
     }
+
     let (copy, total) = checked_copy(&args.ids_from)?;
     if total == 0 {
         warn(format_args!(
@@ -69,6 +72,7 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
             input::display_name(&args.ids_from)
         ));
     }
+
     let (route, unreplied) = if message.is_some() {
         ("call-each", "null")
     } else {
@@ -82,12 +86,14 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
     let mut skipped = 0_u64;
     let mut failed = 0_u64;
     let again = "run the command again with the same --key: no child gets the effect twice";
+
     // An empty list takes one request too, which checks the kind and the message.
     loop {
         let batch: io::Result<Vec<String>> = ids.by_ref().take(args.at_once.into()).collect();
         let batch = batch.map_err(no_copy)?;
         let is_last = batch.len() < usize::from(args.at_once);
         body["ids"] = batch.into();
+
         let wait = Duration::from_millis(args.timeout).min(Duration::from_secs(3_600)) + WAIT;
         let page: LinesRow<Box<RawValue>> = hub.post(&route, &body, wait).map_err(|failure| match done {
             0 => failure,
@@ -99,18 +105,21 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
             if let (Some(count), None) = (pending, &error) {
                 warn(format_args!("{} {id} had {count} pending activities and asks", args.kind));
             }
+
             let (count, text) = match (error, reason) {
                 (Some(error), _) => (&mut failed, format!("error: {error}")),
                 (None, Some(reason)) => (&mut skipped, format!("skipped: {reason}")),
                 (None, None) => (&mut done, reply.as_deref().map_or(unreplied, RawValue::get).to_owned()),
             };
             *count += 1;
+
             line(if args.at.client.json {
                 result.get().to_owned()
             } else {
                 format!("{id}  {text}")
             });
         }
+
         let counts = format!("{done} of {total} done, {skipped} skipped, {failed} failed");
         match (is_last, failed) {
             (false, _) => progress.report_if_due(counts),

@@ -61,10 +61,12 @@ impl Eraser {
                     false => line(format_args!("{kind} {id}  error: {error}")),
                 }
             }
+
             self.erasure.after = page.next.take();
             found.sum.append(page);
             self.progress
                 .report_if_due(format_args!("{doing} {kind}: {} children so far", found.children()));
+
             if self.erasure.after.is_none() {
                 return Ok(());
             }
@@ -77,6 +79,7 @@ impl Eraser {
             true => line(json!({"kind": kind, "inbox": inbox})),
             false => line(format_args!("{kind}: {inbox} messages in the inbox")),
         }
+
         let Some((first, last)) = range else { return };
         match self.is_json {
             true => line(json!({
@@ -95,6 +98,7 @@ impl Eraser {
         let mut erased = None;
         let again = "then run the command again";
         self.erasure.confirmed = true;
+
         for number in 1..=PASSES {
             let mut found = Found::default();
             let doing = if number == 1 { "erasing" } else { "checking" };
@@ -102,6 +106,7 @@ impl Eraser {
                 self.pass(kind, doing, &mut found)
                     .map_err(|failure| failure.with_context("the erasure is unfinished"))?;
             }
+
             let erased = *erased.get_or_insert(found.children());
             if found.failed > 0 {
                 let failure = Failure::failed(format!("{} children could not be erased", found.failed));
@@ -122,6 +127,7 @@ impl Eraser {
                 thread::sleep(PAUSE);
             }
         }
+
         let failure = Failure::failed("the children are deleted, but their nodes are still removing rows");
         Err(failure.hint(format!("wait, {again}")))
     }
@@ -131,18 +137,22 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     let mut erasure = Erasure::under(args.id.as_ref().or(args.prefix.as_ref()).cloned().unwrap_or_default());
     erasure.exact = args.id.is_some();
     erasure.force = args.force;
+
     let hub = resolve_hub(&args.at)?;
     let mut own = kinds(&hub)?;
     let mut all = hub.get::<KindsRow>("/archive")?.kinds;
     own.push(INBOX.to_owned());
+
     if let Some(kind) = args.kind.iter().find(|kind| !all.contains(kind) && !own.contains(kind)) {
         return Err(
             Failure::failed(format!("the hub has no kind `{kind}`")).hint(format!("the kinds are {}", all.join(", ")))
         );
     }
+
     for kinds in [&mut own, &mut all] {
         kinds.retain(|kind| args.kind.is_empty() || args.kind.contains(kind));
     }
+
     let mut eraser = Eraser { hub, erasure, progress: Progress::new(), is_json: args.at.client.json };
     let mut matching = Vec::new();
     let mut foreign = Vec::new();
@@ -150,39 +160,46 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
         let mut found = Found::default();
         eraser.pass(kind, "counting", &mut found)?;
         eraser.show(kind, &found.sum);
+
         match !found.is_empty() {
             true if own.contains(kind) => matching.push(kind.as_str()),
             true => foreign.push(kind.as_str()),
             false => {}
         }
     }
+
     let has_own = !matching.is_empty();
     let selector = eraser.erasure.selector();
     if !has_own && foreign.is_empty() && !args.force {
         selectors::reject_likely_typo(selector)?;
         warn(format_args!("no child with {selector} has data"));
     }
+
     if args.id.is_some() && matching.len() > 1 && args.kind.is_empty() && !args.force {
         let problem = format!("{selector} has children of several kinds ({})", matching.join(", "));
         let remedy = "choose with --kind, or give --force for all";
         // Scripts rely on `--id` to cover all kinds.
         warn(format_args!("{problem}: {remedy}"));
     }
+
     if has_own && !args.yes {
         return Err(Failure::usage("nothing was erased").hint("add --yes to erase these children for good"));
     }
+
     let erased = if has_own { eraser.erase_all(&own)? } else { 0 };
     line(if eraser.is_json {
         json!({"erased": erased}).to_string()
     } else {
         format!("{erased} erased")
     });
+
     if has_own {
         warn("any call or message to these ids creates a child again, even a repeat under an earlier key");
     }
     if foreign.is_empty() {
         return Ok(());
     }
+
     Err(
         Failure::failed(format!("the children of {} remain, because this node lacks that kind", foreign.join(", ")))
             .hint("ask a node that has the kind with --admin, or see `process-hub durable retire --help`"),

@@ -42,12 +42,14 @@ impl<R: BufRead> IdList<R> {
         loop {
             self.buffer.clear();
             self.number += 1;
+
             let read = self.input.by_ref().take(LONGEST_LINE + 1).read_until(b'\n', &mut self.buffer);
             match read.map_err(|error| error.to_string())? as u64 {
                 0 => return Ok(None),
                 1..=LONGEST_LINE => {}
                 _ => return Err(format!("it has more than {} MiB: give one id on each line", LONGEST_LINE >> 20)),
             }
+
             // The decoder counts lines itself, and gets only one.
             let text =
                 decode(&self.buffer).map_err(|problem| problem.to_string().replace("line 1 holds", "it holds"))?;
@@ -57,6 +59,7 @@ impl<R: BufRead> IdList<R> {
                 if *self.is_json.get_or_insert(is_json) != is_json {
                     return Err("the list mixes plain ids and JSON: write every id as a JSON string".to_owned());
                 }
+
                 let id = if is_json { json_id(text)? } else { plain_id(text)?.to_owned() };
                 return ChildId::new(id).map(Some).map_err(|error| error.to_string());
             }
@@ -81,6 +84,7 @@ fn json_id(text: &str) -> Result<String, String> {
             Id::Unsigned(number) => number.to_string(),
         }),
     };
+
     id.map_err(|error| {
         let column = error.column();
         let text = error.to_string();

@@ -90,15 +90,18 @@ fn print_pages(hub: &HubClient, route: &str, mut after: Option<String>, limit: u
             count += 1;
             failed = failed + usize::from(error_in(entry).is_some());
         }
+
         after = page.next;
         if after.is_none() {
             break;
         }
     }
+
     if failed > 0 {
         return Err(Failure::failed(format!("{failed} of {count} values cannot be shown"))
             .hint("see the lines that have an `error`"));
     }
+
     Ok(count)
 }
 
@@ -109,6 +112,7 @@ pub(super) fn states(hub: &HubClient, kind: &str, args: &DurableList) -> Outcome
     if print_pages(hub, &route, args.after.clone(), limit)? == 0 && limit > 0 && args.after.is_none() {
         selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
     }
+
     Ok(())
 }
 

@@ -36,6 +36,7 @@ fn a_bad_line_is_named() {
         (b"{\"name\":\"a\"}", 1, "missing field `id`"),
         (b"\"a\"\n\"b", 2, "column 2"),
     ];
+
     for (list, line, words) in lists {
         let (number, problem) = body::read(list).unwrap_err();
         assert!(number == line && problem.contains(words), "{list:?}: line {number}: {problem}");

@@ -34,8 +34,10 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
         return Err(Failure::usage(format!("{} is no regular file", path.display()))
             .hint("name the file to write, or - for standard output"));
     }
+
     overwrite::check(path, FileKind::Backup)?;
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {}: {error}", path.display()));
+
     // An earlier backup stays until the new one is complete.
     let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(unwritable)?;
     let dir = real.parent().unwrap_or(&real);
@@ -43,6 +45,7 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     let file = NamedTempFile::with_prefix_in(format!("{name}.partial-"), dir)
         .map_err(|error| unwritable(error).hint("create its directory, or choose one that you may write"))?;
     let (children, pulled) = copy(&resolve_hub(args)?, file.as_file(), &unwritable)?;
+
     file.as_file().sync_all().map_err(unwritable)?;
     if let Err(failure) = pulled.require_all::<Failure>() {
         let beside = real.with_added_extension("incomplete");
@@ -51,11 +54,14 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
         return Err(failure
             .with_context(format_args!("an incomplete backup of {children} children is in {}", beside.display())));
     }
+
     if let Some(loss) = loss(&real, file.path()).filter(|_| !force) {
         return Err(Failure::failed(format!("{} is kept: it has children, and {loss}", path.display()))
             .hint("check the hub and the node's store; if they are right, add --force or name another file"));
     }
+
     file.persist(&real).map_err(|error| unwritable(error.error))?;
+
     // Makes the new name durable. Some systems cannot sync a directory.
     let _ = File::open(dir).and_then(|dir| dir.sync_all());
     report(args, &json!({ "children": children }), format!("{children} children are in {}", path.display()));
@@ -82,6 +88,7 @@ fn ending(path: &Path) -> Option<Ending> {
     file.seek(SeekFrom::Start(start))
         .and_then(|_| file.read_to_end(&mut tail))
         .ok()?;
+
     match serde_json::from_slice(tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?).ok()? {
         Line::End(ending) => Some(ending),
         _ => None,
@@ -100,12 +107,14 @@ fn print(args: &HubArgs) -> Outcome {
         .require_all::<Failure>()
         .map_err(|failure| failure.with_context("no backup was written; a file would get the other children"))?;
     file.rewind().map_err(unusable)?;
+
     for text in BufReader::new(file).lines() {
         line(text.map_err(unusable)?);
         if is_closed() {
             return Err(Failure::failed("the backup is incomplete: the output is closed, or cannot be written"));
         }
     }
+
     note(format_args!("{children} children are in the backup"));
     Ok(())
 }
@@ -128,9 +137,11 @@ fn copy(hub: &HubClient, file: &File, unwritable: &dyn Fn(io::Error) -> Failure)
         }),
         Err(failure) => Err(failure),
     };
+
     if matches!(copied, Ok((0, _))) {
         warn("the backup is empty: if the hub should have durable children, check the node's store");
     }
+
     copied.map_err(unwritten)
 }
 
@@ -146,18 +157,21 @@ fn write(
     let mut file = BufWriter::new(file);
     let mut progress = Progress::new("copied");
     let mut records = 0;
+
     let mut write = |entry: Line| {
         serde_json::to_writer(&mut file, &entry)
             .map_err(io::Error::from)
             .and_then(|()| writeln!(file))
             .map_err(unwritable)
     };
+
     write(Line::Begin { durable_export: FORMAT })?;
     let pulled = source(&mut |kind, row| {
         progress.add(kind, &row);
         records += 1;
         write(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })
     })?;
+
     // Programs of protocol 6 refuse the last two fields. While one is a member, the node gives no settings.
     let settings = store.and_then(|row| row.settings.as_ref());
     write(Line::End(Ending {
@@ -167,6 +181,7 @@ fn write(
         omitted: settings.map(|_| pulled.unreadable).filter(|count| *count > 0),
         settings: settings.filter(|it| **it != OperatorSettings::default()).map(|it| json!(it)),
     }))?;
+
     file.flush().map_err(unwritable)?;
     Ok((progress.children, pulled))
 }
@@ -186,5 +201,6 @@ pub(super) fn receive(stream: impl BufRead, mut take: Take<'_>) -> Outcome<Pulle
             SnapshotEvent::End => return Ok(pulled),
         }
     }
+
     Err(broken(&"the node has closed the connection"))
 }

@@ -58,6 +58,7 @@ pub(super) fn read<E>(
         let bad =
             |problem| error(number, problem, "give the unchanged output of `process-hub durable export` or `backup`");
         bytes.clear();
+
         match source
             .by_ref()
             .take(LONGEST_LINE)
@@ -71,9 +72,11 @@ pub(super) fn read<E>(
             }
             _ => {}
         }
+
         if bytes.starts_with(GZIP) {
             return Err(error(number, "it is compressed".to_owned(), "unpack it first, with `gunzip`"));
         }
+
         // The decoder sees one line, so its own count of lines would mislead.
         let text = input::decode(&bytes)
             .map_err(|problem| bad(problem.to_string().replace("line 1 ", "it ")))?
@@ -81,6 +84,7 @@ pub(super) fn read<E>(
         if text.is_empty() {
             continue;
         }
+
         let entry =
             serde_json::from_str(text).map_err(|_| bad("it is no line of an export of durable children".to_owned()))?;
         open = match (entry, open) {
@@ -103,5 +107,6 @@ pub(super) fn read<E>(
             (_, None) => return Err(bad("the export lacks its first line".to_owned())),
         };
     }
+
     Ok(ends.pop().filter(|_| ends.is_empty()))
 }

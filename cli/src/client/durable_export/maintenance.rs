@@ -28,14 +28,17 @@ pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
                  only if no node has started on the new store, and start none there",
             )?;
         }
+
         end(&hub, None)?;
         if reason.take() == Some(Reason::Restore) {
             warn("a restore was unfinished, so only some children may have been restored");
         }
     }
+
     if args.client.json {
         return print_json(&MaintenanceRow { reason });
     }
+
     line(match reason {
         None => "no maintenance: the nodes host durable children",
         Some(Reason::Backup) => "in maintenance while a command reads the children; it ends by itself",
@@ -45,5 +48,6 @@ pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
         }
         Some(Reason::Held) => "in maintenance, because a restore holds the children; --end releases them",
     });
+
     Ok(())
 }

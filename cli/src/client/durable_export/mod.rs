@@ -62,16 +62,20 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
         let row: RetiredRow = hub.post(&format!("/retire/{}", encode_segment(kind)), &body, BATCH_TIME)?;
         shards = shards + row.shards;
         after = row.next;
+
         if row.finished {
             break;
         }
+
         note(format_args!("erasing the children of {kind}"));
     }
+
     if shards == 0 && (!erase || is_unknown) {
         warn(format_args!(
             "the hub has no shards of `{kind}`: that kind is retired already, or its name is misspelt"
         ));
     }
+
     let children = match erase {
         true if is_unknown => "the store has no such children; any inbox messages to that kind are erased",
         true => "its children are erased",
@@ -82,6 +86,7 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
         &json!({"shards": shards, "erased": erase}),
         format!("{shards} shards of {kind} have stopped, and {children}"),
     );
+
     Ok(())
 }
 
@@ -93,27 +98,32 @@ fn exported_kinds(hub: &HubClient) -> Outcome<Vec<String>> {
             "the export omits the kind `{kind}`, which this node lacks; name that kind to export it"
         ));
     }
+
     Ok(own)
 }
 
 pub(super) fn export(hub: &HubClient, kind: Option<&str>) -> Outcome {
     let kinds = kind.map_or_else(|| exported_kinds(hub), |kind| Ok(vec![kind.to_owned()]))?;
     let print = |entry: Line| serde_json::to_string(&entry).map(line).map_err(Failure::failed);
+
     // A node of an earlier release has only the route for format 1, and no rows.
     let is_earlier = maintenance::reason(hub).is_err_and(|failure| failure.code() == "unknown_route");
     print(Line::Begin { durable_export: if is_earlier { 1 } else { FORMAT } })?;
+
     let mut records = 0;
     let mut progress = Progress::new("exported");
     let copied = pull(hub, &kinds, if is_earlier { Source::Plain } else { Source::Rows }, |kind, row| {
         progress.add(kind, &row);
         records += 1;
         print(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })?;
+
         if is_closed() {
             Err(Failure::failed("the output is closed"))
         } else {
             Ok(())
         }
     });
+
     let whole =
         copied.and_then(|pulled| print(Line::End(Ending { records, ..Ending::default() })).and(pulled.require_all()));
     whole.or_else(|failure| {
@@ -166,6 +176,7 @@ fn pull(
                 take_page(&mut pulled, kind, page, &mut take)?.map(|next| format!("after={}", encode_segment(&next)));
         }
     }
+
     Ok(pulled)
 }
 
@@ -175,17 +186,20 @@ pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
     if is_regular(path) {
         read(open(path)?, path, |_, _| Ok(())).map_err(|failure| failure.with_context("nothing was imported"))?;
     }
+
     let hub = resolve_hub(args)?;
     let mut importer = Importer::new(Target::Hub(&hub), if replace { Mode::Replace } else { Mode::Keep });
     let outcome = read(open(path)?, path, |kind, row| importer.add(kind, row)).and_then(|_| importer.flush());
     let outcome = outcome.and_then(|()| importer.tally.require_whole());
     let Tally { written, kept, differing, examples, .. } = importer.tally;
     outcome.map_err(|failure| failure.with_context(format_args!("the import stopped after {written} children")))?;
+
     line(if args.client.json {
         json!({"imported": written, "existed": kept, "differing": differing}).to_string()
     } else {
         format!("{written} imported, {kept} existed")
     });
+
     let (problem, hint) = match replace {
         _ if differing == 0 => return Ok(()),
         true => ("were called during the import", "import again, or use `process-hub durable restore`"),
@@ -194,6 +208,7 @@ pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
             "add --replace to undo their calls, or use `process-hub durable restore`",
         ),
     };
+
     Err(Failure::failed(format!(
         "{differing} children were NOT imported, because they {problem}: {}",
         examples.join(", ")

@@ -138,15 +138,18 @@ pub(crate) fn refuse_empty_store(hub: &HubClient) -> Outcome {
     if !matches!(listed, Some(Err(failure)) if failure.code() == "other_store") {
         return Ok(());
     }
+
     for kind in &kinds {
         // A node of an earlier release cannot show the store's children.
         let page =
             none_if_unknown_route::<VersionsRow>(hub.get(&format!("/archive/{}/versions", encode_segment(kind))))?;
         has_children |= page.is_none_or(|page| !page.ids.is_empty() || page.next.is_some());
     }
+
     if has_children {
         return Ok(());
     }
+
     Err(Failure::failed("the store is not adopted: it is empty, so all durable children would begin again").hint(
         "check the nodes' --store, or fill this store with `process-hub durable restore`; --force adopts it as it is",
     ))

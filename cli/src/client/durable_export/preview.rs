@@ -29,6 +29,7 @@ impl Preview {
         if !row.bytes().is_some_and(|record| self.work.add(kind, &row.id, &record)) {
             return;
         }
+
         let present = self
             .present
             .entry(kind.to_owned())
@@ -78,6 +79,7 @@ fn hashed_ids(hub: &HubClient, kind: &str, hasher: &RandomState) -> Outcome<Vec<
         hashes.extend(page.ids.iter().map(|id| hasher.hash_one(id)));
         query = page.next.map(|next| format!("&after={}", encode_segment(&next)));
     }
+
     hashes.sort_unstable();
     Ok(hashes)
 }

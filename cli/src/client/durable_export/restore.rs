@@ -57,6 +57,7 @@ impl Restorer<Failure> for Backup<'_> {
             Some(_) => warn("older nodes cannot restore the backup's settings: repeat `durable limit` and `keep-keys`"),
             None => {}
         }
+
         Ok(())
     }
 }
@@ -72,6 +73,7 @@ fn refuse_mistake(options: &DurableRestore, ending: &Ending, before: Option<Reas
     } else {
         return Ok(());
     };
+
     Err(Failure::failed(problem).hint(format_args!("{remedy}, or add --force")))
 }
 
@@ -86,17 +88,21 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let hub = resolve_hub(args)?;
     let untouched = |failure: Failure| failure.with_context("nothing was restored");
     let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
+
     let archive = none_if_unknown_route::<ArchiveRow>(hub.get("/archive"))?;
     let before = reason(&hub)?;
     let is_own = archive
         .as_ref()
         .is_some_and(|row| row.store.is_some() && row.store == ending.store);
+
     let is_upgraded = archive.is_some_and(|row| row.settings.is_some());
     if hold && !is_upgraded {
         return Err(untouched(Failure::failed("--hold needs protocol 7 on all nodes").hint("upgrade the nodes")));
     }
+
     refuse_mistake(options, &ending, before).map_err(untouched)?;
     let settings = settings_in(&ending).map_err(|failure| untouched(failure.with_context("the backup's last line")))?;
+
     // A lone node on a mistyped store writes such a backup.
     let is_suspect = ending.records == 0 && ending.store.is_some() && !is_own && !options.force;
     let may_replace = !is_suspect && (replace || before == Some(Reason::Restore));
@@ -107,6 +113,7 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
         false => "add --replace to undo all calls since the backup, and to erase the children that it lacks",
     };
     let restore = Restore::new((!may_replace).then_some(remedy), any_kind, hold);
+
     // A refusal now spares the callers a pause.
     complete(restore.require_empty(&hub, &kinds(&hub)?)).map_err(untouched)?;
     if is_own {
@@ -114,6 +121,7 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     } else if !hold {
         preview.warn_of_work();
     }
+
     // The backup's own store has later settings.
     let backup = Backup { hub: &hub, options, file, settings: settings.filter(|_| !is_own), is_upgraded };
     let (written, erased) = complete(restore.run(&hub, &backup))?;
@@ -121,6 +129,7 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     if hold {
         text += &format!("; {} wait for `process-hub durable maintenance --end`", preview.work_in_words());
     }
+
     report(args, &json!({ "restored": written, "erased": erased, "pending": preview.work, "held": hold }), text);
     Ok(())
 }
@@ -131,6 +140,7 @@ fn check_backup(hub: &HubClient, path: &Path, any_kind: bool) -> Outcome<(File, 
     let mut file = if pipe.is_some() { spool()? } else { open_file(path)? };
     let mut checker = Importer::new(Target::Hub(hub), Mode::Check);
     checker.any_kind = any_kind;
+
     let mut preview = Preview::default();
     let take = |kind: &str, row| {
         preview.add(hub, kind, &row);
@@ -156,5 +166,6 @@ fn check_backup(hub: &HubClient, path: &Path, any_kind: bool) -> Outcome<(File, 
         ),
         None => ("not one backup".to_owned(), "an export may lack children: use `process-hub durable import` for it"),
     };
+
     Err(Failure::usage(format!("{} is {problem}", input::display_name(path))).hint(hint))
 }

@@ -64,6 +64,7 @@ impl Children<Failure> for HubClient {
             .unwrap_or_default();
         let row: VersionsRow = self.get(&format!("/archive/{}/versions{query}", encode_segment(kind)))?;
         let mut page = VersionPage::default();
+
         page.ids = row
             .ids
             .into_iter()
@@ -113,6 +114,7 @@ impl Session<Failure> for HubClient {
                     complete(held.renew(self));
                 }
             });
+
             complete(work)
         })
     }

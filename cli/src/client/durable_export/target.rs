@@ -88,6 +88,7 @@ impl<'a> Importer<'a> {
         if kind != self.kind || self.bytes >= BATCH_BYTES || self.batch.records.len() == BATCH_LEN {
             self.flush()?;
         }
+
         self.progress.add(kind, &row);
         self.tally.sent(kind, &row.id);
         kind.clone_into(&mut self.kind);
@@ -101,10 +102,12 @@ impl<'a> Importer<'a> {
         if self.batch.records.is_empty() {
             return Ok(());
         }
+
         let done = self
             .target
             .import(&self.kind, &std::mem::take(&mut self.batch), self.mode, self.any_kind)?;
         self.bytes = 0;
+
         // A node of an earlier release does not compare records.
         let differing = done.differing.as_ref().unwrap_or(&done.kept);
         self.tally.answered(&self.kind, done.written, done.kept.len(), differing);

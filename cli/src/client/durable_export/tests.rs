@@ -56,6 +56,7 @@ fn a_backup_that_names_its_store_is_kept_from_one_that_names_none() {
     let unnamed = path("durable-export-2.jsonl");
     assert!(body::run(&std::fs::read(&named).unwrap()));
     assert_eq!(super::backup::loss(&named, &unnamed), Some("the new backup is of another store"));
+
     for earlier in [named.clone(), unnamed, path("store-that-is-absent"), path("../../Cargo.toml")] {
         assert_eq!(super::backup::loss(&earlier, &named), None, "{earlier:?}");
     }

@@ -17,11 +17,13 @@ use crate::output::print_error;
 /// would give.
 pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
+
     // Check that the parent is still the keeper, which is the session leader. Any other parent means that the keeper
     // died before the death signal was set up.
     if getppid() != Some(getsid(None)?) {
         return Err(io::Error::other("the keeper has ended"));
     }
+
     setrlimit(Resource::Nofile, Rlimit { current: plan.open_files, ..getrlimit(Resource::Nofile) })?;
     let (file, args) = plan
         .command
@@ -35,6 +37,7 @@ pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
         }
         command.env("PWD", std::env::current_dir()?);
     }
+
     let error = command.args(args).env_remove(PLAN_VARIABLE).exec();
     let (status, remedy) = match error.kind() {
         io::ErrorKind::NotFound => (127, "check its path, and the interpreter on its first line"),

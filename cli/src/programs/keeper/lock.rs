@@ -47,6 +47,7 @@ impl Lock {
             Err(TryLockError::WouldBlock) => return Ok(None),
             Err(TryLockError::Error(error)) => return Err(error),
         }
+
         // Check that the path still names the locked file: the previous holder of the lock may have removed the file
         // after this process opened it.
         let locked = file.metadata()?.ino();
@@ -74,6 +75,7 @@ mod tests {
         let path = dir.path().join("locks/child");
         let first = Lock::try_take(&path).unwrap().unwrap();
         assert!(Lock::try_take(&path).unwrap().is_none());
+
         drop(first);
         assert!(!path.exists());
         assert!(Lock::try_take(&path).unwrap().is_some());

@@ -127,6 +127,7 @@ impl Machine {
             (_, Input::NodeGone) => Some(self.kill(now)),
             (_, Input::MainEnded(exit)) => {
                 self.end.exit = Some(exit);
+
                 // A wrapper script ends at the stop signal, while its worker still needs the grace.
                 Some(if matches!(self.state, State::Stopping { .. }) {
                     Action::SignalRest

@@ -45,11 +45,13 @@ pub(crate) fn act_as_helper() -> Option<ExitCode> {
         if name == LAUNCHER {
             return launcher::launch(&plan);
         }
+
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?
             .block_on(run_keeper(plan))
     };
+
     Some(act().unwrap_or_else(|error| {
         print_error(format_args!("{}: {error}", name.display()));
         ExitCode::FAILURE
@@ -67,9 +69,11 @@ pub(super) fn helper_command(name: &str) -> Command {
 async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
     setsid()?;
     set_child_subreaper(Some(getpid()))?;
+
     // Set the process name. Ignore errors, because only `ps` and `killall` read it.
     let _ = std::fs::write("/proc/self/comm", KEEPER);
     let mut exits = signal(SignalKind::child())?;
+
     // Install handlers for the stop signals. This also resets any that were inherited as ignored (under `nohup`, for
     // example), so that the program does not ignore its stop signal.
     let stops = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()];
@@ -81,6 +85,7 @@ async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
         keeper.read_orders(&mut inputs);
         keeper.try_lock(&mut inputs)?;
         keeper.reap(&mut inputs);
+
         for input in inputs.drain(..).chain([Input::Idle]) {
             for action in machine.step(protocol::now(), input) {
                 match action {
@@ -98,6 +103,7 @@ async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
                 }
             }
         }
+
         let timeout = machine.next_timeout().map(|at| at.saturating_sub(protocol::now()));
         let timeout = timeout.or(keeper.lock.is_none().then_some(LOCK_RETRY_INTERVAL));
         let stopped = poll_fn(|cx| {
@@ -107,6 +113,7 @@ async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
                 Poll::Pending
             }
         });
+
         tokio::select! {
             _ = keeper.orders.readable(), if !keeper.is_orphaned => {}
             _ = exits.recv() => {}
@@ -141,6 +148,7 @@ impl Keeper {
         let reports = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let input = Some(protocol::receive_stdin_fd(&reports)?);
         reports.set_nonblocking(true)?;
+
         let orders = tokio::net::UnixStream::from_std(reports.try_clone()?)?;
         let unread = Vec::new();
         Ok(Self {
@@ -169,6 +177,7 @@ impl Keeper {
                 }
             }
         }
+
         while let Some(end) = self.partial_message.iter().position(|byte| *byte == b'\n') {
             inputs.push(match serde_json::from_slice(self.partial_message.drain(..=end).as_slice()) {
                 Ok(Order::Lease { until, grace }) => Input::Lease { until, grace },
@@ -186,14 +195,17 @@ impl Keeper {
         if self.lock.is_some() {
             return Ok(());
         }
+
         let path = &self.plan.lock;
         let unusable = |error| io::Error::other(format!("cannot lock {}: {error}", path.display()));
         self.lock = Lock::try_take(path).map_err(unusable)?;
+
         if self.lock.is_some() {
             inputs.push(Input::Locked);
         } else if !std::mem::replace(&mut self.has_waited_for_lock, true) {
             self.report(Report::Waits);
         }
+
         Ok(())
     }
 
@@ -243,6 +255,7 @@ impl Keeper {
             StopSignal::Usr2 => Signal::USR2,
             StopSignal::Kill => Signal::KILL,
         };
+
         // Also send `SIGCONT`, because a suspended process would not handle the stop signal.
         [stop, Signal::CONT]
     }

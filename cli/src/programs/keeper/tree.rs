@@ -45,6 +45,7 @@ pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Si
         .collect();
     let mut found = descendants(keeper.as_raw_pid(), all);
     found.retain(|process| Some(process.group) != except.map(Pid::as_raw_pid));
+
     // Signal zombies too, because a live process whose main thread has ended also appears as a zombie.
     for pid in found.iter().filter_map(|process| Pid::from_raw(process.pid)) {
         // Ignore errors: the process may have ended since it was listed.
@@ -52,6 +53,7 @@ pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Si
             _ = kill_process(pid, *signal);
         }
     }
+
     found.iter().filter(|process| !process.is_zombie).count()
 }
 
@@ -67,6 +69,7 @@ fn descendants(keeper: i32, mut rest: Vec<Process>) -> Vec<Process> {
         parents = children.iter().map(|process| process.pid).collect();
         found.extend(children);
     }
+
     found
 }
 

@@ -45,11 +45,13 @@ impl Calls {
         if state.unread.len() >= MAX_UNREAD_BYTES {
             return responder.fail(ChildError::new("the program does not read its standard input fast enough"));
         }
+
         if state.unanswered.len() >= MAX_UNANSWERED
             && let Some((_, oldest)) = state.unanswered.pop_first()
         {
             oldest.fail(ChildError::new("the program has left too many messages unanswered"));
         }
+
         state.last_id += 1;
         let id = state.last_id;
         state.unanswered.insert(id, responder);
@@ -118,6 +120,7 @@ fn leading_id(line: &[u8]) -> Option<u64> {
         .filter(|byte| **byte != b' ')
         .map(|byte| char::from(*byte))
         .collect();
+
     head.strip_prefix(r#"{"id":"#)?.split_once(r#","reply":"#)?.0.parse().ok()
 }
 

@@ -66,32 +66,39 @@ impl Child for Program {
         if !ctx.spec().requires.cover(&Labels::from_iter([&label])) {
             return Err(ChildError::new(format!("its spec must require the label `{label}`: add it to `requires`")));
         }
+
         let Some(program) = shared.allowed.get(&name).cloned() else {
             return Err(ChildError::new(format!("this node does not allow it: add [programs.{name}] to its --config")));
         };
+
         program
             .check_shared_settings(&allowed::effective_config(ctx.hub()))
             .map_err(ChildError::new)?;
         let rule = program.job.filter(|_| ctx.id().as_str() == name);
+
         // A program that fails everywhere comes back from other nodes, and its delay must keep growing.
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
         let (waited, mut not_before) = delay.unwrap_or_default();
         let hub = ctx.hub().clone();
         let id = ctx.id().clone();
         Layer::of(&hub).vitals().allow_slow_starts(Self::KIND);
+
         if delay.is_some() && ctx.now() < not_before {
             tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
             back_off(&hub, &id, not_before).await;
         }
+
         // The child of `process-hub run` has no caller to report to, so it backs off until the file exists.
         if rule.is_none() && ctx.start_cause() == StartCause::New && !await_files(&hub, &id, &name, &program).await {
             not_before = ctx.now() + backoff::FIRST_DELAY;
         }
+
         let calls = (program.messages == Messages::Lines).then(Arc::default);
         let args = args.map_or(Value::Null, |AnyJson(args)| args);
         // Launch from a timer, because timers fire only once the instance is serving. Only then is its fencing token,
         // which the program gets in `PROCESS_HUB_TOKEN`, final.
         ctx.run_after(Duration::ZERO, move |this, ctx| this.launch(program, &args, not_before, ctx));
+
         Ok(Self {
             shared,
             restart_rule: rule,
@@ -126,6 +133,7 @@ impl Program {
                 .into_iter()
                 .zip(own.map(OsString::from)),
         );
+
         let hub = ctx.hub().clone();
         let id = ctx.id().clone();
         let calls = self.calls.clone();
@@ -135,10 +143,12 @@ impl Program {
             not_before,
             self.stop.subscribe(),
         );
+
         ctx.spawn(task, |this, (ran, outcome), ctx| {
             this.shared
                 .backoff()
                 .record_exit(ctx.now(), ctx.id(), this.last_restart_delay, ran);
+
             match outcome {
                 Ok(()) => ctx.stop(),
                 Err(cause) => ctx.fail(ChildError::new(cause)),
@@ -171,6 +181,7 @@ async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> 
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(hub = %hub.id(), %id, problem, "the program waits for its files");
         }
+
         let symptom = Symptom::new(MISSING, name, &problem, "install the program on this node, or stop its children");
         layer.vitals().report(layer.now(), 15 * PLACEMENT_CHECK_INTERVAL, symptom);
         layer.sleep_until(layer.now() + PLACEMENT_CHECK_INTERVAL).await;
@@ -178,6 +189,7 @@ async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> 
             return false;
         }
     }
+
     true
 }
 
@@ -209,36 +221,44 @@ async fn supervise(
                 finished::declare_marker(&launch.hub, id).await;
             }
             layer.sleep_until(not_before).await;
+
             if rule.is_some() {
                 finished::until_marker_removed(&launch.hub, id).await;
             }
+
             // A launch that finds no file does not count as the program's one run.
             rule == Some(RestartRule::Never) && installed::problem(&launch.program).await.is_some()
         };
+
         let was_missing = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return (Duration::ZERO, Ok(())),
             was_missing = may_run => was_missing,
         };
+
         let ended = match launch.run(&mut stop).await {
             Ok(ended) => ended,
             Err(error) => return (Duration::ZERO, Err(format!("the program's keeper cannot be started: {error}"))),
         };
         let text = describe(&ended);
+
         let end = ended.end;
         let is_clean = |end: End| match end.cause {
             Cause::Itself => end.exit == Some(Exit::Status(0)),
             Cause::Asked => !end.outlasted_grace,
             Cause::Lapsed | Cause::Signalled => false,
         };
+
         if end.is_some_and(is_clean) {
             tracing::info!(%hub, %id, "{text}");
         } else {
             tracing::warn!(%hub, %id, "{text}");
         }
+
         for calls in launch.calls.iter() {
             calls.fail_all(&text);
         }
+
         has_finished = match rule {
             _ if end.is_none_or(|end| end.cause != Cause::Itself) => false,
             None | Some(RestartRule::Always) => false,
@@ -247,12 +267,14 @@ async fn supervise(
                 !(was_missing && end.is_some_and(|end| matches!(end.exit, Some(Exit::Status(126 | 127)))))
             }
         };
+
         if has_finished {
             continue;
         }
         if end.is_none_or(|end| end.cause != Cause::Lapsed) {
             return (ended.run_time, if end.is_some_and(is_clean) { Ok(()) } else { Err(text) });
         }
+
         // The node's lease expired. That is not the program's failure, so the restart rule does not apply. Usually the
         // hub now stops this instance. Otherwise the loop tries again, and the program starts once the node has a new
         // lease.
@@ -269,12 +291,14 @@ fn describe(Ended { end, last_stderr_line: last_line, .. }: &Ended) -> String {
     let Some(End { cause, exit, outlasted_grace }) = end else {
         return format!("the program was killed, because its keeper has ended{quote}");
     };
+
     let how = match exit {
         None => "did not start".to_owned(),
         Some(_) if *outlasted_grace => "outlasted its grace and was killed".to_owned(),
         Some(Exit::Status(status)) => format!("exited with status {status}"),
         Some(Exit::Signal(signal)) => format!("was ended by signal {signal}"),
     };
+
     match cause {
         Cause::Itself if *exit == Some(Exit::Status(0)) => format!("the program {how}"),
         Cause::Itself => format!("the program {how}{quote}"),

@@ -52,6 +52,7 @@ pub(super) fn check(program: &Allowed) -> Result<(), String> {
     if program.directory.is_some() && !directory.is_dir() {
         return Err(format!("the program's directory `{}` is missing: create it", directory.display()));
     }
+
     let name = program.command.first().map_or("", String::as_str);
     let files = if name.contains('/') {
         vec![directory.join(name)]
@@ -60,6 +61,7 @@ pub(super) fn check(program: &Allowed) -> Result<(), String> {
         let path = path.unwrap_or_else(|| "/bin:/usr/bin".into());
         std::env::split_paths(&path).map(|dir| directory.join(dir).join(name)).collect()
     };
+
     // Like `execvp`, try the next file on the path if a script lacks its interpreter.
     let found = files
         .iter()
@@ -74,6 +76,7 @@ fn check_interpreter(file: &Path, name: &str, directory: &Path) -> Result<(), St
     let mut head = Vec::new();
     // Ignore errors: a binary need not be readable. Linux reads this much of a script's first line.
     let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
+
     let line = head
         .strip_prefix(b"#!")
         .and_then(|rest| rest.split(|byte| *byte == b'\n').next())

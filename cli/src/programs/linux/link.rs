@@ -151,6 +151,7 @@ impl Launch {
             {
                 return;
             }
+
             if waits_since
                 .take_if(|since| !left.is_zero() || since.elapsed() >= LONG_LEASE_WAIT)
                 .is_some()
@@ -160,12 +161,14 @@ impl Launch {
                 let id = &self.id;
                 tracing::warn!(%hub, %id, "the program waits until a quorum gives this node a lease: start more nodes");
             }
+
             if let Ok(Err(_)) =
                 timeout((left / 8).clamp(RENEW_INTERVAL_RANGE.0, RENEW_INTERVAL_RANGE.1), stop.changed()).await
             {
                 break;
             }
         }
+
         // Ignore errors: if the keeper is gone, `read_reports` ends.
         let _ = orders.write_all(&protocol::to_json_line(&Order::Stop)).await;
     }
@@ -200,6 +203,7 @@ impl Launch {
     /// Reports a kill that does not finish, until the future is dropped.
     async fn report_stuck_kill(&self, keeper: Pid) -> Infallible {
         const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
         let layer = Layer::of(&self.hub);
         let hub = self.hub.id();
         let id = &self.id;
@@ -208,6 +212,7 @@ impl Launch {
             "end those of `ps --ppid {keeper}` as root: they may be another user's, hidden by `hidepid`, or waiting for a disk"
         );
         tracing::error!(%hub, %id, remedy, "the program has processes that outlast their kill");
+
         let message = format!("the program of `{id}` cannot stop or restart: it has processes that outlast their kill");
         loop {
             // Finding `kill_unfinished` (error): while processes of a [program](../children/programs.md) outlast their

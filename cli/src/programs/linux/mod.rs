@@ -47,6 +47,7 @@ impl Programs {
                 return Err(Failure::usage(problem).hint("remove that table, or choose another name"));
             }
         }
+
         if !allowed.is_empty() {
             let directory = lock::directory();
             lock::prepare(&directory).map_err(|error| {
@@ -54,6 +55,7 @@ impl Programs {
                     .hint("set TMPDIR to a writable directory, the same at every start")
             })?;
         }
+
         let problems = installed::Problems::default();
         for (program, entry) in &allowed {
             // Warn now: otherwise a standby node would show the problem only when it has to take over.
@@ -64,6 +66,7 @@ impl Programs {
             if matches!(entry.stop_signal, StopSignal::Kill) && entry.grace.is_some_and(|grace| !grace.0.is_zero()) {
                 tracing::warn!(program, "the stop signal KILL leaves no grace: choose another signal");
             }
+
             let withheld = entry.withheld_variables().join(" ");
             if !withheld.is_empty() {
                 let remedy = if entry.job.is_some() {
@@ -74,6 +77,7 @@ impl Programs {
                 tracing::info!(program, withheld, "the program does not get these variables: pass them with {remedy}");
             }
         }
+
         let job = args.job.clone().zip(hubs.first().map(|hub| hub.id.clone()));
         Ok(Self { allowed: Arc::new(allowed), problems, job })
     }
@@ -93,6 +97,7 @@ impl Programs {
         let hub = hub
             .move_after_failures::<Program>(MAX_FAILURES)
             .precondition::<Program>(is_installed);
+
         // If the only program is that of `process-hub run`, register the kind as stateless, so the last node to end
         // does not warn of a lost child. Every such node creates the child again if it is missing.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
@@ -117,11 +122,13 @@ impl Programs {
                 Err(why) => tracing::info!(program, "the program cannot run in one of the node's hubs: {why}"),
             }
         }
+
         if !labels.is_empty() {
             let offered = Layer::of(hub).offer_labels(Labels::from_iter(labels), true).await;
             offered
                 .map_err(|error| Failure::usage(error).with_context("each program takes one of the node's labels"))?;
         }
+
         if let Some((job, _)) = self.job.clone().filter(|(_, id)| id == hub.id()) {
             let program = job.id.to_string();
             let spec = ChildSpec::of::<Program>(&program, Args { program: program.clone(), args: None });
@@ -133,6 +140,7 @@ impl Programs {
             };
             tokio::spawn(async move { job.keep_declared(&hub, declare).await });
         }
+
         Ok(())
     }
 }
@@ -145,16 +153,19 @@ fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
     if layer.page(None, 1, |child| child.spec().is_some_and(is_program)).total == 0 {
         return Ok(());
     }
+
     let is_job = |(name, program): (&String, &Allowed)| {
         program.job.is_some() && name.parse().is_ok_and(|id| hub.child(&id).lookup().is_some())
     };
     let has_job = layer
         .resource::<Shared>(KIND)
         .is_ok_and(|shared| shared.allowed.iter().any(is_job));
+
     // A hub that is already unfit may need several changes. The hub itself reports a malformed value.
     if check_strategies(&config, has_job).is_err() || config.set(name, value).is_err() {
         return Ok(());
     }
+
     check_strategies(&config, has_job)
 }
 
@@ -162,6 +173,7 @@ fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
 /// after the node has checked its own, and otherwise only the next takeover would show that.
 async fn report_setting_conflicts(hub: Hub, name: String, program: Allowed) {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
     let layer = Layer::of(&hub);
     while hub.is_alive() {
         let config = effective_config(&hub);
@@ -174,6 +186,7 @@ async fn report_setting_conflicts(hub: Hub, name: String, program: Allowed) {
                 //   starting
                 Err(_) => ("program_ruled_out", format!("`{name}` cannot start or be taken over: {problem}")),
             };
+
             let remedy = "change the setting back with `process-hub settings`";
             layer
                 .vitals()

@@ -45,10 +45,12 @@ impl Stream {
                 read = pipe.read(&mut bytes) => Some(read.unwrap_or(0)),
                 () = tokio::time::sleep_until(window_end), if budget.dropped > 0 => None,
             };
+
             if Instant::now() >= window_end {
                 self.log_dropped(&std::mem::take(&mut budget));
                 window_end = Instant::now() + RATE_LIMIT_WINDOW;
             }
+
             let Some(read) = read else { continue };
             let dropped = budget.dropped;
             lines.push(&bytes[..read], |line, is_cut| {
@@ -57,6 +59,7 @@ impl Stream {
                 {
                     return;
                 }
+
                 line[..line.len().min(MAX_QUOTE_BYTES)].clone_into(&mut last);
                 let shown = &line[..line.len().min(MAX_LINE_BYTES)];
                 if budget.admits(shown.len()) {
@@ -69,10 +72,12 @@ impl Stream {
                     tracing::info!(target: "program", %hub, %id, stream, cut, "{}", text.trim_end());
                 }
             });
+
             if read == 0 {
                 self.log_dropped(&budget);
                 return String::from_utf8_lossy(&last).trim().to_owned();
             }
+
             if budget.dropped > dropped || lines.is_truncated {
                 tokio::time::sleep(FLOOD_PAUSE).await;
             } else {
@@ -109,6 +114,7 @@ impl LogBudget {
         } else {
             self.dropped += 1;
         }
+
         fits
     }
 }
@@ -133,12 +139,14 @@ impl Splitter {
         if bytes.is_empty() && !self.line.is_empty() {
             each(&std::mem::take(&mut self.line), false);
         }
+
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, ends) = part.strip_suffix(b"\n").map_or((part, false), |text| (text, true));
             if !self.is_truncated {
                 let room = self.limit - self.line.len();
                 self.line.extend_from_slice(&text[..text.len().min(room)]);
                 self.is_truncated = text.len() > room;
+
                 if ends || self.is_truncated {
                     each(&self.line, self.is_truncated);
                     self.line.clear();
@@ -175,6 +183,7 @@ mod tests {
             for bytes in text.as_bytes().chunks(size).chain([&[][..]]) {
                 splitter.push(bytes, |line, is_cut| lines.push((line.to_vec(), is_cut)));
             }
+
             let expected = text.lines().map(|line| (line.bytes().take(4).collect(), line.len() > 4));
             prop_assert_eq!(lines, expected.collect::<Vec<(Vec<u8>, bool)>>());
         }

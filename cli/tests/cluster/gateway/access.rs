@@ -33,6 +33,7 @@ async fn a_customer_reads_finds_calls_and_follows_nothing_of_another() {
             Vec::from_iter(first.hits.iter().chain(&second.hits).map(|hit| &hit.id)),
             ["ann:/../bob:1", "ann:1"]
         );
+
         // Another customer's cursor leads to none of that customer's orders.
         let page = bob.search("order", &search.clone().after(first.next)).await.unwrap();
         assert_eq!(
@@ -71,6 +72,7 @@ async fn a_grant_of_named_routes_reaches_no_others() {
         .allow_calls("order", "eve:", &["add"])
         .allow_queries("order", "", &["total"]);
     shop.tokens.insert(token("eve"), grant).unwrap();
+
     let eve = client(&url, "eve");
     let own = eve.child("order", "eve:1");
     let other = eve.child("order", "bob:1");
@@ -149,6 +151,7 @@ async fn keys_belong_to_a_principal_and_outlast_its_token() {
                 .unwrap(),
         );
     }
+
     assert_eq!(replies, [1, 2, 3, 1]);
     assert_eq!(
         code(
@@ -159,6 +162,7 @@ async fn keys_belong_to_a_principal_and_outlast_its_token() {
         ),
         "key_reused"
     );
+
     // A later release must find the keys that this one has stored.
     let order = shop.hub.durable_ref::<Order>("shared").unwrap();
     assert_eq!(order.ask_once("gateway:-sTXUoLj3jWOikLy4RZr_oeS", Add(1)).await, Ok(1));
@@ -170,6 +174,7 @@ async fn revoking_a_token_ends_its_streams_in_a_users_router() {
     let is_valid = Arc::new(AtomicBool::new(true));
     let mut limits = Limits::default();
     limits.recheck = Duration::from_millis(20);
+
     let session = is_valid.clone();
     let check = move |shown: String| {
         let grant = (shown == token("eve") && session.load(Ordering::SeqCst)).then(|| customer("eve"));
@@ -179,18 +184,22 @@ async fn revoking_a_token_ends_its_streams_in_a_users_router() {
             Ok(grant)
         })
     };
+
     let router =
         axum::Router::new().nest("/{tenant}", shop.gateway().authorize(check).limits(limits).router().unwrap());
     let (listener, url) = listen().await;
     tokio::spawn(axum::serve(listener, router).into_future());
+
     let order = |name| client(&format!("{url}/eu"), name).child("order", format!("{name}:1"));
     assert_eq!(status(&url, "GET /eu/openapi.json", "joe").await, 503);
+
     let mut streams = Vec::new();
     for name in ["ann", "eve", "bob"] {
         let mut updates = order(name).subscribe::<Totals>().await.unwrap();
         assert_eq!(updates.next().await, Ok(Update::Gap));
         streams.push(updates);
     }
+
     shop.tokens.revoke(token("ann"));
     is_valid.store(false, Ordering::SeqCst);
     for id in ["ann:1", "bob:1"] {
@@ -213,6 +222,7 @@ async fn the_spellings_of_a_key_name_one_key() {
         ("k;p=1", &["k;p=1", r#""k;p=1""#]),
         (r#"";p="k"#, &[r#""\";p=\"k""#]),
     ];
+
     for (total, (key, spellings)) in (1..).zip(keys) {
         assert_eq!(order.call_once(key, "add", &1).await, Ok(total), "{key}");
         for spelling in spellings {

@@ -14,11 +14,13 @@ async fn each_limit_refuses_until_there_is_room() {
         ("requests", "POST /v1/order/NAME:1/call/add", "content-length: 1\nexpect: 100-continue\n\n", "100"),
         ("requests", "POST /v1/order/search", "content-length: 1\nexpect: 100-continue\n\n", "100"),
     ];
+
     let shares = [("per_principal", 2), ("per_principal", 2), ("per_principal", 2), ("searches_per_principal", 2)];
     for ((limit, line, rest, admitted), (share, most)) in requests.into_iter().zip(shares) {
         let limits: Limits = serde_json::from_value(serde_json::json!({limit: 3, share: most})).unwrap();
         let url = serve(shop.gateway().limits(limits)).await;
         let open = async |name| send(&url, &line.replace("NAME", name), name, rest).await;
+
         let mut held = Vec::new();
         for (name, begins) in [("ann", admitted), ("ann", admitted), ("ann", "429"), ("bob", admitted), ("bob", "503")]
         {
@@ -26,6 +28,7 @@ async fn each_limit_refuses_until_there_is_room() {
             assert!(head.starts_with(begins), "{limit}: {head}");
             held.push(stream);
         }
+
         drop(held);
         let retry = async {
             while !open("ann").await.0.starts_with(admitted) {
@@ -41,6 +44,7 @@ async fn large_and_malformed_bodies_are_refused() {
     let shop = Shop::open().await;
     let mut limits = Limits::default();
     limits.body_bytes = 4;
+
     let url = serve(shop.gateway().limits(limits)).await;
     for (rest, begins) in [
         ("content-length: 4\n\n1234", "200"),

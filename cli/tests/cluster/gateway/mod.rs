@@ -108,6 +108,7 @@ impl Shop {
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let mut config = HubConfig::new("shop".parse().unwrap());
         config.first_start = true;
+
         let hub = node
             .hub(config)
             .state_store(Sqlite::open(dir.path().join("store.db")))
@@ -165,10 +166,12 @@ async fn send(url: &str, line: &str, name: &str, rest: &str) -> (String, TcpStre
     };
     let request = format!("{line} HTTP/1.1\nhost: shop\n{token}{rest}").replace('\n', "\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
+
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         head.push(stream.read_u8().await.unwrap().into());
     }
+
     (head.split_off("HTTP/1.1 ".len()), stream)
 }
 

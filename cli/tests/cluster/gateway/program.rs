@@ -28,6 +28,7 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
     let path = dir.path().join("gateway.toml");
     let store = format!("sqlite:{}", dir.path().join("store.db").display());
     let args = ["--gateway", path.to_str().unwrap(), "--store", &store, "--set", "first_start=true"];
+
     for (text, words) in [
         (file("old").replace("___", ""), "the token of \"ann\" is not 32 or more bytes"),
         (file("old").replace("call", "delete"), "unknown variant `delete`"),
@@ -44,12 +45,14 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains(words) && !error.contains("old_"), "{error}");
     }
+
     let issue = || {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         fs::write(dir.path().join("tls.pem"), made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
         made.cert.pem()
     };
     let first = issue();
+
     let node = Node::start("n1", &args);
     let line = node.logs(&["the gateway listens"]);
     let url = line.split(['=', '"', ' ']).find(|word| word.starts_with("https://")).unwrap();
@@ -60,6 +63,7 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
         plain.write_all(b"GET /v1/ready HTTP/1.1\r\n\r\n").await.unwrap();
         let _ = plain.read_to_end(&mut Vec::new()).await;
     }
+
     let tally = |name, pem: &str| {
         Client::new([url], token(name))
             .unwrap()
@@ -67,15 +71,18 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
             .unwrap()
             .child("tally", "ann:1")
     };
+
     let mut updates = tally("old", &first).subscribe::<Value>().await.unwrap();
     assert_eq!(tally("old", &first).call("add", &3).await, Ok(json!({"value": 3})));
     assert_eq!(
         [updates.next().await, updates.next().await],
         [Update::Gap, Update::Event(1, json!({"value": 3}))].map(Ok)
     );
+
     fs::write(&path, file("new").replace("id_prefix = \"ann:", "id = \"ann:1")).unwrap();
     assert_eq!(code(updates.next().await), "unauthorized");
     assert_eq!(tally("new", &issue()).query("get", &()).await, Ok(json!({"value": 3})));
+
     let warning = node.logs(&["WARN", "TLS handshake"]);
     assert!(warning.contains("from=127.0.0.1:") && warning.contains("corrupt message"), "{warning}");
     assert_eq!(
@@ -85,6 +92,7 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
             .count(),
         1
     );
+
     fs::write(&path, file("new").replace("ann:", "ann")).unwrap();
     node.logs(&["WARN", "the prefix `ann` also covers"]);
 }

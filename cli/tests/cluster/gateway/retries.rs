@@ -15,6 +15,7 @@ async fn a_call_whose_answer_is_lost_takes_effect_once() {
     let shop = Shop::open().await;
     let has_lost = Arc::new(AtomicBool::new(false));
     let mut urls = Vec::new();
+
     // Like a broken proxy, the gateway that is asked first loses all of its answers.
     for _ in 0..2 {
         let has_lost = has_lost.clone();
@@ -27,6 +28,7 @@ async fn a_call_whose_answer_is_lost_takes_effect_once() {
         tokio::spawn(axum::serve(listener, shop.gateway().router().unwrap().layer(map_response(proxy))).into_future());
         urls.push(url);
     }
+
     let order = Client::new(&urls, token("ann")).unwrap().child("order", "ann:1");
     let calls = tokio::spawn(async move { (order.call("add", &1).await, order.call("add", &1).await) });
     assert_eq!(calls.await.unwrap(), (Ok(1), Ok(2)));
@@ -57,6 +59,7 @@ async fn a_subscription_resumes_without_a_gap() {
     let mut server = start();
     let mut updates = client(&url, "ann").child("order", "ann:1").subscribe::<Totals>().await.unwrap();
     assert_eq!(updates.next().await, Ok(Update::Gap));
+
     for number in 1..=2 {
         server.stop().await;
         order.ask(Add(1)).await.unwrap();
@@ -82,6 +85,7 @@ async fn a_gateway_is_not_asked_before_its_retry_after() {
             let retry_after = if log.len() == 1 { retry_after } else { "3600" };
             std::future::ready((StatusCode::TOO_MANY_REQUESTS, [("retry-after", retry_after), ("date", date)]))
         };
+
         tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
         assert_eq!(code(client(&busy, "ann").child("order", "ann:1").query::<i64>("total", &()).await), "unreachable");
         let asked = asked.lock().unwrap().clone();
@@ -89,6 +93,7 @@ async fn a_gateway_is_not_asked_before_its_retry_after() {
             asked.len() == times && asked.windows(2).all(|two| (two[1] - two[0]).as_secs() >= 1),
             "{retry_after}"
         );
+
         // One gateway's pause does not hold for another.
         let order = Client::new([&busy, &working], token("ann")).unwrap().child("order", "ann:1");
         assert_eq!(order.query("total", &()).await, Ok(0));

@@ -85,6 +85,7 @@ async fn bank() -> Shop {
     let tokens = Tokens::default();
     let mut config = HubConfig::new("bank".parse().unwrap());
     config.first_start = true;
+
     let hub = node
         .hub(config)
         .state_store(Memory::default())
@@ -92,6 +93,7 @@ async fn bank() -> Shop {
         .start()
         .await
         .unwrap();
+
     tokens
         .insert(token("ann"), Grant::new("ann").allow("account", "", Verb::ALL))
         .unwrap();
@@ -152,6 +154,7 @@ async fn a_mistyped_id_gets_404_and_leaves_no_record() {
     assert_eq!(code(account.call_once("key", TOP_UP, &5).await), "unknown_child");
     assert_eq!(status(&url, "POST /v1/account/a/query/show", "ann").await, 404);
     assert!(bank.hub.durables().info("account", "a").await.unwrap().is_none());
+
     // A call that is rolled back creates no child.
     assert_eq!(account.call(PAY, &0).await, Ok(Err(Failure::Frozen)));
     assert_eq!(code(account.query(SHOW, &()).await), "unknown_child");
@@ -230,6 +233,7 @@ async fn the_document_has_each_type_and_status_and_the_path_of_its_router() {
                 .as_str()
                 .map_or(value, |target| document.pointer(&target[1..]).unwrap())
         });
+
         found.clone()
     };
     for (name, path, expected) in [

@@ -46,6 +46,7 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
     psql.args([url, "-qXAtv", "ON_ERROR_STOP=1"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
+
     let mut psql = psql.spawn().unwrap();
     let mut input = psql.stdin.take().unwrap();
     let mut output = BufReader::new(psql.stdout.take().unwrap()).lines();
@@ -57,6 +58,7 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
                 r#"process_hub_send('demo', 'tally', '{id}', {key}, '{{"later":{{"add":{add},"after_ms":86400000}}}}')"#
             )
         });
+
         let pause = if number % 1_000 == 7 + 30 * client {
             "SELECT pg_sleep(2);"
         } else {
@@ -64,6 +66,7 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
         };
         let end = if commits { "COMMIT" } else { "ROLLBACK" };
         writeln!(input, "BEGIN; SELECT {first}; {pause} SELECT {second}; {end};").unwrap();
+
         if number % 5 == 4 {
             until("the nodes take messages", || {
                 writeln!(input, "SELECT 'waiting ' || count(*) FROM process_hub_inbox;").unwrap();
@@ -73,6 +76,7 @@ fn send(url: &str, client: usize, transactions: usize, sent: &AtomicUsize) {
         }
         sent.fetch_add(1, SeqCst);
     }
+
     drop(input);
     output.for_each(drop);
     assert!(psql.wait().unwrap().success());
@@ -102,9 +106,11 @@ fn exact_under_kills(name: &str, messages: usize) -> Option<(String, Vec<Node>)>
             {
                 thread::sleep(Duration::from_millis(10));
             }
+
             let victim = nodes.remove(0);
             let name = victim.name.clone();
             victim.kill();
+
             let restarted = Node::start(&name, &["--store", pooled, "--join", &nodes[0].listen]);
             restarted.ready();
             nodes.push(restarted);
@@ -148,6 +154,7 @@ fn processor_ms(pids: &[String]) -> u64 {
             .map(|it| it.parse::<u64>().ok())
             .sum::<Option<u64>>()
     };
+
     10 * pids.iter().filter_map(ticks).sum::<u64>()
 }
 
@@ -165,6 +172,7 @@ fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
         node.ready();
         node
     };
+
     sql(
         &url,
         "CREATE SCHEMA hub; CREATE ROLE modest LOGIN PASSWORD 'only-for-tests'; GRANT USAGE ON SCHEMA hub TO modest",
@@ -173,6 +181,7 @@ fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
     sql(&url, "GRANT ALL ON hub.process_hub_store, hub.process_hub_children, hub.process_hub_rows TO modest");
     sql(&url, "DROP FUNCTION hub.process_hub_send(text, text, text, text, text)");
     sql(&url, "ALTER TABLE hub.process_hub_inbox ENABLE ROW LEVEL SECURITY");
+
     let node = start(&url.replacen("test:", "modest:", 1));
     until("`doctor` reports the inbox", || {
         let (_, printed) = client(&node, &["doctor"]);
@@ -184,9 +193,11 @@ fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
         )
     });
     assert!(client(&node, &["durable", "inbox"]).1.contains("process_hub_send is missing"));
+
     node.logs(&["an administrator must run: ", "CREATE OR REPLACE FUNCTION"]);
     sql(&url, &client(&node, &["durable", "inbox", "--sql"]).1);
     assert_prints(&node, &["durable", "inbox", "--sql"], "needs no repair");
+
     sql(&url, r#"SELECT hub.process_hub_send('demo', 'tally', 'c', NULL, '{"add":3}')"#);
     reaches(&node, "c", 3);
 }
@@ -197,8 +208,10 @@ fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
 fn many_messages_and_the_cost_at_rest_are_measured() {
     let messages = std::env::var("INBOX_MESSAGES").map_or(100_000, |count| count.parse().unwrap());
     let Some((url, nodes)) = exact_under_kills("inbox_large", messages) else { return };
+
     // The polls slow down, and the server's statistics catch up.
     thread::sleep(REST / 4);
+
     let backends = sql(&url, "SELECT pid FROM pg_stat_activity WHERE datname = current_database()");
     let backends: Vec<_> = backends.lines().map(str::to_owned).collect();
     let pids: Vec<_> = nodes.iter().map(|node| node.os_pid().to_string()).collect();
@@ -208,6 +221,7 @@ fn many_messages_and_the_cost_at_rest_are_measured() {
     };
     let before = measure();
     thread::sleep(REST);
+
     let after = measure();
     let [queries, server, own] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]) / REST.as_secs());
     println!("three nodes at rest, each second: {queries} queries; {server} ms of the server; {own} ms of the nodes");

@@ -104,6 +104,7 @@ fn answer(counters: &mut BTreeMap<u64, Counter>, effect: Effect) -> Option<Input
         }
         _ => return None,
     };
+
     Some(Input::Child { hub: hub(), sequence, event })
 }
 
@@ -113,14 +114,17 @@ fn join(nodes: &[&Node], labels: &[&str], weight: u32) -> Embedded {
     config.join = vec![nodes[0].listen.as_str().into()];
     config.labels = labels.iter().collect();
     config.weight = weight;
+
     let mut counters = BTreeMap::new();
     let g1 = Embedded::start(config, move |effect| answer(&mut counters, effect));
     let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new(hub()) };
     assert_eq!(g1.ask(Request::open_hub(config)), Reply::Opened(Ok(())));
+
     let names = Vec::from_iter(nodes.iter().map(|node| node.name.as_str()).chain(["g1"]));
     for node in nodes.iter() {
         sees(node, &names);
     }
+
     g1
 }
 
@@ -168,6 +172,7 @@ fn a_refused_state_is_logged_and_explained_by_every_node() {
     let [n1, n2] = cluster_with(["n1", "n2"], &HANDOVER);
     let g1 = join(&[&n1, &n2], &["counters"], 0);
     start_counter(&n1, &g1, UNLUCKY);
+
     let giver = if agreed(&[&n1, &n2], 1)["c1"].0 == "n1" { &n1 } else { &n2 };
     let reason = "its successor refused the state: not my state";
     until("the move begins", || {
@@ -175,6 +180,7 @@ fn a_refused_state_is_logged_and_explained_by_every_node() {
         let (_, printed) = client(giver, &["explain", "c1"]);
         when(printed.contains("c1 belongs to g1"), printed)
     });
+
     giver.logs(&["WARN", "a handover has failed", "id=c1", "to=g1", reason]);
     for node in [&n1, &n2] {
         eventually_prints(
@@ -183,6 +189,7 @@ fn a_refused_state_is_logged_and_explained_by_every_node() {
             &format!("its handover to g1 has failed, and is tried again: {reason}"),
         );
     }
+
     // The loss of the target ends the attempts.
     drop(g1);
     eventually_prints(giver, &["explain", "c1"], "it is where it belongs");
@@ -201,6 +208,7 @@ fn labels_keep_children_off_nodes_that_lack_their_kind() {
     let children = (0..8).flat_map(|number| [spec("counter", "counters", number), spec("room", "rooms", number)]);
     let start = Request::Start { hub: hub(), children: children.collect(), options: StartOptions::default() };
     assert!(matches!(g1.ask(start), Reply::Start(Ok(_))));
+
     for number in 0..8 {
         for (kind, node) in [("counter", "n1"), ("room", "g1")] {
             let id = format!("{kind}{number}");

@@ -66,10 +66,12 @@ fn drive(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
+
         let now = Time::ZERO + began.elapsed();
         while let Ok((socket, _)) = listener.accept() {
             sockets.extend(links.accepted(now, &node).zip(Some(prepared(socket))));
         }
+
         for (link, socket) in &mut sockets {
             let mut buffer = [0; 16 << 10];
             match socket.read(&mut buffer) {
@@ -78,6 +80,7 @@ fn drive(
                 _ => links.closed(*link),
             }
         }
+
         let mut tick = Some(Input::Tick);
         let mut effects = Effects::new();
         while let Some(input) = inputs.pop_front().or_else(|| links.next_input()).or_else(|| tick.take()) {
@@ -89,6 +92,7 @@ fn drive(
                 }
             }
         }
+
         while let Some(job) = links.socket() {
             match job {
                 Socket::Close(link) => drop(sockets.remove(&link)),

@@ -46,6 +46,7 @@ fn latencies(node: &Node, work: impl FnOnce()) -> String {
         .proxy(None)
         .build()
         .new_agent();
+
     thread::scope(|scope| {
         let caller = scope.spawn(|| {
             let mut waits = Vec::new();
@@ -60,10 +61,12 @@ fn latencies(node: &Node, work: impl FnOnce()) -> String {
                 waits.push(began.elapsed());
                 thread::sleep(PAUSE);
             }
+
             waits.sort();
             let [median, p99, longest] = [50, 99, 100].map(|percent| waits[(waits.len() - 1) * percent / 100]);
             format!("median {median:.1?}, p99 {p99:.1?}, longest {longest:.1?} of {} calls", waits.len())
         });
+
         work();
         is_done.store(true, SeqCst);
         caller.join().unwrap()
@@ -77,6 +80,7 @@ fn seed(store: &str) -> u64 {
     for _ in 0..100 {
         assert_eq!(node.post(&format!("{HUB}/durable/tally/seed/call"), &later).0, 200);
     }
+
     let (_, page) = node.get(&format!("{HUB}/durable/tally?records=true&after=load"));
     page["records"][0]["record"].as_str().unwrap().len() as u64 * 3 / 4
 }

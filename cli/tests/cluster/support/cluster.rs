@@ -33,6 +33,7 @@ pub(crate) fn cluster_with<const N: usize>(names: [&str; N], args: &[&str]) -> [
             node
         }
     });
+
     let all: Vec<&Node> = nodes.iter().collect();
     meet(&all);
     nodes
@@ -86,6 +87,7 @@ pub(crate) fn boot_of(node: &Node, name: &str) -> u64 {
         .find(|row| row["name"] == name)
         .cloned()
         .unwrap();
+
     row["boot"].as_str().unwrap().parse().unwrap()
 }
 
@@ -116,6 +118,7 @@ pub(crate) fn places(node: &Node) -> Result<Places, String> {
             other => return Err(format!("{} has {id} placed {other:?}", node.name)),
         }
     }
+
     Ok(places)
 }
 
@@ -127,6 +130,7 @@ pub(crate) fn same_places(nodes: &[&Node]) -> Result<Places, String> {
             return Err(format!("{} and {} differ", nodes[0].name, node.name));
         }
     }
+
     Ok(first)
 }
 
@@ -140,8 +144,10 @@ pub(crate) fn agreed(nodes: &[&Node], count: usize) -> Places {
         if let Some((at, _)) = first.values().find(|(at, _)| nodes.iter().all(|node| node.name != *at)) {
             return Err(format!("{} has a child on {at}", nodes[0].name));
         }
+
         Ok(first)
     };
+
     until(&format!("{} nodes hold the same {count} children", nodes.len()), look)
 }
 

@@ -41,11 +41,13 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     if answered.len() != additions.iter().filter(|addition| addition.value.is_some()).count() {
         return Err("two additions were answered with one count".to_owned());
     }
+
     let mut lost: BTreeSet<i64> = additions
         .iter()
         .filter(|addition| addition.value.is_none())
         .map(|addition| addition.amount)
         .collect();
+
     // Maps each value to the answered values that directly follow it.
     let mut next: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (value, addition) in &answered {
@@ -60,6 +62,7 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
         }
         next.entry(from).or_default().push(*value);
     }
+
     let mut chains = Vec::new();
     for first in next.get(&0).into_iter().flatten() {
         let mut chain = vec![answered[first]];
@@ -69,9 +72,11 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
             chain.push(answered[&one]);
             at = one;
         }
+
         in_order(&chain)?;
         chains.push(chain);
     }
+
     Ok(chains)
 }
 
@@ -100,6 +105,7 @@ fn origin(
     if known(count) {
         return Some((count, Vec::new()));
     }
+
     (1..=limit).find_map(|most| {
         let mut found = None;
         subsets(lost, count, most, &mut Vec::new(), &mut |rest, taken| {
@@ -108,6 +114,7 @@ fn origin(
             }
             found.is_some()
         });
+
         found
     })
 }
@@ -123,6 +130,7 @@ fn subsets(
     if most == 0 {
         return stop(count, taken);
     }
+
     let above = taken.last().map_or(0, |last| last + 1);
     for amount in lost.range(above..=count.max(above)) {
         taken.push(*amount);
@@ -132,6 +140,7 @@ fn subsets(
             return true;
         }
     }
+
     false
 }
 
@@ -144,6 +153,7 @@ fn in_order(chain: &Chain) -> Result<(), String> {
         }
         latest = latest.max(addition.asked);
     }
+
     Ok(())
 }
 
@@ -157,6 +167,7 @@ pub(crate) fn one_at_a_time(chains: &[Chain]) -> Result<(), String> {
         let asked = other.iter().map(|addition| addition.asked).max();
         done < asked
     };
+
     for (at, one) in chains.iter().enumerate() {
         for other in &chains[at + 1..] {
             if precedes(one, other) && precedes(other, one) {
@@ -165,5 +176,6 @@ pub(crate) fn one_at_a_time(chains: &[Chain]) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }

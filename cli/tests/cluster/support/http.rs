@@ -54,6 +54,7 @@ pub(crate) fn send(timeout: Duration, method: &str, url: &str, headers: &[(&str,
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
+
     let sent = match body {
         Some(body) => agent.run(request.body(body.to_owned()).unwrap()),
         None => agent.run(request.body(()).unwrap()),
@@ -65,6 +66,7 @@ pub(crate) fn send(timeout: Duration, method: &str, url: &str, headers: &[(&str,
     if let Some(code) = body["error"]["code"].as_str() {
         assert!(is_in_the_manual(status, code), "{status} {code} is not in the manual's table of errors");
     }
+
     (status, body)
 }
 

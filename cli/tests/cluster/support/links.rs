@@ -51,6 +51,7 @@ impl Links for Doors {
         if let Err(door) = std::mem::replace(&mut self.behind[at], Ok(node.listen.clone())) {
             self.network.open(door, &node.listen);
         }
+
         node
     }
 

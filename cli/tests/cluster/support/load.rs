@@ -72,17 +72,20 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
         if book.over.load(SeqCst) {
             break;
         }
+
         let child = turn % book.acknowledged.len();
         let ready = |at: &usize| targets[*at].is_ready();
         let Some(at) = (turn..turn + targets.len()).map(|at| at % targets.len()).find(ready) else {
             thread::sleep(Duration::from_millis(1));
             continue;
         };
+
         let changes_before = targets[at].readiness_changes.load(SeqCst);
         if agents[at].0 != changes_before {
             // The node may have restarted, so discard the pooled connections.
             agents[at] = (changes_before, agent());
         }
+
         let began = Instant::now();
         let url = format!("{}{CHILDREN}/c{child}/call?timeout_ms={TIMEOUT_MS}", targets[at].admin);
         let sent = agents[at]
@@ -91,6 +94,7 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
             .header("content-type", "application/json")
             .send(r#"{"add":1}"#);
         took.push(began.elapsed());
+
         let answer = sent.and_then(|mut answer| Ok((answer.status().as_u16(), answer.body_mut().read_to_string()?)));
         match answer {
             Ok((200, _)) => drop(book.acknowledged[child].fetch_add(1, SeqCst)),
@@ -151,9 +155,11 @@ impl Load {
             when(self.acknowledged() >= self.book.acknowledged.len(), self.acknowledged())
         });
         self.book.over.store(true, SeqCst);
+
         for thread in self.threads.drain(..) {
             thread.join().unwrap();
         }
+
         let lasted = self.began.elapsed();
         let failed = self.book.failed.lock().unwrap();
         for (n, acknowledged) in self.book.acknowledged.iter().enumerate() {
@@ -169,8 +175,10 @@ impl Load {
             );
         }
         assert!(failed.is_empty(), "{description}: {failed:#?}");
+
         let mut took = std::mem::take(&mut *self.book.took.lock().unwrap());
         took.sort();
+
         let [p50, p99, p999, longest] =
             [500, 990, 999, 1_000].map(|at| took[(took.len() * at / 1_000).min(took.len() - 1)]);
         let calls = took.len();

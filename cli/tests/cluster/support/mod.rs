@@ -61,7 +61,9 @@ pub(crate) fn new_database(name: &str) -> Option<String> {
         let _ = std::io::Write::write_all(&mut std::io::stderr(), text);
         return None;
     };
+
     let args = [&format!("{server}/postgres"), "-qXc", &format!("CREATE DATABASE {name}")];
     assert!(std::process::Command::new("psql").args(args).status().unwrap().success());
+
     Some(format!("{server}/{name}"))
 }

@@ -36,8 +36,10 @@ pub(crate) struct Namespace(Arc<File>);
 impl Namespace {
     fn new() -> Result<Namespace, String> {
         static MADE: AtomicUsize = AtomicUsize::new(0);
+
         let name = format!("process-hub-{}-{}", id(), MADE.fetch_add(1, Ordering::Relaxed));
         run("ip", &["netns", "add", &name], "")?;
+
         let file = File::open(format!("/run/netns/{name}"));
         run("ip", &["netns", "delete", &name], "")?;
         file.map(|file| Namespace(Arc::new(file)))
@@ -105,6 +107,7 @@ impl Namespaces {
         };
         let mut secret = NamedTempFile::new().unwrap();
         writeln!(secret, "{}", BEARER.strip_prefix("Bearer ").unwrap()).unwrap();
+
         let hosts = names.iter().map(|_| Namespace::new().unwrap()).collect();
         let addrs = (0..names.len()).map(|at| format!("{}:7401", host(0, at))).collect();
         let names = names.iter().map(ToString::to_string).collect();
@@ -117,6 +120,7 @@ impl Namespaces {
             certificates: Certificates::new(),
             ways: Vec::new(),
         };
+
         network.connect();
         Some(network)
     }
@@ -131,6 +135,7 @@ impl Namespaces {
                 lines += &format!("link set {cable} master {switch} up\n");
             }
         }
+
         self.middle.within(|| ip(&lines)).unwrap();
         for (at, inside) in self.hosts.iter().enumerate() {
             let addrs = format!("addr add {}/24 dev nodes\naddr add {}/24 dev callers\n", host(0, at), host(1, at));
@@ -162,11 +167,13 @@ impl Namespaces {
         if way == Way::Pulled {
             return self.plug(left, "down");
         }
+
         let (there, back): (&[&str], &[&str]) = match way {
             Way::Muted => (left, &[]),
             Way::Deaf => (&[], right),
             _ => (left, right),
         };
+
         for (from, to) in [(there, right), (back, left)] {
             let from: Vec<_> = from.iter().map(|name| (host(0, self.at(name)), way)).collect();
             for name in to {
@@ -194,6 +201,7 @@ impl Namespaces {
         self.middle
             .within(|| ip(&format!("addr add {}/24 dev callers\n", host(1, SERVER))))
             .unwrap();
+
         let listener = self.middle.within(|| TcpListener::bind((host(1, SERVER), 0))).unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         thread::spawn(move || {
@@ -205,6 +213,7 @@ impl Namespaces {
                 }
             }
         });
+
         addr
     }
 
@@ -236,6 +245,7 @@ impl Links for Namespaces {
             let lossy = Way::Lossy(dice.random_range(5..=20));
             self.ways = vec![Way::Pulled, Way::Dropped, Way::Muted, Way::Deaf, Way::Reset, lossy];
         }
+
         let way = self.ways.swap_remove(dice.random_range(0..self.ways.len()));
         self.cut_by(way, left, right);
         format!("{way:?}")
@@ -267,8 +277,10 @@ fn filter(from: &[(Ipv4Addr, Way)]) -> Result<(), String> {
             Way::Reset => "tcp flags & rst == 0 reject with tcp reset".to_owned(),
             Way::Lossy(percent) => format!("numgen random mod 100 < {percent} drop"),
         };
+
         format!("ip saddr {addr} {fate}\n")
     };
+
     let rules: String = from.iter().map(rule).collect();
     let chain = format!("chain arriving {{\ntype filter hook input priority 0\n{rules}}}");
     let table = format!("add table inet cut\ndelete table inet cut\ntable inet cut {{\n{chain}\n}}\n");
@@ -299,6 +311,7 @@ fn run(tool: &str, args: &[&str], input: &str) -> Result<(), String> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+
     let mut child = command.spawn().map_err(|error| format!("{tool}: {error}"))?;
     // Ignore write errors: if the tool exited early, its standard error explains why.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
@@ -306,5 +319,6 @@ fn run(tool: &str, args: &[&str], input: &str) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
+
     Err(format!("{tool} {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
 }

@@ -17,10 +17,12 @@ pub(crate) fn reserve(addr: &str) -> Option<SocketAddr> {
     let socket = TcpSocket::new_v4().ok()?;
     socket.set_reuseaddr(true).ok()?;
     socket.bind(addr.parse().ok()?).ok()?;
+
     let bound = socket.local_addr().ok();
     if cfg!(target_os = "linux") {
         RESERVED.with_borrow_mut(|reserved| reserved.push(socket));
     }
+
     bound
 }
 

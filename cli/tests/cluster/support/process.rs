@@ -37,6 +37,7 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     prepare(&mut command);
+
     let mut child = command.spawn().unwrap();
     let pid = Pid::from_child(&child);
     let stdout = child.stdout.take().unwrap();
@@ -50,6 +51,7 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
         }
         thread::sleep(Duration::from_millis(10));
     }
+
     Output {
         status: child.wait().unwrap(),
         stdout: stdout.join().unwrap(),
@@ -148,19 +150,23 @@ impl Node {
         for place in ["--listen", "--admin"].iter().filter(|place| !args.contains(place)) {
             command.args([place, "127.0.0.1:0"]);
         }
+
         if !args.contains(&"--leave-timeout") {
             command.args(["--leave-timeout", "90"]);
         }
+
         command
             .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+
         let mut child = command.spawn().unwrap();
         let log = Arc::new(Mutex::new(Vec::new()));
         let log_reader = keep(child.stderr.take().unwrap(), log.clone());
         let stdout_lines = Arc::new(Mutex::new(Vec::new()));
         keep(child.stdout.take().unwrap(), stdout_lines.clone());
+
         let mut node = Node {
             name: name.to_owned(),
             listen: String::new(),
@@ -170,6 +176,7 @@ impl Node {
             log_reader,
             stdout_lines,
         };
+
         let runs = until(&format!("{name} runs"), || {
             let log = node.log();
             let runs = log.iter().find(|line| line.contains("the node runs")).cloned();
@@ -177,6 +184,7 @@ impl Node {
             assert!(runs.is_some() || node.runs(), "{name} did not start; its log: {log:#?}");
             runs.ok_or(log)
         });
+
         node.listen = field(&runs, "listen");
         node.admin = field(&runs, "admin");
         node
@@ -201,6 +209,7 @@ impl Node {
         let listen = self.listen.clone();
         let admin = self.admin.clone();
         self.signal(Signal::TERM);
+
         let (status, log) = self.ended();
         assert!(status.success(), "{log:#?}");
         let admin = admin.trim_start_matches("http://");
@@ -274,6 +283,7 @@ impl Drop for Node {
         let _ = self.child.wait();
         ports::reserve(&self.listen);
         ports::reserve(self.admin.trim_start_matches("http://"));
+
         if thread::panicking() {
             eprintln!("--- the log of {}, process {}", self.name, self.os_pid());
             for line in self.log.lock().unwrap().iter().rev().take(40).rev() {

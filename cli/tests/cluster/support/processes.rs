@@ -139,6 +139,7 @@ impl<S> Drop for Cluster<S> {
                 .push(format!("all this began {:?} before {:?}", self.began.elapsed(), SystemTime::now()));
             eprintln!("the faults and the nodes' logs are kept in {}", self.kept.display());
             keep(&self.kept, "faults", &self.notes);
+
             let last = self.nodes.iter().map(|node| (node.name.as_str(), node.log()));
             for (number, (name, log)) in self.logs.drain(..).chain(last).enumerate() {
                 keep(&self.kept, &format!("{number:03}-{name}.log"), &log);

@@ -71,12 +71,14 @@ impl Script {
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
             let variables = fs::read_to_string(entry.path().join("environ")).ok()?;
             variables.split('\0').find(|variable| *variable == self.variable)?;
+
             let token = variables
                 .split('\0')
                 .find_map(|variable| variable.strip_prefix("PROCESS_HUB_TOKEN="))?;
             let is_keeper = fs::read(entry.path().join("cmdline")).ok()? == b"ph-keeper\0";
             Some(Process { pid, is_keeper, token: token.to_owned() })
         };
+
         fs::read_dir("/proc").unwrap().flatten().filter_map(process).collect()
     }
 

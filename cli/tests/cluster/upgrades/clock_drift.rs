@@ -48,6 +48,7 @@ fn is_upgraded(nodes: &[&Node], expected: &[&str]) {
             .unwrap()
             .iter()
             .filter(|finding| finding["level"] != "note");
+
         // Other tests may keep the machine busy.
         let checks = grave.map(|it| it["check"].as_str().unwrap()).filter(|it| *it != "overloaded");
         when(BTreeSet::from_iter(checks).iter().eq(expected), report.clone())
@@ -60,6 +61,7 @@ fn a_roll_under_load_ends_with_the_new_default() {
     let nodes = start_all(OLD, dir.path());
     let join = nodes.each_ref().map(|node| node.listen.as_str()).join(",");
     start_counters(&nodes[0], "c", COUNT);
+
     let load = Load::begin(&nodes.each_ref(), COUNT, Some(50));
     let nodes = nodes.map(|node| {
         let flags = flags(dir.path(), &node.name, &join);
@@ -77,10 +79,12 @@ fn a_cold_start_keeps_children_and_ordered_settings() {
     let old = start_all(OLD, dir.path());
     start_counters(&old[0], "c", COUNT);
     assert_prints(&old[0], &["settings", "--set", "synchronization=gossip", "--timeout", "60s"], "gossip");
+
     for node in old.iter() {
         node.signal(rustix::process::Signal::TERM);
     }
     drop(old.map(Node::ended));
+
     let nodes = start_all(USUAL, dir.path());
     is_upgraded(&nodes.each_ref(), &["no_join", "settings_overridden"]);
     follow(&nodes.each_ref(), "synchronization", "gossip");
@@ -92,6 +96,7 @@ fn an_upgraded_node_and_an_old_one_form_a_quorum() {
     let [n1, n2, n3] = start_all(OLD, dir.path());
     start_counters(&n1, "c", COUNT);
     drop((n2, n3));
+
     let n2 = start(USUAL, dir.path(), "n2", &n1.listen);
     n2.ready();
     agreed(&[&n1, &n2], COUNT);

@@ -14,10 +14,12 @@ pub(super) fn changes(nodes: &[&Node]) {
     assert_eq!(nodes[0].post(CHILDREN, &json!({"children": [child]})).1["status"], "ok");
     let output = run(&["set-metadata", "tagged", "tag=blue", "--remove", "trial", "--admin", &nodes[0].admin]);
     assert!(output.status.success(), "{output:?}");
+
     let change = |body| nodes[1].post(&format!("{CHILDREN}/tagged/metadata"), &body);
     assert_eq!(change(json!({"set": {"sizes": [1, 2]}})).0, 200);
     assert_eq!(change(json!({"set": {"tag": "x"}, "remove": ["tag"]})).0, 400);
     assert_eq!(change(json!({"set": {"tag": "x".repeat(20_000)}})).1["error"]["code"], "too_large");
+
     for node in nodes {
         assert_eq!(node.get(&format!("{CHILDREN}/tagged")).1["metadata"], json!({"tag": "blue", "sizes": [1, 2]}));
     }

@@ -189,6 +189,7 @@ fn changes_roll_out_and_back_under_load() {
     for (description, release, has_taken_effect) in steps {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
+
         nodes = nodes.map(|node| {
             let (command, own) = release.program();
             let usual = flags(dir.path(), &node.name, &join);
@@ -201,6 +202,7 @@ fn changes_roll_out_and_back_under_load() {
         });
         meet(&nodes.each_ref());
         has_taken_effect(&nodes.each_ref());
+
         let children = children.max(declared(&nodes[0]));
         agreed(&nodes.each_ref(), children);
         eprintln!("{}", load.check(&nodes.each_ref(), description));
@@ -284,10 +286,12 @@ fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
     from.read_exact(&mut prefix)?;
     let mut frame = vec![0; u32::from_be_bytes(prefix) as usize];
     from.read_exact(&mut frame)?;
+
     for version in frame[4..8].chunks_mut(2) {
         let shifted = u16::from_be_bytes([version[0], version[1]]).saturating_add_signed(by);
         version.copy_from_slice(&shifted.to_be_bytes());
     }
+
     to.write_all(&[&prefix[..], &frame].concat())
 }
 
@@ -305,6 +309,7 @@ fn far_apart(node: &Node) -> String {
             let _ = newer.shutdown(Shutdown::Write);
         }
     });
+
     addr
 }
 

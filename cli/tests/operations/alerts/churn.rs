@@ -22,6 +22,7 @@ pub(super) fn under_a_quorum(job: &Job<'_>) {
         let own = ["--tls", &certificates.make(&name), "--data-dir", &job.path(&name), "--store", &store];
         job.node(number, 3, &[&own[..], &["--partition", "majority:3", "--migration", "hot", "--handover"]].concat())
     };
+
     churn(job, start, |node, id| {
         let later = json!({"later": {"add": 1, "after_ms": 8_000}});
         let answer = node.post(&format!("/v1/hubs/demo/durable/tally/{id}/call"), &later);
@@ -45,6 +46,7 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
     job.discover(3);
     let mut nodes = Vec::from_iter((1..=3).map(&start));
     let began = Instant::now();
+
     let mut steps = 0;
     let mut rounds = 0;
     let mut work = |nodes: &[Node]| {
@@ -52,31 +54,39 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
         for node in nodes.iter() {
             assert_prints(node, &["ready", "--wait"], "");
         }
+
         let node = &nodes[steps % nodes.len()];
         let prefix = format!("s{steps}-");
         start_counters(node, &prefix, 6);
+
         for id in (0..6).map(|n| format!("{prefix}{n}")) {
             add(node, &id, 1);
             also(node, &id);
         }
+
         let ids = [0, 1, 2].map(|n| format!("{prefix}{n}"));
         assert_eq!(node.delete(CHILDREN, &json!({ "ids": ids })).1["status"], "ok");
+
         steps += 1;
         // Pause for one scrape interval, so that Prometheus samples the cluster after each step.
         sleep(Duration::from_secs(10));
     };
+
     while began.elapsed() < LENGTH {
         work(&nodes);
         let drained = &nodes[rounds % 3];
         assert_prints(drained, &["drain", &drained.name], "");
+
         work(&nodes);
         assert_prints(drained, &["undrain", &drained.name], "");
+
         for at in 0..3 {
             stop(nodes.remove(at));
             sleep(Duration::from_secs(5));
             nodes.insert(at, start(at + 1));
             work(&nodes);
         }
+
         job.discover(4);
         nodes.push(start(4));
         work(&nodes);
@@ -84,9 +94,11 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
         job.discover(3);
         rounds += 1;
     }
+
     work(&nodes);
     let mut log = nodes.iter().flat_map(Node::log);
     assert_eq!(log.find(|line| line.contains("an operator's") || line.contains("run twice")), None);
+
     eprintln!("{rounds} rounds of churn in {:?}; these fired: {:?}", began.elapsed(), job.fired());
     assert_eq!(job.fired(), BTreeSet::new());
 }

@@ -47,11 +47,13 @@ fn meanwhile(act: impl Fn() + Sync, body: impl FnOnce() + Send) {
 pub(super) fn all_nodes_die(job: &Job<'_>) {
     lone(job, &[]).kill();
     job.fires(&["ClusterDown", "NodeUnreachable"]);
+
     // Remove the node from Prometheus's targets, as service discovery does when a pod is gone. The alert must keep
     // firing.
     job.discover(0);
     sleep(Duration::from_secs(60));
     job.fires(&["ClusterDown"]);
+
     let _node = job.node(1, 1, &[]);
     job.discover(1);
     job.clears();
@@ -71,10 +73,12 @@ pub(super) fn one_node_dies(job: &Job<'_>) {
     for node in [&n1, &n2, &n3] {
         assert_prints(node, &["ready", "--wait"], "");
     }
+
     job.scrape(3);
     n3.kill();
     job.fires(&["NodeLost", "NoMargin", "NodeUnreachable"]);
     job.doctor_finds(1, "no_margin");
+
     let _n3 = job.node(3, 3, &MAJORITY);
     job.clears();
 }
@@ -82,11 +86,13 @@ pub(super) fn one_node_dies(job: &Job<'_>) {
 pub(super) fn a_node_has_another_cookie(job: &Job<'_>) {
     let _n1 = lone(job, &[]);
     fs::write(job.path("cookie"), "a cookie that the other node does not have").unwrap();
+
     let n2 = job.node(2, 2, &["--cookie-file", &job.path("cookie")]);
     job.scrape(2);
     job.fires(&["NodeNotReady"]);
     job.doctor_finds(2, "not_ready");
     n2.kill();
+
     let _n2 = job.node(2, 2, &[]);
     job.clears();
 }
@@ -99,9 +105,11 @@ fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], 
         Vec::from_iter((0..names.len()).map(|at| doors.start(at, &[args, &["--admin", &job.admin(at + 1)]].concat())));
     let all = Vec::from_iter(&nodes);
     meet(&all);
+
     for node in nodes.iter() {
         assert_prints(node, &["ready", "--wait"], "");
     }
+
     start_counters(&nodes[0], "c", 20);
     agreed(&all, 20);
     job.scrape(names.len());
@@ -132,6 +140,7 @@ pub(super) fn no_node_has_a_label(job: &Job<'_>) {
     let node = lone(job, &["--label", "ssd"]);
     let children = json!({"children": [{"id": "c", "kind": "counter", "requires": ["ssd"]}]});
     assert_eq!(node.post(CHILDREN, &children).1["status"], "ok");
+
     let label = |label: &str| assert_eq!(node.post("/v1/hubs/demo/labels", &json!({"labels": [label]})).0, 200);
     label("hdd");
     job.fires(&["ChildrenDown"]);
@@ -217,12 +226,14 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
             .unwrap();
         let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Buggy>();
         let hub = hub.state_store(Sqlite::open(job.path("store.db"))).durable::<Buggy>();
+
         let hub = hub
             .durable::<Hoarder<true>>()
             .durable::<Hoarder<false>>()
             .start()
             .await
             .unwrap();
+
         let listener = tokio::net::TcpListener::bind(job.admin(1)).await.unwrap();
         Admin::new(node).metrics(move || recorder.render()).serve(listener).unwrap();
         hub.start_child(ChildSpec::of::<Buggy>("b", ()).unwrap())
@@ -231,6 +242,7 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
             .unwrap();
         hub
     });
+
     job.scrape(1);
     let id = ChildId::new("b").unwrap();
     let reminder = hub.durable_ref::<Buggy>("r").unwrap();
@@ -243,6 +255,7 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
             .unwrap();
         hub.durable_ref::<Hoarder<false>>("h").unwrap().call(Some(0)).await.unwrap();
     });
+
     let call = || {
         let _ = runtime.block_on(async { hub.child(&id).typed::<Buggy>().call(()).await });
         sleep(Duration::from_secs(2));
@@ -253,9 +266,11 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
         job.fires(&["AlarmsFailing"]);
         job.doctor_finds(1, "alarms_failing");
         job.fires(&["MessagesStuck", "MessagesParked"]);
+
         for kind in ["blocker", "parker"] {
             assert_eq!(runtime.block_on(hub.durables().drop_message(kind, "h", 0)), Ok(true));
         }
+
         job.fires(&["ChildrenFailing", "CallsFailing"]);
         job.doctor_finds(1, "calls_failing");
         HAS_BUGS.store(false, Relaxed);
@@ -278,6 +293,7 @@ pub(super) fn the_store_is_gone(job: &Job<'_>) {
 pub(super) fn the_store_refuses_writes(job: &Job<'_>) {
     let node = lone(job, &["--store", &format!("sqlite:{}", job.path("store.db"))]);
     assert_prints(&node, &["durable", "call", "tally", "t", r#"{"later":{"add":3,"after_ms":10000}}"#], "");
+
     let other = rusqlite::Connection::open(job.path("store.db")).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     job.fires(&["StoreDown", "StoreWritesFailing", "AlarmsOverdue"]);
@@ -292,12 +308,14 @@ pub(super) fn a_record_is_damaged(job: &Job<'_>) {
     let node = lone(job, &["--store", &format!("sqlite:{}", job.path("store.db"))]);
     let call = || node.post("/v1/hubs/demo/durable/tally/t/call", &json!({"add": 1})).0;
     assert_eq!(call(), 200);
+
     let damage = "UPDATE process_hub_children SET body = x'00', version = randomblob(16) WHERE id = 't'";
     rusqlite::Connection::open(job.path("store.db"))
         .unwrap()
         .execute_batch(damage)
         .unwrap();
     assert_eq!(call(), 500);
+
     job.fires(&["Finding"]);
     job.doctor_finds(1, "record_unreadable");
     job.clears();
@@ -310,6 +328,7 @@ pub(super) fn a_certificate_runs_out(job: &Job<'_>) {
     let read = |file: &str| fs::read_to_string(format!("{tls}/{file}")).unwrap();
     let key = |file: &str| KeyPair::from_pem(&read(file)).unwrap();
     let issuer = Issuer::from_ca_cert_pem(&read("authority.pem"), key("../authority/authority.key")).unwrap();
+
     let mut params = CertificateParams::default();
     params.subject_alt_names = vec![SanType::URI("processhub://default/n1".try_into().unwrap())];
     params.not_after = (SystemTime::now() + Duration::from_secs(180)).into();
@@ -318,11 +337,13 @@ pub(super) fn a_certificate_runs_out(job: &Job<'_>) {
     job.doctor_finds(1, "certificate_expiring");
     job.fires(&["CertificateExpired"]);
     job.doctor_finds(1, "certificate_expired");
+
     // Renew the certificate for only one day. Although it expires soon, a newly issued certificate must not trigger an
     // alert.
     let renew =
         ["certificate", "--name", "n1", "--days", "1", "--out", &tls, "--authority", &format!("{tls}/../authority")];
     assert!(run(&renew).status.success());
+
     job.clears();
     sleep(Duration::from_secs(90));
     job.scrape(1);
@@ -363,12 +384,14 @@ pub(super) fn a_node_is_throttled(job: &Job<'_>) {
     let [node, peer] = [1, 2].map(|node| job.node(node, 2, &[]));
     meet(&[&node, &peer]);
     job.scrape(2);
+
     let throttle = || {
         for (signal, ms) in [(Signal::STOP, 2_000), (Signal::CONT, 500)] {
             node.signal(signal);
             sleep(Duration::from_millis(ms));
         }
     };
+
     meanwhile(throttle, || {
         job.fires(&["NodeStalling", "NodeOverloaded"]);
         job.doctor_finds(1, "overloaded");

@@ -37,6 +37,7 @@ fn run(first: usize, scenarios: &[(&'static str, Scenario)]) -> Option<Prometheu
             .collect()
     });
     assert_eq!(failed, [""; 0]);
+
     Some(prometheus)
 }
 
@@ -91,6 +92,7 @@ fn dashboard_has_data(prometheus: &Prometheus, job: &str, wanted: fn(&String) ->
         Some(call.rsplit_once(", ")?.0.to_owned())
     });
     let queries: Vec<String> = panels.chain(variables).filter(wanted).collect();
+
     let is_empty = |query: &&String| {
         let values = [("$job", job), ("$namespace", ""), ("$hub", ".*"), ("$node", ".*"), ("$__rate_interval", "1m")];
         let query = values
@@ -100,6 +102,7 @@ fn dashboard_has_data(prometheus: &Prometheus, job: &str, wanted: fn(&String) ->
         let mut samples = series.iter().flat_map(|series| items(&series["values"]));
         !samples.any(|sample| sample[1].as_str().unwrap().parse().is_ok_and(f64::is_finite))
     };
+
     assert_eq!(Vec::from_iter(queries.iter().filter(is_empty)), [""; 0]);
     assert!(!queries.is_empty());
     eprintln!("{job}: {} queries of the dashboard return data", queries.len());

@@ -43,6 +43,7 @@ impl Prometheus {
     pub(super) fn start(program: &OsStr, rules: &str, number: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let address = format!("{}:19090", own_host(number, 200));
+
         // Prometheus expects YAML, but JSON is valid YAML, so `json!` can build the configuration.
         let config = json!({
             "global": {"scrape_interval": "10s", "evaluation_interval": "10s"},
@@ -50,8 +51,10 @@ impl Prometheus {
             "scrape_configs": [{"job_name": "all", "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "5s"}]}],
         });
         fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
+
         let mut command = Command::new(program);
         command.args(["--web.listen-address", &address]).current_dir(&dir);
+
         let process = command.stderr(File::create(dir.path().join("log")).unwrap()).spawn().unwrap();
         let mut this = Self { process, address, dir, began: SystemTime::now(), provoked: Mutex::default() };
         wait("Prometheus is ready", || {
@@ -60,9 +63,11 @@ impl Prometheus {
                 "{:?}",
                 fs::read_to_string(this.dir.path().join("log"))
             );
+
             let answer = http::raw("GET", &format!("http://{}/-/ready", this.address), &[], None);
             when(answer.0 == 200, answer)
         });
+
         this
     }
 
@@ -195,6 +200,7 @@ impl Job<'_> {
             // Two spaces in a row reveal that the summary uses a label that the rule has aggregated away, which expands
             // to nothing.
             assert!(!summary.contains("<error") && !format!(" {summary} ").contains("  "), "{alert}");
+
             if alert["labels"]["check"] == "store_down" && alert["state"] == "firing" {
                 assert!(
                     alert["annotations"]["description"]
@@ -204,6 +210,7 @@ impl Job<'_> {
                 );
             }
         }
+
         eprintln!("{}: {names:?} fired after {seconds} s", self.name);
         self.prometheus.provoked.lock().unwrap().extend(wanted);
     }

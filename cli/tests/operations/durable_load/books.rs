@@ -23,6 +23,7 @@ impl Run {
                 if count == 0 && update["gap"] == true {
                     continue;
                 }
+
                 last = id.unwrap();
                 count += 1;
                 assert_eq!(update["number"], count, "{update}");
@@ -46,6 +47,7 @@ impl Run {
                 last = number;
             }
         }
+
         events
     }
 
@@ -55,6 +57,7 @@ impl Run {
         let mut values: Vec<_> = history.iter().filter(|it| it.op.add > 0).map(|it| it.op.value).collect();
         values.sort_unstable();
         println!("the subscriber has {} of {} events", events.len(), values.len());
+
         for (number, value) in events.iter() {
             assert_eq!(values[*number as usize - 1], *value, "event {number}");
         }
@@ -87,6 +90,7 @@ impl Run {
                 _ if line.is_empty() => return Some((serde_json::from_str(&data.take()?).unwrap(), id.take())),
                 _ => {}
             }
+
             None
         })
     }
@@ -102,6 +106,7 @@ impl Run {
                 when(credits == value, credits)
             });
         }
+
         ask(0, json!({"get": null}))
     }
 }

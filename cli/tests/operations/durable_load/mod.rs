@@ -144,6 +144,7 @@ impl Run {
         for tally in 0..tallies {
             self.operate(random, CALLERS, "last", tally, 0);
         }
+
         let mut histories = self.histories.lock().unwrap();
         for (tally, history) in histories.iter().enumerate() {
             assert!(is_linearizable(history), "t{tally}");
@@ -153,6 +154,7 @@ impl Run {
                 "t{tally}"
             );
         }
+
         histories[0].last_mut().unwrap().op.value += 1;
         assert!(!is_linearizable(&histories[0]), "the checker finds a wrong value");
     }
@@ -218,6 +220,7 @@ impl Site for Proxies<'_> {
         let site = &mut cluster.site;
         let door = site.network.bind_proxy(NAMES[at]).unwrap();
         site.doors[at].clone_from(&door.addr);
+
         let held = site.max_protocol.filter(|_| site.programs.0[at] == site.programs.1);
         let held = held.map(|version| format!("--max-protocol={version}"));
         let mut args = [args, &["--advertise", &door.addr]].concat();
@@ -228,8 +231,10 @@ impl Site for Proxies<'_> {
                 .filter(|other| !other.is_empty())
                 .flat_map(|other| ["--join", other]),
         );
+
         let mut command = Command::new(site.programs.0[at]);
         command.env("PROCESS_HUB_STORE", site.store);
+
         let node = Node::start_by(command, NAMES[at], &args);
         site.network.open(door, &node.listen);
         site.run.admins.write().unwrap()[at].clone_from(&node.admin);
@@ -270,6 +275,7 @@ impl Cluster<Proxies<'_>> {
                 for at in 0..3 {
                     self.kill(at);
                 }
+
                 // Old programs start first. Without data directories the new nodes would have forgotten the old ones, and
                 // would begin to write records that those refuse.
                 for at in (0..3).rev() {
@@ -298,6 +304,7 @@ fn is_linearizable(history: &[Operation<Tally>]) -> bool {
     let mut sorted = history.to_vec();
     let mut piece = Vec::<Operation<Tally>>::new();
     sorted.sort_by_key(|operation| operation.call_time);
+
     let mut before = 0;
     let mut sum = 0;
     let mut last_return = 0;
@@ -309,11 +316,13 @@ fn is_linearizable(history: &[Operation<Tally>]) -> bool {
             }
             before = sum;
         }
+
         sum = sum + operation.op.add;
         last_return = last_return.max(operation.return_time);
         operation.op.value -= before;
         piece.push(operation);
     }
+
     holds(&piece)
 }
 
@@ -326,6 +335,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     let faults = number("DURABLE_FAULTS", 5);
     let lasts = Duration::from_secs(60 * number("DURABLE_MINUTES", 0));
     println!("to repeat these faults: DURABLE_SEED={seed} DURABLE_FAULTS={faults}");
+
     let run = Run::new(TALLIES, Duration::from_millis(1_500));
     let proxies = Proxies {
         run: &run,
@@ -335,8 +345,10 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         network: Network::default(),
         doors: vec![String::new(); 3],
     };
+
     let mut cluster = Cluster::new(proxies, &NAMES, &["--awake-children", "200"]);
     cluster.start_all(&[]);
+
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut round = Vec::new();
     let seen = AtomicI64::new(0);
@@ -346,21 +358,25 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         let callers: Vec<_> = (0..CALLERS)
             .map(|caller| scope.spawn(move || ending.0.call(seed, caller)))
             .collect();
+
         // The subscriber goes on until the audit has ended, or failed.
         let (_auditing, audit) = std::sync::mpsc::channel::<()>();
         if old == BANK {
             let is_over = move || audit.try_recv() == Err(std::sync::mpsc::TryRecvError::Disconnected);
             scope.spawn(|| run.follow(&seen, is_over));
         }
+
         let live = (old != BANK).then(|| scope.spawn(|| run.follow_live()));
         if old != new {
             cluster.roll_out_and_back();
         }
+
         for number in (0..).take_while(|number| *number < faults || run.began.elapsed() < lasts) {
             if old != new && (1..=3).contains(&number) {
                 run.await_work();
                 cluster.upgrade(number as usize - 1);
             }
+
             // Each kind of fault happens once before any happens again.
             if round.is_empty() {
                 round = vec![Fault::Cut, Fault::Kill, Fault::Stall];
@@ -368,6 +384,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
                 round.extend(crash_store.map(|_| Fault::CrashStore));
                 round.shuffle(&mut random);
             }
+
             let fault = round.pop().unwrap();
             let at = random.random_range(0..3);
             let at = if matches!(fault, Fault::Kill) && !lasts.is_zero() {
@@ -375,6 +392,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
             } else {
                 at
             };
+
             let [pause, span] = [500..2_500, 500..5_000].map(|ms| Duration::from_millis(random.random_range(ms)));
             thread::sleep(pause);
             run.await_work();
@@ -382,17 +400,20 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
             cluster.disturb(fault, at, span, crash_store);
             memory.push(cluster.memory());
         }
+
         run.await_work();
         drop(ending);
         for caller in callers {
             caller.join().unwrap();
         }
+
         let last = (new != PROGRAM).then(|| run.audit(&mut random));
         match live {
             Some(subscriber) => run.check_events(&subscriber.join().unwrap()),
             None => until("the subscriber has the last event", || when(Some(seen.load(Ordering::Relaxed)) == last, ())),
         }
     });
+
     if !lasts.is_zero() {
         let thirds: Vec<_> = memory
             .chunks(memory.len().div_ceil(3))
@@ -401,8 +422,10 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         println!("the most memory of the first node in each third of the run, in KiB: {thirds:?}");
         assert!(*thirds[2] < thirds[1] + thirds[1] / 10);
     }
+
     let rate = run.work().0 as f64 / run.began.elapsed().as_secs_f64();
     run.check(&mut random);
+
     let node = &cluster.nodes[0];
     let alarms = run.alarms.lock().unwrap();
     for id in alarms.iter() {
@@ -414,6 +437,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         });
         assert_eq!(stored["state"], json!({"value": 1}), "{id}");
     }
+
     let operations = run.histories.lock().unwrap().iter().map(Vec::len).sum::<usize>();
     println!(
         "{} faults, {operations} calls and queries ({rate:.0} a second), {} alarms",

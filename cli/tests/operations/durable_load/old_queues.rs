@@ -36,6 +36,7 @@ fn done(node: &Node, id: &str) -> BTreeMap<String, Vec<u32>> {
     for numbers in done.values_mut() {
         numbers.sort_unstable();
     }
+
     done
 }
 

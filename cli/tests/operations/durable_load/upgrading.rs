@@ -14,14 +14,17 @@ impl<'a> Cluster<Proxies<'a>> {
         let old = self.site.programs.0[0];
         let new = self.site.programs.1;
         meet(&self.all());
+
         let (_, members) = self.nodes[0].get("/v1/members");
         let protocol = u16::try_from(members[0]["protocol"].as_u64().unwrap()).unwrap();
         if protocol < 5 {
             return;
         }
+
         self.site.max_protocol = Some(protocol);
         self.roll(new);
         assert!(protocol >= 6 || !self.is_marked(), "`--max-protocol` holds the mark back");
+
         self.roll(old);
         self.site.max_protocol = None;
     }

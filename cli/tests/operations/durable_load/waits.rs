@@ -64,6 +64,7 @@ impl Cluster<Namespaces> {
         for at in nodes.clone() {
             self.signal(at, signal);
         }
+
         for (_, log) in nodes.clone().map(|at| self.reap(at)) {
             let is_alarming = |line: &&String| {
                 ["panicked", "run twice", "lost their states"]
@@ -72,6 +73,7 @@ impl Cluster<Namespaces> {
             };
             assert_eq!(log.iter().find(is_alarming), None);
         }
+
         sleep(after);
         for at in nodes {
             self.start(at, &[]);
@@ -105,6 +107,7 @@ impl Cluster<Namespaces> {
             let counts = get("counts");
             let registry = get("registry").to_string();
             sleep(3);
+
             let is_spread = counts["shards"]["running"] == 256 && NAMES.iter().all(|name| registry.contains(name));
             let is_failing = get("steering").to_string().contains("store-failing");
             let later = get("registry").to_string();
@@ -116,6 +119,7 @@ impl Cluster<Namespaces> {
     fn longest_wait(&mut self, run: &Run, random: &mut ChaCha8Rng, (_, through, fault): &Row) -> f64 {
         *run.admins.write().unwrap() = self.admins()[through.clone()].to_vec();
         run.is_over.store(false, Ordering::Relaxed);
+
         let began = i64::try_from(run.began.elapsed().as_micros()).unwrap();
         thread::scope(|scope| {
             let _ending = Ending(run);
@@ -130,10 +134,12 @@ impl Cluster<Namespaces> {
                     thread::sleep(CALL_EVERY);
                 }
             });
+
             sleep(1);
             fault(self);
             self.settle();
         });
+
         let histories = run.histories.lock().unwrap();
         let calls = histories.iter().flatten().filter(|call| call.call_time >= began);
         calls.map(|call| call.return_time - call.call_time).max().unwrap() as f64 / 1e6
@@ -147,18 +153,21 @@ fn measure(flags: &str, faults: &[&Row]) -> Option<Vec<f64>> {
     let store = url.replace(server, &network.expose(server.to_owned())) + "?sslmode=disable";
     let mut args = vec!["--store", &store, "--leave-delay=0"];
     args.extend(CHART.into_iter().filter(|_| flags == "chart"));
+
     network.callers().within(|| {
         let run = Run::new(TALLIES, Duration::from_secs(15));
         let random = &mut ChaCha8Rng::seed_from_u64(1);
         let mut cluster = Cluster::new(network, &NAMES, &args);
         cluster.start_all(&[]);
         cluster.settle();
+
         let waits = faults.iter().map(|row| {
             let wait = cluster.longest_wait(&run, random, row);
             println!("{flags}, {}: {wait:.2} s", row.0);
             wait
         });
         let waits = waits.collect();
+
         run.check(random);
         println!("{flags}: {} calls and queries are linearizable", run.work().0);
         Some(waits)

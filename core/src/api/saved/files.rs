@@ -96,10 +96,12 @@ pub fn read_block(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, Bad
     if length > MAX_BODY_LEN {
         return Err(BadBlock::Damaged("its length is impossible"));
     }
+
     let body = rest.get(..length).ok_or(BadBlock::Torn)?;
     if xxh3_64(body) != u64::from_le_bytes(*sum) {
         return Err(BadBlock::Damaged("its checksum does not match"));
     }
+
     Ok(Some((body, at + HEADER_LEN + length)))
 }
 
@@ -140,6 +142,7 @@ pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[
     if version != CHILDREN_VERSION {
         return Err(BadFile::Version(version));
     }
+
     let (cluster, mut at) = block(bytes, CHILDREN_MAGIC.len() + version.len())?;
     let mut parts: Vec<SavedPart> = Vec::new();
     while !parts.last().is_some_and(SavedPart::is_last) {
@@ -148,12 +151,15 @@ pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[
         if !parts.last().map_or(part.is_first(), |before| part.follows(before)) {
             return Err(BadFile::Block(at, BadBlock::Damaged("the part does not follow the one before it")));
         }
+
         parts.push(part);
         at = next;
     }
+
     if at != bytes.len() {
         return Err(BadFile::Block(at, BadBlock::Damaged("something comes after the last part")));
     }
+
     Ok((String::from_utf8_lossy(cluster).into_owned(), parts))
 }
 
@@ -178,11 +184,13 @@ pub fn read_state(bytes: &[u8]) -> Result<(String, SavedState), BadFile<u8>> {
     if version != STATE_VERSION {
         return Err(BadFile::Version(version));
     }
+
     let (cluster, at) = block(bytes, STATE_MAGIC.len() + 1)?;
     let (state, end) = block(bytes, at)?;
     if end != bytes.len() {
         return Err(BadFile::Block(end, BadBlock::Damaged("something comes after the state")));
     }
+
     let state = SavedState::decode(state).map_err(|error| BadFile::Unreadable(at, error))?;
     Ok((String::from_utf8_lossy(cluster).into_owned(), state))
 }

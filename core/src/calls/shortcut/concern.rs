@@ -47,6 +47,7 @@ impl Packet {
                 Traffic::ToNode { hub }
             };
         }
+
         match body {
             HubMessage::StartOnce { .. } | HubMessage::Mail { .. } => Traffic::ToNode { hub },
             HubMessage::CallReply { number, .. } => Traffic::Reply { hub, number: *number },
@@ -90,6 +91,7 @@ impl<'a> Concern<'a> {
                     Message::Part { is_last: true, .. } => return Some(Self { only: None, needs: NeededCalls::All }),
                     _ => return None,
                 };
+
                 let needs = match body {
                     HubMessage::Call { .. }
                     | HubMessage::TracedCall { .. }
@@ -101,6 +103,7 @@ impl<'a> Concern<'a> {
                     HubMessage::Hello(_) => NeededCalls::All,
                     _ => return None,
                 };
+
                 (Some((hub, &peer.node)), needs)
             }
             Input::Child { hub, sequence, event } => match event {
@@ -123,6 +126,7 @@ impl<'a> Concern<'a> {
             } => (None, NeededCalls::All),
             _ => return None,
         };
+
         Some(Self { only, needs })
     }
 }

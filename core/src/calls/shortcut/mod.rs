@@ -180,12 +180,14 @@ impl<T> Shortcut<T> {
         if !(is_addressed && has_number && fits && options.timeout > PERIOD) {
             return Err(caller);
         }
+
         let number = self.lent_numbers.start;
         let wait = if options.waits_for_room {
             wait_for_room(options.timeout)
         } else {
             Wait::Never
         };
+
         let terms = CallTerms { form: Form::Call, wait };
         let trace = wire_trace(options.trace.as_ref());
         let call = CallRef {
@@ -197,9 +199,11 @@ impl<T> Shortcut<T> {
             trace: trace.as_ref(),
             payload,
         };
+
         if !send(self.packet(call.into_message(self.version))) {
             return Err(caller);
         }
+
         self.lent_numbers.start += 1;
         let open = OpenCall {
             caller,
@@ -209,6 +213,7 @@ impl<T> Shortcut<T> {
             options: options.clone(),
             sent_at: now,
         };
+
         self.sent.insert(number, Box::new(open));
         Ok(())
     }
@@ -247,10 +252,12 @@ impl<T> Shortcut<T> {
         };
         let CallRef { number, id, sequence, terms, kind, .. } = call;
         let reply = terms.is_answered();
+
         // Only the core confirms casts.
         if reply && terms.form != Form::Call {
             return None;
         }
+
         // Only the core can tell whether a lower number is a duplicate.
         let received = self
             .caller_history
@@ -259,6 +266,7 @@ impl<T> Shortcut<T> {
         if !deliver(id, sequence, kind, call.queued(&self.peer)) {
             return None;
         }
+
         received.record_if_new(number);
         self.delivered.extend(reply.then_some((sequence, number)));
         Some(Taken::Delivered)
@@ -284,6 +292,7 @@ impl<T> Shortcut<T> {
                 received.store_outcome(now, number, CallOutcome::Answered(Ok(reply.clone())));
             }
         }
+
         is_sent
     }
 

@@ -23,6 +23,7 @@ fn lent_shortcut() -> (Shortcut<char>, Callers) {
     let peer = member("n2");
     let mut callers = Callers::default();
     assert!(callers.record_if_new(&peer, 5, false));
+
     let mut shortcut = Shortcut::new(HubId::new("demo").unwrap(), peer.clone());
     shortcut.lent_numbers = 10..13;
     shortcut.max_sent = 2;
@@ -40,6 +41,7 @@ fn call(shortcut: &mut Shortcut<char>, to: &Target, timeout: Duration) -> Option
         true
     };
     assert_eq!(shortcut.call(NOW, COPY, call, 'a', send).is_ok(), sent.is_some());
+
     sent
 }
 
@@ -63,6 +65,7 @@ fn accepts_call(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> b
 fn calls_need_a_number_and_room() {
     let (mut shortcut, _) = lent_shortcut();
     assert_eq!([(); 3].map(|()| call_child(&mut shortcut)), [Some(10), Some(11), None]);
+
     for number in [10, 11] {
         assert_eq!(answer(&mut shortcut, number, Ok(REPLY)), Some(Taken::Answered('a', Reply::Call(Ok(REPLY)))));
         assert_eq!(answer(&mut shortcut, number, Ok(REPLY)), None);
@@ -86,6 +89,7 @@ fn numbers_lapse_before_the_peer_would_drop_them() {
         shortcut.overtake();
     }
     assert_eq!(call_child(&mut shortcut), Some(10));
+
     shortcut.overtake();
     assert_eq!(call_child(&mut shortcut), None);
 }
@@ -129,6 +133,7 @@ fn the_core_continues_the_record_of_a_shortcut() {
 fn only_inputs_that_need_its_calls_concern_a_shortcut() {
     let (mut shortcut, _) = lent_shortcut();
     assert!(call_child(&mut shortcut) == Some(10) && accepts_call(&mut shortcut, 6, true));
+
     let hub = || shortcut.hub.clone();
     let inquiry = || HubMessage::CallInquiry(CallInquiry { first_boot: Boot(1), numbers: Vec::new(), repeat: false });
     let reply = |number| HubMessage::CallReply { number, reply: Ok(REPLY) };

@@ -46,17 +46,21 @@ fn saved() -> SavedPart {
     let options = StartOptions { wait: false, ..StartOptions::default() };
     let id = hub.config().id.clone();
     ask(&mut hub, Request::Start { hub: id, children: Vec::from([spec]), options });
+
     let mut saving = hub.begin_saving();
     let part = hub.save_part(&mut saving).unwrap();
     assert!(part.is_last() && hub.save_part(&mut saving).is_none());
+
     let mut bytes = Vec::new();
     part.encode(&mut bytes).unwrap();
     assert_eq!(SavedPart::decode(&bytes), Ok(part.clone()));
+
     for cut in 0..bytes.len() {
         assert!(SavedPart::decode(&bytes[..cut]).is_err(), "cut at {cut}");
     }
     bytes.push(0);
     assert!(SavedPart::decode(&bytes).is_err());
+
     part
 }
 
@@ -78,10 +82,12 @@ fn early_tokens_use_the_saved_lineage() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(9) };
     let mut later = Hub::new(config, me, true, Time::ZERO).unwrap();
     assert_eq!(restore(&mut later, &SavedPart { lineage: 3, ..saved() }), Ok(()));
+
     let mut effects = Effects::new();
     for at in 0..100 {
         later.step(Time::from_millis(at * 200), HubInput::Tick, &mut effects);
     }
+
     let tokens = effects.into_iter().filter_map(|effect| match effect {
         Effect::Start { token, .. } => Some(token.lineage),
         _ => None,
@@ -94,12 +100,14 @@ fn invalid_parts_are_rejected_without_effect() {
     let part = saved();
     let mut other = hub("other", 9);
     assert!(matches!(restore(&mut other, &part), Err(RestoreError::OtherHub { .. })));
+
     let mut later = hub("demo", 9);
     for range in [(5, u64::MAX), (9, 8), (u64::MAX, 0)] {
         let refused = restore(&mut later, &SavedPart { range, ..part.clone() });
         assert!(matches!(refused, Err(RestoreError::OutOfOrder { .. })), "{range:?}: {refused:?}");
     }
     assert_eq!((other.registry().len(), later.registry().len()), (0, 0));
+
     // An invalid boot is ignored, and the starts are still restored.
     let by = Member { boot: Boot(u64::MAX), ..part.by.clone() };
     assert_eq!(restore(&mut later, &SavedPart { by, ..part }), Ok(()));
@@ -112,6 +120,7 @@ fn any_number_of_stopped_children_stay_stopped() {
     let mut hub = hub("demo", 7);
     let id = hub.config().id.clone();
     let names: Vec<ChildId> = (0..5_000).map(|at| ChildId::new(alloc::format!("c{at}")).unwrap()).collect();
+
     let spec = |id: &ChildId| ChildSpec::new(id.clone(), Kind::new("k").unwrap(), Vec::new());
     let options = StartOptions { wait: false, ..StartOptions::default() };
     let children = names.iter().map(spec).collect();
@@ -125,6 +134,7 @@ fn any_number_of_stopped_children_stay_stopped() {
     };
     let before = all(&mut hub, Request::Start { hub: id.clone(), children, options });
     assert_eq!(hub.registry().len(), 5_000);
+
     let options = crate::request::StopOptions { wait: false, ..crate::request::StopOptions::default() };
     let after = all(&mut hub, Request::Stop { hub: id, ids: names, options });
     let mut later = self::hub("demo", 30);
@@ -146,15 +156,18 @@ fn large_contexts_span_several_parts() {
     let seen = few.chain([seen(9_000, 1, (3..4_000).step_by(2).collect())]).collect();
     let context = hub.context_from_wire(&WireContext { seen, ..WireContext::default() });
     hub.site.registry.join_context(&context);
+
     let mut saving = hub.begin_saving();
     let parts: Vec<SavedPart> = core::iter::from_fn(|| hub.save_part(&mut saving)).collect();
     assert!(parts.len() > 2 && parts.windows(2).all(|pair| pair[1].follows(&pair[0])));
+
     let mut later = self::hub("demo", 30);
     for part in &parts {
         let mut bytes = Vec::new();
         part.encode(&mut bytes).unwrap();
         assert_eq!(restore(&mut later, &SavedPart::decode(&bytes).unwrap()), Ok(()));
     }
+
     let context_of = |hub: &Hub| {
         whole_context(hub.site.presence(), &hub.site.registry)
             .into_iter()
@@ -221,12 +234,14 @@ fn incarnations_sharing_a_disk_mint_distinct_dots() {
     let mut incarnations = [(11, "y"), (12, "x")].map(|(boot, name)| {
         let mut hub = hub("demo", boot);
         restore(&mut hub, &disk).unwrap();
+
         let spec = ChildSpec::new(ChildId::new(name).unwrap(), Kind::new("k").unwrap(), Vec::new());
         let options = StartOptions { wait: false, ..StartOptions::default() };
         let id = hub.config().id.clone();
         ask(&mut hub, Request::Start { hub: id, children: Vec::from([spec]), options });
         hub
     });
+
     let other = incarnations[0].begin_saving();
     let other = incarnations[0].save_part(&mut { other }).unwrap();
     restore(&mut incarnations[1], &other).unwrap();
@@ -240,11 +255,13 @@ fn new_stream_requires_a_new_comparison() {
     let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(2) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1"), false, Time::ZERO).unwrap();
     let mut now = Time::ZERO;
+
     // Feeds one input to the hub. Returns the round number of the comparison that the hub requests, if any.
     let mut feed = |hub: &mut Hub, input| {
         let mut effects = Effects::new();
         now += core::time::Duration::from_millis(1);
         hub.step(now, input, &mut effects);
+
         effects.into_iter().find_map(|effect| match effect {
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::Pull { round, .. }, .. }), .. } => {
                 Some(round)
@@ -252,6 +269,7 @@ fn new_stream_requires_a_new_comparison() {
             _ => None,
         })
     };
+
     let from_peer = |body| HubInput::Message { from: member("n2"), body };
     let same = |round| from_peer(HubMessage::Same { round, context: WireContext::default() });
     let hello = Hello {
@@ -266,6 +284,7 @@ fn new_stream_requires_a_new_comparison() {
         memory: WireMemory::default(),
         known: None,
     };
+
     feed(&mut hub, HubInput::MemberUp(member("n2")));
     let first = feed(&mut hub, from_peer(HubMessage::Hello(hello.into()))).unwrap();
     let batch = Batch { snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };

@@ -35,6 +35,7 @@ impl Draw<'_> {
         if !self.begin_act(MAX_ACTS) {
             return false;
         }
+
         host.traffic.clear();
         let act = self.any_act(host);
         self.carry_out(act, host);
@@ -51,6 +52,7 @@ impl Draw<'_> {
             Act::Answer { due, how, .. } => host.answer(due, how),
             Act::End { which, reason, .. } => host.end(which, reason),
         }
+
         if let Some(hub) = host.node.hub(&hub()) {
             self.show(hub.view_hash());
             self.show(hub.registry().declared_digest());
@@ -70,6 +72,7 @@ impl Draw<'_> {
                 ChildEvent::Belongings { attempt: self.short(), belongings }
             }
         };
+
         Input::Child { hub: hub(), sequence: self.number(), event }
     }
 
@@ -105,6 +108,7 @@ impl Draw<'_> {
                     LinkEvent::Congested { member: member.clone() },
                     LinkEvent::Drained { member },
                 ];
+
                 Act::Step(Input::Link(self.one(&events)))
             }
             13 => Act::Ask(self.start_request(host)),
@@ -160,6 +164,7 @@ impl Draw<'_> {
             let others = ["n1", "n2", "n3", "n4"].map(name).into_iter().filter(|node| node != me);
             those = others.map(|node| Member { node, boot: self.boot() }).collect();
         }
+
         self.one(&those)
     }
 }

@@ -68,6 +68,7 @@ impl Cluster {
         let config = HubConfig { id: hub(), first_start: true, ..config };
         let mut network = Network::new(0);
         network.latency = 200..2_000;
+
         let mut cluster = Self {
             network,
             config,
@@ -76,15 +77,18 @@ impl Cluster {
             started_process_count: 0,
             replaced_counts: Reached::default(),
         };
+
         for (at, node) in NAMES[..nodes].iter().enumerate() {
             let seat = cluster.start(at, true);
             cluster.network.add((*node).into(), seat);
         }
         cluster.run_while(FORM_TIMEOUT, |cluster| cluster.unformed_reason().is_some());
+
         if let Some(why) = cluster.unformed_reason() {
             let rule = &cluster.config.partition;
             panic!("{nodes} nodes form no cluster under {rule}: change the rule or the number of nodes ({why})");
         }
+
         cluster
     }
 
@@ -120,6 +124,7 @@ impl Cluster {
         if !draw.begin_act(MAX_ACTS) {
             return false;
         }
+
         let kind = draw.below(32);
         let at = draw.below(self.nodes);
         let node = NAMES[at];
@@ -176,6 +181,7 @@ impl Cluster {
                 });
             }
         }
+
         true
     }
 
@@ -188,6 +194,7 @@ impl Cluster {
         for at in self.network.running().collect::<Vec<_>>() {
             self.network.with(at, |seat, _| seat.is_slow = false);
         }
+
         let open = |cluster: &Self| cluster.hosts().map(Host::open_requests).sum::<usize>();
         self.run_while(MAX_REQUEST_TIME, |cluster| open(cluster) > 0);
         assert_eq!(open(self), 0, "each request is answered by its deadline (ANSWERED)");
@@ -235,6 +242,7 @@ impl Cluster {
         node.join = NAMES[..self.nodes].iter().map(|node| (*node).into()).collect();
         node.labels = ["l", "m"].iter().filter(|_| at.is_multiple_of(2)).collect();
         self.started_process_count += 1;
+
         let boot = Boot(if first_start { 1 } else { self.started_process_count });
         let mut host = Host::with_boot(node, boot, self.started_process_count);
         host.now = self.network.now;

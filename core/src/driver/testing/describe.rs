@@ -23,6 +23,7 @@ pub(super) fn setup(nodes: usize, config: HubConfig) -> impl Display {
         let changed = config.fields().into_iter().filter(|field| !usual.contains(field));
         let mut settings: Vec<String> = changed.map(|(name, value)| format!("{name} = {value}")).collect();
         settings.extend(config.first_start.then(|| "first_start".into()));
+
         let settings = if settings.is_empty() {
             "the default settings".into()
         } else {
@@ -156,6 +157,7 @@ fn answer(due: &Due, how: u8) -> &'static str {
         Due::Alter(..) => return "gets its altered spec",
         Due::Load(_) => return "reports its load",
     };
+
     if due.fails(how) { failure } else { success }
 }
 

@@ -79,6 +79,7 @@ impl<'a> Draw<'a> {
     /// Remembers a number that the node has used, so that [`Draw::number`] can return it later.
     pub fn show(&mut self, number: u64) {
         const MAX_SHOWN: usize = 16;
+
         if !self.shown.contains(&number) {
             if self.shown.len() == MAX_SHOWN {
                 self.shown.remove(0);
@@ -193,6 +194,7 @@ impl<'a> Draw<'a> {
             Distribution::Guided,
             Distribution::CentralizedLoadBalancer(balancer),
         ]);
+
         config.migration = self.one(&[
             Migration::cold_swap(),
             Migration::hot_swap(),
@@ -200,11 +202,13 @@ impl<'a> Draw<'a> {
             Migration::hot_swap().with_handover(),
             Migration::Autonomous,
         ]);
+
         let passive =
             Redundancy::Replication { factor: Factor::ClusterSize, model: Model::ActivePassive, signal: Signal::All };
         if !config.migration.hands_over() {
             config.redundancy = self.one(&[Redundancy::Singularity, Redundancy::replication(2), passive]);
         }
+
         let sync_interval = Duration::from_secs(2);
         config.synchronization = self.one(&[
             Synchronization::PubSub { sync_interval },
@@ -218,6 +222,7 @@ impl<'a> Draw<'a> {
             Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true },
             Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: false },
         ]);
+
         config.first_start = self.coin();
         config.max_restarts = 3;
         config.barrier_timeout = Duration::from_secs(1);

@@ -52,6 +52,7 @@ impl fmt::Debug for Story {
 
 fn install_hook() {
     static INSTALLED: Once = Once::new();
+
     INSTALLED.call_once(|| {
         let next = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
@@ -59,6 +60,7 @@ fn install_hook() {
             if CAUGHT.try_with(|caught| caught.borrow().is_some()) == Ok(true) {
                 return CAUGHT.set(Some(failure));
             }
+
             if !failure.acts.is_empty() {
                 std::eprint!("\nThe acts before the panic:\n{}", fmt::from_fn(|f| failure.write_acts(f)));
             }
@@ -134,6 +136,7 @@ impl Failure {
             .map(|left| len.saturating_sub(*left))
             .chain([0, len])
             .collect();
+
         cuts.sort_unstable();
         cuts.dedup();
         cuts
@@ -170,12 +173,14 @@ pub fn shrink(bytes: &[u8], mut target: impl FnMut(&[u8])) -> Option<Failure> {
         || shrinker.pass(Failure::byte_boundaries, |bytes, range| bytes[range].fill(0))
         || shrinker.pass(Failure::byte_boundaries, remove)
     {}
+
     Some(shrinker.best)
 }
 
 fn attempt(bytes: Vec<u8>, target: &mut dyn FnMut(&[u8])) -> Option<Failure> {
     install_hook();
     STORY.take();
+
     let outer = CAUGHT.replace(Some(Failure::default()));
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| target(&bytes)));
     CAUGHT
@@ -206,6 +211,7 @@ impl Shrinker<'_> {
                 let start = end.saturating_sub(size);
                 let mut bytes = self.best.bytes.clone();
                 edit(&mut bytes, cuts[start]..cuts[end]);
+
                 if bytes != self.best.bytes && self.try_candidate(bytes) {
                     cuts = cuts_of(&self.best);
                     has_shrunk = true;
@@ -213,6 +219,7 @@ impl Shrinker<'_> {
                 end = start.min(cuts.len() - 1);
             }
         }
+
         has_shrunk
     }
 

@@ -111,6 +111,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let mut node = NodeConfig::new(name("n1"), "n1");
         node.labels = draw.labels();
         node.join = draw.some(|draw| draw.node().as_str().into());
+
         let mut host = Self::new(node, u64::from(draw.byte()));
         host.config = HubConfig { id: hub(), ..config };
         draw.note(describe::setup(1, host.config.clone()));
@@ -139,6 +140,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let node = Node::new(config, boot, seed).expect("in bounds");
         let mut newest = Newest::default();
         newest.trust(&node.member().node);
+
         Self {
             node,
             now: Time::from_millis(1),
@@ -218,12 +220,14 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     pub fn ask(&mut self, request: impl Into<Request>) -> RequestId {
         let request = request.into();
         self.requests += 1;
+
         let id = RequestId(self.requests);
         let mut stops = Vec::new();
         if let Request::Stop { hub, ids, .. } = &request {
             let shown = |id: &ChildId| version(&*self.node.hub(hub)?.registry().lookup(id)?.spec?);
             stops.extend(ids.iter().filter_map(|id| Some((id.clone(), shown(id)?))));
         }
+
         self.open_requests.insert(id, stops);
         self.step(Input::Request { id, request });
         id
@@ -241,6 +245,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                 self.now,
                 self.node.next_timeout()
             );
+
             self.step(Input::Tick);
         }
     }
@@ -253,6 +258,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.node.step(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
         assert!(effects.len() <= MAX_EFFECTS_PER_STEP, "{} effects of one step", effects.len());
+
         // As in a real driver, probes (small, urgent messages such as keep-alives) are sent before the other messages
         // of the same step.
         let (probes, rest): (Vec<_>, Vec<_>) = effects
@@ -261,6 +267,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         for effect in probes.into_iter().chain(rest) {
             self.carry_out(effect);
         }
+
         self.check_invariants();
         self.newest.look(&self.node, may_shrink);
     }
@@ -305,6 +312,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let stops = self.open_requests.remove(&id);
         let stops = stops.unwrap_or_else(|| panic!("an answer to nothing that is open (ANSWERED): {reply:?}"));
         self.reached.answered_calls += usize::from(matches!(reply, Reply::Call(Ok(_))));
+
         if let Reply::Stop(Ok(_)) = reply {
             self.stopped.extend(stops.into_iter().map(|(_, version)| version));
         }
@@ -322,6 +330,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             Due::State(..) => "state",
             _ => "yes",
         };
+
         let outcome = if due.fails(how) { Err("no".into()) } else { Ok(bytes.into()) };
         if let Some((hub, sequence, event)) = Instances::answer(due, outcome) {
             self.child(hub, sequence, event);
@@ -343,6 +352,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                 .filter(|(_, instance)| instance.up)
                 .map(|(key, _)| key)
         };
+
         up().nth(usize::from(which) % up().count().max(1)).cloned()
     }
 
@@ -361,6 +371,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             }
             _ => {}
         }
+
         if instance.is_some() || matches!(event, ChildEvent::Altered { .. }) {
             self.instances.report(&hub, sequence, &event);
             self.step(Input::Child { hub, sequence, event });
@@ -375,6 +386,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             let before = self.boots.insert(info.member.node.clone(), info.member.boot);
             assert!(before.is_none_or(|before| before <= info.member.boot), "{} comes after {before:?}", info.member);
         }
+
         for hub in self.node.hubs() {
             let (bytes, messages) = hub.waiting();
             let open = hub.open_requests();
@@ -383,11 +395,13 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                 within && open <= limits::OPEN_REQUESTS,
                 "{bytes} bytes, {messages} messages, {open} requests (BOUNDED)"
             );
+
             let view = hub.view();
             for (id, lookup) in hub.registry().iter() {
                 for placement in lookup.placements {
                     let pid = placement.pid;
                     assert!(view.iter().any(|member| member.node == pid.node), "{pid} of {id} is not in view (INVIEW)");
+
                     let key = (hub.config().id.clone(), pid.sequence);
                     let here = self
                         .instances
@@ -430,10 +444,12 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                     .get(&key)
                     .is_some_and(|instance| self.hangs.contains(&instance.id))
             };
+
             if !matches!(&due, Due::Start(hub, sequence) if hangs((hub.clone(), *sequence))) {
                 self.answer(due, 0);
             }
         }
+
         core::mem::take(&mut self.traffic)
     }
 }

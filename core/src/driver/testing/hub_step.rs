@@ -30,6 +30,7 @@ impl Instances {
         {
             emit(Output::Ended(ended), self);
         }
+
         let mut effects = Effects::new();
         hub.step(now, input, &mut effects);
         for effect in effects {

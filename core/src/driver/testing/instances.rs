@@ -56,6 +56,7 @@ impl Instances {
             Effect::Start { hub, spec, pid, standby, .. } => {
                 let id = spec.id.clone();
                 assert!(self.children.insert((hub.clone(), id.clone())), "a second instance of {id}, {pid} (LOCAL)");
+
                 let given = false;
                 let instance = Instance {
                     id,
@@ -66,6 +67,7 @@ impl Instances {
                     serves: !standby,
                     has_received_state: given,
                 };
+
                 assert!(self.all.insert((hub.clone(), pid.sequence), instance).is_none(), "{pid} was there before");
                 return Some(Due::Start(hub.clone(), pid.sequence));
             }
@@ -84,6 +86,7 @@ impl Instances {
             Effect::GiveState { hub, id, sequence, why, .. } => {
                 let instance = self.instance(hub, id, *sequence);
                 assert!(instance.up, "{id} is given a state before it is up");
+
                 if *why == StateUse::Handover {
                     assert!(
                         !instance.serves && !instance.has_received_state,
@@ -110,6 +113,7 @@ impl Instances {
             Effect::SetRole { hub, id, sequence, .. } => drop(self.instance(hub, id, *sequence)),
             _ => {}
         }
+
         None
     }
 

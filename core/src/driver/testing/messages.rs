@@ -50,9 +50,11 @@ impl Draw<'_> {
         if self.coin() {
             return self.raw(64);
         }
+
         let mut bytes = Vec::new();
         // If the message cannot be encoded, continue with an empty buffer.
         let _ = encode(&self.packet(config, me).0, &mut bytes);
+
         match self.below(3) {
             0 => bytes.truncate(self.byte().into()),
             1 => bytes.extend(self.raw(8)),
@@ -63,6 +65,7 @@ impl Draw<'_> {
                 }
             }
         }
+
         bytes
     }
 
@@ -72,22 +75,26 @@ impl Draw<'_> {
         let mut bytes = Vec::new();
         self.identity(None, &mut bytes);
         bytes.extend([0, self.byte() % 3]);
+
         let to = self.coin().then(|| me.clone());
         self.identity(to, &mut bytes);
         let tag = self.byte() % 11;
         bytes.push(tag);
+
         if (2..=5).contains(&tag) {
             self.identity(None, &mut bytes);
         }
         if tag < 6 {
             bytes.push(self.byte() % 4);
         }
+
         let updates = self.below(3);
         bytes.extend([0, updates as u8]);
         for _ in 0..updates {
             self.identity(None, &mut bytes);
             bytes.extend([0, self.byte() % 3, self.byte() % 3]);
         }
+
         bytes.into()
     }
 
@@ -260,6 +267,7 @@ impl Draw<'_> {
             5 => HandoverStep::Commit,
             _ => HandoverStep::Abort,
         };
+
         let id = self.child();
         let source = self.number();
         let to = self.number();
@@ -350,6 +358,7 @@ impl Draw<'_> {
         if self.byte() < 224 {
             return Vec::new();
         }
+
         let entries = self.some(|draw| VersionedKey {
             key: draw.one(&["a", "b", "tag"]).into(),
             version: draw.number(),

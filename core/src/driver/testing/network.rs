@@ -173,12 +173,14 @@ impl<M: Machine> Network<M> {
                 Traffic::Hangup(member) => self.hang_up(at, member),
             }
         }
+
         if let Some(next) = self.machines[at].next_timeout().map(|next| next.max(self.now))
             && self.machine_states[at].tick.is_none_or(|tick| tick > next)
         {
             self.machine_states[at].tick = Some(next);
             self.push(next, at, Event::Tick);
         }
+
         result
     }
 
@@ -232,6 +234,7 @@ impl<M: Machine> Network<M> {
         if self.power(at) == Power::Running {
             self.kill(at);
         }
+
         let site = &mut self.machine_states[at];
         site.power = Power::Running;
         site.process_number += 1;
@@ -296,9 +299,11 @@ impl<M: Machine> Network<M> {
             process: self.machine_states[at].process_number,
             last_arrival_at: later,
         };
+
         self.links.push(Link([end(from), end(to)]));
         self.machines_by_name
             .extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
+
         for (at, other, when) in [(to, from, self.now), (from, to, later)] {
             let member = self.machines[other].member().clone();
             let addr = self.machine_states[other].addr.clone();
@@ -328,6 +333,7 @@ impl<M: Machine> Network<M> {
         if is_stale || self.power(at) != Power::Running {
             return;
         }
+
         if !matches!(event, Event::Dialled(_))
             && let Some(until) = self.paused_until(at)
         {
@@ -336,6 +342,7 @@ impl<M: Machine> Network<M> {
             }
             return self.push(until, at, event);
         }
+
         let input = match event {
             Event::Tick => self.machine_states[at].tick.take().map(|_| Input::Tick),
             Event::Dialled(addr) => return self.dial(at, addr),
@@ -343,6 +350,7 @@ impl<M: Machine> Network<M> {
             Event::Link { link, event, .. } => self.link_event(at, link, event),
             Event::Frame { link, message } => self.frame(at, link, message),
         };
+
         if let Some(input) = input {
             self.with(at, |machine, now| machine.handle(now, input));
         }
@@ -355,6 +363,7 @@ impl<M: Machine> Network<M> {
         {
             site.paused = Some(self.now + self.rng.random_range(Duration::ZERO..most));
         }
+
         site.paused.filter(|until| *until > self.now)
     }
 
@@ -369,6 +378,7 @@ impl<M: Machine> Network<M> {
                 _ => return None,
             };
         }
+
         Some(Input::Link(event))
     }
 
@@ -381,6 +391,7 @@ impl<M: Machine> Network<M> {
             self.push(self.now + RETRANSMISSION_DELAY, at, Event::Frame { link, message });
             return None;
         }
+
         Some(Input::Message { from: sender.member.clone(), message })
     }
 
@@ -399,10 +410,12 @@ impl<M: Machine> Network<M> {
         if is_lossy && self.loss > 0 && self.rng.random_range(0..1_000) < self.loss {
             return;
         }
+
         let arrival = self.arrival_time();
         let Link([opener, other]) = &mut self.links[link];
         let end = if opener.at == from { other } else { opener };
         end.last_arrival_at = end.last_arrival_at.max(arrival);
+
         let arrival = end.last_arrival_at;
         let at = end.at;
         self.push(arrival, at, Event::Frame { link, message });
@@ -440,6 +453,7 @@ impl<M: Machine> Network<M> {
             }
             Some(to) => return self.connect(from, to),
         };
+
         let time = if reason == DialFailure::Unreachable {
             self.now + DIAL_TIMEOUT
         } else {

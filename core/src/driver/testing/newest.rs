@@ -62,6 +62,7 @@ impl Newest {
             if self.views.insert(id.clone(), view) != Some(view) {
                 self.rows.retain(|(of, _, _), _| of != id);
             }
+
             for (child, lookup) in hub.registry().iter() {
                 for pid in lookup.placements.into_iter().map(|placement| placement.pid) {
                     if self.unforged_nodes.contains(&pid.node) {

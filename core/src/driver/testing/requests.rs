@@ -20,6 +20,7 @@ impl Draw<'_> {
             let version = host.next_version();
             children.push(self.spec(version.to_le_bytes().to_vec()));
         }
+
         let mapped = self.below(3) == 0;
         let mapping = children.iter().map(|spec| (spec.id.clone(), vec![self.node()])).collect();
         let options = StartOptions {
@@ -29,6 +30,7 @@ impl Draw<'_> {
             on_failure: if self.coin() { OnFailure::Continue } else { OnFailure::Rollback },
             child_mapping: mapped.then_some(mapping),
         };
+
         Request::Start { hub: hub(), children, options }
     }
 

@@ -39,6 +39,7 @@ fn search_reason(events: &[(u64, Event)], now: u64) -> Option<SearchReason> {
             Restarted => members[0].member.boot = Boot(2),
         }
     }
+
     contacts.search_reason(Time::from_millis(now), &members)
 }
 
@@ -98,6 +99,7 @@ fn a_member_that_leaves_only_the_hub_stops_counting() {
 fn stalls_extend_the_search_only_a_few_times() {
     let mut contacts = Contacts::new(Time::ZERO);
     assert_eq!(contacts.search_reason(Time::ZERO, &[]), None);
+
     let extends = |_: &u64| {
         contacts.observe(Time::ZERO, &Input::Search(SearchEvent::Stalled), Vec::new);
         let reason = contacts.search_reason(Time::ZERO, &[]);

@@ -65,6 +65,7 @@ impl Cluster {
         let mut cluster = self.clone();
         let view = [&[0], others].concat();
         cluster.confirm(&view);
+
         let members = cluster.members(&view);
         let report = |at: &usize| {
             let (member, history) = &cluster.nodes[*at];
@@ -93,6 +94,7 @@ fn search(cluster: &Cluster, is_stale: bool, has_restarted: bool, depth: usize) 
         assert!(is_kept || is_stale || has_restarted || others.len() < 4, "lost for nothing: {:?}", cluster.nodes);
         counts = (counts.0 + usize::from(is_kept), counts.1 + usize::from(!is_kept));
     }
+
     let Some(depth) = depth.checked_sub(1) else { return counts };
     let mut next = Vec::new();
     for view in subsets(3) {
@@ -102,11 +104,13 @@ fn search(cluster: &Cluster, is_stale: bool, has_restarted: bool, depth: usize) 
         taken.start(view[0], CHILD);
         next.extend([(confirmed, is_stale, has_restarted), (taken, true, has_restarted)]);
     }
+
     for at in 1..5 {
         let mut restarted = cluster.clone();
         restarted.restart(at);
         next.push((restarted, is_stale, true));
     }
+
     let found = next
         .iter()
         .map(|(cluster, is_stale, has_restarted)| search(cluster, *is_stale, *has_restarted, depth));
@@ -138,6 +142,7 @@ fn failed_start_cancels_no_earlier_one() {
     cluster.nodes[1].1.record_start(CHILD, 2);
     cluster.nodes[1].1.cancel_start(CHILD, 2);
     assert_eq!(cluster.judge(&[1, 2, 3]), Freshness::Stale);
+
     cluster.nodes[1].1.cancel_start(CHILD, 1);
     assert_eq!(cluster.judge(&[1, 2, 3]), Freshness::Newest);
 }
@@ -180,6 +185,7 @@ fn committed_state_needs_its_standbys_report() {
         [&[1, 2], &[2, 3]].map(|others| judge(&cluster, others)),
         [Freshness::Newest, Freshness::CommitUnconfirmed]
     );
+
     cluster.nodes[1].1.standby_served(5);
     assert_eq!(judge(&cluster, &[1, 2]), Freshness::Delivered);
     cluster.restart(1);

@@ -48,11 +48,13 @@ impl Nodes {
                 "ends" => Stopping,
                 _ => Running,
             };
+
             let stamp = Stamp {
                 sequence: 1,
                 state,
                 role: if does == "leads" { Role::Active } else { Role::Passive },
             };
+
             Claim {
                 node: self.named(node)[0],
                 stamp,
@@ -62,6 +64,7 @@ impl Nodes {
                 started_alone_boot: None,
             }
         };
+
         text.split_whitespace().zip(1..).map(claim).collect()
     }
 }
@@ -76,6 +79,7 @@ fn check(policy: Policy, table: &[(&str, &str, &str)]) {
             act => format!("{to} {act:?}"),
         };
         let mut parsed = nodes.claims(claims);
+
         // Without roles every copy is active, except those left passive by an earlier redundancy setting.
         for (claim, _) in parsed
             .iter_mut()
@@ -84,6 +88,7 @@ fn check(policy: Policy, table: &[(&str, &str, &str)]) {
         {
             claim.stamp.role = Role::Active;
         }
+
         let grants: Vec<String> = decide(&parsed, &nodes.named(targets), policy).into_iter().map(words).collect();
         assert_eq!(grants.join(", "), *expected, "{claims} -> {targets}");
     }
@@ -175,6 +180,7 @@ fn handover_is_granted_step_by_step() {
             ("a:kept", "", ""),
         ],
     );
+
     check(
         HOT_HANDOVER,
         &[
@@ -198,6 +204,7 @@ fn divergent_states_are_merged_or_dropped() {
             ("a:kept b:kept c:standby", "c", "b HandOver(c)"),
         ],
     );
+
     check(
         Policy { merges_surplus_state: false, ..HOT_HANDOVER },
         &[
@@ -217,6 +224,7 @@ fn one_copy_is_active() {
         Policy { is_hot_swap: true, ..ROLES },
         &[("a:serves b:serves", "ca", "c Replace, a Promote"), ("a:serves b:fails c:fails", "bc", "a Promote")],
     );
+
     check(
         ROLES,
         &[
@@ -249,6 +257,7 @@ fn decisions_never_duplicate_children_or_lose_state() {
         Policy { merges_surplus_state: false, ..COLD_HANDOVER },
         Policy { merges_surplus_state: false, ..HOT_HANDOVER },
     ];
+
     for number in 0..states.len().pow(3) {
         let all = [("a", number % 9), ("b", number / 9 % 9), ("c", number / 81)]
             .into_iter()
@@ -272,6 +281,7 @@ fn decisions_never_duplicate_children_or_lose_state() {
                     _ => {}
                 }
             }
+
             let ends = |claim: &Claim<'_>| {
                 grants
                     .iter()
@@ -283,6 +293,7 @@ fn decisions_never_duplicate_children_or_lose_state() {
                 .collect();
             let dropped = states.iter().filter(|claim| ends(claim)).count();
             assert!(dropped == 0 || !policy.merges_surplus_state && dropped < states.len(), "{context}");
+
             let changes =
                 |claim: &Claim<'_>| claim.outdated || claim.is_current_in(Starting) || claim.is_current_in(Stopping);
             let rests = matches!(&claims[..], [one] if one.is_current_in(Running) && one.node.as_str() == target);
@@ -305,6 +316,7 @@ fn copies_stay_when_paused_or_unowned() {
     let ready = seat(Phase::Ready, false);
     let drains = seat(Phase::Ready, true);
     let leaves = seat(Phase::Leaving, false);
+
     // Columns: the view entry of node a (which runs the child), owners, cordoned owners, paused, expected targets.
     for (of_a, owners, cordoned, paused, expected) in [
         (&ready, "b", "", false, "b"),
@@ -322,11 +334,13 @@ fn copies_stay_when_paused_or_unowned() {
             .cloned()
             .zip([of_a, &ready, &ready].map(ViewMember::clone))
             .collect();
+
         let copies = owners.len().max(1);
         let owners = nodes.named(owners).into();
         let cordoned = nodes.named(cordoned).into();
         let wanted = TargetInputs { members: &members, owners, cordoned, copies, paused };
         assert_eq!(targets(&wanted, &nodes.claims("a:serves")).to_vec(), nodes.named(expected), "{wanted:?}");
+
         if !paused {
             assert_eq!(targets(&wanted, &nodes.claims("a:kept")).to_vec(), nodes.named(expected), "{wanted:?}");
         }

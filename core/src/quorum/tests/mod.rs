@@ -50,6 +50,7 @@ fn answers(quorum: &mut Quorum, now: Time, standings: &[Standing]) {
             standing: *standing,
             known: Default::default(),
         };
+
         assert!(
             quorum
                 .lease
@@ -67,6 +68,7 @@ fn confirmed_quorum_starts_locked_and_restarts_waiting() {
         (dynamic(), false, Standing::Counted),
         (Partition::Divergence, false, Standing::Counted),
     ];
+
     for (partition, locked, standing) in cases {
         let first = started_at(partition.clone(), true, Time::ZERO);
         let again = started_at(partition, false, Time::ZERO);
@@ -80,15 +82,19 @@ fn unconfirmed_quorum_applies_once_first_reached() {
     let now = Time::from_millis(1);
     let mut quorum = quorum(fixed(2, false));
     assert!(quorum.may_serve(now) && !quorum.is_leased());
+
     quorum.set_connected(1);
     assert!(quorum.may_serve(now), "it has met no peer yet");
     quorum.set_connected(2);
     assert!(quorum.may_serve(now), "no lease was granted yet");
+
     quorum.set_connected(1);
     assert!(!quorum.may_serve(now), "it has met enough and lost them");
+
     quorum.set_connected(2);
     quorum.has_held_quorum = true;
     assert!(!quorum.may_serve(now) && quorum.is_leased());
+
     answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
     quorum.lease.renew(2, true, |_| true);
     assert!(quorum.may_serve(Time::from_millis(2_999)) && !quorum.may_serve(Time::from_millis(3_000)));
@@ -101,14 +107,18 @@ fn serving_needs_members_lease_and_standing() {
         let mut quorum = quorum(partition);
         quorum.set_connected(2);
         assert!(!quorum.may_serve(now) && quorum.is_leased(), "there is no lease");
+
         answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
         quorum.lease.renew(2, true, |_| true);
         assert!(quorum.may_serve(now));
+
         quorum.standing = Standing::Waited;
         assert!(!quorum.may_serve(now), "an earlier incarnation's grants are unknown");
+
         quorum.standing = Standing::Counted;
         quorum.set_connected(1);
         assert!(!quorum.may_serve(now), "there are too few");
+
         quorum.lease.release();
         assert!(quorum.may_serve(now), "releasing the lease does not lock the hub");
     }
@@ -119,6 +129,7 @@ fn dynamic_quorum_counts_only_recent_losses() {
     let mut quorum = quorum(dynamic());
     quorum.set_connected(1);
     assert!(quorum.may_serve(Time::ZERO) && !quorum.is_leased());
+
     for lost in ["a", "b"] {
         quorum.memory.record_loss(&name(lost), Time::from_millis(31_000));
     }
@@ -170,11 +181,14 @@ fn admission_keeps_quorums_overlapping() {
     quorum.admit(&name("a"));
     assert!(quorum.has_place_for(&name("b"), 1) && !quorum.has_place_for(&name("b"), 2));
     assert!(quorum.has_place_for(&name("a"), 2), "it is one of them");
+
     let mut growing = self::quorum(largest(1, true));
     growing.admit(&name("a"));
     assert!(!growing.has_place_for(&name("b"), 0), "a locked hub does not grow");
+
     growing.locked = false;
     assert!(growing.has_place_for(&name("b"), 0));
+
     let mut fixed_size = self::quorum(largest(1, false));
     fixed_size.admit(&name("a"));
     fixed_size.locked = false;
@@ -189,8 +203,10 @@ fn node_is_surplus_when_places_are_full() {
         quorum.admit(&name(member));
     }
     assert!(!quorum.is_surplus(&name("me")));
+
     quorum.admit(&name("c"));
     assert!(quorum.is_surplus(&name("me")) && !quorum.is_surplus(&name("a")));
+
     let mut growing = self::quorum(largest(1, true));
     growing.admit(&name("a"));
     assert!(!growing.is_surplus(&name("me")), "there is room for all");
@@ -218,6 +234,7 @@ fn learned_names_are_capped_by_the_rule() {
         (fixed(2, true), 3),
         (Partition::Divergence, limits::MEMBERS),
     ];
+
     for (partition, most) in cases {
         assert_eq!(quorum(partition).max_merged_names(), most);
     }
@@ -239,32 +256,38 @@ fn recovery_needs_a_quorum_or_all_names() {
         (0, 4, false, Some(Recovery::AllPresent)),
         (0, 0, true, Some(Recovery::AllPresent)),
     ];
+
     let others = ["a", "b", "c", "d", "e"].map(name);
     let others: alloc::vec::Vec<&NodeId> = others.iter().collect();
     for (counted, waited, reset_by_operator, recovery) in cases {
         let mut quorum = quorum(fixed(3, true));
         quorum.reset_by_operator = reset_by_operator;
         let standings = [alloc::vec![Standing::Counted; counted], alloc::vec![Standing::Waited; waited]].concat();
+
         // Add a peer that answers `Waiting`. That rules out `AllPresent` unless an operator has reset: there may be too
         // many nodes, and another node may have been promised this node's place.
         answers(&mut quorum, Time::ZERO, &[standings.clone(), alloc::vec![Standing::Waiting]].concat());
+
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(
             quorum.possible_recovery(&name("me"), &others[..4]),
             expected,
             "{counted} count, {waited} have waited, one waits"
         );
+
         answers(&mut quorum, Time::ZERO, &standings);
         assert_eq!(
             quorum.possible_recovery(&name("me"), &others[..4]),
             recovery,
             "{counted} count, {waited} have waited"
         );
+
         // A known node that is absent may be part of a quorum elsewhere, so it rules out `Recovery::AllPresent`.
         quorum.memory.admit(&name("me"));
         assert_eq!(quorum.possible_recovery(&name("me"), &others[..4]), recovery);
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(quorum.possible_recovery(&name("me"), &others), expected, "five others come first");
+
         quorum.memory.admit(&name("missing"));
         assert_eq!(
             quorum.possible_recovery(&name("me"), &others[..4]),
@@ -272,12 +295,14 @@ fn recovery_needs_a_quorum_or_all_names() {
             "{counted} count, {waited} have waited"
         );
     }
+
     // Four of the five allowed names are taken. After an operator's reset, only the newcomer whose name sorts first may
     // become the fifth.
     let mut quorum = quorum(fixed(3, true));
     for at in 0..4 {
         quorum.memory.admit(&name(&alloc::format!("n{at}")));
     }
+
     quorum.reset_by_operator = true;
     assert_eq!(quorum.possible_recovery(&name("me"), &[&name("n1"), &name("n2")]), Some(Recovery::AllPresent));
     assert_eq!(quorum.possible_recovery(&name("me"), &[&name("a"), &name("n2")]), None);
@@ -292,6 +317,7 @@ fn rounds_begin_after_joining_or_waiting() {
         quorum.standing = standing;
         assert_eq!((quorum.runs_rounds(false), quorum.runs_rounds(true)), (by_itself, in_the_hub), "{standing:?}");
     }
+
     quorum.standing = Standing::Waited;
     quorum.lease.release();
     assert!(!quorum.runs_rounds(true));
@@ -305,11 +331,14 @@ fn quorum_deadline_is_the_earliest_timer() {
     let mut quorum = started_at(fixed(2, true), false, began);
     let waits = began + quorum.lease.times().fence;
     assert_eq!(quorum.deadline(true), Some(waits), "it does not ask before it has waited");
+
     quorum.mark_at = Some(mark);
     assert_eq!(quorum.deadline(true), Some(mark));
+
     quorum.mark_at = None;
     quorum.standing = Standing::Counted;
     assert_eq!((quorum.deadline(true), quorum.deadline(false)), (Some(Time::ZERO), None));
+
     answers(&mut quorum, began, &[]);
     assert_eq!(quorum.deadline(true), Some(began + Duration::from_secs(1)));
     assert_eq!(self::quorum(Partition::Divergence).deadline(true), None);
@@ -334,6 +363,7 @@ fn grants_are_tracked_per_incarnation() {
     lease.grant(&first, 3, Time::ZERO);
     lease.grant(&second, 1, Time::from_millis(10));
     lease.forget_grant(&second, 2);
+
     let fence = lease.times().fence;
     assert_eq!(lease.fenced_at(Time::from_millis(10), |_| false), Some(Time::ZERO + fence));
 }
@@ -344,6 +374,7 @@ fn expired_lease_has_no_deadline() {
     let confirm = ViewConfirmation { epoch: 1, ballot: 3, lineage: 4 };
     quorum.lease.begin_round(Time::ZERO, RoundPurpose::Confirm(confirm));
     assert_eq!(quorum.lease.view_to_confirm(), Some(confirm));
+
     quorum.lease.renew(1, true, |_| true);
     for (now, until) in [(2_999, Some(Time::from_millis(3_000))), (3_000, None)] {
         quorum.lease.expire(Time::from_millis(now));
@@ -360,10 +391,12 @@ fn memory_is_monotonic_and_keeps_recent_losses() {
         memory.record_ballot(ballot);
         assert_eq!(memory.known().ballot, known);
     }
+
     for (lineage, known) in [(5, 5), (3, 5)] {
         memory.continue_lineage(lineage);
         assert_eq!(memory.known().lineage, known);
     }
+
     let gone = Member { node: name("a"), boot: Boot(7) };
     memory.record_loss(&gone.node, Time::from_millis(30_000));
     memory.record_lost_boot(&gone);
@@ -372,6 +405,7 @@ fn memory_is_monotonic_and_keeps_recent_losses() {
         (memory.loss_expires_at(), memory.lost_members()),
         (Some(Time::from_millis(30_000)), alloc::vec![gone])
     );
+
     memory.admit(&name("a"));
     assert!(memory.lost_members().is_empty());
 }

@@ -55,6 +55,7 @@ impl Node {
             peers: self.peers.clone(),
             view: self.view.clone(),
         };
+
         act(&mut self.quorum, &mut Step::new(HubId::new("h").unwrap(), self.now, &mut self.effects), &topology)
     }
 
@@ -77,6 +78,7 @@ impl Node {
             .chain([seat("a", self.phase)]);
         self.view.install(seats.collect(), self.now);
         self.peers = Peers::default();
+
         for node in others {
             let mut peer = Peer::new(member(node), self.now).with_protocol(PROTOCOL);
             peer.advance_phase(Phase::Ready, false);
@@ -85,6 +87,7 @@ impl Node {
                 .replace_mark(Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 }));
             self.peers.insert(peer);
         }
+
         self.quorum.unmark();
         self.with(|quorum, step, topology| quorum.note_members(step, topology, &Incarnations::default(), &[]));
         self.sent();
@@ -105,6 +108,7 @@ impl Node {
             for voter in voters.iter() {
                 assert!(quorum.record_answer(step, &member(voter), answer));
             }
+
             quorum.tally(step.now, topology)
         })
     }
@@ -118,6 +122,7 @@ impl Node {
             }
             quorum.send_answer(step, topology, &member(asker), ruling);
         });
+
         match self.sent()[..] {
             [(_, HubMessage::LeaseGrant { round: 1, granted, standing, .. })] => (granted, standing),
             ref other => panic!("{other:?} is not one answer"),
@@ -133,12 +138,14 @@ impl Node {
 fn hub_serves_from_a_majority_until_the_lease_ends() {
     let mut a = Node::ready();
     assert_eq!((a.round(&[]), a.quorum.update_lock(a.now)), (None, None));
+
     let ask = HubMessage::LeaseAsk { round: 1, ballot: 0, known: a.quorum.known() };
     assert_eq!(a.sent(), [(member("b"), ask.clone()), (member("c"), ask)]);
     assert_eq!(
         (a.granted_by(&["b"]), a.quorum.update_lock(a.now)),
         (Some(RoundOutcome::FirstLease), Some(LockChange::Unlocked))
     );
+
     let end = a.quorum.leased_until().unwrap();
     assert_eq!(
         [Time(end.0 - 1), end, end].map(|now| a.quorum.update_lock(now)),
@@ -162,6 +169,7 @@ fn mark_waits_until_a_lost_members_lease_has_ended() {
         assert_eq!(a.mark(), None);
         let end = a.now + a.quorum.fence_duration();
         assert!(!a.quorum.is_mark_due(Time(end.0 - 1)) && a.quorum.is_mark_due(end));
+
         if is_released {
             assert!(a.quorum.record_release(&member("c"), 1));
         } else {
@@ -202,13 +210,16 @@ fn view_is_confirmed_by_all_members_above_their_ballots() {
     a.quorum.update_lock(a.now);
     let to_confirm = |a: &mut Node| a.with(|quorum, step, topology| quorum.confirmation_to_seek(step.now, topology));
     assert_eq!(to_confirm(&mut a), None, "this node has not marked the view");
+
     a.mark();
     let confirm = to_confirm(&mut a).unwrap();
     let is_confirmed = |a: &mut Node| a.with(|quorum, _, topology| quorum.try_confirm_view(topology, confirm));
     a.granted_by(&["b", "c"]);
     assert!(!is_confirmed(&mut a), "the round began before the marks");
+
     a.round(&["b"]);
     assert!(!is_confirmed(&mut a), "c may have left the view");
+
     a.granted_by(&["c"]);
     assert!(is_confirmed(&mut a));
     assert_eq!(a.quorum.issue_token(), Some(tokens::first_token_of(5)));
@@ -219,8 +230,10 @@ fn restarted_node_waits_and_then_needs_a_quorum_of_others() {
     let mut a = Node::new(started_at(largest(3, true), false, Time::ZERO), Phase::Joining);
     a.install(&["b", "c"]);
     assert_eq!(a.asked_by("b"), (false, Standing::Waiting));
+
     a.now += a.quorum.fence_duration();
     assert!(!a.quorum.is_round_due(a.now, a.phase));
+
     a.quorum.end_restart_wait(a.now);
     assert!(a.quorum.is_round_due(a.now, a.phase));
     assert_eq!([a.round(&["b"]), a.round(&["b", "c"])], [None, Some(RoundOutcome::Recovered)]);
@@ -232,6 +245,7 @@ fn member_in_an_earlier_epoch_is_sent_the_names() {
     let mut a = Node::ready();
     a.with(|quorum, step, topology| quorum.apply_size_reset(step, topology, 3));
     a.sent();
+
     let meet = |epoch| {
         let theirs = Known { epoch, ..Known::default() };
         a.with(|quorum, step, topology| quorum.check_quorum_epoch(step, topology, &member("b"), theirs))
@@ -251,6 +265,7 @@ fn cluster_shrinks_by_names_first_and_then_by_size() {
         &Incarnations::default(),
         &name("c")
     )));
+
     for (steps, names, size) in [(true, 2, 3), (true, 2, 2), (false, 2, 2)] {
         assert!(!a.with(Quorum::shrink), "no quorum has recorded this epoch");
         a.round(&["b"]);

@@ -60,6 +60,7 @@ fn detection_speed_recovers_after_overload() {
         }
         cluster.run(secs(10));
         assert!(cluster.machines.iter().all(|machine| machine.detector.timeout_factor() == 1), "seed {seed}");
+
         cluster.silence(3);
         let took = cluster.run_until(secs(10), "the silence to be known", Cluster::agree);
         assert!(took <= Duration::from_millis(3_800), "seed {seed}: {took:?}");
@@ -102,6 +103,7 @@ fn late_answers_stretch_the_timeouts() {
                 _ => None,
             });
         }
+
         run_timers(&mut detector, now + late);
         let answer =
             datagram::encode_datagram(&id("n002", 1, 0), &id("n001", 1, 0), Message::Ack(probe.unwrap()), None);
@@ -123,6 +125,7 @@ fn refusal_proves_death_only_after_remote_close() {
             facts = run_timers(&mut detector, 1_750);
             assert!(facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "{facts:?}");
         }
+
         let now = detector.now;
         let addr = crate::id::Addr::new("host2:7400");
         detector.link(now, LinkEvent::Failed { addr, reason: DialFailure::Refused, node: None }, &mut facts);

@@ -18,6 +18,7 @@ fn chaos(seed: u64) -> Duration {
         cluster.loss = rng.random_range(0..300);
         cluster.lose_all = rng.random_bool(0.3);
     }
+
     let mut boot = 2_000;
     for _ in 0..rng.random_range(1..25) {
         cluster.run(Duration::from_millis(rng.random_range(0..4_000)));
@@ -38,28 +39,34 @@ fn chaos(seed: u64) -> Duration {
             _ => cluster.flap(one, other),
         }
     }
+
     cluster.heal();
     cluster.loss = 0;
+
     // Make sure that the seed node runs, so that the others can find each other.
     if cluster.running().count() == 0 {
         cluster.restart(0, boot + 1);
     }
+
     let seed_is_there = cluster.power(0) == Power::Running;
     if !seed_is_there {
         cluster.restart(0, boot + 2);
     }
     cluster.run(Duration::from_secs(6));
+
     let took = cluster.run_until(Duration::from_secs(20), "agreement", |cluster| cluster.agree());
     cluster.run(Duration::from_secs(2));
     cluster.forget_history();
     cluster.run(Duration::from_secs(30));
     assert!(cluster.agree(), "{}", cluster.report());
+
     for at in cluster.running() {
         assert_eq!(cluster.machines[at].history, []);
         for other in cluster.running().filter(|other| *other != at) {
             assert_eq!(cluster.machines[at].detector.route(&cluster.member(other)), Route::Direct);
         }
     }
+
     took
 }
 

@@ -67,6 +67,7 @@ impl Detector {
         if let Some(trace) = &mut self.trace {
             *trace = stable_hash(format!("{trace} {now} {facts:?}").as_bytes());
         }
+
         for fact in facts {
             self.carry_out(now, fact);
         }
@@ -123,6 +124,7 @@ impl Machine for Detector {
         if let Input::Link(LinkEvent::Up { addr, .. } | LinkEvent::Failed { addr, .. }) = &input {
             self.dialling.remove(addr);
         }
+
         self.input(now, |detector, now, facts| match input {
             Input::Tick => {
                 detector.tick(now, facts);

@@ -61,12 +61,14 @@ fn damaged_datagrams_are_refused_or_harmless() {
                 }
                 _ => bytes.extend((0..rng.random_range(0..40)).map(|_| rng.random::<u8>())),
             }
+
             now += Duration::from_millis(1);
             let mut facts = Vec::new();
             if detector.route(&from) != Route::Direct {
                 // A corrupted datagram raised a boot, which closed the link. Reopen it.
                 detector.link(now, up(&from), &mut facts);
             }
+
             detector.frame_received(now, &from, &crate::protocol::Message::Keepalive);
             detector.receive_datagram(now, &from, &bytes, &mut facts);
             detector.tick(now, &mut facts);
@@ -86,6 +88,7 @@ fn datagram_sender_must_match_the_link() {
     }
     assert_eq!(detector.refused_datagrams(), 2);
     assert_eq!(detector.members().len(), 2);
+
     // A sender with the peer's name and a higher boot is plausible: the peer raised its boot while the link was being
     // opened. So the node closes the link.
     let bytes = datagram::encode_datagram(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
@@ -144,6 +147,7 @@ fn rejected_address_is_redialled_with_backoff() {
 fn refused_each_time(member: &Member, known: Option<Boot>) {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join.push("seed:1".into());
+
     let longest = config.membership.redial_max;
     let mut dialled = 0;
     let mut detector = FailureDetector::new(&config, Boot(1), 1);
@@ -171,10 +175,12 @@ fn burst_of_rejoins_is_announced_once() {
         let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, generation), Message::TurnUndead, None);
         detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
+
     let mut facts = Vec::new();
     for round in 1..100 {
         detector.tick(Time::from_millis(round * 10), &mut facts);
     }
+
     let announces = |fact: &&Fact| match fact {
         Fact::Send { message: crate::protocol::Message::Swim(bytes), .. } => {
             Datagram::parse(bytes).is_ok_and(|datagram| datagram.sender.generation == 1_000 && bytes.ends_with(&[6]))
@@ -191,9 +197,11 @@ fn superseded_incarnation_must_reconnect() {
     let (mut detector, from) = linked();
     let other = Member { node: name(2), boot: Boot(1) };
     detector.link(Time::ZERO, up(&other), &mut Vec::new());
+
     let later = foca::Member::new(id("n001", 9, 0), 0, State::Alive);
     let bytes = datagram::encode_datagram(&id("n002", 1, 0), &id("n000", 1, 0), Message::Gossip, Some(later));
     detector.receive_datagram(Time::ZERO, &other, &bytes, &mut Vec::new());
+
     let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
     let mut facts = Vec::new();
     detector.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
@@ -211,6 +219,7 @@ fn suspicion_reports_one_change() {
         facts.iter().filter(|fact| matches!(fact, Fact::MembersChanged)).count()
     };
     changes(&mut detector, LinkEvent::Down { member });
+
     let unreachable =
         || LinkEvent::Failed { addr: Addr::new("host1:7400"), reason: DialFailure::Unreachable, node: None };
     assert_eq!(changes(&mut detector, unreachable()), 1);
@@ -224,6 +233,7 @@ fn local_stall_does_not_close_links() {
         let (mut detector, _) = linked();
         let mut facts = Vec::new();
         detector.tick(Time::ZERO, &mut facts);
+
         for round in 1..=10_000 / step {
             detector.tick(Time::from_millis(round * step), &mut facts);
         }
@@ -236,6 +246,7 @@ fn local_stall_does_not_close_links() {
 fn dials(join: &[&str], answer: impl Fn(&str) -> Option<DialFailure>) -> Vec<(Time, Addr)> {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join = join.iter().map(Addr::new).collect();
+
     let mut detector = FailureDetector::new(&config, Boot(1), 1);
     let mut dialled = Vec::new();
     let mut facts = Vec::new();
@@ -249,6 +260,7 @@ fn dials(join: &[&str], answer: impl Fn(&str) -> Option<DialFailure>) -> Vec<(Ti
             }
         }
     }
+
     dialled
 }
 
@@ -259,10 +271,12 @@ fn seeds_are_redialled_at_a_bounded_rate() {
     assert!(refused[1].0.since(refused[0].0) <= Duration::from_millis(50));
     // A dial that never completes is not repeated at once.
     assert_eq!(dials(&["a:1"], |_| None).len(), 40);
+
     // A seed that is a second address of an already linked member is dialled only rarely.
     assert_eq!(dials(&["a:1"], |_| Some(DialFailure::Duplicate)).len(), 20);
     // The node never dials its own address. It retries an alias of itself, which may resolve to other nodes too.
     assert_eq!(dials(&["host0:7400"], |_| Some(DialFailure::Myself)).len(), 0);
+
     let alias = dials(&["a:1"], |_| Some(DialFailure::Myself));
     assert!((20..40).contains(&alias.len()), "{}", alias.len());
     assert!(alias[4].0 < Time::from_millis(3_000), "retried before the node assumes it is alone");
@@ -273,6 +287,7 @@ fn alias_is_redialled_only_after_link_loss() {
     for by_dialling in [true, false] {
         let mut config = NodeConfig::new(name(0), "host0:7400");
         config.join.push(Addr::new("alias:1"));
+
         let mut detector = FailureDetector::new(&config, Boot(1), 1);
         let member = Member { node: name(1), boot: Boot(5) };
         let mut facts = Vec::new();
@@ -285,11 +300,13 @@ fn alias_is_redialled_only_after_link_loss() {
                 detector.link(now, LinkEvent::Down { member: member.clone() }, &mut facts);
                 dialled.clear();
             }
+
             detector.frame_received(now, &member, &crate::protocol::Message::Keepalive);
             detector.tick(now, &mut facts);
             for fact in core::mem::take(&mut facts) {
                 let Fact::Dial { addr } = fact else { continue };
                 dialled.push(addr.clone());
+
                 let alias = Some(addr.clone()).filter(|_| by_dialling);
                 let up = LinkEvent::Up {
                     member: member.clone(),
@@ -297,6 +314,7 @@ fn alias_is_redialled_only_after_link_loss() {
                     dialled: alias,
                     known: None,
                 };
+
                 if dialled.len() == 1 && !lost {
                     detector.link(now, up, &mut facts);
                 }
@@ -322,6 +340,7 @@ fn forged_names_are_bounded_and_evicted() {
         facts.clear();
     }
     assert_eq!(detector.members().len(), limits::MEMBERS);
+
     let real = Member { node: name(7), boot: Boot(1) };
     let up = LinkEvent::Up { member: real.clone(), addr: Addr::new("host7:7400"), dialled: None, known: None };
     detector.link(Time::from_millis(6_000), up, &mut facts);
@@ -345,10 +364,12 @@ fn full_table_admits_several_new_members() {
         }
         detector.receive_datagram(Time::from_millis(millis), &from, &bytes, &mut facts);
     };
+
     // This member is up, though its link is lost for the moment, so it must not be evicted.
     let early = Member { node: name(2), boot: Boot(1) };
     detector.link(Time::ZERO, up(&early), &mut others);
     detector.link(Time::ZERO, LinkEvent::Down { member: early.clone() }, &mut others);
+
     // Fill the table with nodes that once had a link and are now down.
     for number in 0..1_100 {
         let now = Time::from_millis(number);
@@ -358,8 +379,10 @@ fn full_table_admits_several_new_members() {
         detector.link(now, LinkEvent::Down { member }, &mut others);
         receive_gossip(&mut detector, number, &[(node, State::Down)]);
     }
+
     let new: Vec<(String, State)> = (0..5).map(|number| (format!("new{number}"), State::Alive)).collect();
     receive_gossip(&mut detector, 2_000, &new);
+
     let up = detector
         .members()
         .into_iter()
@@ -394,6 +417,7 @@ fn cluster_survives_forged_generations() {
         (highest - 1, State::Down),
         (highest / 2 - 1, State::Alive),
     ];
+
     for (generation, state) in believed.into_iter().chain([(u32::MAX, State::Down)]).chain(ahead) {
         let mut cluster = Cluster::formed(4, 1);
         let liar = cluster.member(1);
@@ -406,12 +430,15 @@ fn cluster_survives_forged_generations() {
             let from = liar.clone();
             cluster.input(at, |detector, now, facts| detector.receive_datagram(now, &from, &bytes, facts));
         }
+
         cluster.run(Duration::from_secs(10));
         assert!(cluster.agree(), "{generation}: {}", cluster.report());
+
         // The forged generation must not keep the victim from rejoining after a partition either.
         for other in [0, 1, 3].iter() {
             cluster.cut(2, *other);
         }
+
         cluster.run(Duration::from_secs(10));
         cluster.heal();
         cluster.run(Duration::from_secs(30));
@@ -428,6 +455,7 @@ fn updates_can_be_removed_from_datagrams() {
         Some(foca::Member::new(id("c", 1, 1), 1, State::Alive)),
     );
     let whole = bytes.clone();
+
     let second = {
         let other = datagram::encode_datagram(
             &id("a", 1, 0),
@@ -435,13 +463,16 @@ fn updates_can_be_removed_from_datagrams() {
             Message::Ack(9),
             Some(foca::Member::new(id("d", 4, 1), 2, State::Down)),
         );
+
         let parsed = Datagram::parse(&other).unwrap();
         let (range, _) = parsed.updates().next().unwrap();
         other[range].to_vec()
     };
+
     bytes.extend_from_slice(&second);
     let count = whole.len() - Datagram::parse(&whole).unwrap().updates().next().unwrap().0.len() - 2;
     bytes[count + 1] = 2;
+
     let parsed = Datagram::parse(&bytes).unwrap();
     let updates: Vec<_> = parsed.updates().collect();
     assert_eq!(updates.len(), 2);

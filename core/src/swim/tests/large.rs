@@ -19,16 +19,19 @@ fn linked(count: usize, seed: u64) -> Cluster {
     let mut cluster = Cluster::joining(count, seed);
     // With all datagrams lost, no node learns of another, so each dials only its seed, the first node.
     cluster.loss = 1_000;
+
     for from in 1..count {
         for to in 1..from {
             cluster.connect(from, to);
         }
         cluster.run(Duration::from_micros(50));
     }
+
     cluster.run(Duration::from_millis(5));
     cluster.loss = 0;
     cluster.run(secs(3));
     assert!(cluster.agree());
+
     cluster
 }
 
@@ -47,6 +50,7 @@ fn traffic_at_rest_and_detection_time_do_not_grow() {
     let mut cluster = linked(count, 1);
     let frames = frames_at_rest(&mut cluster);
     assert_eq!(cluster.deaths(), 0);
+
     cluster.silence(count / 2);
     let mut took = Duration::ZERO;
     while cluster.deaths() < count - 1 && took < secs(10) {
@@ -65,6 +69,7 @@ fn partition_is_detected_and_heals() {
         let sides: [Vec<usize>; 2] = [(0..first).collect(), (first..NODES).collect()];
         let is_split =
             |cluster: &Cluster| sides.iter().all(|side| side.iter().all(|at| cluster.sees_exactly(*at, side)));
+
         // In a large cluster a probe must fail before the nodes check all links for silence, so detection takes longer
         // than in a small cluster.
         cluster.run_until(secs(6), "both sides to notice", is_split);
@@ -92,6 +97,7 @@ fn broken_link_is_bypassed_soon_after_its_first_use() {
     for (from, to) in [(3, 7), (7, 3)] {
         let mut cluster = linked(NODES, 1);
         cluster.cut_one_way(from, to);
+
         let peer = cluster.member(7);
         cluster.input(3, |detector, now, _| detector.frame_sent(now, &peer));
         cluster.run(secs(2));
@@ -124,6 +130,7 @@ fn ends_of_a_link_may_disagree_on_the_size() {
             .map(|link| (link.since, link.pinged_at.is_some(), link.peer_pings))
             .collect::<Vec<_>>()
     };
+
     let before = ages(&cluster);
     cluster.run(secs(20));
     assert!(

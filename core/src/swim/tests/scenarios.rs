@@ -70,15 +70,18 @@ fn partition_is_detected_and_heals_quickly() {
             let mut cluster = Cluster::formed(10, seed);
             cluster.split(5);
             cluster.run(lost);
+
             for at in 0..10 {
                 let side: Vec<usize> = if at < 5 { (0..5).collect() } else { (5..10).collect() };
                 assert!(cluster.sees_exactly(at, &side), "{at}");
             }
+
             let before = cluster.deaths();
             cluster.heal();
             let took = cluster.run_until(secs(20), "the heal", |cluster| cluster.agree());
             cluster.run(secs(10));
             assert_eq!(cluster.deaths(), before, "healing declares no member down");
+
             took
         });
         assert!(worst <= secs(5), "after {lost:?}: {worst:?}");
@@ -121,13 +124,16 @@ fn restart_supersedes_the_old_incarnation() {
             cluster.kill(3);
             cluster.run(wait);
             cluster.restart(3, boot);
+
             let took = cluster.run_until(secs(10), "the new incarnation to be known", |cluster| cluster.agree());
             assert!(took <= secs(3), "{boot} after {wait:?}: {took:?}");
+
             cluster.run(secs(10));
             assert!(cluster.agree(), "{}", cluster.report());
             assert_eq!(cluster.machines[3].raised, raised, "{boot} after {wait:?}");
             let new = cluster.member(3);
             assert!(new.boot > old.boot);
+
             for at in cluster.running().filter(|at| *at != 3) {
                 let about: Vec<Fact> = cluster.machines[at]
                     .history
@@ -149,30 +155,38 @@ fn relay_bypasses_a_cut_link() {
         cluster.cut(1, 3);
         cluster.run(secs(60));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
+
         let route = |cluster: &Cluster, from: usize, to: usize| {
             let to = cluster.member(to);
             cluster.machines[from].detector.route(&to)
         };
         assert_eq!(route(&cluster, 1, 2), Route::Direct);
+
         let Route::Via(first) = route(&cluster, 1, 3) else { panic!("no relay") };
         let to = cluster.member(3);
+
         // Cut each relay's link instead of only reporting a failure, because a relay that is seen to reach the target
         // is used again.
         let index = |cluster: &Cluster, relay| (0..5).find(|index| cluster.member(*index) == relay).unwrap();
         cluster.cut(index(&cluster, first.clone()), 3);
         cluster.run(secs(5));
         cluster.machines[1].detector.relay_failed(cluster.now, &first, &to);
+
         let Route::Via(second) = route(&cluster, 1, 3) else { panic!("no second relay") };
         assert_ne!(first, second);
+
         cluster.run(secs(2));
         let Route::Via(second) = route(&cluster, 1, 3) else { panic!("no second relay") };
         assert_ne!(first, second, "a relay that failed is still avoided");
+
         cluster.cut(index(&cluster, second.clone()), 3);
         cluster.run(secs(5));
         cluster.machines[1].detector.relay_failed(cluster.now, &second, &to);
         cluster.run(secs(2));
+
         let is_third = matches!(route(&cluster, 1, 3), Route::Via(third) if third != first && third != second);
         assert!(is_third, "others are tried in turn");
+
         cluster.heal();
         cluster.run_until(secs(5), "the link", |cluster| route(cluster, 1, 3) == Route::Direct);
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
@@ -187,6 +201,7 @@ fn the_only_working_relay_is_found_after_one_failure() {
             cluster.cut(0, other);
         }
         cluster.run(secs(10));
+
         let now = cluster.now;
         let dead_end = cluster.member(5);
         let relay = cluster.member(1);
@@ -204,10 +219,12 @@ fn one_way_cut_is_relayed_both_ways() {
         let mut cluster = Cluster::formed(5, seed);
         cluster.cut_one_way(1, 3);
         cluster.run(secs(5));
+
         let one = cluster.member(1);
         let three = cluster.member(3);
         assert!(matches!(cluster.machines[1].detector.route(&three), Route::Via(_)));
         assert!(matches!(cluster.machines[3].detector.route(&one), Route::Via(_)));
+
         cluster.run(secs(60));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
     }
@@ -223,6 +240,7 @@ fn partial_refusals_cause_no_deaths() {
         cluster.refuse(4, 3);
         cluster.run(secs(60));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
+
         cluster.kill(3);
         cluster.run_until(secs(3), "the death to be known", |cluster| cluster.agree());
     }
@@ -238,6 +256,7 @@ fn refuted_suspicions_cause_no_deaths() {
                 cluster.cut(one, other);
             }
         }
+
         cluster.loss = 50;
         cluster.run(secs(size(60, 300)));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
@@ -253,6 +272,7 @@ fn bridge_node_keeps_both_sides_up() {
                 cluster.cut(one, other);
             }
         }
+
         cluster.run(secs(60));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
     }
@@ -265,6 +285,7 @@ fn a_mute_member_is_declared_down_and_rejoins() {
         for other in 0..5 {
             cluster.cut_one_way(5, other);
         }
+
         cluster.run_until(secs(5), "its death to be known", |cluster| (0..5).all(|at| !cluster.sees(at, 5)));
         cluster.run(secs(30));
         cluster.heal();
@@ -281,18 +302,22 @@ fn goodbye_is_reported_promptly_as_left() {
         cluster.cut(4, 6);
         cluster.run(secs(5));
         cluster.leave(4);
+
         let gone = |cluster: &Cluster| (0..10).filter(|at| *at != 4).all(|at| !cluster.sees(at, 4));
         let took = cluster.run_until(secs(5), "the goodbye to be known", gone);
         assert!(took <= secs(1), "{took:?}");
+
         cluster.kill(4);
         cluster.run(secs(30));
         assert_eq!(cluster.deaths(), 0);
+
         let left = Fact::MemberLeft(Member { node: name(4), boot: Boot(1_004) });
         for at in cluster.running() {
             assert_eq!(cluster.machines[at].history.last().map(|(_, fact)| fact), Some(&left));
             let members = cluster.machines[at].detector.members();
             assert_eq!(members[4].state, MemberState::Left);
         }
+
         // The node can rejoin even if it restarts with the same boot that it had when it left.
         cluster.restart(4, 1_004);
         cluster.run_until(secs(5), "the return", |cluster| cluster.agree());
@@ -305,8 +330,10 @@ fn fifty_simultaneous_joiners_converge() {
     let mut cluster = Cluster::joining(50, 1);
     let took = cluster.run_until(secs(20), "fifty to know each other", |cluster| cluster.agree());
     assert!(took <= secs(5), "{took:?}");
+
     cluster.run(secs(20));
     assert_eq!(cluster.deaths(), 0);
+
     let unlinked = (0..50)
         .flat_map(|at| (0..50).map(move |other| (at, other)))
         .filter(|(at, other)| {
@@ -324,6 +351,7 @@ fn stalled_node_declares_no_peer_down() {
         assert!((0..5).filter(|at| *at != 2).all(|at| !cluster.sees(at, 2)));
         let took = cluster.run_until(secs(20), "its return", |cluster| cluster.agree());
         assert!(took <= secs(5), "{took:?}");
+
         let downs = cluster.machines[2]
             .history
             .iter()
@@ -351,6 +379,7 @@ fn departed_seed_is_found_after_restart() {
     cluster.kill(0);
     cluster.run(secs(30));
     cluster.restart(0, 40_000);
+
     let took = cluster.run_until(secs(20), "the seed", |cluster| cluster.agree());
     assert!(took <= secs(5), "{took:?}");
 }
@@ -362,6 +391,7 @@ fn the_same_seed_gives_the_same_trace() {
         for machine in cluster.machines.iter_mut() {
             machine.trace = Some(0);
         }
+
         cluster.loss = 100;
         cluster.run(secs(10));
         cluster.split(3);
@@ -399,12 +429,14 @@ fn sustained_loss_rarely_causes_false_deaths() {
         let mut cluster = Cluster::formed(10, 24);
         cluster.loss = 50;
         cluster.lose_all = lose_all;
+
         let mut deaths = 0;
         for _ in 0..(hours * 60).max(size(1, 5)) {
             cluster.run(secs(60));
             deaths += cluster.deaths();
             cluster.forget_history();
         }
+
         std::println!("{hours} h, all lost: {lose_all}: {deaths} false deaths");
         assert!(deaths <= 9, "one false death is nine facts: {deaths}");
     }
@@ -424,6 +456,7 @@ fn addresses_of_departed_members_are_forgotten() {
         cluster.run(secs(30));
         new
     });
+
     for gone in last.collect::<Vec<_>>() {
         let dialled = |at: &usize| {
             let dials = alloc::format!("{:?}", cluster.machines[*at].detector.dials);

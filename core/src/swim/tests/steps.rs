@@ -55,6 +55,7 @@ fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<(Time, Fact)> {
         detector.tick(now, &mut facts);
         reported.extend(facts.into_iter().map(|fact| (now, fact)));
     }
+
     reported
 }
 
@@ -67,18 +68,22 @@ fn raised(facts: &[Fact]) -> Option<Boot> {
 #[test]
 fn member_list_reflects_gossiped_states() {
     use MemberState::{Down, Left, Suspect, Up};
+
     let mut detector = linked_to_n002();
     let states = |detector: &FailureDetector| detector.members().iter().map(|of| of.state).collect::<Vec<_>>();
     assert!(gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::MembersChanged));
     assert_eq!(states(&detector), [Up, Up, Suspect]);
+
     gossip_from_peer(&mut detector, id("n004", 1, 0), 0, State::Down);
     gossip_from_peer(&mut detector, id("n005", 1, u32::MAX), 0, State::Down);
     gossip_from_peer(&mut detector, id("n000", 1, 0), 0, State::Alive);
     assert_eq!(states(&detector), [Up, Up, Up, Suspect, Down, Left]);
     assert!(gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Alive).contains(&Fact::MembersChanged));
     assert_eq!(states(&detector), [Up, Up, Up, Up, Down, Left]);
+
     let me = detector.me().clone();
     assert!(detector.is_up(&me) && !detector.is_up(&Member { node: name(9), boot: Boot(1) }));
+
     detector.leave(Time::ZERO, &mut Vec::new());
     assert!(!detector.is_up(&me) && states(&detector)[1] == Left && detector.next_timeout().is_none());
     assert!(
@@ -100,6 +105,7 @@ fn smaller_name_dials_first() {
     for (node, addr) in [("n000", "host0:7400"), ("n003", "host3:7400")] {
         gossip_from_peer(&mut detector, Id { addr: Addr::new(addr), ..id(node, 1, 0) }, 0, State::Alive);
     }
+
     let dials = run_timers(&mut detector, 400).into_iter().filter_map(|(now, fact)| match fact {
         Fact::Dial { addr } => Some((now, addr)),
         _ => None,
@@ -124,6 +130,7 @@ fn links_require_valid_name_boot_and_address() {
         (link_knowing_boot(1, 1, &long(258), None), 1, false),
         (link_knowing_boot(1, 1, "a\n:1", None), 1, false),
     ];
+
     for (event, boot, welcome) in cases {
         let mut detector = FailureDetector::new(&NodeConfig::new(name(0), "host0:7400"), Boot(boot), 1);
         let mut facts = Vec::new();
@@ -170,6 +177,7 @@ fn full_table_keeps_live_members() {
     for number in 0..limits::MEMBERS {
         gossip_from_peer(&mut detector, id(&alloc::format!("phantom{number}"), 1, 0), 0, State::Down);
     }
+
     assert_eq!(detector.members().len(), limits::MEMBERS);
     assert!(
         [(2, 5), (3, 1)]
@@ -182,14 +190,17 @@ fn full_table_keeps_live_members() {
 fn failed_relay_is_avoided_for_a_second() {
     let mut detector = linked_to_n002();
     gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Alive);
+
     let reported = run_timers(&mut detector, 400);
     assert!(
         !reported
             .iter()
             .any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3)))
     );
+
     let [relay, target] = [(2, 5), (3, 1)].map(|(at, boot)| Member { node: name(at), boot: Boot(boot) });
     assert_eq!(detector.route(&target), Route::Via(relay.clone()));
+
     detector.relay_failed(at(400), &relay, &target);
     for (now, route) in [(1_399, Route::Nowhere), (1_400, Route::Via(relay.clone()))] {
         detector.now = at(now);
@@ -203,9 +214,11 @@ fn stall_postpones_pending_timers() {
     let mut detector = linked_to_n002();
     detector.tick(Time::ZERO, &mut Vec::new());
     gossip_from_peer(&mut detector, id("n000", 1, 0), 0, State::Alive);
+
     let mut facts = Vec::new();
     detector.tick(at(10_000), &mut facts);
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
+
     facts.extend(run_timers(&mut detector, 10_400).into_iter().map(|(_, fact)| fact));
     assert!(facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "a stall does not count as silence");
@@ -217,6 +230,7 @@ fn linked_and_departed_members_are_not_dialled() {
     config.join = ["host1:7400", "host2:7400", "host5:7400"].map(Addr::new).to_vec();
     let mut detector = FailureDetector::new(&config, Boot(1), 1);
     detector.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
+
     let listens = |node: &str, generation| Id {
         addr: Addr::new(["host", &node[3..], ":7400"].concat()),
         ..id(node, 1, generation)
@@ -224,6 +238,7 @@ fn linked_and_departed_members_are_not_dialled() {
     gossip_from_peer(&mut detector, listens("n003", 0), 0, State::Alive);
     gossip_from_peer(&mut detector, listens("n004", 0), 0, State::Alive);
     gossip_from_peer(&mut detector, listens("n004", u32::MAX), 0, State::Down);
+
     let mut dialled = |host: usize| {
         let mut facts = Vec::new();
         detector.dial(&Addr::new(alloc::format!("host{host}:7400")), &mut facts);
@@ -238,9 +253,11 @@ fn own_address_is_not_redialled() {
         let mut detector = linked_to_n002();
         let addr = Addr::new("host3:7400");
         gossip_from_peer(&mut detector, Id { addr: addr.clone(), ..id("n003", 1, 0) }, 0, State::Alive);
+
         let dial = Fact::Dial { addr: addr.clone() };
         let dialled = |reported: Vec<(Time, Fact)>| reported.iter().any(|(_, fact)| *fact == dial);
         assert!(dialled(run_timers(&mut detector, 0)));
+
         detector.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
         assert_eq!(dialled(run_timers(&mut detector, 10_000)), again);
     }
@@ -254,11 +271,13 @@ fn reassigned_address_is_dialled_rarely() {
     let member = Member { node: name(3), boot: Boot(1) };
     detector.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
     detector.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
+
     let mut dials = 0;
     while let Some(now) = detector.next_timeout().filter(|now| *now <= at(300_000)) {
         let mut facts = Vec::new();
         detector.frame_received(now, &Member { node: name(2), boot: Boot(5) }, &crate::protocol::Message::Keepalive);
         detector.tick(now, &mut facts);
+
         for _ in facts.iter().filter(|fact| **fact == Fact::Dial { addr: addr.clone() }) {
             dials += 1;
             let addr = addr.clone();
@@ -281,12 +300,14 @@ fn unreachable_host_makes_only_its_member_suspect() {
         let member = Member { node: name(node), boot: Boot(1) };
         detector.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
     }
+
     let addr = Addr::new("host3:7400");
     detector.link(
         Time::ZERO,
         LinkEvent::Failed { addr, reason: DialFailure::Unreachable, node: None },
         &mut Vec::new(),
     );
+
     let states: Vec<MemberState> = detector.members().iter().map(|of| of.state).collect();
     assert_eq!(states, [MemberState::Up, MemberState::Up, MemberState::Suspect, MemberState::Up]);
 }
@@ -324,11 +345,13 @@ fn boot_is_raised_above_known_incarnations() {
         let later: Vec<Fact> = run_timers(&mut detector, 200).into_iter().map(|(_, fact)| fact).collect();
         assert_eq!(raised(&later), None, "{known:?} needs no boot check");
     }
+
     for (known, rises) in [(0, false), (1, true), (2, true)] {
         let mut detector = alone();
         let mut facts = Vec::new();
         detector.on_superseded(Time::ZERO, Boot(known), &mut facts);
         assert_eq!(raised(&facts), Some(known).filter(|_| rises).and_then(|known| above(&detector, known)));
+
         detector.leave(Time::ZERO, &mut Vec::new());
         facts.clear();
         detector.on_superseded(Time::ZERO, Boot(1 << 40), &mut facts);
@@ -345,9 +368,11 @@ fn reused_boot_is_detected_and_raised() {
         detector.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", Some(1)), &mut Vec::new());
         let early = run_timers(&mut detector, 99);
         assert!(!early.iter().any(|(_, fact)| matches!(fact, Fact::BootRaised(_))));
+
         if others {
             detector.link(at(99), link_knowing_boot(2, 1, "b:1", None), &mut Vec::new());
         }
+
         let facts: Vec<Fact> = run_timers(&mut detector, 100).into_iter().map(|(_, fact)| fact).collect();
         assert_eq!(raised(&facts), Some(Boot(2 + detector.boot_stride)).filter(|_| rises));
     }
@@ -359,6 +384,7 @@ fn unanimous_recent_refusals_declare_a_member_down() {
         let mut detector = linked_to_n002();
         detector.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
         gossip_from_peer(&mut detector, id("n004", 1, 0), 0, State::Alive);
+
         let gone = Member { node: name(4), boot: Boot(1) };
         let mut reported = |now, from: (usize, u64), member: &Member| {
             let mut facts = Vec::new();
@@ -366,6 +392,7 @@ fn unanimous_recent_refusals_declare_a_member_down() {
             detector.on_refusal_report(at(now), &from, member, &mut facts);
             facts.contains(&Fact::MemberDown(gone.clone()))
         };
+
         assert!(!reported(0, (2, 5), &gone), "only one of two witnesses");
         assert!(!reported(0, (3, 9), &gone), "the reporter's incarnation is not up");
         assert!(!reported(0, (3, 1), &Member { boot: Boot(9), ..gone.clone() }), "about another incarnation");
@@ -391,12 +418,14 @@ fn earliest_scheduled_dial_wins() {
     for wanted in [20, 30, 10, 15] {
         dials.schedule_at(&often, at(wanted), &mut queue);
     }
+
     dials.schedule_at(&myself, at(5), &mut queue);
     dials.record_own_address(&myself, &mut queue);
     dials.schedule_at(&myself, at(5), &mut queue);
     dials.schedule_at(&busy, at(0), &mut queue);
     queue.pop(at(0));
     assert!(dials.on_timer(&busy, true, at(0), &mut queue));
+
     dials.schedule_at(&busy, at(1), &mut queue);
     assert_eq!(due(queue), [(at(10), "often".into()), (at(15_000), "busy".into())]);
 }
@@ -412,6 +441,7 @@ fn repeated_short_links_back_off() {
         dials.record_link_up(&addr, &mut queue);
         wait.unwrap()
     };
+
     assert_eq!((again(1_999), again(1_999) >= Duration::from_millis(50)), (Duration::ZERO, true));
     assert_eq!((again(2_000), again(0)), (Duration::ZERO, Duration::ZERO));
 }
@@ -433,16 +463,19 @@ fn losing_all_links_redials_seeds_soon() {
     let mut dials = Dials::new(&MembershipConfig::default(), 1);
     let [resting, late, soon, busy, myself, other] =
         ["resting", "late", "soon", "busy", "myself", "other"].map(Addr::new);
+
     for seed in [&resting, &late, &soon, &busy, &myself] {
         dials.add_seed(seed, &mut queue);
         queue.pop(at(0));
         assert_eq!(dials.on_timer(seed, *seed == busy, at(0), &mut queue), *seed == busy);
     }
+
     dials.record_own_address(&myself, &mut queue);
     dials.schedule_at(&late, at(30_000), &mut queue);
     dials.schedule_at(&soon, at(1_000), &mut queue);
     dials.schedule_at(&other, at(60_000), &mut queue);
     assert!(dials.is_seed(&resting) && !dials.is_seed(&other));
+
     dials.hurry_seeds(at(0), &mut queue);
     let wanted = [(1_000, "soon"), (2_000, "late"), (2_000, "resting"), (15_000, "busy"), (60_000, "other")];
     assert_eq!(due(queue), wanted.map(|(millis, addr)| (at(millis), String::from(addr))));
@@ -456,12 +489,14 @@ fn only_idle_departed_addresses_are_forgotten() {
     for addr in [&idle, &wanted, &myself] {
         dials.record_failed_dial(addr, Some(Duration::from_secs(1)), at(0), &mut queue);
     }
+
     dials.record_link_up(&idle, &mut queue);
     dials.record_own_address(&myself, &mut queue);
     for addr in [&idle, &wanted, &myself] {
         dials.stop_dialling(addr, at(0), &mut queue);
     }
     assert_eq!([&idle, &wanted].map(|addr| dials.failures(addr)), [0, 1]);
+
     dials.schedule_at(&myself, at(5), &mut queue);
     assert_eq!(due(queue), [(at(1_000), "wanted".into())]);
 }
@@ -499,10 +534,12 @@ fn codec_round_trips_and_checks_space() {
         let mut bytes = Vec::new();
         Codec.encode_header(&header, &mut bytes).unwrap();
         assert_eq!(Codec.decode_header(&bytes[..]), Ok(header.clone()));
+
         let fits = |room: usize| Codec.encode_header(&header, &mut vec![0; room][..]).is_ok();
         assert!((0..bytes.len()).all(|room| !fits(room)) && fits(bytes.len() + 1));
         assert!(fits(bytes.len()) || !matches!(header.message, Message::Ping(_)));
     }
+
     for state in [State::Alive, State::Suspect, State::Down] {
         let member = foca::Member::new(id("a", 1, 2), 3, state);
         let mut bytes = Vec::new();
@@ -519,6 +556,7 @@ fn datagram_of_len(len: usize) -> Vec<u8> {
     let body = bytes.len();
     let mut count = 0_u16;
     bytes.extend([0, 0]);
+
     while bytes.len() < len {
         // An update of this member takes 19 bytes plus its address, which has up to 256.
         let size = match len - bytes.len() {
@@ -531,6 +569,7 @@ fn datagram_of_len(len: usize) -> Vec<u8> {
         Codec.encode_member(&member, &mut bytes).unwrap();
         count += 1;
     }
+
     bytes[body..body + 2].copy_from_slice(&count.to_be_bytes());
     bytes
 }
@@ -540,6 +579,7 @@ fn datagram_sizes_and_boots_are_bounded() {
     for (len, fits) in [(MAX_DATAGRAM_LEN, true), (MAX_DATAGRAM_LEN + 1, false), (MAX_DATAGRAM_LEN + 2, false)] {
         assert_eq!(Datagram::parse(&datagram_of_len(len)).is_ok(), fits, "{len}");
     }
+
     for (addr, boot, fits) in [
         (1, 1, true),
         (0, 1, false),

@@ -53,10 +53,12 @@ fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<(Time, Fact)> {
         for member in linked.collect::<Vec<_>>() {
             detector.frame_received(now, &member, &crate::protocol::Message::Keepalive);
         }
+
         let mut facts = Vec::new();
         detector.tick(now, &mut facts);
         reported.extend(facts.into_iter().map(|fact| (now, fact)));
     }
+
     reported
 }
 
@@ -99,6 +101,7 @@ fn is_denied(facts: &[Fact]) -> bool {
             .updates()
             .any(|(_, of)| (of.id.node, of.state) == ("n003", State::Down))
     };
+
     facts
         .iter()
         .filter_map(sent)
@@ -120,6 +123,7 @@ fn recent_frame_overrides_a_death_report() {
 #[test]
 fn stale_death_reports_are_not_contested() {
     use State::{Down, Suspect};
+
     for (generation, state, contested, up) in [
         (0, Down, false, true),
         (1, Down, true, true),
@@ -140,6 +144,7 @@ fn stale_death_reports_are_not_contested() {
 fn a_death_is_contested_once_a_period() {
     let mut detector = linked_to_n002();
     link(&mut detector, up(3));
+
     let contested = [1, 500, 501].map(|now| {
         detector.frame_received(at(now), &member(3, 1), &crate::protocol::Message::Keepalive);
         is_contested(&gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Down), &member(3, 1))
@@ -154,17 +159,21 @@ fn down_notices_to_relays_are_rate_limited() {
         gossip_from_peer(&mut detector, id("n003", 1, 0), 0, state);
         detector
     };
+
     let reported = |detector: &mut FailureDetector, now, boot| {
         let mut facts = Vec::new();
         detector.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
         is_denied(&facts)
     };
+
     let mut down = gone(State::Down);
     assert_eq!([1, 500, 501].map(|now| reported(&mut down, now, 1)), [true, false, true]);
     assert!(!reported(&mut down, 2_000, 9), "from another incarnation");
+
     gossip_from_peer(&mut down, id("n003", 1, u32::MAX), 0, State::Down);
     assert!(!reported(&mut down, 3_000, 1), "the member has left");
     assert!(!reported(&mut gone(State::Alive), 1, 1), "it is up");
+
     let mut left = gone(State::Down);
     left.leave(Time::ZERO, &mut Vec::new());
     assert!(!reported(&mut left, 1, 1), "a node that has left sends nothing");
@@ -197,6 +206,7 @@ fn indirect_probe_rounds_rotate_helpers() {
         link(&mut detector, up(node));
     }
     lose(&mut detector, 40);
+
     let mut asked: Vec<Member> = probe_requests(&run_timers(&mut detector, 999))
         .into_iter()
         .map(|(_, helper)| helper)
@@ -212,6 +222,7 @@ fn vouched_suspect_gets_the_full_timeout() {
         let mut detector = linked_to_n002();
         lose(&mut detector, 3);
         run_timers(&mut detector, 100);
+
         let ack = Message::ForwardedAck { origin: id("n003", boot, 0), probe_number: 0 };
         let bytes = datagram::encode_datagram(&id("n002", 5, 0), &id("n001", 1, 0), ack, None);
         detector.receive_datagram(at(100), &member(2, 5), &bytes, &mut Vec::new());
@@ -228,6 +239,7 @@ fn a_refuted_suspicion_does_not_shorten_the_next() {
     run_timers(&mut detector, 100);
     gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Alive);
     gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Suspect);
+
     let died = died(&run_timers(&mut detector, 5_000));
     assert!(died.len() == 1 && (at(2_100)..at(3_500)).contains(&died[0]), "{died:?}");
 }
@@ -246,6 +258,7 @@ fn live_suspect_is_reminded_and_stays_up() {
     let mut detector = linked_to_n002();
     link(&mut detector, up(3));
     gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Suspect);
+
     let reported = run_timers(&mut detector, 5_000);
     let reminded = |bytes| {
         Datagram::parse(bytes)
@@ -264,11 +277,13 @@ fn possibly_reachable_member_stays_up() {
     let listens = |node: &str, addr| Id { addr: Addr::new(addr), ..id(node, 1, 0) };
     gossip_from_peer(&mut detector, listens("n003", "host3:7400"), 0, State::Alive);
     gossip_from_peer(&mut detector, listens("n004", "host4:7400"), 0, State::Alive);
+
     let refuses = |detector: &mut FailureDetector| {
         let mut facts = Vec::new();
         detector.on_refusal_report(Time::ZERO, &member(2, 5), &member(3, 1), &mut facts);
         facts.contains(&Fact::MemberDown(member(3, 1)))
     };
+
     link(&mut detector, failed(3, DialFailure::Refused));
     assert!(!refuses(&mut detector), "the other was not refused");
     link(&mut detector, failed(4, DialFailure::Refused));
@@ -289,6 +304,7 @@ fn later_incarnation_does_not_use_old_link() {
     let mut detector = linked_to_n002();
     link(&mut detector, up(3));
     gossip_from_peer(&mut detector, id("n003", 2, 0), 0, State::Alive);
+
     let reported = run_timers(&mut detector, 1_000);
     assert!(
         !reported

@@ -207,6 +207,7 @@ impl Outbound {
         if self.has_overflowed {
             return None;
         }
+
         if self.bytes + bytes > self.window * 2 {
             self.has_overflowed = true;
             self.opening.clear();
@@ -216,13 +217,16 @@ impl Outbound {
             self.full_since = None;
             return None;
         }
+
         if self.unacked.is_empty() {
             self.progress_at = now;
         }
+
         // While the stream's opening is incomplete, record no operation: an acknowledgement of this batch would not
         // show that the peer has the remaining changes of open requests.
         let op = if self.is_opening() { 0 } else { op };
         let number = self.next_number;
+
         self.next_number += 1;
         self.bytes += bytes;
         self.unacked.push_back(UnackedBatch {
@@ -233,9 +237,11 @@ impl Outbound {
             pushed_at: now,
             is_sent: false,
         });
+
         if self.is_full() {
             self.full_since = self.full_since.or(Some(now));
         }
+
         Some(number)
     }
 
@@ -261,6 +267,7 @@ impl Outbound {
         if stream_epoch != self.stream_epoch || number >= self.next_number {
             return false;
         }
+
         let mut acked = None;
         while let Some(sent) = self.unacked.front().filter(|sent| sent.number <= number) {
             self.bytes -= sent.bytes;
@@ -268,10 +275,12 @@ impl Outbound {
             self.unacked.pop_front();
         }
         invariant!(!self.unacked.is_empty() || self.bytes == 0, "an empty window counts {} bytes", self.bytes);
+
         let Some(op) = acked else { return false };
         self.full_since = self.full_since.filter(|_| self.is_full());
         self.progress_at = now;
         self.tries = 0;
+
         if self.pending_acks.len() == MAX_PENDING_ACKS {
             self.pending_acks.pop_back();
         }
@@ -295,9 +304,11 @@ impl Outbound {
         if stream_epoch != self.stream_epoch || expected > self.next_number || self.has_overflowed {
             return false;
         }
+
         if expected > 0 {
             self.ack(stream_epoch, expected - 1, position, now);
         }
+
         self.unacked.front().is_none_or(|sent| sent.number == expected)
     }
 
@@ -319,9 +330,11 @@ impl Outbound {
     /// The oldest unacknowledged batches, for a retransmission after a timeout.
     pub(crate) fn resend_oldest(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress_at = now;
+
         // After a lost rumor the peer drops most later ones, so it needs all at once to catch up with a busy origin.
         let most = if self.next_is_unsent() { usize::MAX } else { MAX_RETRY_BATCHES };
         self.tries += u32::from(most == MAX_RETRY_BATCHES);
+
         let repeated = self.oldest(most);
         self.resend_range = repeated.last().map(|(number, _)| (*number, self.next_number));
         repeated
@@ -338,6 +351,7 @@ impl Outbound {
         if self.tries > 0 || !self.awaits_ack() {
             return None;
         }
+
         self.progress_at = now;
         self.tries = 1;
         self.unacked
@@ -352,12 +366,14 @@ impl Outbound {
         if number < repeated {
             return Vec::new();
         }
+
         let left = self
             .unacked
             .iter()
             .take(RESEND_BURST)
             .take_while(|sent| sent.number < end)
             .count();
+
         let batches = self.oldest(left);
         self.resend_range = batches.last().map(|(number, _)| (*number, end));
         batches
@@ -373,6 +389,7 @@ impl Outbound {
             }
             (sent.number, sent.batch.clone())
         };
+
         self.unacked.iter_mut().take(most).map(send).collect()
     }
 
@@ -493,11 +510,13 @@ impl Inbound {
         self.log_offset = None;
         self.buffered.clear();
         self.interrupted_listings.extend(self.staged_host.replace(staged));
+
         let mut gone: Vec<HostIx> = self.interrupted_listings.extract_if(.., |host| is_empty(*host)).collect();
         if self.interrupted_listings.len() > MAX_INTERRUPTED_LISTINGS {
             gone.push(self.interrupted_listings.remove(0));
             self.rows_log_position = 0;
         }
+
         gone
     }
 
@@ -556,6 +575,7 @@ impl Inbound {
         if self.log_offset.is_none() || self.is_stale_batch(batch) {
             return Vec::new();
         }
+
         self.rows_log_position = batch.log;
         let Some(staged) = self.staged_host.take() else { return Vec::new() };
         let mut older = core::mem::take(&mut self.interrupted_listings);

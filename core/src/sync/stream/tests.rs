@@ -47,6 +47,7 @@ fn excess_pending_acks_are_coalesced() {
     for number in 0..MAX_PENDING_ACKS as u64 + 5 {
         assert!(out.ack(3, number, (1, number), at(1)));
     }
+
     assert_eq!(out.pending_acks.len(), MAX_PENDING_ACKS);
     assert!(out.settle_acks(&inbound_at(1, MAX_PENDING_ACKS as u64)));
     assert_eq!(out.acked_op(), MAX_PENDING_ACKS as u64 - 1);
@@ -60,6 +61,7 @@ fn window_applies_backpressure_then_overflows() {
     assert_eq!((out.listing_from(), out.is_listing_complete(), out.deadline()), (Some(0), false, None));
     out.push(&Arc::default(), limits::WINDOW / 2, 1, at(0));
     assert!(!out.is_full() && out.listing_from() == Some(0));
+
     out.push(&Arc::default(), 1, 2, at(0));
     assert!(out.is_full() && out.listing_from().is_none() && !out.is_stuck());
     assert!(out.push(&Arc::default(), limits::WINDOW * 3 / 2 - 1, 3, at(0)).is_some());
@@ -71,6 +73,7 @@ fn window_applies_backpressure_then_overflows() {
     assert_eq!((out.bytes(), out.in_flight(), out.deadline()), (0, 0, Some(at(500))));
     assert_eq!(out.push(&Arc::default(), 1, 5, at(0)), None);
     assert!(!out.resume(1, 3, (0, 0), at(0)));
+
     let mut listed = Outbound::new(1, limits::WINDOW, at(0));
     listed.set_listing_cursor(None);
     assert!(listed.is_listing_complete() && listed.listing_from().is_none());
@@ -81,18 +84,22 @@ fn backlog_is_tracked_until_fully_acknowledged() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     out.push(&Arc::default(), limits::WINDOW / 2, 1, at(1));
     assert_eq!(out.full_since(), None);
+
     for op in [2, 3] {
         assert!(out.push(&Arc::default(), 1, op, at(op)).is_some());
     }
     assert_eq!(out.full_since(), Some(at(2)));
+
     out.ack(1, 0, (0, 0), at(4));
     assert_eq!(out.full_since(), None);
     out.set_listing_cursor(None);
     assert!(!out.has_caught_up(), "two batches are on their way");
+
     out.ack(1, 2, (0, 0), at(5));
     assert!(out.has_caught_up());
     out.set_listing_cursor(Some(7));
     assert!(!out.has_caught_up(), "the listing is incomplete");
+
     out.set_listing_cursor(None);
     out.push(&Arc::default(), limits::WINDOW * 2 + 1, 4, at(6));
     assert!(!out.has_caught_up(), "the window has overflowed");
@@ -106,11 +113,13 @@ fn acks_during_the_opening_confirm_nothing() {
         assert!(out.is_opening());
         // The opening is refilled only after its queued batches are sent.
         assert_eq!(out.refill_opening_from(), (number == 2).then_some((3, 4)));
+
         if number == 2 {
             out.open_with([(Arc::default(), 30)], None);
         }
         assert_eq!(out.next_opening().map(|(_, bytes, last)| (bytes, last)), Some(opening));
         assert_eq!(out.push(&Arc::default(), 10, 7, at(0)), Some(number));
+
         out.ack(1, number, (0, 0), at(1));
         out.settle_acks(&inbound_at(1, 0));
         assert_eq!(out.acked_op(), acked);
@@ -127,6 +136,7 @@ fn streams_resume_if_missing_batches_remain() {
         assert_eq!(out.resume(epoch, expected, (0, 0), at(1)), goes_on, "{epoch} {expected}");
         assert_eq!(out.in_flight(), left);
     }
+
     let mut out = sent(3);
     out.ack(3, 1, (0, 0), at(1));
     assert!(!out.resume(3, 1, (0, 0), at(1)), "the peer has lost acknowledged batches");
@@ -138,17 +148,20 @@ fn retransmissions_are_small_and_back_off() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push(&Arc::default(), 10, 1, at(1_000));
     assert_eq!(out.deadline(), Some(at(1_500)), "counted from the oldest unacknowledged batch");
+
     for op in 2..=30 {
         assert!(out.push(&Arc::default(), 10, op, at(1_200)).is_some());
     }
     out.push(&Arc::default(), limits::WINDOW, 31, at(1_200));
     assert_eq!(out.deadline(), Some(at(1_500)));
+
     for (wait, stuck) in [(1_000, false), (2_000, false), (4_000, false), (4_000, true)] {
         assert_eq!(numbers(&out.resend_oldest(at(2_000))), [0, 1, 2, 3]);
         assert_eq!((out.deadline(), out.is_stuck()), (Some(at(2_000 + wait)), stuck));
     }
     out.ack(3, 0, (0, 0), at(3_000));
     assert_eq!((out.deadline(), out.is_stuck()), (Some(at(3_500)), false));
+
     let mut little = sent(3);
     for _ in 0..9 {
         drop(little.resend_oldest(at(0)));
@@ -160,18 +173,22 @@ fn retransmissions_are_small_and_back_off() {
 fn acknowledged_retransmission_triggers_a_burst() {
     let mut out = sent(30);
     assert_eq!(numbers(&out.continue_resend(9)), [0; 0], "nothing was repeated");
+
     out.resend_oldest(at(500));
     out.push(&Arc::default(), 10, 31, at(500));
     out.ack(3, 2, (0, 0), at(501));
     assert_eq!(numbers(&out.continue_resend(2)), [0; 0], "more retransmitted batches are in flight");
+
     out.ack(3, 3, (0, 0), at(502));
     assert_eq!(numbers(&out.continue_resend(3)), (4..20).collect::<Vec<_>>());
+
     out.ack(3, 19, (0, 0), at(503));
     assert_eq!(
         numbers(&out.continue_resend(19)),
         (20..30).collect::<Vec<_>>(),
         "batches sent after the retry are not resent"
     );
+
     out.ack(3, 29, (0, 0), at(504));
     assert_eq!(numbers(&out.continue_resend(29)), [0; 0]);
 }
@@ -182,6 +199,7 @@ fn slow_gossip_falls_back_to_direct_sends() {
     for op in 1..=20 {
         assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some());
     }
+
     assert_eq!(out.deadline(), Some(at(100)));
     assert_eq!(out.resend_oldest(at(100)).len(), 20);
     assert_eq!(out.deadline(), Some(at(600)), "the first direct send causes no back-off");
@@ -194,6 +212,7 @@ fn a_batch_behind_a_direct_send_waits_only_for_gossip() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push_unsent(&Arc::default(), 10, 1, at(0));
     assert_eq!(numbers(&out.resend_oldest(at(100))), [0]);
+
     out.push_unsent(&Arc::default(), 10, 2, at(101));
     out.ack(3, 0, (0, 0), at(102));
     assert_eq!(numbers(&out.continue_resend(0)), [0; 0]);
@@ -205,6 +224,7 @@ fn arrivals_are_classified_by_epoch_and_number() {
     for (number, arrival) in [(0, Arrival::Begin), (1, Arrival::MissedBeginning)] {
         assert_eq!(Inbound::default().classify_arrival(1, number), arrival);
     }
+
     let cases = [
         (2, 0, Arrival::Old),
         (3, 4, Arrival::Duplicate(4)),
@@ -213,6 +233,7 @@ fn arrivals_are_classified_by_epoch_and_number() {
         (4, 0, Arrival::Begin),
         (4, 1, Arrival::Gap),
     ];
+
     for (epoch, number, arrival) in cases {
         assert_eq!(inbound_at(3, 5).classify_arrival(epoch, number), arrival, "{epoch} {number}");
     }
@@ -225,9 +246,11 @@ fn an_early_batch_is_buffered_until_its_turn() {
         inbound.buffer(epoch, number, &Arc::default());
     }
     assert_eq!(inbound.next_buffered(), None);
+
     inbound.note_batch_applied(&Batch::default());
     assert_eq!(inbound.next_buffered().map(|(number, _)| number), Some(6));
     assert_eq!(inbound.position(), Some((3, 6)));
+
     inbound.begin(4, 1, |_| true);
     assert_eq!((inbound.position(), inbound.stream_epoch(), inbound.next_buffered()), (Some((4, 0)), 4, None));
 }
@@ -240,15 +263,19 @@ fn complete_listing_replaces_older_rows() {
     assert_eq!((inbound.host(), inbound.stream_epoch(), inbound.stream_position_of(1)), (None, 0, None));
     let none = || Vec::new();
     assert_eq!(inbound.begin(1, 1, |_| false), none());
+
     inbound.last_mark = Some(mark);
     assert_eq!((inbound.host(), inbound.mark()), (Some(1), None));
+
     inbound.note_batch_applied(&last);
     assert_eq!((inbound.finish_listing(&last), inbound.finish_listing(&last)), (none(), none()));
     assert_eq!((inbound.host(), inbound.mark()), (Some(1), Some(mark)));
     assert_eq!((inbound.begin(2, 2, |_| false), inbound.begin(3, 3, |_| false)), (none(), none()));
+
     inbound.last_mark = Some(mark);
     assert!(inbound.mark().is_none(), "rows of the new listing are missing");
     assert_eq!((inbound.host(), inbound.finish_listing(&last)), (Some(3), none()), "listing incomplete");
+
     inbound.note_batch_applied(&last);
     assert_eq!(
         (inbound.host(), inbound.finish_listing(&last), inbound.host()),

@@ -98,6 +98,7 @@ impl HandshakeError {
     #[must_use]
     pub fn is_setting(&self) -> bool {
         use HandshakeError::{Certificate, Cluster, Cookie, Limits, NameTaken, SameName, Version};
+
         matches!(
             self,
             Version { .. }

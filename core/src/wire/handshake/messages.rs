@@ -103,14 +103,17 @@ pub(super) fn read_head<'a>(
     if *magic != MAGIC {
         return Err(HandshakeError::Stranger);
     }
+
     let Some((&[a, b, c, d, kind], body)) = rest.split_first_chunk() else {
         return Err(HandshakeError::Malformed("the header is truncated"));
     };
+
     let theirs = u16::from_be_bytes([a, b])..=u16::from_be_bytes([c, d]);
     let version = *ours.end().min(theirs.end());
     if theirs.is_empty() || version < *ours.start().max(theirs.start()) {
         return Err(HandshakeError::Version { ours: ours.clone(), theirs });
     }
+
     let kind = match kind {
         1 => MessageKind::Hello,
         2 => MessageKind::Proof,
@@ -118,6 +121,7 @@ pub(super) fn read_head<'a>(
         255 => MessageKind::Refusal,
         _ => return Err(HandshakeError::Malformed("unknown message type")),
     };
+
     Ok((version, kind, body))
 }
 

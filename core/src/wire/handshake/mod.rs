@@ -75,6 +75,7 @@ impl HandshakeConfig {
         if !(1..=256).contains(&addr.len()) {
             return Err(ConfigError::new("advertise", addr, "must be an address of 1 to 256 bytes"));
         }
+
         Ok(Self {
             member,
             addr: Addr::new(addr),
@@ -146,6 +147,7 @@ impl HandshakeConfig {
             nonce,
             known,
         };
+
         messages::write(&self.versions, MessageKind::Hello, &hello)
     }
 }
@@ -288,6 +290,7 @@ impl Handshake {
         if matches!(state, State::Finished) {
             return Err(HandshakeError::Over);
         }
+
         let (version, kind, body) = messages::read_head(&self.config.versions, message)?;
         match (state, kind) {
             (_, MessageKind::Refusal) => Err(HandshakeError::Refused),
@@ -327,6 +330,7 @@ impl Handshake {
                 if self.has_same_name(&peer) {
                     return Err(HandshakeError::Malformed("it takes another process for itself"));
                 }
+
                 self.agreed = Some(Agreed { key, transcript, prover: Prover::Initiator });
                 Ok(Step::Done { send: None, peer })
             }
@@ -353,12 +357,14 @@ impl Handshake {
         if limits != messages::limits_digest() {
             return Err(HandshakeError::Limits { node: member.node });
         }
+
         if nonce == self.nonce {
             return Err(HandshakeError::Reflected);
         }
         if member == self.config.member {
             return Err(HandshakeError::Myself);
         }
+
         if self
             .config
             .certified
@@ -367,9 +373,11 @@ impl Handshake {
         {
             return Err(HandshakeError::Certificate { node: member.node });
         }
+
         if !(1..=256).contains(&addr.len()) {
             return Err(HandshakeError::Malformed("its address has an impossible length"));
         }
+
         Ok((Peer { member, addr, known: None, version }, known))
     }
 
@@ -394,6 +402,7 @@ impl Handshake {
             Ok(refusal) => self.refusal = Some(refusal),
             Err(error) => return error,
         }
+
         self.name_conflict_error(holder, addr, peer.member)
     }
 
@@ -421,9 +430,11 @@ impl Handshake {
         {
             return Err(HandshakeError::Cookie { node: by.node });
         }
+
         if holder.node != self.config.member.node {
             return Err(HandshakeError::Malformed("it speaks of another name"));
         }
+
         Ok(self.name_conflict_error(holder, addr, by))
     }
 
@@ -447,6 +458,7 @@ impl Handshake {
         if macs.len() > 2 {
             return Err(HandshakeError::Malformed("it gives too many proofs"));
         }
+
         let received = covered_proof_bytes(message, known);
         let Some(key) = self
             .matching_key(&self.proof_input(Prover::Initiator, transcript, &received), &macs)
@@ -454,11 +466,13 @@ impl Handshake {
         else {
             return Err(HandshakeError::Cookie { node: peer.member.node });
         };
+
         let transcript = secret::transcript(transcript, message);
         self.agreed = Some(Agreed { key: key.clone(), transcript, prover: Prover::Responder });
         if self.has_same_name(&peer) {
             return Err(self.resolve_name_conflict(peer, known.unwrap_or_default()));
         }
+
         let covered = covered_proof_bytes(&messages::head(&self.config.versions, MessageKind::Proof), None);
         let mac = key.prove(&self.proof_input(Prover::Responder, &transcript, &covered));
         let proof = Proof { known: None, macs: Vec::from([mac]) };

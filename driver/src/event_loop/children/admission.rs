@@ -20,6 +20,7 @@ impl Children {
         let Request::Send { hub, to, payload, options } = request else { return None };
         let core = node.hub(hub).filter(|core| !core.is_locked())?;
         let local = self.hubs.get(hub)?;
+
         let sequence = core.local_instance(to.id())?;
         let instance = local
             .instances
@@ -29,11 +30,13 @@ impl Children {
         if options.kind.as_ref().is_some_and(|expected| expected != kind) {
             return None;
         }
+
         let is_receiver = core.local_receiver(to) == Some(sequence);
         let refusal = CallError::SelfCall(to.id().clone());
         if options.is_call {
             return is_receiver.then_some(Err(refusal));
         }
+
         let capacity = local.hub.shared().node.mailbox_capacity;
         let is_early = !instance.has_served();
         let must_wait = match to {
@@ -48,6 +51,7 @@ impl Children {
                 trace: options.trace.take(),
                 shortcut: None,
             };
+
             return Some(
                 instance
                     .mailbox
@@ -56,6 +60,7 @@ impl Children {
                     .map_err(|_| refusal),
             );
         }
+
         // Only the sender itself could make room.
         let (queued, capacity) = instance.mailbox.usage(capacity);
         (is_receiver && std::mem::take(&mut options.waits_for_room) && queued >= capacity).then_some(Err(refusal))

@@ -53,11 +53,13 @@ impl BlockedInstances {
             },
             other => other?,
         };
+
         for (sequence, _) in self.0.iter().filter(|(_, id)| **id == why.id) {
             let reason = format_smolstr!("instance {sequence} blocks its thread, and {}", consequence(hub));
             why.obstacles
                 .insert(0, Obstacle::Failed { node: hub.member().node.clone(), reason });
         }
+
         Ok(why)
     }
 }

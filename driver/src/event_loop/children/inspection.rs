@@ -107,11 +107,13 @@ impl HubInstances {
         let slice = MIN_SLICE_LEN.max(all.div_ceil(MAX_SLICES));
         let uptime = now.since(self.hub.shared().node.started_at);
         self.inspection.inspected_count = if from + slice < all { from + slice } else { 0 };
+
         let lasts = Duration::from_secs(all.div_ceil(slice) as u64) + FINDING_MARGIN;
         let mut kinds = BTreeSet::new();
         let mut oldest = LiteMap::new_vec();
         for (sequence, instance) in self.instances.iter().skip(from).take(slice) {
             kinds.insert(instance.kind_index);
+
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.
             if let Some(age) = instance.mailbox.progress.observe(uptime).filter(|age| *age > HANGS_AFTER)
                 && !self.is_allowed_slow_start(instance)
@@ -121,8 +123,10 @@ impl HubInstances {
                 *found = (*found).max((age, id));
             }
         }
+
         for ((kind, has_started), (age, id)) in oldest {
             let Some((kind, _)) = self.hub.shared().kinds.at(kind) else { continue };
+
             // Finding `callback_hanging`, `start_hanging` (warning): while a callback of an ordinary child has run for
             //   over 30 s. A node with 100,000 children notices up to two minutes later. `explain` shows the callback's
             //   age and the mailbox's length
@@ -136,6 +140,7 @@ impl HubInstances {
                 "stop the child and start it again; give its waits a timeout, or move long work to `ctx.spawn`";
             Layer::of(&self.hub).warn(lasts, Symptom::new(check, kind.as_str(), &message, remedy));
         }
+
         if omits_handover(core.config()) {
             self.report_unused_handover(now, lasts, kinds);
         }
@@ -151,6 +156,7 @@ impl HubInstances {
                 tracing::warn!(hub = %self.hub.id(), %kind, "the hub never calls this kind's `prepare_handover`, so its children lose their states when they move: {HANDOVER_HINT}");
             }
         }
+
         if !names.is_empty() && self.hub.members().len() > 1 {
             let names = names.join(", ");
             let message = format!("the hub never calls `prepare_handover` of {names}, so each move loses a state");

@@ -129,11 +129,13 @@ impl Instance {
         } else {
             (Vec::new(), DropCause::Ended, queued.len() as u64)
         };
+
         if lost > 0
             && let Some(id) = node.hub(hub.id()).and_then(|core| core.local_child(sequence))
         {
             hub.shared().report(sequence, Report::Dropped(id.clone(), cause, lost));
         }
+
         queued
     }
 }
@@ -149,6 +151,7 @@ impl HubInstances {
         for id in self.routed.values() {
             self.hub.shared().routes.close(id);
         }
+
         let stats = &self.hub.shared().node.stats;
         // Sort the instances, so that callers wake in the same order in every run of a simulation.
         for instance in self.instances.iter().collect::<BTreeMap<_, _>>().into_values() {
@@ -237,6 +240,7 @@ impl Children {
         };
         let shared = local.hub.shared().clone();
         shared.kinds.find(&spec.kind)?;
+
         let mailbox = Arc::new(Mailbox::default());
         let sequence = pid.sequence;
         let instance = Instance {
@@ -250,6 +254,7 @@ impl Children {
         };
         let replaced = local.instances.insert(sequence, instance);
         invariant!(replaced.is_none(), "{pid} is started twice");
+
         let job = Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause };
         let job = match awaits {
             Some((node, delay)) => local.takeovers.delay_start(job, node, delay),
@@ -258,6 +263,7 @@ impl Children {
         for job in job {
             spawn(&mut self.wakeups, &local.hub, job);
         }
+
         Ok(())
     }
 
@@ -277,6 +283,7 @@ impl Children {
                 .shared()
                 .report(sequence, ChildEvent::StartFailed { reason: KILLED_EARLY });
         }
+
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
         if instance.stop_deadlines.is_none() {
@@ -313,6 +320,7 @@ impl Children {
         if closes {
             self.close_route(hub, sequence);
         }
+
         if let Some(instance) = self.instance(hub, sequence) {
             instance.frozen_attempt = Some(attempt);
             instance.mailbox.freeze(Freeze { attempt, until });
@@ -356,6 +364,7 @@ impl Children {
             Some(wait) if wait.reserves_rest(instance.mailbox.usage(capacity)) => Err(envelope),
             Some(wait) => instance.mailbox.push(envelope, capacity).inspect(|_| wait.overtakers += 1),
         };
+
         let waker = pushed.map_err(|refused| {
             local.hub.shared().node.stats.mailbox_full.increment();
             local.inspection.full_mailboxes.insert(instance.kind_index, id.clone());
@@ -373,19 +382,23 @@ impl Children {
         if !shared.allows_direct || local.routed.contains_key(&sequence) {
             return None;
         }
+
         let instance = local
             .instances
             .get(&sequence)
             .filter(|it| it.frozen_attempt.is_none() && it.stop_deadlines.is_none())?;
         let id = core.child_of(sequence).filter(|id| !core.keeps_messages_for(id))?;
+
         // The core keeps nothing, so an earlier wait for room has ended.
         local.room_waits.remove(&sequence);
+
         let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
         core.registry()
             .lookup(id)?
             .placements
             .iter()
             .find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
+
         let child = shared.kinds.child_type(instance.kind_index)?;
         shared
             .routes
@@ -402,6 +415,7 @@ impl Children {
         {
             local.routed.remove(&sequence);
         }
+
         Some(&local.hub)
     }
 
@@ -436,9 +450,11 @@ impl Children {
         if matches!(event, ChildEvent::Altered { .. }) {
             return Some(Vec::new());
         }
+
         if matches!(event, ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. }) {
             local.blocked.ended(&local.hub, sequence);
         }
+
         let instance = local.instances.get_mut(&sequence)?;
         match event {
             ChildEvent::Started => {
@@ -465,6 +481,7 @@ impl Children {
             }
             _ => {}
         }
+
         Some(Vec::new())
     }
 
@@ -490,25 +507,30 @@ impl Children {
             let Some(instance) = self.instance(&hub, sequence) else { continue };
             let Some(ending) = &mut instance.stop_deadlines else { continue };
             instance.mailbox.kill();
+
             if ending.next_at < ending.abandon_at {
                 let last = ending.abandon_at;
                 ending.next_at = last;
                 self.deadlines.insert((last, hub, sequence), id);
                 continue;
             }
+
             let event = if instance.has_started {
                 ChildEvent::Exited { reason: ExitReason::Killed }
             } else {
                 ChildEvent::StartFailed { reason: KILLED_EARLY }
             };
+
             let Some(local) = self.hubs.get_mut(&hub) else { continue };
             local.blocked.insert(&local.hub, sequence, id);
             if local.hub.shared().on_blocked == OnBlocked::Wait {
                 continue;
             }
+
             let unhandled = self.remove(node, &hub, sequence);
             return Some((hub, sequence, event, unhandled));
         }
+
         None
     }
 
@@ -543,16 +565,19 @@ impl Children {
         let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);
         local.room_waits.remove(&sequence);
+
         let unhandled = instance.drain(node, &local.hub, sequence);
         #[cfg(test)]
         let unhandled = sabotage::apply_deliberate_bug(unhandled);
         instance.mailbox.close();
+
         if instance.has_started {
             local.hub.shared().node.stats.children_ended.increment();
         }
         if let Some(StopDeadlines { next_at: next, .. }) = instance.stop_deadlines {
             self.deadlines.remove(&(next, hub.clone(), sequence));
         }
+
         unhandled
     }
 }

@@ -60,6 +60,7 @@ impl Children {
                 return Some(Input::Child { hub, sequence, event });
             }
         }
+
         None
     }
 }

@@ -40,6 +40,7 @@ impl Driver {
         if standby {
             return StartCause::Moved;
         }
+
         match self.children.hub(hub).and_then(|hub| hub.shared().view.predecessor(id)) {
             Some(member) if member == self.shared.member => StartCause::Restarted,
             Some(member) if self.is_lost(hub, &member) => StartCause::TakenOver,

@@ -76,6 +76,7 @@ impl Takeovers {
         if !self.members.contains(member) || self.lost.remove(&member.node).is_none() {
             return;
         }
+
         for (sequence, waiting) in self.waiting.iter_mut().filter(|(_, waiting)| waiting.node == member.node) {
             self.due.remove(&(waiting.until, *sequence));
             waiting.until = Time::ZERO;
@@ -89,10 +90,12 @@ impl Takeovers {
         if !std::mem::replace(&mut loss.is_logged, true) {
             tracing::info!(target: LOG, hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
         }
+
         let until = loss.at + delay;
         self.due.insert((until, job.sequence));
         self.waiting.insert(job.sequence, WaitingInstance { job, node, until });
         invariant!(self.due.len() == self.waiting.len(), "each delayed takeover has one deadline");
+
         None
     }
 

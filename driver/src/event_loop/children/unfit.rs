@@ -41,6 +41,7 @@ impl Driver {
                     .push_back(Input::CannotRun { hub: hub.clone(), id: spec.id.clone(), reason });
             }
         };
+
         // Do not warn if the spec requires labels: they are the intended way to keep a child off nodes that lack its
         // kind.
         if spec.requires.is_empty()
@@ -48,6 +49,7 @@ impl Driver {
         {
             tracing::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }
+
         self.follow_ups
             .push_back(Input::Unreadable { hub: hub.clone(), id: spec.id.clone(), reason });
     }

@@ -80,17 +80,20 @@ impl Persister {
                 latest.has_failed = true;
                 latest.due_at = now + RETRY_DELAY;
             }
+
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
                 tracing::error!(target: LOG, %hub, error = error.to_string(), times, "the hub's state is not saved; retrying");
             }
             return None;
         }
+
         if latest.is_some() {
             self.unconfirmed.remove(&hub);
         }
         if let Some(lasted) = self.log_backoffs.get_mut(&hub).and_then(|trouble| trouble.over(now)) {
             tracing::info!(target: LOG, %hub, seconds = lasted.as_secs(), "the hub's state is saved again");
         }
+
         Some(Input::Persisted { hub, number })
     }
 
@@ -108,6 +111,7 @@ impl Persister {
                 self.write(now, write.number, write.state);
                 continue;
             }
+
             if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
                 tracing::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
             }
@@ -124,13 +128,16 @@ impl Persister {
             for result in inbox.take_write_results() {
                 self.write_finished(now, result);
             }
+
             let is_given_up = |write: &UnconfirmedWrite| now >= if write.has_failed { retry_until } else { until };
             if self.unconfirmed.values().all(is_given_up) {
                 break;
             }
+
             self.retry_due(now);
             runtime.sleep_until(now + Duration::from_millis(2)).await;
         }
+
         for hub in self.unconfirmed.keys() {
             tracing::error!(target: LOG, %hub, "the hub's last state is not saved: this node restarts from an earlier one");
         }

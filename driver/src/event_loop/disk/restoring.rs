@@ -35,6 +35,7 @@ impl Driver {
         if parts.last().is_some_and(|part| !part.is_last()) {
             self.restore_failed(hub.clone(), &"its last parts are missing");
         }
+
         let children = parts.iter().map(SavedPart::len).sum();
         self.restore_part(now, hub.clone(), Restore { parts: parts.into(), children, callers: Vec::new() });
         self.publish_readiness();
@@ -55,14 +56,17 @@ impl Driver {
                 let request = Request::Restore { hub: hub.clone(), part: Box::new(part) };
                 self.request(now, request, Caller::Restore(hub.clone()));
             }
+
             if !restore.parts.is_empty() {
                 self.restores.insert(hub, restore);
                 return;
             }
+
             if self.saver.as_mut().is_some_and(|saver| saver.open(hub.clone())) && restore.children > 0 {
                 tracing::info!(target: LOG, %hub, children = restore.children, "restored what was saved");
             }
         }
+
         for answer in restore.callers {
             self.save(now, hub.clone(), answer);
         }

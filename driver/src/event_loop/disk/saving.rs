@@ -148,16 +148,19 @@ impl Saver {
         if self.next_due().is_none_or(|due| due > now) {
             return;
         }
+
         self.hubs.retain(|id, _| node.hub(id).is_some());
         for (id, kept) in self.hubs.iter_mut().filter(|(_, kept)| kept.due_at <= now) {
             let Some(hub) = node.hub(id) else { continue };
             let mut outcome = self.store.0.outcome(id);
             kept.update_stats(self.store.0.outcome(id), runtime);
+
             if let Some(pause) = kept.answer_callers(outcome) {
                 kept.due_at = now + pause;
                 kept.log_hang(id, outcome, now);
                 continue;
             }
+
             kept.due_at = match kept.begin(hub, &self.store, now) {
                 false => now + MIN_SAVE_PAUSE,
                 true => match kept.offer_part(hub, &self.store) {
@@ -169,6 +172,7 @@ impl Saver {
                     PartOfferResult::Complete => now + MIN_SAVE_PAUSE.max(kept.end(now) * 4),
                 },
             };
+
             let awaited = !kept.callers.is_empty() || !kept.next_save_callers.is_empty();
             if awaited && kept.active_save.is_none() {
                 kept.due_at = now + RETRY_DELAY;
@@ -212,6 +216,7 @@ impl HubSaveState {
             }
             Outcome::Pending | Outcome::Lost => {}
         }
+
         self.callers.append(&mut self.next_save_callers);
         None
     }
@@ -221,6 +226,7 @@ impl HubSaveState {
         if outcome == Outcome::Pending || self.active_save.is_some() {
             return;
         }
+
         let Some(took) = self.submit_duration.take() else { return };
         if outcome == Outcome::Written {
             self.last_save = (runtime.wall_clock_ms(), took);
@@ -235,16 +241,19 @@ impl HubSaveState {
         if self.active_save.is_some() {
             return true;
         }
+
         // If the store has lost a save, repeat it. This is checked only between saves, since a save is repeated whole.
         if store.0.outcome(&hub.config().id) == Outcome::Lost {
             self.fingerprint = None;
         }
+
         let fingerprint = hub.saved_print();
         if self.fingerprint != Some(fingerprint) {
             self.dirty_since.get_or_insert(now);
             self.active_save =
                 Some(ActiveSave { fingerprint, saving: hub.begin_saving(), started_at: now, pending_part: None });
         }
+
         self.active_save.is_some()
     }
 
@@ -257,9 +266,11 @@ impl HubSaveState {
             }
             return;
         }
+
         if now.since(*self.stalled_since.get_or_insert(now)) < HANG_TIMEOUT {
             return;
         }
+
         // Do not count the hang as part of this save's duration. The pause after a save is four times that duration, so
         // it could otherwise last for hours.
         if let Some(under_way) = &mut self.active_save {
@@ -299,6 +310,7 @@ impl HubSaveState {
             if !self.begin(hub, store, now) {
                 return store.0.outcome(&hub.config().id) == Outcome::Written;
             }
+
             loop {
                 match self.offer_part(hub, store) {
                     PartOfferResult::Taken => {}
@@ -308,6 +320,7 @@ impl HubSaveState {
             }
             self.end(now);
         }
+
         false
     }
 
@@ -317,6 +330,7 @@ impl HubSaveState {
             return Duration::ZERO;
         };
         self.fingerprint = Some(fingerprint);
+
         let took = now.since(began);
         self.submit_duration = Some(took);
         took

@@ -22,6 +22,7 @@ impl Driver {
                     }
                     self.handle(now, Input::Message { from: from.clone(), message });
                 }
+
                 // Lend first, so that the link's next messages find their shortcuts ready.
                 self.maintain_shortcuts(now);
                 drop((handled, room));
@@ -76,6 +77,7 @@ impl Driver {
         if now.since(self.liveness_reported_at) < LIVENESS_PERIOD {
             return;
         }
+
         self.liveness_reported_at = now;
         for from in self.links.take_activity() {
             self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
@@ -94,6 +96,7 @@ impl Driver {
             urgent,
             keep_reply: keep,
         } = opened;
+
         // Drop the new link if a lookup of a host name led to a member that already has a link. The member will not
         // keep it either, because the accepting end follows the decision of the dialling end (see the core's
         // `Table::offer`).
@@ -111,8 +114,10 @@ impl Driver {
             }
             return;
         }
+
         self.shared.stats.links_up.increment();
         tracing::info!(target: LOG, peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
+
         // The first frame confirms to the peer that this node keeps the link.
         self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
         self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known }));

@@ -97,10 +97,12 @@ impl Links {
             self.unflushed.push(to.clone());
         }
         link.unflushed += 1;
+
         let pushed = link.outbox.push(lane, message);
         if link.unflushed.is_multiple_of(FLUSH_BATCH) {
             link.outbox.flush_inline();
         }
+
         Some(pushed)
     }
 

@@ -46,6 +46,7 @@ impl Shortcuts {
             .get(&key)
             .inspect(|(_, shortcut)| shortcut.lock().overtake())
             .is_some();
+
         if let Traffic::ToChild { id, reply: true, .. } = traffic {
             self.called_children.push((hub.clone(), id.clone()));
         } else if !is_open {
@@ -92,13 +93,16 @@ impl Driver {
         {
             self.shortcuts.due.insert((hub.clone(), from.node.clone()));
         }
+
         if self.shortcuts.open.is_empty() {
             return;
         }
+
         if self.callers.len() >= limits::OPEN_REQUESTS / 2 {
             // The core may soon need the shortcuts' half of this limit.
             self.shortcuts.close_all();
         }
+
         let Some(concern) = Concern::of(input) else { return };
         let concerned = match concern.only.map(|(hub, peer)| (hub.clone(), peer.clone())) {
             Some(key) => self.shortcuts.open.range::<Key, _>(&key..=&key),
@@ -124,9 +128,11 @@ impl Driver {
                 self.renew_shortcut(now, key);
             }
         }
+
         while let Some(key) = self.shortcuts.due.pop_first() {
             self.renew_shortcut(now, key);
         }
+
         for (hub, id) in take(&mut self.shortcuts.called_children) {
             if let Some((peer, copy)) = self.node.remote_copy(&hub, &id)
                 && let Some((hub, shortcut)) = self.shortcuts.open.get(&(hub, peer.node.clone()))
@@ -173,6 +179,7 @@ impl Driver {
             self.caches.forget_timeout();
             id
         });
+
         for (answer, reply) in failed {
             self.children.wakeups.reply(answer, reply);
         }

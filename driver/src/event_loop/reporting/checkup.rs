@@ -42,6 +42,7 @@ impl Driver {
         for node in hub.remembered_nodes() {
             _ = protocols.entry(node.clone()).or_insert(0);
         }
+
         HubCheckup {
             id: id.clone(),
             locks: counts.quorum_losses,

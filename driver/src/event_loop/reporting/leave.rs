@@ -43,6 +43,7 @@ impl Driver {
                 tracing::warn!(target: LOG, hub = %needed.hub, "this leave ends a quorum, and all of the hub's children stop: {needed}");
             }
         }
+
         let caller = match hub {
             Some(hub) => Caller::LeaveHub(hub, answer),
             None => Caller::Handle(answer),
@@ -70,9 +71,11 @@ impl Driver {
                 .is_some_and(|(spec, hub)| hub.shared().is_stateless(spec));
             is_stateless || row.placements.iter().any(|placement| placement.pid.node != *me)
         });
+
         if loses_nothing {
             return;
         }
+
         let ended = self.leave_losses.0.entry(hub.clone()).or_default();
         if ended.others_stay.0 != Some(now) {
             ended.others_stay = (Some(now), !self.node.non_takers(hub).is_empty());
@@ -89,6 +92,7 @@ impl Driver {
         if self.leave_losses.0.contains_key(hub) || view.members().len() > 1 {
             return;
         }
+
         let is_saved = self.saver.is_some();
         // With a store, count only running children: a saved child that is not running loses nothing.
         let all = if is_saved { view.copy_counts().values().sum() } else { view.len() };
@@ -101,6 +105,7 @@ impl Driver {
                 child.spec.as_ref().is_some_and(|spec| handle.shared().is_stateless(spec))
                     && !(is_saved && child.placements.is_empty())
             });
+
         let all = all.saturating_sub(stateless.count());
         if all > 0 {
             EndedChildren { total: all as u64, ..EndedChildren::default() }.log(hub, is_saved);
@@ -120,6 +125,7 @@ impl Driver {
                 ended.log(id, is_saved);
             }
         }
+
         // Lost children that are still stopping also count as running, so take the maximum below, not the sum.
         let lost = |id: &HubId| self.leave_losses.0.get(id).filter(|_| !is_saved).map_or(0, |ended| ended.lost);
         match (reply, hub) {

@@ -102,6 +102,7 @@ impl Driver {
         let mut meter = std::mem::take(&mut self.meter);
         let me = &self.shared.member.node;
         let mut scope = meter.scope(me, None);
+
         let members = self.node.members();
         for (state, label) in [
             (MemberState::Up, "up"),
@@ -112,10 +113,12 @@ impl Driver {
             let count = members.iter().filter(|info| info.state == state).count();
             scope.set_count_gauge("process_hub_members", Some(("state", label)), count);
         }
+
         scope.set_count_gauge("process_hub_links", None, self.links.count());
         scope.set_count_gauge("process_hub_link_queue_bytes", None, self.links.queued_bytes());
         let commands = &self.shared.commands;
         scope.set_count_gauge("process_hub_queued_requests", None, commands.max_capacity() - commands.capacity());
+
         let counted = self.shared.stats.snapshot();
         for ((name, total), (metric, _)) in counted.iter().zip(METRICS) {
             match name {
@@ -127,6 +130,7 @@ impl Driver {
                 _ => scope.count(metric, None, total),
             }
         }
+
         self.measure_condition(&mut scope);
         for hub in self.node.hubs() {
             let id = &hub.config().id;
@@ -136,6 +140,7 @@ impl Driver {
                 measure_saves(&mut scope, &saves);
             }
         }
+
         meter.end_round();
         self.meter = meter;
     }
@@ -144,6 +149,7 @@ impl Driver {
         scope.set_labelled_gauge("process_hub_build_info", Some(("version", env!("CARGO_PKG_VERSION"))), 1.0);
         scope.count("process_hub_stalls_total", None, self.journal.stalls.count);
         scope.count("process_hub_stalled_seconds_total", None, self.journal.stalls.total.as_secs());
+
         // A node without a certificate reports NaN below. That raises no alert, because comparisons with NaN are false.
         let seconds = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let validity = self.dialler.certificate_validity();
@@ -157,10 +163,12 @@ impl Driver {
         let shared = self.children.hub(&hub.config().id);
         let is_ready = shared.is_some_and(|shared| shared.readiness().is_ok());
         scope.set_gauge("process_hub_ready", f64::from(u8::from(is_ready)));
+
         let is_paused = shared.is_some_and(|shared| shared.operator().steering().paused);
         scope.set_gauge("process_hub_paused", f64::from(u8::from(is_paused)));
         scope.set_gauge("process_hub_protocol", f64::from(hub.protocol()));
         scope.set_count_gauge("process_hub_down_children", None, self.journal.down_children(&hub.config().id).0);
+
         let margin = hub.margin();
         // The margin is how many more nodes may fail before the quorum is lost. A hub that uses no quorum reports NaN,
         // because zero would raise an alert and NaN does not.
@@ -169,6 +177,7 @@ impl Driver {
         scope.set_count_gauge("process_hub_quorum_absent_nodes", None, margin.map_or(0, |margin| margin.absent.len()));
         scope.set_count_gauge("process_hub_nodes", None, hub.view().len());
         scope.set_count_gauge("process_hub_declared_children", None, hub.registry().len());
+
         let all = hub.local_len();
         let starting = hub.starting_len();
         for (state, count) in
@@ -176,19 +185,23 @@ impl Driver {
         {
             scope.set_count_gauge("process_hub_children", Some(("state", state)), count);
         }
+
         let mut instances = std::collections::BTreeMap::<&str, usize>::new();
         for (node, count) in hub.registry().instances() {
             *instances.entry(node.as_str()).or_default() += count;
         }
+
         for (node, count) in instances {
             scope.set_count_gauge("process_hub_instances", Some(("on", node)), count);
         }
         scope.set_count_gauge("process_hub_moving_children", None, hub.migrations());
+
         let open = hub.open_requests() + self.shortcuts.open_calls(&hub.config().id);
         scope.set_count_gauge("process_hub_open_requests", None, open);
         let (bytes, messages) = hub.waiting();
         scope.set_count_gauge("process_hub_unacknowledged_bytes", None, bytes);
         scope.set_count_gauge("process_hub_waiting_messages", None, messages);
+
         let counts = self.journal.counts(&hub.config().id);
         scope.count("process_hub_starts_total", None, counts.started);
         scope.count("process_hub_start_failures_total", None, counts.failed_starts);
@@ -197,6 +210,7 @@ impl Driver {
         scope.count("process_hub_locks_total", None, counts.quorum_losses);
         scope.count("process_hub_lost_states_total", None, counts.lost_states);
         scope.count("process_hub_duplicates_total", None, counts.duplicates);
+
         let into = Some(("direction", "in"));
         let out = Some(("direction", "out"));
         scope.count("process_hub_moves_total", into, counts.moved_in);
@@ -314,6 +328,7 @@ fn describe() {
             "For how long a change of the hub has waited to be saved",
         ),
     ];
+
     let counters = [
         ("process_hub_starts_total", "Instances that came up on this node"),
         ("process_hub_start_failures_total", "Instances that did not come up on this node"),
@@ -341,12 +356,14 @@ fn describe() {
         //   `closed`
         ("process_hub_call_failures_total", "Calls that had no reply, by kind and error"),
     ];
+
     let histograms = [
         // Manual: `kind` is empty if unknown. For a durable kind, each attempt counts
         ("process_hub_call_duration_seconds", "How long calls from this node took, by kind"),
         ("process_hub_handover_pause_seconds", "How long children here stood still to hand over their state"),
         ("process_hub_redistribution_duration_seconds", "How long children moved after a change of the nodes"),
     ];
+
     with_recorder(|recorder| {
         for (name, unit, help) in gauges {
             recorder.describe_gauge(name.into(), Some(unit), help.into());
@@ -354,6 +371,7 @@ fn describe() {
         for (name, help) in counters.iter().chain(METRICS) {
             recorder.describe_counter((*name).into(), None, (*help).into());
         }
+
         for (name, help) in histograms {
             recorder.describe_histogram(name.into(), Some(Unit::Seconds), help.into());
         }

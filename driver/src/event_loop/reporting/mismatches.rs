@@ -33,6 +33,7 @@ impl Driver {
         if self.mismatches.next_check_at > now {
             return;
         }
+
         self.mismatches.next_check_at = now + CHECK_PERIOD;
         let mut former = std::mem::take(&mut self.mismatches.log_backoffs);
         for core in self.node.hubs() {
@@ -46,10 +47,12 @@ impl Driver {
                 }
                 self.mismatches.log_backoffs.insert(about, trouble);
             }
+
             if let Some(hub) = self.children.hub(id) {
                 hub.shared().view.set_mismatches(mismatches);
             }
         }
+
         for ((hub, peer), mut trouble) in former {
             if trouble.over(now).is_some() {
                 tracing::info!(target: LOG, %hub, %peer, "the node's settings of this hub no longer conflict");

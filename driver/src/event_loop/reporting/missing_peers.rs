@@ -41,6 +41,7 @@ impl Driver {
     pub(crate) fn check_peers(&mut self, now: Time) {
         self.missing_peers.next_check_at = now + PERIOD;
         self.missing_peers.hubs.retain(|id, _| self.node.hub(id).is_some());
+
         let me = &self.shared.member.node;
         let disk = self.persister.as_ref().and_then(|persister| persister.states());
         let has_lost_one = || {
@@ -49,9 +50,11 @@ impl Driver {
                 .iter()
                 .any(|it| matches!(it.state, MemberState::Suspect | MemberState::Down))
         };
+
         for core in self.node.hubs() {
             let id = &core.config().id;
             let Some(layer) = self.children.hub(id).map(Layer::of) else { continue };
+
             let seeds = || self.seeds.iter().map(Addr::as_str);
             let saved = || match disk.and_then(|disk| Some((disk, disk.last_seeds(id)?))) {
                 Some((_, known)) if seeds().all(|seed| known.lines().any(|line| line == seed)) => Peers::Left,
@@ -61,6 +64,7 @@ impl Driver {
                 }
                 None => Peers::Awaited,
             };
+
             let peers = self.missing_peers.hubs.entry(id.clone()).or_insert_with(saved);
             let was_last = *peers == Peers::Left;
             if layer.hub().members().iter().any(|member| member.node != *me) {
@@ -68,19 +72,23 @@ impl Driver {
             } else if *peers == Peers::Met && core.phase() == Phase::Ready && !has_lost_one() {
                 *peers = Peers::Left;
             }
+
             if let Some(disk) = disk.filter(|_| was_last != (*peers == Peers::Left)) {
                 disk.set_last(id, (!was_last).then(|| Vec::from_iter(seeds()).join("\n")));
             }
+
             let missing = Vec::from_iter(
                 core.remembered_nodes()
                     .filter(|it| *it != me)
                     .map(NodeId::as_str)
                     .take(MAX_NAMED),
             );
+
             if *peers != Peers::Awaited || missing.is_empty() || core.readiness().is_err() {
                 layer.vitals().withdraw_symptoms(CHECK);
                 continue;
             }
+
             let missing = missing.join(", ");
             let message = format!(
                 "the node serves alone, but its disk names peers, such as {missing}: if they run, children run twice"

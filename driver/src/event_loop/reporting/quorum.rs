@@ -48,20 +48,24 @@ impl Driver {
         if self.quorum_monitor.next_poll_at > now {
             return;
         }
+
         self.quorum_monitor.next_poll_at = now + POLL_PERIOD;
         for core in self.node.hubs() {
             self.mirror_quorum(&core.config().id);
         }
+
         let monitor = &mut self.quorum_monitor;
         let checks_history = monitor.history_check_at <= now;
         if checks_history {
             monitor.history_check_at = now + HISTORY_CHECK_PERIOD;
         }
         monitor.hubs.retain(|hub, _| self.node.hub(hub).is_some());
+
         for core in self.node.hubs() {
             let troubles = monitor.hubs.entry(core.config().id.clone()).or_default();
             troubles.log_lock(now, core);
             troubles.log_leave(now, core);
+
             let id = &core.config().id;
             let me = &self.node.member().node;
             let last = if core.phase() == Phase::Leaving {
@@ -75,6 +79,7 @@ impl Driver {
                     .is_some_and(|hub| hub.shared().view.copy_counts().keys().any(|it| it.node == *me))
             });
             troubles.log_no_target(now, serving);
+
             if checks_history {
                 troubles.log_history(now, core);
             }
@@ -94,10 +99,12 @@ impl LogBackoffs {
             self.lock = None;
             return;
         };
+
         // A node that backs off stays locked whatever the quorum does, so the quorum's cause would mislead.
         let back_off = core.readiness().err().filter(|why| *why == NotReady::BackingOff);
         let code = back_off.map_or(lock.code(), |why| why.code());
         self.lock.take_if(|(cause, ..)| *cause != code);
+
         let (cause, since, trouble) = self.lock.get_or_insert_with(|| (code, now, Trouble::default()));
         if now.since(*since) >= LONG_LOCK_THRESHOLD && trouble.happened(now).is_some() {
             let hub = &core.config().id;

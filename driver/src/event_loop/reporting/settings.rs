@@ -49,9 +49,11 @@ impl SettingsMonitor {
         if !core.has_disk() || self.restore_logged.contains(hub) {
             return;
         }
+
         let steering = core.steering();
         // A node that is still joining may not be in the hub's list of members yet.
         let Some(me) = steering.nodes.get(node) else { return };
+
         self.restore_logged.insert(hub.clone());
         let decisions = [
             (me.draining, "this node is still drained: it takes no children until `undrain`"),
@@ -61,6 +63,7 @@ impl SettingsMonitor {
         for (_, text) in decisions.into_iter().filter(|(holds, _)| *holds) {
             tracing::warn!(target: LOG, %hub, "{text}");
         }
+
         let (weight, labels) = &self.configured;
         let lasting = || me.labels.iter().filter(|label| !self.offered_labels.contains(*label));
         if me.weight != *weight || !lasting().eq(labels.iter()) {
@@ -78,11 +81,13 @@ impl SettingsMonitor {
         if self.overrides.insert(hub.clone(), text.clone()).as_ref() == Some(&text) || text.is_empty() {
             return;
         }
+
         let risk = if settings.is_saved {
             ""
         } else {
             ". This node has no data directory to keep the order"
         };
+
         tracing::warn!(
             target: LOG,
             %hub,
@@ -103,6 +108,7 @@ impl Driver {
         if self.settings_monitor.next_poll_at > now {
             return;
         }
+
         self.settings_monitor.next_poll_at = now + POLL_PERIOD;
         let mut former = std::mem::take(&mut self.settings_monitor.waiting);
         for core in self.node.hubs() {
@@ -116,10 +122,12 @@ impl Driver {
                 }
                 self.settings_monitor.waiting.insert(hub.clone(), trouble);
             }
+
             self.settings_monitor.log_restored_steering(core, &self.node.member().node);
             let mine = settings.overridden.get(&self.node.member().node);
             self.settings_monitor
                 .log_overrides(hub, &settings, mine.map_or(&[], Vec::as_slice));
+
             if let Some(hub) = self.children.hub(hub) {
                 hub.shared().view.set_settings(settings);
             }

@@ -33,6 +33,7 @@ impl Trials {
             };
             StateTrials::new(shared.kinds.names().filter(has_state).cloned())
         });
+
         let readiness = core.readiness_after(trials, now);
         for (kind, id, error) in trials.refusals() {
             let message = format!("this node cannot decode the state of {id} ({kind}): {error}");
@@ -44,6 +45,7 @@ impl Trials {
             //   [failed to decode](../children/types.md#a-release-that-cannot-read-the-states)
             Layer::of(hub).warn(FINDING_TTL, Symptom::new("undecodable_states", kind.as_str(), &message, &remedy));
         }
+
         readiness
     }
 

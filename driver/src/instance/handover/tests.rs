@@ -47,18 +47,21 @@ impl Child for Sum {
         if behaviour == Behaviour::Ticking {
             ctx.interval(Duration::from_millis(10), || 1);
         }
+
         if let Behaviour::Spawning(tasks) = behaviour {
             for _ in 0..tasks {
                 ctx.spawn(async {}, |sum, (), _| sum.total += 1);
             }
             ctx.sleep(Duration::from_millis(10)).await;
         }
+
         if let Behaviour::Swamped = behaviour {
             for _ in 0..3_000 {
                 ctx.spawn_message(async { 0 });
             }
             ctx.sleep(Duration::from_millis(10)).await;
         }
+
         Ok(Sum { total: 0, behaviour })
     }
 
@@ -134,6 +137,7 @@ async fn late_task_gives_its_state_before_a_lock_stops_it() {
         let mut alone = DriverlessHub::new();
         let mailbox = alone.run::<Sum>(1, behaviour);
         assert_eq!(alone.event().await, Started);
+
         mailbox.freeze(Freeze { attempt: 7, until: Time::ZERO });
         assert!(mailbox.stop(StopReason::Locked).is_none(), "the freeze has woken the task");
         assert_eq!(alone.event().await, prepared(7, state));
@@ -146,19 +150,24 @@ async fn frozen_instances_return_queued_messages_in_order() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Sum>(1, Behaviour::Willing);
     assert_eq!(alone.event().await, Started);
+
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
+
     // The call and the freeze both arrive before the task runs, so the call is not handled.
     alone.call::<Sum>(&mailbox, 2, &10);
     freeze(&mailbox, 7);
     assert_eq!(alone.event().await, prepared(7, Ok(5)));
+
     alone.call::<Sum>(&mailbox, 3, &20);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(alone.reports.try_recv().is_err(), "it handles nothing");
+
     let queued = mailbox.drain(|| ());
     let numbers =
         |queued: &[QueuedMessage]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
     assert_eq!(numbers(&queued), [2, 3]);
+
     // Abort the move: the instance resumes with a new fencing token, and can be frozen for another handover.
     for QueuedMessage { call, payload, trace, .. } in queued {
         mailbox
@@ -167,9 +176,11 @@ async fn frozen_instances_return_queued_messages_in_order() {
             .into_iter()
             .for_each(std::task::Waker::wake);
     }
+
     mailbox.serve(token(9));
     assert_eq!(reply(alone.event().await), (2, 15));
     assert_eq!(reply(alone.event().await), (3, 35));
+
     freeze(&mailbox, 8);
     assert_eq!(alone.event().await, prepared(8, Ok(35)));
     mailbox.stop(StopReason::Moved).into_iter().for_each(std::task::Waker::wake);
@@ -181,9 +192,11 @@ async fn standbys_take_the_state_before_serving() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run_standby::<Sum>(1, Behaviour::Ticking);
     assert_eq!(alone.event().await, Started);
+
     alone.call::<Sum>(&mailbox, 1, &1_000);
     handover(&mailbox, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) });
+
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(alone.reports.try_recv().is_err(), "neither messages nor timers");
     mailbox.serve(token(3));
@@ -195,11 +208,13 @@ async fn stateless_children_hand_over_empty_states() {
     let mut alone = DriverlessHub::new();
     let old = alone.run::<Sum>(1, Behaviour::Stateless);
     assert_eq!(alone.event().await, Started);
+
     freeze(&old, 1);
     let nothing = Prepared { attempt: 1, state: Ok(Bytes::new()), queued: Vec::new() };
     assert_eq!(alone.event().await, nothing);
     let new = alone.run_standby::<Sum>(2, Behaviour::Panicking);
     assert_eq!(alone.event().await, Started);
+
     handover(&new, &Bytes::new());
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) }, "it is not asked");
 }
@@ -213,9 +228,11 @@ async fn instances_resume_after_a_failed_snapshot() {
         let mut alone = DriverlessHub::new();
         let mailbox = alone.run::<Sum>(1, behaviour);
         assert_eq!(alone.event().await, Started);
+
         freeze(&mailbox, 1);
         let Prepared { state: Err(error), .. } = alone.event().await else { panic!("{behaviour:?} has a state") };
         assert_eq!(error, why);
+
         alone.call::<Sum>(&mailbox, 2, &5);
         mailbox.serve(token(2));
         assert_eq!(reply(alone.event().await), (2, 5));
@@ -227,11 +244,13 @@ async fn handover_panics_end_only_that_copy() {
     let mut alone = DriverlessHub::new();
     let old = alone.run::<Sum>(1, Behaviour::Panicking);
     assert_eq!(alone.event().await, Started);
+
     freeze(&old, 1);
     assert_eq!(alone.event().await, prepared(1, Err("panicked: no state")));
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Error("panicked: no state".into()) });
     let new = alone.run_standby::<Sum>(2, Behaviour::Panicking);
     assert_eq!(alone.event().await, Started);
+
     handover(&new, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("panicked: no thanks".into()) });
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Error("panicked: no thanks".into()) });
@@ -242,12 +261,14 @@ async fn undecodable_or_slow_states_are_refused() {
     let mut alone = DriverlessHub::new();
     let odd = alone.run_standby::<Sum>(1, Behaviour::Willing);
     assert_eq!(alone.event().await, Started);
+
     handover(&odd, &Bytes::from_static(&[1, 2, 3, 4]));
     let StateTaken { result: Err(why) } = alone.event().await else { panic!("it makes no sense") };
     let reason = "read as bincode, which needs the very type that wrote it: 3 bytes are left over";
     assert_eq!(why, format!("the bytes are not such a value: {reason}"));
     let slow = alone.run_standby::<Sum>(2, Behaviour::Hanging);
     assert_eq!(alone.event().await, Started);
+
     handover(&slow, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("it took too long".into()) });
     slow.stop(StopReason::Superseded).into_iter().for_each(std::task::Waker::wake);
@@ -259,8 +280,10 @@ async fn serving_copies_merge_states_between_messages() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Sum>(1, Behaviour::Willing);
     assert_eq!(alone.event().await, Started);
+
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
+
     let why = StateUse::Merge { token: token(4) };
     mailbox.accept_state(AcceptState {
         belongings: None,
@@ -268,6 +291,7 @@ async fn serving_copies_merge_states_between_messages() {
         why,
         until: soon(),
     });
+
     alone.call::<Sum>(&mailbox, 2, &1);
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) });
     assert_eq!(reply(alone.event().await), (2, 106));
@@ -278,6 +302,7 @@ async fn a_kill_drops_a_handover_that_hangs() {
     let mut alone = DriverlessHub::new();
     let mailbox = alone.run::<Sum>(1, Behaviour::Hanging);
     assert_eq!(alone.event().await, Started);
+
     freeze(&mailbox, 1);
     tokio::time::sleep(Duration::from_millis(1)).await;
     mailbox.kill();

@@ -41,12 +41,14 @@ pub(crate) fn pack<C: Child>(ctx: &Context<C>) -> Result<Bytes, ChildError> {
     let Some(named) = ctx.named_timers() else { return Ok(Bytes::new()) };
     let mut timers = Vec::from_iter(&named.pending);
     timers.sort_unstable_by_key(|(_, timer)| (timer.at, timer.number));
+
     let mut pending = Vec::with_capacity(timers.len());
     for (name, timer) in timers {
         let Event::Message(message) = &timer.message else { continue };
         let message = State::encoded(message, C::ENCODING).map_err(|error| unfit(name, &error))?;
         pending.push((name.clone(), timer.at.0, message.into_bytes(), timer.trail.clone()));
     }
+
     Ok(codec::encode_named(
         &Packed { clock: clock_id(ctx), pending, used: named.used.clone() },
         State::MAX_LEN,
@@ -57,6 +59,7 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
     if belongings.timers.is_empty() {
         return Ok(());
     }
+
     let Packed { clock, pending, used } = codec::decode_state(&belongings.timers)?;
     let here = clock_id(ctx);
     let now = ctx.now();
@@ -65,26 +68,31 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
     for name in repeated {
         timers.remove_named(&name);
     }
+
     for name in used.0.iter() {
         timers.named_mut().used.insert(name);
     }
+
     for (name, due, message, mut trail) in pending {
         let message = State::received(message)
             .read::<C::Message>()
             .map_err(|error| unfit(&name, &error))?;
         let mut at = belongings.local_time(Time(due));
         trail.push((clock, due));
+
         if let Some(visit) = trail.iter().position(|(clock, _)| *clock == here) {
             at = at.min(Time(trail[visit].1));
             trail.truncate(visit);
         } else if trail.len() > MAX_TRAIL {
             trail.remove(0);
         }
+
         timers
             .narrator
             .note(format_args!("inherits timer {name:?}, due in {:?}", at.since(now)));
         timers.set_named(name, at, Event::Message(message), trail);
     }
+
     Ok(())
 }
 
@@ -98,6 +106,7 @@ pub(crate) fn report_unmerged<C: Child>(ctx: &Context<C>, belongings: Option<&Be
 /// Reports the timers that end with an instance whose child goes on. Call this before the instance ceases to serve.
 pub(crate) fn report_left_behind<C: Child>(ctx: &Context<C>, cause: &StopCause) {
     use StopReason::{Leaving, Locked, Moved, Superseded};
+
     let StopCause::Told(why @ (Moved | Leaving | Locked | Superseded)) = cause else { return };
     match ctx.next_serve_cause {
         // The timers of a standby have never run.
@@ -106,6 +115,7 @@ pub(crate) fn report_left_behind<C: Child>(ctx: &Context<C>, cause: &StopCause) 
         Some(ServeCause::Resumed) => {}
         None => count_lost(ctx, ctx.named_timer_count()),
     }
+
     if *why == Moved
         && ctx
             .background

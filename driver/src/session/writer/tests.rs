@@ -13,6 +13,7 @@ async fn writer_resumes_inline_polls_and_contains_panics() {
             done.send(number).unwrap();
         }
     }));
+
     let (wakers, mut waker) = mpsc::unbounded_channel();
     let own = writer.clone();
     let task = tokio::spawn(async move {
@@ -20,11 +21,14 @@ async fn writer_resumes_inline_polls_and_contains_panics() {
         own.run().await;
     });
     let waker = waker.recv().await.unwrap();
+
     work.send(1).unwrap();
     writer.poll_inline(waker.clone());
     assert_eq!(written.try_recv(), Ok(1));
+
     work.send(2).unwrap();
     assert_eq!(written.recv().await, Some(2));
+
     work.send(0).unwrap();
     writer.poll_inline(waker);
     task.await.unwrap();

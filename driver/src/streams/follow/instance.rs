@@ -102,9 +102,11 @@ impl InstanceFollower {
         if let Some(source) = self.source.as_mut().filter(|_| pid.is_none() && self.is_awaited && !is_awaited) {
             source.fetch_at = now;
         }
+
         let since = self.absent_since.filter(|_| is_awaited == self.is_awaited).unwrap_or(now);
         self.absent_since = pid.is_none().then_some(since);
         self.is_awaited = is_awaited;
+
         if let Some(former) = std::mem::replace(&mut self.registered_pid, pid)
             && self.registered_pid.as_ref() != Some(&former)
             && self.source.as_ref().is_some_and(|source| source.pid != former)
@@ -132,14 +134,17 @@ impl InstanceFollower {
                     seen.map(|(left, _)| left.number).fold(batch.before.number, u64::max)
                 }
             };
+
             self.replace_cursor(now, Some((source.pid.clone(), Position { epoch, number })));
             source.fetch_at = now;
         }
+
         source.has_answered = true;
         if batch.is_last {
             source.is_exhausted = true;
             source.successor = batch.successor.take().map(|pid| *pid);
         }
+
         if self
             .cursor
             .as_mut()
@@ -178,6 +183,7 @@ impl InstanceFollower {
             Some(_) => 2 * REFETCH_PERIOD + LINGER,
             None => LINGER,
         };
+
         self.absent_since.map(|since| since + wait)
     }
 }
@@ -195,12 +201,14 @@ impl Follower for InstanceFollower {
             }
             Input::Checked(_) | Input::Tick => {}
         }
+
         while self.may_leave(now)
             && let Some(pid) = self.next_pid().cloned()
         {
             self.source = Some(Source::new(pid));
             self.absent_since = self.absent_since.and(Some(now));
         }
+
         if self.absent_at().is_some_and(|at| at <= now) {
             self.source = None;
             self.skipped_pid = None;
@@ -208,6 +216,7 @@ impl Follower for InstanceFollower {
             self.replace_cursor(now, None);
             outputs.push(Output::Gap);
         }
+
         let position = self.position();
         if let Some(source) = self.source.as_mut().filter(|source| source.fetch_at <= now) {
             source.fetch_at = now + REFETCH_PERIOD;

@@ -59,10 +59,12 @@ fn advance(position: &mut Position, Batch { before, mut events, .. }: Batch, out
     if after.number <= position.number {
         return false;
     }
+
     if before.number > position.number {
         outputs.push(Output::Gap);
         *position = before;
     }
+
     events.drain(..(position.number - before.number) as usize);
     outputs.extend((!events.is_empty()).then_some(Output::Events(*position, events)));
     *position = after;

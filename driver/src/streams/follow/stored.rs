@@ -111,16 +111,19 @@ impl Follower for StoredFollower {
             },
             _ => {}
         }
+
         let reached = self.position.map(|position| position.number);
         self.awaited_position.take_if(|(stored, _)| Some(stored.number) <= reached);
         if let Some((stored, _)) = self.awaited_position.take_if(|(_, until)| *until <= now) {
             self.skip_to(now, stored, outputs);
         }
+
         if self.running_check.is_none() && self.check_at <= now {
             self.running_check = Some((now, self.position));
             self.check_at = aligned(now + CHECK_PERIOD);
             outputs.push(Output::Check);
         }
+
         if self.fetch_at <= now {
             self.fetch_at = now + REFETCH_PERIOD;
             let from = self.host.as_ref().filter(|_| self.position.is_some());

@@ -43,6 +43,7 @@ impl Sender {
             self.deadline = None;
             return None;
         };
+
         self.deadline = Some(now + PEER_SILENCE_TIMEOUT);
         self.unacked_part.take_if(|part| part.number < next);
         match &self.unacked_part {
@@ -105,6 +106,7 @@ impl Receiver {
             Body::Gone => self.end = Some(Err(StreamError::Gone)),
             _ => {}
         }
+
         None
     }
 
@@ -114,6 +116,7 @@ impl Receiver {
         if now.since(self.received_at) >= PEER_SILENCE_TIMEOUT {
             self.end.get_or_insert(Err(StreamError::Timeout));
         }
+
         (self.end.is_none() && self.pull_at <= now).then(|| {
             self.pull_at = now + REFETCH_PERIOD;
             Body::Pull { next: self.next_part, has_room: self.has_room }

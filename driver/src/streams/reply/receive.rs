@@ -50,6 +50,7 @@ impl<T: DeserializeOwned> Streamed<T> {
                 let _ = sender.send(Received::End(end)).await;
             }
         }));
+
         ReplyStream { parts: Some(parts), items: Vec::new().into_iter(), item: PhantomData }
     }
 }
@@ -67,6 +68,7 @@ async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<R
         if let Some(end) = machine.end.take() {
             return end;
         }
+
         let mut reserve = pin!(parts.reserve());
         let mut timer = hub.runtime().sleep_until(machine.deadline());
         let mail = poll_fn(|cx| {
@@ -77,11 +79,13 @@ async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<R
                 machine.make_room(now());
                 return Poll::Ready(Ok(None));
             }
+
             match port.poll(cx) {
                 Poll::Ready(mail) => Poll::Ready(mail.map(Some).ok_or(Closed)),
                 Poll::Pending => timer.as_mut().poll(cx).map(|()| Ok(None)),
             }
         });
+
         if let Some(Mail::Datagram(_, body)) = mail.await?
             && let Some(items) = machine.receive(now(), body)
             && let Some(room) = room.take()
@@ -111,9 +115,11 @@ impl<T: DeserializeOwned> ReplyStream<T> {
                     None => Err(Closed.into()),
                 },
             };
+
             self.parts = None;
             return Poll::Ready(end.err().map(Err));
         }
+
         Poll::Ready(None)
     }
 }

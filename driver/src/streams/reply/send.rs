@@ -35,6 +35,7 @@ impl<C: Child> Context<C> {
         let hub = self.hub().clone();
         let port = Port::open(self.hub());
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
+
         self.background.get_or_insert_default().streamed_replies += 1;
         self.spawn(SendTask { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), ctx| {
             ctx.background.get_or_insert_default().streamed_replies -= 1;
@@ -64,6 +65,7 @@ impl SendTask {
                 Poll::Pending if self.machine.is_requested => poll_items(items.as_mut(), cx).map(Some),
                 Poll::Pending => Poll::Pending,
             });
+
             match woken.await {
                 Some(WakeReason::Mail(Mail::Datagram(from, body))) => {
                     let answer = self.machine.receive(hub.runtime().now(), &from, &body);
@@ -123,8 +125,10 @@ fn poll_items<S: Stream<Item: Serialize>>(
                 Err(error) => Err(crate::child::truncated(&error.to_string()).into()),
             },
         };
+
         stream.set(None);
         return Poll::Ready(WakeReason::Items(items, Some(end)));
     }
+
     Poll::Ready(WakeReason::Items(items, None))
 }

@@ -90,9 +90,11 @@ impl Held {
                 Err(error) if error.is(ErrorKind::Overloaded) => {}
                 Err(error) => return Err(error),
             }
+
             self.check::<E>()?;
             session.note("some children have changed meanwhile, so all are copied again");
         }
+
         Err(E::found(
             "children keep changing during the maintenance",
             "stop any import, and any node of an earlier release that uses this store",
@@ -108,6 +110,7 @@ impl Held {
             self.check::<E>()?;
             digest = digest.wrapping_add(page.digest);
         }
+
         Ok(digest)
     }
 }

@@ -126,6 +126,7 @@ impl<'a> Pages<'a> {
         if self.after.is_none() {
             self.kinds = later;
         }
+
         Ok(Some((kind, page)))
     }
 }

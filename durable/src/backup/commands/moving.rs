@@ -57,6 +57,7 @@ pub async fn move_store<E: CommandError>(session: &impl Session<E>, mover: &impl
     // A wrong address or password must not hold up the hub.
     let has_rows = mover.connect().await.map_err(not_begun)?;
     finish_attempts(session, mover).await.map_err(not_begun)?;
+
     let held = Held::begin(session, Maintenance::Moved)
         .await
         .map_err(|error| error.context(UNFINISHED))?;
@@ -69,6 +70,7 @@ pub async fn move_store<E: CommandError>(session: &impl Session<E>, mover: &impl
         is_marked: false,
         error: PhantomData,
     };
+
     let moved = session.renewing(&held, steps.run()).await;
     held.end_lease(session).await;
     moved.map_err(|error| error.context(if steps.is_marked { STILL_MARKED } else { UNFINISHED }))
@@ -83,6 +85,7 @@ async fn finish_attempts<E: CommandError>(session: &impl Session<E>, mover: &imp
             finished => return finished,
         }
     }
+
     Err(E::found(
         "activities still run",
         "pause the long ones with `process-hub durable limit ACTIVITY --pause`, and repeat the move later",
@@ -113,18 +116,22 @@ impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
             };
             self.session.warn(&format!("the move omits any stored events, because {cause}"));
         }
+
         if self.is_earlier {
             self.session.warn(
                 "this node has an earlier release: the move waits for cut-off nodes, and skips kinds that no node has",
             );
             self.mover.sleep(UNFENCED).await;
         }
+
         // After an earlier move, another store may be serving, so the mark must stay.
         let may_resume = self.session.reason().await? == Some(Maintenance::Backup);
         self.mover.catch_signals(self.held);
+
         let copied = self.mark_and_copy(&target).await;
         self.is_marked = copied.is_ok() || !may_resume || !self.unmark().await;
         let children = copied?;
+
         // In this order, the two stores never serve at the same time.
         self.hold(Maintenance::Moved).await?;
         self.mover.finish(&target).await?;
@@ -154,6 +161,7 @@ impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
             }
             self.mover.sleep(Duration::from_secs(1)).await;
         }
+
         self.hold(Maintenance::Moved).await
     }
 
@@ -178,6 +186,7 @@ impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
             self.session.note(&format!("waiting to undo the move: {}", error.problem()));
             self.mover.sleep(Duration::from_secs(2)).await;
         }
+
         true
     }
 

@@ -36,6 +36,7 @@ impl Restore {
                 return Err(E::found(&format!("the hub has durable children, such as {kind} `{id}`"), hint));
             }
         }
+
         Ok(())
     }
 
@@ -59,6 +60,7 @@ impl Restore {
             Ok(_) => session.end(Some(held.pause.token)).await.map_err(unfinished)?,
             Err(_) => held.end_lease(session).await,
         }
+
         restored
     }
 
@@ -72,6 +74,7 @@ impl Restore {
         let mut tally = restorer.import(held).await?;
         // A message that waits in the inbox is committed, and has had no effect that the restore could undo.
         let mut replaced: Vec<_> = held.pause.kinds.iter().filter(|kind| *kind != INBOX).cloned().collect();
+
         // A backup of an earlier release could not contain a retired kind, so the lack of its records proves nothing.
         for kind in held
             .pause
@@ -85,6 +88,7 @@ impl Restore {
                  `process-hub durable retire {kind} --erase` removes them"
             ));
         }
+
         let erased = tally.erase_others(session, held, session.children(), &replaced).await?;
         // The nodes may have been restarted on an empty store, in place of a lost one.
         restorer.adopt_store().await?;

@@ -34,6 +34,7 @@ impl Pulled {
         if self.unreadable == 0 {
             return Ok(());
         }
+
         Err(E::found(
             &format!("{} children cannot be read: {}", self.unreadable, self.examples.join(", ")),
             "their records are damaged or half imported: import them with --replace, or delete them",
@@ -108,6 +109,7 @@ impl Tally {
         if self.differing > 0 {
             return Err(E::found(&format!("a node has changed {} meanwhile", self.examples.join(", ")), ""));
         }
+
         self.children.sort_unstable();
         let mut pages = Pages::of(kinds);
         let mut count = session.progress("compared");
@@ -116,12 +118,14 @@ impl Tally {
             count(page.ids.len());
             page.ids
                 .retain(|id| self.children.binary_search(&self.hasher.hash_one((kind, id.as_str()))).is_err());
+
             if !page.ids.is_empty() {
                 held.check::<E>()?;
                 target.erase(kind, &page.ids).await?;
                 erased += page.ids.len();
             }
         }
+
         Ok(erased)
     }
 }

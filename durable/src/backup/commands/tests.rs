@@ -58,10 +58,12 @@ impl Bench<'_> {
             false => Ok(()),
         };
         travel()?;
+
         let answer = effect(&mut self.control.borrow_mut());
         if self.is_released.get() {
             assert_eq!((self.control.borrow().reason(), self.new), (Some(Maintenance::Moved), self.old));
         }
+
         travel().map(|()| answer)
     }
 }
@@ -133,6 +135,7 @@ impl<'a> Mover<DurableError> for Bench<'a> {
             tally.sent("kind", id.as_str());
             tally.answered("kind", 1, 0, &[""; 0]);
         }
+
         Ok((pulled, tally))
     }
 
@@ -158,6 +161,7 @@ fn a_move_releases_only_a_whole_copy_and_reports_a_remaining_mark() {
             Ok(children) => assert_eq!((*children, bench.is_released.get()), (3, true)),
             Err(text) => assert_eq!(text.contains("maintenance --end"), is_marked, "{failing}: {text}"),
         }
+
         outcomes.insert(moved);
         if bench.halves.get() <= failing {
             break;

@@ -46,6 +46,7 @@ fn a_daily_alarm_fires_once_on_each_day_of_a_year() {
     assert_eq!(job.call("30 2 * * * CET-1CEST,M3.5.0,M10.5.0/3".into()), Some(0));
     // A refused expression leaves the alarm as it is.
     assert_eq!(job.call("0 0 30 2 * UTC".into()), None);
+
     for day in 1..=365 {
         job.advance(Duration::from_hours(24));
         assert_eq!(job.query(()), Some(day));

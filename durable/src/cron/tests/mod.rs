@@ -47,6 +47,7 @@ fn a_repeated_time_fires_once() {
         "30 1 * * * America/New_York",
         &["2027-11-06T01:30-04", "2027-11-07T01:30-04", "2027-11-08T01:30-05"],
     );
+
     // A late callback sets the alarm within the repeated hour.
     fires("30 2 * * * Europe/Berlin", &["2027-10-31T02:10+01", "2027-11-01T02:30+01"]);
 }
@@ -62,10 +63,12 @@ fn a_frequent_schedule_keeps_its_pace() {
 fn the_search_passes_unusual_changes() {
     fires("0 7 * * * Australia/Lord_Howe", &["2027-04-03T07:00+11", "2027-04-04T07:00+10:30"]);
     fires("0 7 4 4 * Australia/Lord_Howe", &["2027-01-01T00:00Z", "2027-04-04T07:00+10:30"]);
+
     // A day without a midnight, a skipped day, and a repeated day.
     fires("0 1 4 11 * America/Sao_Paulo", &["2018-11-03T23:00-03", "2018-11-04T01:00-02"]);
     fires("0 7 * * * Pacific/Apia", &["2011-12-29T07:00-10", "2011-12-31T07:00+14"]);
     fires("0 7 * * * AAA12BBB-12,J100/0,J200/0", &["2027-07-18T07:00+12", "2027-07-18T07:00-12"]);
+
     // The start and the end of this rule swap their order from one year to the next.
     fires("*/20 2 * * * AAA-2BBB23,M12.5.0/20,J365/-103", &["2027-01-01T10:50Z", "2027-01-02T02:00+02"]);
 }
@@ -104,6 +107,7 @@ fn only_named_zones_need_a_database() {
     for (zone, hour) in [("UTC", 7), ("utc", 7), ("Etc/UTC", 7), ("+02:00", 5), ("UTC+2", 9)] {
         assert_eq!(next(zone), Ok(hour * 3_600_000), "{zone}");
     }
+
     assert!(
         next("Europe/Berlin")
             .unwrap_err()
@@ -118,6 +122,7 @@ fn an_error_names_the_field_and_the_remedy() {
         error("0 7,24 * * * UTC"),
         r#"cannot use the cron expression "0 7,24 * * * UTC": in the hour "24", a value must be from 0 to 23"#
     );
+
     for (text, part) in [
         ("@daily", "but found 1"),
         ("0 7 * * *", "but found 5"),
@@ -143,6 +148,7 @@ fn any_text_fires_later_or_is_refused() {
     let inputs = (0..2_000).map(|_| random.random::<[u8; 32]>());
     let accepted = inputs.filter(|bytes| fuzz_body::run(bytes)).count();
     assert!((200..1_800).contains(&accepted), "{accepted} inputs were accepted");
+
     for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/seeds/cron_text")).unwrap() {
         assert!(fuzz_body::run(&std::fs::read(seed.unwrap().path()).unwrap()));
     }

@@ -170,6 +170,7 @@ impl Zone<'_> {
                 instants.push(reading - offset);
             }
         }
+
         instants
     }
 
@@ -221,6 +222,7 @@ impl Zone<'_> {
                 found.map(shown),
                 expected.map(shown)
             );
+
             self.compared += 1;
         };
         check(span.start - 1, expected.first());

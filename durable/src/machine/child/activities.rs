@@ -60,10 +60,12 @@ impl Claims {
             Some(at) => Some(self.granted.swap_remove(at)),
             None => step.permits_mut().take(name),
         };
+
         if permit.is_none() && !step.shared.runners.is_ending {
             let most = step.shared.config.budget.children;
             step.permits_mut().queue(name, step.address, step.now.wall_ms, ready_ms, most);
         }
+
         permit
     }
 
@@ -118,6 +120,7 @@ impl Child {
             }
             return;
         };
+
         // Rule 53: an attempt starts only after the write that holds it.
         let stored = draft.stored.changes;
         // After a conflict, only the rows of spilled queues show whether that write has landed.
@@ -142,10 +145,12 @@ impl Child {
                 None => step.permits_mut().release(claim.permit),
             }
         }
+
         let is_current = draft.advanced.0 == draft.record.changes() && step.now.wall_ms < draft.advanced.1;
         if step.is_hosted && !is_unread && !(is_current && self.claims.granted.is_empty()) {
             draft.advance_activities(&mut self.claims, step);
         }
+
         // A leave waits for the permits, and so for the write that makes the record due.
         let is_late = step.last_look_ms().is_some_and(|at_ms| draft.stored.due_ms > Some(at_ms)) && !draft.is_stored();
         if !(is_late || step.is_hosted && draft.lacks_activities(step.now.wall_ms)) {
@@ -173,6 +178,7 @@ impl Child {
             let text = "its record has no room for the output before it has handled other results";
             return self.decline(call, Refusal::new(Why::Overloaded, text), step);
         }
+
         if is_awaited && let Some(pending) = draft.record.change().pending.get_mut(&request) {
             match result {
                 // Rule 58: any attempt's success wins, but only the latest attempt's failure counts.
@@ -190,6 +196,7 @@ impl Child {
             }
             draft.unwritten.0 += growth;
         }
+
         let call = Call { has_run: call.has_run || is_pending, ..call };
         let reply = Bytes::from_static(if call.has_run { b"found" } else { b"" });
         self.hold(call, Answer::Done(Outcome::Reply(reply)), Needs::Proof, step);
@@ -206,6 +213,7 @@ impl Draft {
         let is_behind = self.is_behind_with_results(step);
         let changes = self.record.changes() + 1;
         self.record.change_if(|record| claims.advance(record, is_behind, changes, step));
+
         let due_ms = self
             .record
             .pending
@@ -223,6 +231,7 @@ impl Claims {
         let wall_ms = step.now.wall_ms;
         let mut ready = Vec::new();
         let mut running = LiteMap::new_vec();
+
         let mut has_changed = false;
         for (&request, pending) in record.pending.iter_mut().filter(|(_, pending)| is_under_way(pending)) {
             let is_due = pending.due_ms() <= wall_ms;
@@ -230,12 +239,14 @@ impl Claims {
             if pending.retry.at_ms <= wall_ms && self.written.iter().any(|claim| claim.request == request) {
                 continue;
             }
+
             let policy = pending.advance(step);
             has_changed |= is_due && !pending.awaits_next_host(step) || pending.has_ended();
             *running.entry(pending.name.clone()).or_insert(0) +=
                 usize::from(matches!(pending.stage, Stage::Running(_)));
             ready.extend(policy.map(|policy| (request, pending, policy)));
         }
+
         reached!(RoomForAttempts, if is_behind && !ready.is_empty());
         ready.sort_by_key(|(_, pending, _)| pending.since_ms);
         for (request, pending, policy) in ready {
@@ -254,6 +265,7 @@ impl Claims {
                     if !pending.awaits_next_host(step) {
                         pending.queue(wall_ms);
                     }
+
                     if let Some(at_ms) = step.last_look_ms().filter(|at_ms| *at_ms < pending.retry.at_ms) {
                         pending.retry.at_ms = at_ms;
                         has_changed = true;
@@ -262,6 +274,7 @@ impl Claims {
                 }
             }
         }
+
         has_changed
     }
 }
@@ -280,33 +293,39 @@ impl Pending {
             }
             return None;
         };
+
         if let Stage::Running(attempt) = self.stage {
             if !is_due {
                 return None;
             }
+
             // Under overload this node's own result may be late. Another attempt would add to the load.
             if step.permits().under_way.contains(&attempt) {
                 self.retry.at_ms = wall_ms + millis(GRACE);
                 return None;
             }
+
             // Rule 55: an attempt without a result by its deadline has failed, and may have taken effect.
             self.wait_until(self.retry.at_ms);
             self.perhaps = true;
             self.error = "its node has not reported a result in time".to_owned();
             self.add_notice(true, step);
         }
+
         // Rule 60: a cancelled activity gets no further attempt.
         let end = [
             (self.is_cancelled, FailureKind::Cancelled),
             (self.retry.attempts >= policy.attempts, FailureKind::Failed),
             (wall_ms >= self.until_ms, FailureKind::TimedOut),
         ];
+
         if let Some((_, kind)) = end.into_iter().find(|(applies, _)| *applies) {
             self.end(Err(kind), wall_ms);
         }
         if self.handling().is_some() || self.stage == Stage::Waiting && !is_due {
             return None;
         }
+
         Some(policy)
     }
 
@@ -314,6 +333,7 @@ impl Pending {
     fn check_runner(&mut self, step: &mut Step<'_>) {
         let wall_ms = step.now.wall_ms;
         let Some(Runner { id, .. }) = self.runner.filter(|runner| runner.check_ms <= wall_ms) else { return };
+
         let is_dead = !step.shared.runners.alive.contains(&id);
         let policy = step.policy(&self.name);
         let is_last = policy.is_some_and(|policy| self.retry.attempts >= policy.attempts);
@@ -321,6 +341,7 @@ impl Pending {
             self.runner = None;
             return;
         }
+
         if policy.is_none() {
             self.runner = Some(Runner { id, check_ms: self.look_again_ms(wall_ms).max(self.abandoned_ms) });
             return;
@@ -329,6 +350,7 @@ impl Pending {
             self.runner = Some(self.runner_from(id, step));
             return;
         }
+
         let key = self.key().cloned().unwrap_or_default();
         step.note(Note::Request(self.name.clone(), Mishap::RunnerLost, format!("its key is `{key}`")));
         self.abandoned_ms = self.retry.at_ms;
@@ -352,6 +374,7 @@ impl Pending {
         self.stage = Stage::Running(attempt);
         self.retry.at_ms = step.now.wall_ms + millis(policy.timeout + GRACE);
         self.retry.attempts += 1;
+
         let me = step.shared.runners.me.filter(|_| step.shared.settings.mark >= Mark::Six);
         self.runner = me.map(|id| self.runner_from(id, step));
         attempt
@@ -393,12 +416,14 @@ impl Pending {
             Claim { request, attempt, permit, changes: 0 }.give_up(step);
             return false;
         }
+
         // Rule 64: all attempts have the key that was stored with the turn.
         let key = self.key().cloned().unwrap_or_default();
         let activity = self.request.clone();
         let number = self.retry.attempts;
         step.permits_mut().under_way.insert(attempt);
         step.permits_mut().spend(&mut permit);
+
         let launch = Launch { request, attempt, permit, activity, key, number, deadline_ms: self.retry.at_ms };
         step.effects.push(Effect::Attempt(step.address.clone(), Box::new(launch)));
         true
@@ -421,14 +446,17 @@ impl Pending {
         if let Some(kind) = error.end {
             return self.end(Err(kind), step.now.wall_ms);
         }
+
         // Rule 98: a pause that the error names holds even if the attempt's node is stopping.
         if let Some(pause_ms) = error.pause_ms {
             return self.wait_until(step.now.wall_ms.saturating_add(pause_ms).min(self.until_ms));
         }
+
         // Rule 77: the stop of a node is no reason to back off.
         if skips_pause {
             return self.wait_until(step.now.wall_ms);
         }
+
         let first = step.policy(&self.name).map_or(LONGEST_BACKOFF, |policy| policy.backoff);
         let pause = first.saturating_mul(1 << self.retry.attempts.saturating_sub(1).min(20));
         let pause_ms = millis(pause.min(LONGEST_BACKOFF.max(first)));

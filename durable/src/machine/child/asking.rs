@@ -22,6 +22,7 @@ impl Draft {
         if step.shared.settings.mark < Mark::Six && self.record.spilled.is_none() {
             return;
         }
+
         let Record { pending, outbox, .. } = self.record.upkeep();
         for (id, pending) in pending {
             if let Target::Child(_, number) = &pending.target
@@ -50,6 +51,7 @@ impl Draft {
             self.unwritten.0 += growth;
             self.hold_deliveries();
         }
+
         fits
     }
 
@@ -79,6 +81,7 @@ impl Draft {
         if !self.record.pending.values().any(is_overdue) {
             return;
         }
+
         let Record { pending, outbox, .. } = self.record.change();
         for ask in pending.values_mut().filter(|pending| is_overdue(pending)) {
             let Some(number) = ask.awaited_message() else { continue };

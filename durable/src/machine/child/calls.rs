@@ -25,6 +25,7 @@ impl Child {
                 step.refuse(&call, Refusal::new(Why::Moved, "its shard has moved"));
             }
         }
+
         while self.running.is_none() && self.draft.as_ref().is_some_and(|draft| draft.may_run(step)) {
             let Some(call) = self.queue.pop_front() else { return };
             if call.deadline <= step.now.time {
@@ -61,6 +62,7 @@ impl Child {
             }
             Found::Known(Seen::New | Seen::Failing(_)) => return self.begin_turn(call, step),
         }
+
         Progress::Begun
     }
 
@@ -73,6 +75,7 @@ impl Child {
             let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: false };
             return self.hold(call, answer, Needs::Write, step);
         }
+
         if let Some(CallKey::Named(name)) = call.op.key()
             && first
                 .is_some_and(|first| is_another_call(first, (digest(&call.message()), call.origin.as_deref().copied())))
@@ -83,6 +86,7 @@ impl Child {
                 let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: true };
                 return self.hold(call, answer, Needs::Write, step);
             }
+
             step.note(Note::KeyReused(name.clone()));
         }
         self.conclude(call, outcome, step);
@@ -97,6 +101,7 @@ impl Child {
         } else {
             &draft.record.state
         };
+
         let ran = match &call.op {
             // Rule 114: the refusal is not stored, so it waits for the store like a query's answer.
             _ if call.must_exist && state.is_none() => Some(Ran::Refused(Refusal::not_found())),
@@ -116,6 +121,7 @@ impl Child {
             &Op::Dismiss { request, fails, .. } => Some(dismissed(draft, request, fails)),
             Op::Expedite { work, .. } => Some(acted(Vec::from_iter(draft.record.expedite(work, step.now.wall_ms)))),
         };
+
         let Some(ran) = ran else { return Progress::LacksRow(call) };
         self.call_ran(call, ran, step);
         Progress::Begun
@@ -139,6 +145,7 @@ impl Child {
             Ran::Refused(refusal) => return self.decline(call, refusal, step),
             Ran::Dropped => return self.run_next(call),
         };
+
         match call.key() {
             Some(key) => self.take_turn(call, &key, turn, outcome, step),
             None if is_cached(&call.op, step) => step.answer(&call, Answer::Done(outcome)),
@@ -162,6 +169,7 @@ impl Child {
             (Op::Expedite { .. } | Op::Erase { .. }, outcome) => (Claimant::Relief, outcome),
             (_, outcome) => (Claimant::Outside, outcome),
         };
+
         let is_failure = matches!(outcome, Outcome::Failed(_));
         match (draft.make_room(&turn, Some((key, &outcome)), claimant, step), outcome) {
             (Ok(()), Outcome::Failed(text)) if call.sender().is_some() && !is_rejection(&text) => {
@@ -185,6 +193,7 @@ impl Child {
         if let Some(post) = call.post {
             return self.take_post(call, post, outcome, step);
         }
+
         match (call.sender(), outcome) {
             (Some(_), Outcome::Reply(reply)) if call.is_ask() => self.ask_applied(call, reply, step),
             (Some(_), Outcome::Reply(_)) => self.message_applied(call, step),

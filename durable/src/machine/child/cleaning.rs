@@ -38,9 +38,11 @@ impl Draft {
             names.extend((bounds.cleaned..end).map(|number| rows::log_key(log, number)));
             bounds.cleaned = bounds.cleaned.max(end);
         }
+
         for key in names.iter().filter_map(|name| index.key(name)) {
             self.layers.remove(key);
         }
+
         if names.len() == most {
             reached!(TrimmedPage);
             index.clean_by(step.expiry_ms());
@@ -61,21 +63,25 @@ impl Draft {
         let now_ms = step.expiry_ms();
         let is_current = *select == self.rows_to_clean();
         self.record.change().rows.clean_at_ms = Some(now_ms);
+
         if *select != Select::Expiring {
             let Page { entries, last } = page.under(select, step.sizes().page, self.layers.changes());
             for entry in entries {
                 self.layers.remove(entry.key);
             }
+
             let garbage = self.record.rows.garbage().filter(|_| is_current && last.is_none());
             return garbage
                 .into_iter()
                 .for_each(|(area, ..)| self.record.change().rows.garbage_removed(area));
         }
+
         let stored = page
             .entries
             .iter()
             .filter_map(|entry| entry.expires_ms)
             .find(|at_ms| *at_ms > now_ms);
+
         // Rule 31: a row that has changed since the read left may have a later expiry.
         let is_changed = |key| self.layers.changes().any(|layer| layer.contains_key(key));
         let expired = page
@@ -87,6 +93,7 @@ impl Draft {
         for key in expired {
             self.layers.remove(key);
         }
+
         // If trimmed entries remain after this step's write, that write plans the next step.
         if is_current && (page.last.is_none() || stored.is_some()) {
             let changed = self.layers.changes().flat_map(|layer| layer.values().flatten());

@@ -142,6 +142,7 @@ impl Draft {
             events: Vec::new(),
             turns: Vec::new(),
         };
+
         draft.record.upkeep().outbox.restore_attempts();
         draft.stamp_messages(0, step);
         draft.mark_asks(step);
@@ -211,10 +212,12 @@ impl Draft {
                 self.layers.remove(stored);
             }
         }
+
         let seen = self.record.keys.find(key).unwrap_or(Seen::New);
         if seen == Seen::New {
             self.record.upkeep().keys.raise_floor(key);
         }
+
         if let CallKey::Numbered { caller, is_send, .. } = key {
             self.current = Some(*caller);
             if !is_send && self.recent.front() != Some(caller) {
@@ -224,6 +227,7 @@ impl Draft {
                 self.recent.push_front(*caller);
             }
         }
+
         Found::Known(seen)
     }
 
@@ -234,6 +238,7 @@ impl Draft {
         if !self.may_use_rows(step) {
             return;
         }
+
         let must_stay = |caller: &u128| self.current == Some(*caller) || room > 0 && self.recent.contains(caller);
         for entry in self.record.upkeep().keys.move_out(room, must_stay) {
             let until_ms = &mut self.record.upkeep().rows.keys_until_ms;
@@ -270,10 +275,12 @@ impl Draft {
             Some(_) => Cause::Send(CallName::of(key), call.message()),
             None => Cause::Call(CallName::of(key), call.message()),
         };
+
         if let Some(number) = self.own_message(key, outcome) {
             self.record.change().outbox.messages.remove(&number);
             self.hold_deliveries();
         }
+
         let origin = call
             .origin
             .as_deref()
@@ -308,6 +315,7 @@ impl Draft {
                 *at_ms = step.now.wall_ms.max(*at_ms);
             }
         }
+
         self.record.change().alarms.remove(name);
         self.apply(turn, || Cause::Alarm(name.clone()), Some(Bytes::new()), step);
     }
@@ -327,6 +335,7 @@ impl Draft {
         let observed = (is_observed || is_audited).then(|| (bytes(&self.record), turn.orders.clone()));
         self.apply_turn(turn, step);
         self.throttle(step);
+
         if let Some((before, orders)) = observed {
             let kept_until_ms = step.key_expiry_ms().saturating_sub(step.keys_early_ms());
             let turn = Applied { cause: cause(), before, after: bytes(&self.record), orders, reply, kept_until_ms };
@@ -341,6 +350,7 @@ impl Draft {
         if deletes || step.shared.settings.mark < Mark::Six {
             orders.retain(|order| !matches!(order, Order::Layout(..)));
         }
+
         if deletes {
             orders.retain(|order| !matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)));
             let publishes = orders.iter().any(|order| matches!(order, Order::Publish { .. }));
@@ -357,10 +367,12 @@ impl Draft {
         let erases = || orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
         let ends_events = deletes && (erases() || !step.kind().keep_events.is_zero());
         let record = self.record.change();
+
         // Rules 71 and 72: an index ends with the state that it was derived from, even if the turn brings no other.
         if deletes || state.is_some() {
             record.index = None;
         }
+
         if let Some(state) = state {
             self.unwritten.0 += state.bytes.len().saturating_sub(record.state_size());
             record.state = Some(state);
@@ -368,6 +380,7 @@ impl Draft {
         for order in orders {
             self.apply_order(order, step);
         }
+
         if ends_events && step.shared.settings.mark >= Mark::Six {
             let last = self.record.position();
             self.record.change().rows.end_events(last, step.now.wall_ms);
@@ -403,6 +416,7 @@ impl Draft {
             let keep = step.kind().keep_keys.max(step.kind().keep_events);
             *kept_until_ms = step.kept_until_ms(millis(keep)).max(*kept_until_ms);
         }
+
         self.unwritten.0 += order.size();
         if self.record.spilled.is_some() {
             self.count_rows(&order);
@@ -410,6 +424,7 @@ impl Draft {
         if order == Order::Delete {
             self.abandon_requests(step);
         }
+
         self.record.change().apply(order.clone(), step.now.wall_ms, || step.random());
         match order {
             Order::Publish { event, .. } => {

@@ -22,6 +22,7 @@ impl Draft {
         if self.rows_to_erase(names).iter().any(|key| self.layers.get(key).is_none()) {
             return None;
         }
+
         let outbox = &self.record.outbox;
         let mut orders = vec![Order::Delete];
         if self.record.spilled.is_none() {
@@ -34,6 +35,7 @@ impl Draft {
                     .map(Order::DropMessage),
             );
         }
+
         orders.push(Order::EraseKeys(names.to_vec()));
         Some(orders)
     }
@@ -42,6 +44,7 @@ impl Draft {
         for name in names {
             let Some(key) = self.record.rows.key(&name) else { continue };
             self.unwritten.0 += ENTRY + key.len();
+
             let kept = match (Name::of(&name), self.layers.get(&key)) {
                 (Some(Name::Named(_)), _) => None,
                 (Some(Name::Caller(caller)), Some(Some(row))) => {
@@ -54,6 +57,7 @@ impl Draft {
                 }
                 _ => continue,
             };
+
             match kept {
                 Some((value, expires_ms)) => self.put(Entry::new(name, value, expires_ms), step),
                 None => self.layers.remove(key),

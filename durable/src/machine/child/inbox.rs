@@ -44,6 +44,7 @@ impl Child {
         }
         let Some(draft) = &mut self.draft else { return self.run_again(call) };
         invariant!(!draft.taken.open.contains(&post.number), "rule 102: message {} is taken twice", post.number);
+
         draft.taken.open.push(post.number);
         draft.taken.last_call = Some(call.id);
         draft.record.touch();

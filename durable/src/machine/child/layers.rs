@@ -75,6 +75,7 @@ impl Layers {
         for reading in self.reading.iter_mut() {
             reading.versions.push(version);
         }
+
         let (_, changes) = self.writing.insert((version, std::mem::take(&mut self.open)));
         let removals = changes.iter().filter(|(_, row)| row.is_none()).map(|(key, _)| key.clone());
         (changes.values().flatten().cloned().collect(), removals.collect())
@@ -91,6 +92,7 @@ impl Layers {
                 self.remember(key.clone(), row.clone());
             }
         }
+
         self.trim(2 * room);
         if let Some(reading) = &mut self.reading {
             reading.landed_bytes += changes.iter().map(|(key, row)| size(key, row.as_ref())).sum::<usize>();

@@ -184,6 +184,7 @@ impl Child {
         if !process_hub_core::CHECKS_INVARIANTS {
             return self.handle(event, step);
         }
+
         let Some(mut audit) = self.audit.take_if(|_| step.shared.config.is_audited()) else {
             return self.handle(event, step);
         };
@@ -196,6 +197,7 @@ impl Child {
         if let Some(draft) = &mut self.draft {
             draft.rests_until.take_if(|until| *until <= step.now.time);
         }
+
         match event {
             Event::Call(call) => self.accept(call, step),
             Event::Wake(permit) => {
@@ -215,13 +217,16 @@ impl Child {
                 self.repeat_fetch(step);
             }
         }
+
         self.discard_stale_draft();
         // Handle a due alarm before the queued calls, so that a busy child cannot starve its alarms.
         self.advance_wake(step);
         self.run_calls(step);
+
         if !self.claims.is_empty() || self.draft.as_ref().is_some_and(|draft| !draft.record.pending.is_empty()) {
             self.advance_activities(step);
         }
+
         self.deliver(step);
         self.read_rows(step);
         self.begin_trip(step);
@@ -329,6 +334,7 @@ impl Child {
         for draft in self.draft.iter_mut() {
             draft.record.upkeep().outbox.shrink();
         }
+
         self.draft
             .iter_mut()
             .map(|it| &mut it.record.upkeep().pending)

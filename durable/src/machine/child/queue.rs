@@ -145,26 +145,31 @@ impl Child {
             reached!(Calls);
             return step.refuse(&call, overloaded(format!("{most} calls wait for it already: send fewer at once")));
         }
+
         if self.calls() == 0 {
             self.first_deadline = None;
         }
+
         let call = Call {
             arrived: self.trips,
             has_queued: self.running.is_some() || !self.queue.is_empty(),
             ..call
         };
+
         // A repeat must not queue again: under overload it would miss its deadline, although the call has taken effect.
         let may_pass = call.has_queued && !call.is_message();
         let keys = self.draft.as_ref().filter(|_| may_pass).map(|it| &it.record.keys);
         if let Some(Seen::Done(outcome, first)) = keys.zip(call.op.key()).and_then(|(keys, key)| keys.find(key)) {
             return self.repeat(call, outcome, first, step);
         }
+
         // Deliveries may queue for longer than outside calls, so that an overloaded child still takes some.
         let allowed = call.deadline.since(step.now.time) / 4 * if call.sender().is_some() { 4 } else { 3 };
         if !self.queue.is_empty() && self.pace.saturating_mul(self.queue.len() as u32 + 2) > allowed {
             reached!(Pace);
             return step.refuse(&call, self.too_slow());
         }
+
         self.lacking_keys = self.lacking_keys.saturating_add(1);
         self.watch(call.deadline);
         self.queue.push_back(call);
@@ -212,6 +217,7 @@ impl Child {
         if self.draft.as_ref().is_some_and(|draft| changes <= draft.stored.changes) && trip <= self.verified {
             return step.answer(&call, answer);
         }
+
         self.watch(call.deadline);
         self.waiting.push(Waiting { call, answer, changes, trip });
     }
@@ -245,9 +251,11 @@ impl Child {
             }
             is_alive
         });
+
         for waiting in self.waiting.extract_if(.., |waiting| waiting.call.deadline <= now) {
             step.refuse(&waiting.call, refusal.clone());
         }
+
         let calls = self.queue.iter().chain(self.waiting.iter().map(|waiting| &waiting.call));
         self.first_deadline = calls.map(|call| call.deadline).min();
     }

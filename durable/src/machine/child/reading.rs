@@ -100,6 +100,7 @@ impl Draft {
         } else {
             Vec::new()
         };
+
         call.op
             .key()
             .and_then(|key| self.key_row(key, step))
@@ -151,6 +152,7 @@ impl Child {
         if is_over || self.running.as_ref().is_some_and(|running| running.is_outdated) {
             self.drop_lookups(step);
         }
+
         let Some(draft) = self.draft.as_mut().filter(|draft| !draft.is_stale) else { return };
         while let Some(lookups) = self.running.as_mut().map(|running| &mut running.lookups)
             && let Some(page) = lookups.front().and_then(|lookup| draft.answer(lookup))
@@ -158,9 +160,11 @@ impl Child {
             step.effects
                 .extend(lookups.pop_front().map(|lookup| Effect::Rows(lookup.ticket, Some(page))));
         }
+
         if self.fetch.is_some() {
             return;
         }
+
         let for_queues = |(select, limit): Wanted| (select, limit, Purpose::Queues);
         let wanted = self
             .read_ahead(true, step)
@@ -248,6 +252,7 @@ impl Child {
                 step.note(Note::Conflict);
             }
         }
+
         for draft in self.draft.iter_mut() {
             draft.layers.end_read();
         }

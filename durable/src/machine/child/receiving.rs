@@ -57,12 +57,14 @@ impl Child {
             _ => Schedule::default(),
         };
         retry.postpone(step.now.wall_ms);
+
         let may_park = call.batch.as_ref().is_some_and(|batch| batch.may_park);
         if may_park && step.kind().attempts.is_some_and(|most| retry.attempts >= most) {
             let outcome = Outcome::Failed(brief(error));
             draft.apply_call(&call, key, Turn::default(), &outcome, step);
             return self.conclude(call, outcome, step);
         }
+
         draft.record.change().keys.set_failing(
             caller,
             Failing { number, retry, error: brief(error) },
@@ -77,6 +79,7 @@ impl Child {
         } else {
             Needs::Write
         };
+
         let answer = match stop {
             stop if call.batch.is_some() => Answer::Delivered(Receipt { applied: call.applied, stop, reply: None }),
             // A sender of protocol 4 drops a message that has an outcome, and later resends one that was refused.

@@ -55,6 +55,7 @@ impl Child {
         let draft = self.draft.as_ref().filter(|draft| draft.record.spilled.is_some());
         let (Some(draft), Some(running)) = (draft, &mut self.running) else { return event };
         let Event::Ran(ran) = event else { return event };
+
         let mut names = BTreeSet::new();
         let mut keys = BTreeSet::new();
         let orders = if let Ran::Done { orders, .. } = &ran { &orders[..] } else { &[] };
@@ -68,11 +69,13 @@ impl Child {
                 _ => {}
             }
         }
+
         let unread = keys.iter().map(|key| key_names(key)).collect();
         let held = Held { ran, names, keys, unread, bytes: 0 };
         if held.is_ready(draft) {
             return Event::Ran(held.ran);
         }
+
         reached!(Held);
         running.held = Some(Box::new(held));
         Event::Tick
@@ -93,6 +96,7 @@ impl Child {
             ))),
             _ => return None,
         };
+
         let held = self.running.as_mut()?.held.take()?;
         Some(instead.unwrap_or(held.ran))
     }
@@ -123,6 +127,7 @@ impl Child {
             }),
             _ => None,
         };
+
         let is_cancelled = |key: &SmolStr| self.held().is_some_and(|held| held.keys.contains(key));
         let cancelled = draft
             .record
@@ -149,12 +154,14 @@ impl Child {
             .draft
             .as_mut()
             .filter(|draft| draft.record.spilled.is_some() && step.is_hosted)?;
+
         // A call that waits for memory gets it only in a moment without a read or a write.
         if must_yield && std::mem::take(&mut draft.window.has_read_ahead)
             || !self.queue.is_empty() && !draft.may_run(step)
         {
             return None;
         }
+
         let lacking = draft.lacking(step.now.wall_ms).find_map(|agenda| draft.rest_of(agenda));
         let mut wanted = lacking.map(|select| (select, step.sizes().window));
         if wanted.is_none() && !draft.window.is_filled {
@@ -162,6 +169,7 @@ impl Child {
                 .next_items(&self.deliveries, step)
                 .or_else(|| draft.next_messages(&self.deliveries, step));
         }
+
         draft.window.is_filled = wanted.is_none();
         draft.window.has_read_ahead = wanted.is_some();
         wanted
@@ -181,6 +189,7 @@ impl Child {
                     .iter()
                     .map(|row| request_name(u128::from_be_bytes(ending(&row.key)))),
             );
+
             let rest = held.unread.pop().zip(page.last);
             held.unread
                 .extend(rest.map(|((_, to), last)| ([&last[PREFIX..], b"\0"].concat().into(), to)));
@@ -188,14 +197,17 @@ impl Child {
         } else {
             draft.take_range(select, page)
         };
+
         // A lane whose first message is gone needs a write to go on.
         let is_stuck = |lane: &Lane| lane.numbers.first().map_or(lane.more.is_none(), |first| draft.is_gone(*first));
         if draft.window.lanes.values().any(is_stuck) {
             draft.record.touch();
         }
+
         draft.advanced.1 = 0;
         draft.window.is_filled = false;
         self.deliveries.look_again();
+
         if let Err(refusal) = result {
             step.note(Note::Unreadable(refusal));
             self.give_draft_up();
@@ -207,6 +219,7 @@ impl Child {
         for draft in self.draft.iter_mut() {
             draft.is_stale = true;
         }
+
         for running in self.running.iter_mut() {
             running.is_outdated = true;
         }
@@ -239,6 +252,7 @@ impl Draft {
                     .or(outbox.parked.get(number))
                     .cloned()
                     .or_else(in_row);
+
                 let of_sent = sent
                     .into_iter()
                     .flat_map(|it| it.ask.map(request_name).into_iter().chain([lane_name(&it.to)]));
@@ -260,6 +274,7 @@ impl Draft {
         if self.record.spilled.is_none() {
             return queue.len();
         }
+
         let numbers = self.window.lanes.get(&queue[0].1.to).into_iter().flat_map(|lane| &lane.numbers);
         let listed = numbers.filter(|number| !self.is_gone(**number)).zip(queue);
         listed
@@ -279,6 +294,7 @@ impl Draft {
             Agenda::Reports => record.outbox.parked.values().all(|sent| sent.retry.at_ms > at_ms),
             Agenda::Results | Agenda::Ready(_) => !record.has_request_by(agenda, at_ms),
         };
+
         let agendas = record.spilled.iter().flat_map(|spilled| &spilled.agendas);
         agendas.filter_map(move |(agenda, (at_ms, _))| is_lacking(agenda, *at_ms).then_some(agenda))
     }
@@ -334,9 +350,11 @@ impl Draft {
                 Agenda::Reports => unread.0 <= wall_ms,
                 _ => unread.0 <= wall_ms || has_few,
             };
+
             if !is_due {
                 return None;
             }
+
             let items = in_memory
                 .get_or_insert_with(|| self.window.agendas())
                 .get(agenda)
@@ -354,6 +372,7 @@ impl Draft {
         if step.is_over_budget && !deliveries.is_idle() {
             return None;
         }
+
         let order = [self.window.has_read_fresh, !self.window.has_read_fresh];
         let read = |is_failing| Some((self.messages_for(is_failing, deliveries, step)?, is_failing));
         let (wanted, is_failing) = order.into_iter().find_map(read)?;
@@ -371,6 +390,7 @@ impl Draft {
             .iter()
             .filter(|(to, it)| is_due(it) && !deliveries.goes_to(to))
             .collect();
+
         lanes.sort_by_key(|(_, lane)| lane.at_ms);
         let mut asks = Vec::new();
         let mut empty = Vec::new();
@@ -382,18 +402,21 @@ impl Draft {
                 asks.extend(self.unknown_ask(sent));
                 bytes += sent.size();
             }
+
             match (listed().next(), lane.more) {
                 _ if bytes > before => {}
                 (Some(_), _) => empty.push((to, lane, None)),
                 (None, more) => empty.extend(more.map(|from| (to, lane, Some(from)))),
             }
         }
+
         if !asks.is_empty() || bytes > if step.is_over_budget { 0 } else { sizes.rows / 2 } {
             return self.unknown(asks.into_iter(), step);
         }
         if let &(to, _, Some(from)) = empty.first()? {
             return Some((self.record.select(&more_names(to, from))?, sizes.batch));
         }
+
         self.unknown(
             empty
                 .iter()
@@ -417,6 +440,7 @@ impl Draft {
                 .find_map(|layer| layer.get(key))
                 .cloned()
                 .unwrap_or(stored);
+
             if !self.knows(&name) && self.record.rows.key(&name).as_ref() == Some(key) {
                 let item = row.map(|Entry { value, .. }| decode_value::<Item>(&value)).transpose()?;
                 if let (Some(held), Some(item @ (Item::Alarm(..) | Item::Request(..)))) = (&mut held, &item)
@@ -426,10 +450,12 @@ impl Draft {
                 }
                 self.admit(name, item);
             }
+
             if page.last.as_ref() == Some(key) {
                 break;
             }
         }
+
         Ok(())
     }
 
@@ -443,6 +469,7 @@ impl Draft {
                     self.admit(item.name(), Some(item));
                 }
             }
+
             let agendas = &mut self.record.upkeep().spilled.get_or_insert_default().agendas;
             match last.and_then(|key| agenda.after(&key[PREFIX..])) {
                 Some(place) => {
@@ -454,6 +481,7 @@ impl Draft {
             }
             return Ok(());
         }
+
         let record = &self.record;
         let is_selected = |to: &Receiver, from: u64| record.select(&more_names(to, from)).as_ref() == Some(select);
         let mut lanes = self.window.lanes.iter_mut();
@@ -461,10 +489,12 @@ impl Draft {
             return Ok(());
         };
         lane.more = last.map(|key| u64::from_be_bytes(ending(&key)).saturating_add(1));
+
         for row in entries {
             lane.numbers.push(u64::from_be_bytes(ending(&row.key)));
             self.layers.remove(row.key);
         }
+
         Ok(())
     }
 
@@ -473,6 +503,7 @@ impl Draft {
         if let Some(Item::Lane(to, lane)) = &item {
             self.window.lanes.insert(to.clone(), lane.clone());
         }
+
         for item in item.iter() {
             self.record.upkeep().move_in(item.clone());
         }

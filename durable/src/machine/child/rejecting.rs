@@ -23,10 +23,12 @@ impl Child {
     pub(super) fn reject(&mut self, call: Call, reply: &str, step: &mut Step<'_>) {
         let error = rejection::labelled(reply);
         step.note(Note::Rejected);
+
         // The inbox keeps the error. Stored under the message's key, the error would rule out a retry.
         let Some(key) = call.key().filter(|_| call.post.is_none()) else {
             return self.decline(call, Refusal::new(Why::BadMessage, error), step);
         };
+
         let outcome = if call
             .batch
             .as_ref()
@@ -49,6 +51,7 @@ impl Draft {
         if self.record.outbox.messages.get(&number).is_some_and(|sent| sent.ask.is_some()) {
             return self.drop_failed(number, step);
         }
+
         let is_handled = step.kind().handles_rejections && self.record.state.is_some();
         let error = if self.has_room_for(&error, step) {
             error
@@ -57,6 +60,7 @@ impl Draft {
         };
         self.record.change().outbox.park(number, error, true);
         self.hold_deliveries();
+
         if !is_handled {
             self.leave_to_operator(number, step);
         }
@@ -69,12 +73,14 @@ impl Draft {
         if !sent.is_rejected() {
             return;
         }
+
         let to = sent.to.clone();
         let error = sent.error.clone().unwrap_or_default();
         let has_room = self.may_use_rows(step) || self.record.outbox.rejected_size() <= allowance(step);
         if has_room && self.record.outbox.parked_len() <= step.sizes().parked {
             return step.note(Note::Parked(to, error));
         }
+
         reached!(Rejections);
         self.drop_failed(number, step);
         step.note(Note::Dropped(format!("no room is left to park its message to {} `{}`: {error}", to.kind, to.id)));

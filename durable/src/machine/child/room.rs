@@ -58,21 +58,26 @@ impl Draft {
         if turn.state.is_none() && matches!(turn.orders[..], [Order::DropMessage(_) | Order::Dismiss { .. }]) {
             return Ok(());
         }
+
         self.check_format(turn, step).map_err(TooLarge::Record)?;
         let own = self.check_turn(turn, call, step)?;
         let limit = claimant.limit(step);
+
         if matches!(claimant, Claimant::Outside) {
             self.check_length(turn, step).map_err(TooLarge::Record)?;
         }
+
         let (pending, outbox) = if self.may_spill(step) {
             (0, 0)
         } else {
             self.work_after(turn, call, step)
         };
+
         let excess = self.shed_keys(own + pending + outbox, limit, step);
         if excess == 0 {
             return Ok(());
         }
+
         reached!(RoomForCall, if matches!(claimant, Claimant::Outside));
         reached!(RoomForMessage, if matches!(claimant, Claimant::Inside));
         Err(TooLarge::Record(self.explain_excess(excess, (pending, outbox), step)))
@@ -88,10 +93,12 @@ impl Draft {
             let text = "it needs rows, which begin once all nodes speak protocol 5: upgrade or forget the other nodes";
             return Err(Refusal::new(Why::Store, text));
         }
+
         if !self.may_extend(step) && turn.orders.iter().any(|order| matches!(order, Order::Request(..))) {
             let text = "activities and asks begin once all nodes speak protocol 5: upgrade or forget the other nodes";
             return Err(Refusal::new(Why::Store, text));
         }
+
         Ok(())
     }
 
@@ -101,8 +108,10 @@ impl Draft {
         if limit.checked_sub(others).is_some_and(|room| keys.fit(room)) {
             return 0;
         }
+
         keys.expire(step.expiry_ms(), step.keys_early_ms());
         self.move_keys_out(0, step);
+
         let excess = (others + self.record.keys.size()).saturating_sub(limit);
         // Keys from a release with a longer `KEEP_KEYS` would keep the record full for that long.
         self.record
@@ -123,6 +132,7 @@ impl Draft {
         } else {
             0
         };
+
         if excess <= self.record.keys.awaited_size() + unsent + pending {
             Refusal::new(
                 Why::Overloaded,
@@ -167,6 +177,7 @@ impl Draft {
         if !(is_full && turn.orders.iter().any(adds)) {
             return Ok(());
         }
+
         reached!(FullQueues);
         let (text, is_flowing) = self.longest_queue(step);
         Err(Refusal::new(
@@ -192,6 +203,7 @@ impl Draft {
                 is_flowing,
             ),
         ];
+
         let (count, part, remedy, is_flowing) = parts.into_iter().max().unwrap_or_default();
         (format!("{count} of at most {} queued items are {part}: {remedy}", step.sizes().queued), is_flowing)
     }
@@ -205,6 +217,7 @@ impl Draft {
             let sizes = step.sizes();
             return growth == 0 || size < sizes.unwritten || size + growth <= sizes.unwritten + sizes.record;
         }
+
         let limit = if self.has_large_result() {
             Claimant::Explanation.limit(step)
         } else {
@@ -224,6 +237,7 @@ impl Draft {
                 .filter(|pending| matches!(pending.stage, Stage::Running(_)));
             return running.map(Pending::size).sum::<usize>() >= step.sizes().record;
         }
+
         self.has_large_result() && self.record.size() > Claimant::Outside.limit(step)
     }
 
@@ -240,6 +254,7 @@ impl Draft {
         } else {
             (state, names)
         };
+
         let orders = turn.orders.iter().map(Order::size).sum::<usize>();
         let reply = call
             .map_or(0, |(key, outcome)| outcome.size() + if let CallKey::Named(name) = key { name.len() } else { 0 });
@@ -248,6 +263,7 @@ impl Draft {
         if own <= limit {
             return Ok(own);
         }
+
         reached!(Turn);
         let parts = [
             (state, "its state", LESS_STATE),
@@ -255,6 +271,7 @@ impl Draft {
             (orders, "the messages, activities, events and alarms of this turn", "spread them over several turns"),
             (reply, "its reply", "reply with less, and read the rest with a query"),
         ];
+
         let (bytes, part, remedy) = parts.into_iter().max().unwrap_or_default();
         Err(TooLarge::Turn(format!(
             "its record would have {own} bytes, {bytes} of them for {part}, and the limit is {limit}: {remedy}"
@@ -272,6 +289,7 @@ impl Draft {
                 "use a store with rows, such as PostgreSQL, or keep keys for less long with `process-hub durable keep-keys {kind}`"
             )
         };
+
         let messages =
             format!("see why with `process-hub durable messages {kind}`, then mend the receiver or drop them");
         let in_head = |bytes: usize| if record.spilled.is_some() { 0 } else { bytes };
@@ -282,6 +300,7 @@ impl Draft {
             (in_head(record.outbox.size()), "its unsent and parked messages", &messages),
             (in_head(record.pending_size()), "its activities and asks", FEWER_REQUESTS),
         ];
+
         let (bytes, part, remedy) = parts.into_iter().max().unwrap_or_default();
         format!("{bytes} of at most {} bytes are for {part}: {remedy}", step.sizes().record)
     }

@@ -30,10 +30,12 @@ impl Child {
     pub(super) fn deliver(&mut self, step: &mut Step<'_>) {
         let must_look = self.deliveries.take_look(step.now.time) && step.is_hosted;
         let Some(draft) = self.draft.as_mut().filter(|_| must_look) else { return };
+
         draft.window.is_filled = false;
         if draft.record.outbox.messages.is_empty() {
             return;
         }
+
         // Rule 45: a message is parked before its receiver may forget that it has applied it.
         let expiry_ms = Some(step.expiry_ms()).filter(|_| draft.may_extend(step));
         let is_over = |sent: &Sent| Some(sent.until_ms) <= expiry_ms;
@@ -44,16 +46,20 @@ impl Child {
                 draft.park(number, error.unwrap_or_else(|| "it was not delivered in time".to_owned()), false, step);
             }
         }
+
         if !draft.may_deliver() {
             return;
         }
+
         let mut queues = draft.queues(&self.deliveries);
         let asks = draft.asks();
+
         for queue in &mut queues {
             queue.truncate(queue.iter().take_while(|(_, sent)| !is_over(sent)).count());
         }
         queues.retain(|queue| queue.first().is_some_and(|(_, sent)| sent.retry.wait_ms(step.now.wall_ms) == 0));
         self.deliveries.sort(&mut queues, step);
+
         for queue in &queues {
             if self.deliveries.admits(queue, step) {
                 let delivery = draft.delivery(queue, &asks, step);
@@ -72,9 +78,11 @@ impl Child {
         else {
             return;
         };
+
         let mut numbers = std::iter::once(&delivery.first)
             .chain(&delivery.batch.more)
             .map(|(number, _)| *number);
+
         // A draft that is younger than the delivery may lack the request that awaits the reply.
         let outbox = &draft.record.outbox;
         if numbers
@@ -83,6 +91,7 @@ impl Child {
         {
             return;
         }
+
         if let Some((ask, reply)) = numbers.clone().next_back().zip(receipt.reply)
             && !draft.replied(ask, reply, step)
         {
@@ -90,16 +99,19 @@ impl Child {
             receipt.applied = delivery.batch.more.len();
             receipt.stop = Some((Stop::Unanswered, "the asker's record has no room for the reply".to_owned()));
         }
+
         draft.record.change_if(|Record { outbox, spilled, .. }| {
             let removed = numbers
                 .by_ref()
                 .take(receipt.applied)
                 .filter_map(|it| outbox.messages.remove(&it))
                 .count();
+
             // While further deliveries follow, an acknowledgement rides on the next write. Losing it costs a repeat.
             draft.has_acknowledged |= removed > 0;
             removed > 0 && (outbox.messages.is_empty() || spilled.is_some())
         });
+
         let next = numbers
             .next()
             .filter(|number| draft.record.outbox.messages.contains_key(number));
@@ -118,9 +130,11 @@ impl Draft {
                 queues.entry(&sent.to).or_default().push((*number, sent));
             }
         }
+
         for queue in queues.values_mut() {
             queue.truncate(self.in_turn(queue));
         }
+
         queues.into_values().filter(|queue| !queue.is_empty()).collect()
     }
 
@@ -132,6 +146,7 @@ impl Draft {
                 .saturating_mul(2)
                 .max(millis(SENDER_KEPT))
         };
+
         let (number, first) = queue[0];
         let from = Receiver { kind: step.kind().name.into(), id: step.address.id.clone() };
         let may_park = self.may_extend(step);
@@ -145,6 +160,7 @@ impl Draft {
             from: Some(from),
             is_ask,
         };
+
         for &(number, sent) in &queue[1..] {
             bytes += sent.size();
             reached!(BatchBytes, if bytes > step.sizes().batch_bytes);
@@ -152,10 +168,12 @@ impl Draft {
             if batch.is_ask || bytes > step.sizes().batch_bytes || batch.more.len() + 1 >= step.sizes().batch {
                 break;
             }
+
             batch.more.push((number, sent.message.clone()));
             batch.is_ask = asks.contains(&number);
             batch.keep_ms = batch.keep_ms.max(keep_ms(sent));
         }
+
         Delivery {
             to: first.to.clone(),
             sender: self.record.outbox.sender,
@@ -190,8 +208,10 @@ impl Draft {
         if stop == Stop::Failed && is_rejection(&error) && self.may_extend(step) {
             return self.park_rejected(number, error, step);
         }
+
         let has_many = !self.may_spill(step) && self.record.outbox.messages.len() > step.sizes().explained;
         reached!(Explained, if has_many);
+
         let is_explained = !has_many && self.has_room_for(&error, step);
         let wall_ms = step.now.wall_ms;
         let outbox = &mut self.record.change().outbox;
@@ -199,6 +219,7 @@ impl Draft {
         let age_ms = wall_ms.saturating_sub(sent.since_ms);
         let is_lasting = parking::refusal_parks(kind_of(&sent.to, step), sent.retry.attempts, age_ms);
         sent.retry = parking::next_attempt(sent.retry, wall_ms);
+
         match stop {
             Stop::Failing(wait_ms) => sent.retry.at_ms = wall_ms.saturating_add(wait_ms),
             Stop::Unanswered => {
@@ -207,6 +228,7 @@ impl Draft {
             }
             Stop::Failed | Stop::Refused => {}
         }
+
         sent.error = is_explained.then(|| error.clone());
         let to = sent.to.clone();
         let gives_up = stop == Stop::Failed || stop == Stop::Refused && is_lasting;
@@ -227,6 +249,7 @@ impl Draft {
             return false;
         };
         step.note(Note::Parked(sent.to.clone(), error.clone()));
+
         // A full record needs parking most, so the message is parked even if its error does not fit.
         let error = match self.has_room_for(&error, step) {
             true => error,
@@ -247,6 +270,7 @@ impl Draft {
             .parked
             .extract_if(.., |_, sent| sent.is_reported)
             .collect();
+
         for (number, sent) in reported {
             self.put(Entry::new(rows::parked_key(number), encode_value(&sent), None), step);
             self.record.upkeep().outbox.parked_rows += 1;
@@ -278,6 +302,7 @@ impl Draft {
                 }
             }
         }
+
         let outbox = &self.record.outbox;
         Found::Known(match outbox.parked.get(&number) {
             Some(Sent { ask: Some(_), .. }) if redeliver => {

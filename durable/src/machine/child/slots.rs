@@ -107,6 +107,7 @@ impl Deliveries {
             false => (false, u64::from(Some(&queue[0].1.to) <= self.last.as_ref())),
             true => (true, queue[0].1.retry.at_ms),
         });
+
         if let Some(at) = queues.iter().position(is_retry).filter(|_| !has_retry) {
             queues[..=at].rotate_right(1);
         }
@@ -126,11 +127,13 @@ impl Deliveries {
         if !self.has_room(is_retry(queue), step) {
             return false;
         }
+
         let slots = step.sizes().deliveries;
         reached!(Deliveries, if self.taken >= slots);
         if self.taken >= slots {
             self.looks_at = Some(step.now.time + SILENCE);
         }
+
         self.taken < slots
     }
 
@@ -142,13 +145,16 @@ impl Deliveries {
             .sum();
         let last = delivery.batch.more.last().unwrap_or(&delivery.first).0;
         let flight = Flight { silent_at: step.now.time + SILENCE, last, bytes, is_retry: is_retry(queue) };
+
         for load in std::iter::once(&mut self.all).chain(flight.is_retry.then_some(&mut self.retries)) {
             load.count += 1;
             load.bytes = load.bytes + bytes;
         }
+
         self.taken += 1;
         self.overhead = self.all.count * step.sizes().delivery;
         reached!(Silent, if self.all.count > step.sizes().deliveries);
+
         if !flight.is_retry && (self.taken >= step.sizes().deliveries || !self.has_room(false, step)) {
             self.last = Some(delivery.to.clone());
         }
@@ -161,6 +167,7 @@ impl Deliveries {
             load.count -= 1;
             load.bytes = load.bytes - flight.bytes;
         }
+
         self.taken = self.taken.saturating_sub(1);
         self.overhead = self.all.count * step.sizes().delivery;
         // Looking takes a pass over the outbox, so a child with many receivers lets some receipts gather first.

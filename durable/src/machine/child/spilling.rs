@@ -50,6 +50,7 @@ impl Window {
                 agendas.entry(agenda).or_default().push(((at_ms, name.clone()), item));
             }
         }
+
         agendas
     }
 }
@@ -110,6 +111,7 @@ impl Draft {
         if !self.spills(step) {
             return None;
         }
+
         reached!(Spilled, if self.record.spilled.is_none());
         let is_whole = self.record.upkeep().spilled.get_or_insert_default().counts() == [0; 5];
         let is_short = self.record.queues_size() <= step.sizes().queues / 2;
@@ -119,17 +121,21 @@ impl Draft {
             (self.record.upkeep().spilled, self.window) = Default::default();
             return None;
         }
+
         self.update_lanes(step);
         let lanes = self.window.lanes.iter().map(|(to, lane)| Item::Lane(to.clone(), lane.clone()));
         self.store_items(self.record.items().chain(lanes).collect(), step);
         self.summarise();
         self.evict(needed, deliveries, step);
+
         let due_ms = self.queues_due_ms(step);
         self.record.upkeep().spilled.get_or_insert_default().due_ms = due_ms;
+
         let mut head = self.record.clone();
         for item in self.window.rows.values().flatten() {
             head.move_out(item);
         }
+
         Some(head)
     }
 
@@ -145,6 +151,7 @@ impl Draft {
             }
             lane.numbers.retain(|number| !self.is_gone(*number));
         }
+
         let is_new = |number: u64| !matches!(self.window.rows.get(&message_name(number)), Some(Some(_)));
         let mut further = Vec::new();
         for (&number, sent) in self.record.outbox.messages.iter().filter(|(number, _)| is_new(**number)) {
@@ -159,10 +166,12 @@ impl Draft {
                 further.push(more_names(&sent.to, number).0);
             }
         }
+
         for name in further {
             self.put(Entry::new(name, Bytes::new(), None), step);
         }
         lanes.retain(|_, lane| !lane.numbers.is_empty() || lane.more.is_some());
+
         for lane in lanes.values_mut() {
             let first = lane.numbers.first().and_then(|first| self.record.outbox.messages.get(first));
             if let Some(failed) = first.filter(|sent| sent.retry.attempts > 0) {
@@ -185,6 +194,7 @@ impl Draft {
             }
             self.window.rows.insert(name, Some(item));
         }
+
         for (name, old) in earlier {
             self.replace_rows(old.as_ref(), None, step);
             self.window.rows.insert(name, None);
@@ -197,17 +207,20 @@ impl Draft {
     fn replace_rows(&mut self, old: Option<&Item>, new: Option<&Item>, step: &mut Step<'_>) -> usize {
         let [old_key, new_key] = [old, new].map(|item| item.and_then(Item::key_name));
         let [old_key, new_key] = if old_key == new_key { [None, None] } else { [old_key, new_key] };
+
         // A put replaces the removal of the same row.
         for name in old.into_iter().flat_map(Item::names).chain(old_key) {
             for key in self.record.rows.key(&name) {
                 self.layers.remove(key);
             }
         }
+
         let value = new.map(encode_value).unwrap_or_default();
         let copies = new.into_iter().flat_map(Item::names).map(|name| (name, value.clone()));
         for (name, value) in copies.chain(new_key.map(|name| (name, Bytes::new()))) {
             self.put(Entry::new(name, value, None), step);
         }
+
         value.len()
     }
 
@@ -218,6 +231,7 @@ impl Draft {
             return;
         };
         spilled.tried_ms = alarms.values().filter_map(|alarm| alarm.tried_at_ms()).max();
+
         let is_unread = |lane: &Lane| lane.numbers.first().is_none_or(|first| !outbox.messages.contains_key(first));
         let has_unread =
             spilled.agendas.contains_key(&Agenda::Failing) || lanes.values().any(|it| it.is_failing && is_unread(it));
@@ -233,6 +247,7 @@ impl Draft {
         for (agenda, mut items) in self.window.agendas() {
             let unread = self.record.spilled.as_ref().and_then(|spilled| spilled.agendas.get(&agenda));
             items.sort_by_cached_key(|(place, item)| (last_under_way(item).is_some(), place.clone()));
+
             let mut count = 0;
             let mut bytes = 0;
             let mut message_bytes = 0;
@@ -245,6 +260,7 @@ impl Draft {
                     count += 1;
                     bytes = bytes + item.size();
                 }
+
                 kept.insert(place.1);
                 let Item::Lane(_, lane) = item else { continue };
                 for number in &lane.numbers {
@@ -257,6 +273,7 @@ impl Draft {
                 }
             }
         }
+
         for item in self
             .window
             .rows
@@ -298,6 +315,7 @@ impl Draft {
             Agenda::Ready(_) | Agenda::Reports => Some(at_ms.max(wall_ms)),
             _ => Some(at_ms),
         });
+
         let times = alarms
             .values()
             .map(|alarm| alarm.at_ms)

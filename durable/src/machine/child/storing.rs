@@ -94,6 +94,7 @@ impl Child {
         let request = Request::Read(Read { key: step.shared.config.key(step.address), known: None }, reserved);
         self.reserved = reserved;
         self.trips += 1;
+
         let trip = self.trip.insert(Trip { request, retry: Retry::default() });
         // Two nodes that host the child at once could otherwise keep discarding each other's work.
         match self.conflicts.checked_sub(2) {
@@ -109,12 +110,14 @@ impl Child {
         if self.trip.is_some() {
             return;
         }
+
         // A child that slept on unwritten acknowledgements would deliver the same messages after each wake-up.
         if let Some(draft) = self.draft.as_mut().filter(|draft| draft.is_stored())
             && (draft.has_acknowledged && self.deliveries.is_idle() || delays_next_host(draft, step))
         {
             draft.record.touch();
         }
+
         let needs_proof = self.needs_proof() || self.wake_needs_proof();
         let needed = self.needed(step);
         let request = match &mut self.draft {
@@ -131,6 +134,7 @@ impl Child {
             }
             _ => return,
         };
+
         self.trips += 1;
         self.trip.insert(Trip { request, retry: Retry::default() }).send(step);
     }
@@ -165,6 +169,7 @@ impl Child {
             // Rule 10: a failed read never gives the default state. Only `Loaded::Absent` does.
             Err(error) => return self.trip_failed(error, step),
         };
+
         self.trip = None;
         self.reserved = 0;
         if self.draft.as_ref().is_none_or(|draft| draft.stored.version != version) {
@@ -176,6 +181,7 @@ impl Child {
                 .publish(Vec::new(), step);
             self.deliveries.look_again();
         }
+
         self.verified = self.trips;
         self.has_new_due = true;
         self.release_answers(step);
@@ -196,6 +202,7 @@ impl Child {
             Err(refusal) if refusal.why == Why::Unreadable => (refusal, Some(RowIndex::default())),
             Err(refusal) => (refusal, None),
         };
+
         step.note(Note::Unreadable(refusal.clone()));
         self.wake = None;
         while let Some(call) = self.queue.pop_front_if(|call| call.arrived < self.trips) {
@@ -216,8 +223,10 @@ impl Child {
                 }
                 return Some(record);
             }
+
             step.refuse(&call, refusal.clone());
         }
+
         None
     }
 
@@ -238,10 +247,12 @@ impl Child {
                     draft.unwritten.1 = 0;
                     self.conflicts = 0;
                     draft.layers.end_write(step.sizes().rows);
+
                     // Rule 21: events go out only after their write.
                     if !write.2.is_empty() {
                         draft.stored.publish(write.2, step);
                     }
+
                     self.verified = self.trips;
                     self.has_new_due = true;
                     self.release_answers(step);
@@ -264,14 +275,17 @@ impl Child {
         if self.draft.take().is_none() {
             return;
         }
+
         if let Some(running) = &mut self.running {
             running.is_outdated = true;
         }
+
         let waiting = std::mem::take(&mut self.waiting);
         let queued = std::mem::take(&mut self.queue);
         for call in waiting.into_iter().map(|waiting| waiting.call).chain(queued).rev() {
             self.run_again(call);
         }
+
         self.abandon_fetch();
         self.claims.draft_discarded();
         self.restart_wake();
@@ -298,20 +312,24 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     draft.move_keys_out(step.sizes().keys, step);
     draft.remove_trimmed(step);
     draft.mark_asks(step);
+
     if draft.may_use_rows(step) {
         draft.move_parked_out(step);
     }
     draft.record.upkeep().outbox.schedule(step.now.wall_ms);
+
     let is_plain = !draft.may_extend(step);
     draft.record.upkeep().outbox.keep_attempts(is_plain);
     if delays_next_host(draft, step) {
         draft.record.upkeep().outbox.resend.at_ms = step.now.wall_ms;
     }
+
     let spilled_head = draft.spill(needed, deliveries, step);
     draft.weigh(spilled_head.as_ref(), step);
     let record = spilled_head.as_ref().unwrap_or(&draft.record);
     let version = Version(step.random().to_le_bytes());
     let expected = draft.stored.version;
+
     // The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one row, so they are
     // written together.
     let row = match record.row(draft.may_extend(step), step.lag_ms()) {
@@ -320,13 +338,16 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
         None if expected.is_none() => Some(Row { body: record.encode(false), due_ms: None, is_deleted: true }),
         row => row,
     };
+
     if step.shared.config.is_observed {
         step.effects.push(Effect::Writing(version, std::mem::take(&mut draft.turns)));
     }
+
     let stored = Stored::of(record, row.is_some().then_some(version), draft.record.changes(), step);
     let (puts, removals) = draft.layers.begin_write(stored.version);
     draft.unwritten = (0, draft.unwritten.0);
     draft.has_acknowledged = false;
+
     // Rule 70: the index changes in the same write as the state.
     let index = Index::change(&draft.stored.index, &draft.record.index);
     let head = Write { key: step.shared.config.key(step.address), expected, version, row };

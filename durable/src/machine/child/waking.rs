@@ -93,6 +93,7 @@ impl Draft {
                     problem.clone(),
                 ));
                 step.note(Note::Request(pending.name.clone(), Mishap::HandlerFailed, problem));
+
                 if pending.retry.attempts == 0 {
                     pending.retry.postpone(step.now.wall_ms);
                 }
@@ -167,6 +168,7 @@ impl Child {
             .as_ref()
             .filter(|draft| !draft.is_stale)
             .map(|draft| draft.stored.changes);
+
         self.wake = match wake {
             Wake::Asked(_) if !step.is_hosted => None,
             Wake::Asked(_) if self.draft.as_ref().is_some_and(|draft| draft.delays_wake(step)) => Some(wake),
@@ -191,6 +193,7 @@ impl Child {
         else {
             return false;
         };
+
         let is_past = |at_ms: &u64| *at_ms <= step.now.wall_ms;
         let first = draft.first_due(step).flatten().and_then(|task| draft.schedule(&task));
         let tried = draft.record.alarms.values().chain(&first).filter_map(|it| it.tried_at_ms());
@@ -219,9 +222,11 @@ impl Child {
             .into_iter()
             .chain(draft.stored.due_ms)
             .find(|due_ms| *due_ms <= wall_ms)?;
+
         draft.skip_reports();
         draft.time_asks_out(step);
         self.deliveries.look_again();
+
         let due = draft.first_due(step);
         if let Some(look_ms) = step.last_look_ms().filter(|_| due.is_none())
             && draft.record.pending.values().any(|pending| pending.awaits_next_host(step))
@@ -231,12 +236,14 @@ impl Child {
             self.deferred_ms = draft.record.alarms.values().map(|alarm| alarm.at_ms).fold(look_ms, u64::min);
             return None;
         }
+
         if due == Some(None) {
             if !draft.has_trimmed() {
                 return Some(Wake::Cleaning);
             }
             draft.record.change().rows.clean_at_ms = Some(step.expiry_ms());
         }
+
         self.slice_used = Duration::ZERO;
         if let Some(task) = due.clone().flatten().filter(|task| draft.is_new_result(task)) {
             let schedule = draft.schedule(&task);
@@ -245,6 +252,7 @@ impl Child {
                 None => self.fire(task, schedule, step),
             };
         }
+
         let Some(Some(task)) = due else {
             draft.record.touch();
             return Some(Wake::Ending(draft.record.changes()));
@@ -259,6 +267,7 @@ impl Child {
         if draft.schedule(&task) != claimed {
             return None;
         }
+
         let work = match &task {
             Task::Alarm(name) => Work::Alarm(name.clone()),
             Task::Result(id) => Work::Result(Box::new(draft.record.pending.get(id)?.clone())),
@@ -269,9 +278,11 @@ impl Child {
                     .parked
                     .get(number)
                     .filter(|_| draft.record.state.is_some())?;
+
                 Work::Report(Box::new(SentMessage::new(*number, sent, true)))
             }
         };
+
         step.effects
             .push(Effect::Run(step.address.clone(), Job::new(&draft.record, work)));
         self.running = Some(Running::new(None, step));
@@ -282,17 +293,20 @@ impl Child {
         let Some(Wake::Firing(task)) = self.wake.take() else { return };
         self.has_new_due = true;
         let Some(draft) = self.draft.as_mut().filter(|_| !is_outdated) else { return };
+
         let turn = match ran {
             Ran::Done { state, orders, .. } => Ok(Turn { state, orders }),
             Ran::Failed(text) | Ran::Rejected(text) => Err(text),
             Ran::Refused(refusal) => Err(refusal.text),
             Ran::Dropped => Err("its rows could not be read".to_owned()),
         };
+
         let claimant = if matches!(task, Task::Alarm(_)) {
             Claimant::Inside
         } else {
             Claimant::Relief
         };
+
         // Rule 56: a result leaves the record in the write that has its handler's effects.
         let handled = if let Task::Result(id) = &task { draft.take_result(*id) } else { None };
         let turn = turn.and_then(|turn| match draft.make_room(&turn, None, claimant, step) {
@@ -300,6 +314,7 @@ impl Child {
             Err(TooLarge::Turn(text)) => Err(text),
             Err(TooLarge::Record(refusal)) => Err(refusal.text),
         });
+
         match (task, turn) {
             (Task::Alarm(name), Ok(turn)) => draft.apply_alarm(&name, turn, step),
             (Task::Report(number), Ok(turn)) => {
@@ -318,6 +333,7 @@ impl Child {
             (Task::Report(_), Err(problem)) => return step.note(Note::ReportFailed(problem)),
         }
         self.slice_used += took.max(SLICE / 100);
+
         let goes_on =
             self.slice_used < SLICE && step.is_hosted && draft.may_run(step) && !draft.record.pending.is_empty();
         let next = goes_on

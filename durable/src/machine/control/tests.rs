@@ -13,6 +13,7 @@ fn only_the_maintenance_of_a_backup_ends_by_itself() {
         node.written(at(20), Version([2; 16]), control.clone());
         node.written(at(40), Version([3; 16]), control);
         assert_eq!((node.maintenance(at(49)), node.maintenance(at(50))), (Some(reason), later));
+
         let (_, renewed) = node
             .write(at(50), Version([4; 16]), |it| it.hold_maintenance(1, reason))
             .unwrap();
@@ -27,6 +28,7 @@ fn attempts_resume_after_a_move_has_gone_away() {
     for (seconds, number) in [(0, 1), (15, 2), (40, 2)] {
         node.written(at(seconds), Version([1; 16]), Control { finishing: Some(number), ..Control::default() });
     }
+
     let next = |now| (node.is_due(now), node.write(now, Version([2; 16]), |_| {}).unwrap().1.finishing);
     assert_eq!([next(at(44)), next(at(45))], [(false, Some(2)), (true, None)]);
 }
@@ -63,6 +65,7 @@ fn lags(hour: u64, hours: u64) -> Vec<u64> {
         node.written(now, write.version, control.clone());
         (now.wall_ms - control.clock_ms) / HOUR_MS
     };
+
     (1..=60 * hours).map(&mut beat).skip(59).step_by(60).collect()
 }
 
@@ -91,6 +94,7 @@ fn a_control_record_keeps_its_bytes() {
         keep_keys,
         ..Control::default()
     };
+
     let control = control.for_move(11);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -103,11 +107,13 @@ fn a_control_record_keeps_its_bytes() {
 fn kinds_are_stored_only_from_protocol_6() {
     let mut control = Control::default();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-kinds.bin");
+
     for (mark, kind) in [(Mark::Rows, "early"), (Mark::Six, "cart")] {
         control.raise(mark);
         control.add_kinds(&[kind]);
     }
     assert_eq!(Vec::from_iter(&control.kinds), ["cart"]);
+
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, control.row().body).unwrap();
     }
@@ -135,6 +141,7 @@ fn a_node_restores_dropped_limits_but_not_lifted_ones() {
     let now = Now { time: Time::ZERO, wall_ms: 0 };
     let mut lifted = limited();
     lifted.change_limits("pay", |it| *it = Limits::default());
+
     let dropped = Control { limits: Overrides::default(), ..limited() };
     for (next, is_restored) in [(dropped, true), (lifted, false)] {
         let mut node = Controller::new("h", "me".to_owned()).unwrap();
@@ -143,6 +150,7 @@ fn a_node_restores_dropped_limits_but_not_lifted_ones() {
         assert_eq!(node.is_due(now), is_restored);
         let (write, control) = node.write(now, Version([3; 16]), |_| {}).unwrap();
         assert_eq!(control.limits.activities.contains_key("pay"), is_restored);
+
         node.written(now, write.version, control);
         assert!(!node.is_due(now));
     }

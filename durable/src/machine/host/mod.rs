@@ -111,6 +111,7 @@ impl Host {
     /// `seed` must be random: the versions of records are drawn from it.
     pub(crate) fn new(config: Config, seed: [u8; 32]) -> Self {
         invariant!((1..=64).contains(&config.sizes.stripes) && config.kinds.len() <= 64, "a set has only 64 bits");
+
         Self {
             scheduler: Mutex::new(Scheduler::new(&config)),
             stripes: (0..config.sizes.stripes)
@@ -152,6 +153,7 @@ impl Host {
                     }
                     self.pass_in_batch(address, Event::Loaded(result), cx);
                 }
+
                 self.coordinate(cx, |it, _| {
                     it.reads.answered();
                     for (kind, len) in lengths {
@@ -212,6 +214,7 @@ impl Host {
         if self.signals.is_tight.get() {
             return self.coordinate(cx, |it, cx| it.call(address, id, request, cx));
         }
+
         let mut stripe = self.stripe(address.shard);
         stripe.wake(address, Some(request.is_brief), cx.effects);
         let urgency = self.pass(stripe, address, Event::Call(Call::new(id, request, cx.now.time)), cx);

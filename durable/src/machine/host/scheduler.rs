@@ -78,6 +78,7 @@ impl Scheduler {
             record_guess: config.sizes.record,
             backlogs: BTreeMap::new(),
         };
+
         Self {
             settings: Arc::default(),
             now: Now::EARLIEST,
@@ -119,12 +120,14 @@ impl Scheduler {
         self.fetches.append(&mut stripe.shared.fetches);
         self.writes.append(&mut stripe.shared.writes);
         self.loading.extend(stripe.loading.drain(..));
+
         for Schedule { address, due_ms, backlog, is_hosted } in stripe.schedules.drain(..) {
             let Kind { timers, backlogs, .. } = &mut self.kinds[address.kind];
             let most = config.sizes.timer_pages * config.sizes.page;
             reached!(Timers, if timers.len() >= most);
             reached!(Backlogs, if backlogs.len() >= config.sizes.backlogs);
             timers.set_within(most, &address, due_ms);
+
             match backlog {
                 Some(backlog) if backlog == Backlog::default() || !is_hosted => drop(backlogs.remove(&address)),
                 Some(backlog) if backlogs.len() < config.sizes.backlogs => {
@@ -143,6 +146,7 @@ impl Scheduler {
         for (flag, has_room) in signals.may_send.iter().zip(rooms) {
             is_raised |= flag.set(has_room);
         }
+
         is_raised
     }
 
@@ -156,16 +160,19 @@ impl Scheduler {
             self.grant_room(cx);
             self.let_sleep(0, 0, cx);
             self.scan(cx);
+
             let Self { reads, fetches, writes, .. } = &mut *self;
             let effects = &mut *cx.effects;
             effects.extend(std::iter::from_fn(|| reads.next(config)).map(|(to, batch)| Effect::Load(to, batch)));
             effects.extend(std::iter::from_fn(|| fetches.next(config)).map(|(to, batch)| Effect::Fetch(to, batch)));
             effects.extend(std::iter::from_fn(|| writes.next(config)).map(|(to, batch)| Effect::Write(to, batch)));
+
             // Rule 121: meanwhile a stripe may have read the flags as they were, and kept its news.
             if !self.signal(host) || !signals.has_marks() {
                 break;
             }
         }
+
         self.deadline(host, cx.now)
             .filter(|at| *at < signals.tick_at())
             .inspect(|at| signals.plan_tick(Some(*at)))
@@ -214,14 +221,17 @@ impl Scheduler {
         for shard in shards {
             let instances = &mut self.kinds[kind].instances[usize::from(shard)];
             *instances = if begins { *instances + 1 } else { *instances - 1 };
+
             let is_hosted = *instances > 0;
             let stripe = host.config.stripe(shard);
             cx.permits().set_hosted(kind, shard, is_hosted);
             self.visit(host, stripe, |it| it.set_hosted(kind, shard, is_hosted, is_stand_in.then_some(begins)));
+
             if !begins {
                 self.end_shard(kind, shard, cx);
             }
         }
+
         if begins {
             self.kinds[kind].scanner.shard_started(cx.now);
         } else {
@@ -235,6 +245,7 @@ impl Scheduler {
             scanner.stop();
         }
         backlogs.retain(|address, _| instances[usize::from(address.shard)] > 0);
+
         let awake = cx.host.stripe(shard).awake(kind, shard);
         for address in awake.iter() {
             self.pass(address, Event::Tick, cx);
@@ -254,6 +265,7 @@ impl Scheduler {
         for stripe in cx.host.stripes.iter() {
             lock(stripe).shared.runners.clone_from(&runners);
         }
+
         let mut permits = cx.permits();
         permits.runners = runners;
         for kind in 0..self.kinds.len() {
@@ -265,6 +277,7 @@ impl Scheduler {
         let Kind { scanner, timers, .. } = &mut self.kinds[kind];
         let Ok(page) = page else { return scanner.failed(cx.now) };
         scanner.scanned(cx.now, &cx.host.config, &page);
+
         for Due(at_ms, id) in page {
             let address = Address::new(kind, id);
             timers.set(&address, Some(timers.get(&address).map_or(at_ms, |known| known.min(at_ms))));
@@ -277,6 +290,7 @@ impl Scheduler {
         if host.signals.tick_at() <= now {
             host.signals.plan_tick(None);
         }
+
         while let Some((_, stripe)) = earliest(&self.ticks).filter(|(at, _)| *at <= now) {
             let is_over_budget = self.is_over_budget(&host.config);
             self.visit(host, stripe, |it| it.tick(is_over_budget, cx));
@@ -299,6 +313,7 @@ impl Scheduler {
             let refusal = Refusal::new(Why::Overloaded, text);
             return cx.effects.push(Effect::Answer(id, Answer::Refused { refusal, perhaps: false }));
         }
+
         self.visit(host, config.stripe(address.shard), |it| it.wake(address, Some(request.is_brief), cx.effects));
         self.pass(address, Event::Call(Call::new(id, request, cx.now.time)), cx);
     }
@@ -324,6 +339,7 @@ impl Scheduler {
                 .iter()
                 .map(|kind| kind.timers.len() + kind.backlogs.len())
                 .sum::<usize>();
+
         loop {
             let budget = cx.host.config.budget;
             let usage = self.usage;
@@ -341,6 +357,7 @@ impl Scheduler {
         let host = cx.host;
         let Config { budget, sizes, .. } = &host.config;
         self.lacks_room = false;
+
         while let Some(address) = self.loading.pop_front() {
             if !host
                 .stripe(address.shard)
@@ -349,9 +366,11 @@ impl Scheduler {
             {
                 continue;
             }
+
             let guess = self.kinds[address.kind].record_guess;
             let may_reserve = self.usage.reserved < sizes.loading * sizes.record;
             reached!(Loading, if !may_reserve);
+
             let may_load = may_reserve && {
                 self.let_sleep(0, guess, cx);
                 self.usage.bytes + guess <= budget.bytes || self.usage.holders == 0
@@ -361,6 +380,7 @@ impl Scheduler {
                 self.lacks_room = may_reserve;
                 return self.loading.push_front(address);
             }
+
             let is_over_budget = self.is_over_budget(&host.config);
             self.visit(host, host.config.stripe(address.shard), |it| {
                 // Another thread may have passed the child an event meanwhile.
@@ -402,6 +422,7 @@ impl Scheduler {
                 .map(|(since_ms, child, name)| (since_ms, child.clone(), name, is_stopping(child)))
                 .collect()
         };
+
         let may_wake = |kind: usize| self.usage.may_wake(&self.kinds[kind].usage, config);
         // On a stopping node a child stays in the queue until it has moved, so that it can be referred to its new host.
         let has_moved = |child: &Address| {
@@ -452,6 +473,7 @@ impl Scheduler {
             if kind.scanner.deadline(now).is_none_or(|at| at > now.time) || !Self::may_scan(now, kind, config) {
                 continue;
             }
+
             let Some((until_ms, after)) = self.kinds[index].scanner.ask(now, config) else { continue };
             let shards = (0..=u8::MAX).filter(|shard| self.is_hosted(index, *shard)).collect();
             let space = config.kinds[index].space.clone();

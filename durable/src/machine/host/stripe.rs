@@ -80,6 +80,7 @@ impl Stripe {
     pub(super) fn new(index: usize, config: &Config, seed: [u8; 32]) -> Self {
         let mut random = ChaCha12Rng::from_seed(seed);
         random.set_stream(index as u64);
+
         let shards = |_| (0..config.shards_of_stripe()).map(|_| Shard::default()).collect();
         let shared = Shared {
             config: config.clone(),
@@ -91,6 +92,7 @@ impl Stripe {
             writes: Batcher::new(),
             needs_scheduler: false,
         };
+
         Self {
             index,
             shared,
@@ -145,6 +147,7 @@ impl Stripe {
             child.is_brief &= is_brief.unwrap_or(true);
             return;
         }
+
         let mut child = Box::new(Child::new(&self.shared.config));
         child.is_brief = is_brief.unwrap_or(false);
         self.account(address.kind, Usage::default(), Usage::of(&child));
@@ -164,6 +167,7 @@ impl Stripe {
         let is_hosted = shard.is_hosted;
         let stands_in = shard.has_stand_in;
         let Some(child) = shard.children.get_mut(&address.id) else { return };
+
         let before = Usage::of(child);
         let wanted_room = child.wants_room();
         let mut step = Step {
@@ -178,28 +182,35 @@ impl Stripe {
             answered_bytes: 0,
             turns: Vec::new(),
         };
+
         child.step(event, &mut step);
         (cx.while_locked)(&mut cx.effects[first_effect..]);
         // The referral of a child that has moved waits until the child is settled.
         self.shared.needs_scheduler |= !is_hosted;
+
         let config = &self.shared.config;
         if child.wants_room() && !wanted_room {
             self.loading.push(address.clone());
         }
+
         if let Some((due_ms, backlog)) = child.take_due() {
             let due_ms = due_ms.filter(|at_ms| is_hosted && *at_ms <= horizon_ms(config, now));
             self.schedules
                 .push(Schedule { address: address.clone(), due_ms, backlog, is_hosted });
         }
+
         let deadline = child.deadline();
         self.ticks.set(address, &mut child.ticks_at, deadline);
+
         let is_idle = child.is_idle();
         let is_kept = is_hosted && child.is_loaded() && !child.is_brief;
         let stays = if is_kept { config.kinds[address.kind].idle } else { Duration::ZERO };
         self.idle.set(address, &mut child.sleeps_at, is_idle.then(|| now.time + stays));
+
         if child.is_idle() {
             child.shrink();
         }
+
         let after = Usage::of(child);
         self.account(address.kind, before, after);
     }
@@ -233,11 +244,13 @@ impl Stripe {
         if !std::mem::replace(&mut self.is_marked, true) {
             signals.mark(self.index);
         }
+
         let Shared { config, reads, fetches, writes, needs_scheduler, .. } = &self.shared;
         let total = &self.total;
         if signals.is_tight.get() || total.current.has_outgrown(&total.reported, config) {
             return Urgency::Now;
         }
+
         let requests = [reads.len(), fetches.len(), writes.len()];
         let may_send = requests
             .into_iter()
@@ -252,6 +265,7 @@ impl Stripe {
         if may_send || is_unplanned || has_work || *needs_scheduler || total.current.has_other_slots(&total.reported) {
             return Urgency::AfterStep;
         }
+
         Urgency::Later
     }
 
@@ -262,6 +276,7 @@ impl Stripe {
             let Tally { current, reported } = &mut self.kinds[kind];
             report(kind, std::mem::replace(reported, *current), *current);
         }
+
         self.total.reported = self.total.current;
         self.is_marked = false;
         self.shared.needs_scheduler = false;

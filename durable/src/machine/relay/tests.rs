@@ -19,6 +19,7 @@ fn relay(page: usize) -> Relay {
         handles_rejections: false,
         activities: Vec::new(),
     };
+
     let kinds = vec![kind("j", Some(2)), kind("k", None)];
     let sizes = Sizes { page, ..Sizes::REAL };
     Relay::new(Config {
@@ -62,9 +63,11 @@ fn neither_failing_children_nor_a_full_kind_hide_the_others() {
     let mut relay = relay(2);
     assert!(begun(&mut relay, &[first("j", "a", 1, 2_000), first("j", "b", 1, 2_000)]).is_empty());
     assert_eq!((relay.cursors()[0].1.as_str(), relay.pause(NOW.time)), ("b", SHORTEST_PAUSE));
+
     let firsts = [first("j", "c", KIND_BYTES, 0), first("j", "d", 1, 0), first("k", "e", 1, 0)];
     assert_eq!(begun(&mut relay, &firsts), ["c", "e"]);
     assert_eq!(relay.cursors()[0].1, "c");
+
     relay.ended(&(0, "c".to_owned()));
     assert_eq!(begun(&mut relay, &firsts[1..2]), ["d"]);
     assert_eq!(relay.cursors()[0].1, "");
@@ -106,6 +109,7 @@ fn only_a_message_that_is_at_fault_is_parked() {
 #[test]
 fn an_undecodable_message_waits_as_long_as_a_message_from_a_child() {
     const DAY: u64 = 24 * 60;
+
     let fates = [Fate::Undecodable(String::new())];
     for (kind, attempts, minutes, parks) in
         [(0, 20, 59, false), (0, 20, 60, true), (0, 0, DAY, true), (1, 20, 14 * DAY, false), (1, 20, 15 * DAY, true)]
@@ -123,8 +127,10 @@ fn only_a_rejection_is_dropped_and_only_after_a_recent_count() {
     let mut relay = relay(9);
     let begins = [Fate::Taken, rejected(), rejected()].map(|fate| relay.begins_count(NOW.time, &[fate]));
     assert_eq!(begins, [false, true, false]);
+
     let backlog = |kind: &str, parked| InboxBacklog { kind: kind.to_owned(), parked, ..InboxBacklog::default() };
     relay.counted(NOW.time, &[backlog("j", 100_000), backlog("k", 99_999)]);
+
     let drops = |(kind, seconds, fate)| {
         let now = Now { time: NOW.time + Duration::from_secs(seconds), ..NOW };
         matches!(relay.judge(now, kind, &[InboxMessage::default()], &[fate]), Some(InboxChange::Drop(_)))

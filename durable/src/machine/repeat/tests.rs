@@ -46,6 +46,7 @@ fn fail(timeout: Duration, maintenance: Option<Maintenance>, refusals: &[(Why, b
         };
         node = Node(node.0 + pause, maintenance);
     };
+
     (error, node.0.since(Time::ZERO))
 }
 

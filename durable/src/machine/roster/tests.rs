@@ -12,6 +12,7 @@ fn view(members: &str, is_locked: bool) -> View {
         let is_failing = word.contains(":failing");
         (node(&word[..1]), Seat { weight, share: 0, is_upgraded, is_failing })
     };
+
     View { seats: members.split(' ').map(seat).collect(), is_locked }
 }
 

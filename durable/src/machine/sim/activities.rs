@@ -96,6 +96,7 @@ impl World {
         let Some((boot, address, mut offer)) = self.running.remove(&attempt) else { return };
         let Some(node) = self.nodes.get(&boot) else { return };
         offer.attempted.skips_pause = node.is_stopping;
+
         if !offer.attempted.is_interrupted {
             self.ledger.attempt_ended(&offer.launch);
         }
@@ -108,6 +109,7 @@ impl World {
             let pause = (self.now + HOUR - offer.until) / 2;
             return self.after(pause, move |world| world.offer(boot, address, offer));
         }
+
         let Launch { attempt, permit, .. } = offer.launch;
         self.nodes
             .entry(boot)

@@ -50,6 +50,7 @@ impl World {
             parts.extend(self.snapshot(&address).map(|part| (address, part.encode())));
             self.pass(SECOND / 2);
         }
+
         (Backup { parts, ledger }, digest)
     }
 
@@ -62,11 +63,13 @@ impl World {
             let is_paused = self.nodes.keys().all(|boot| self.maintenance(*boot).is_some());
             check!("restore", is_paused, "a node resumes on half a restore");
         }
+
         for address in &self.setting.children {
             let record = self.store.record(&self.setting.config.key(address)).unwrap_or_default();
             self.ledger.check_restored(address, &record, &backup.ledger);
             self.ledger.restore_child(self.now, address, &backup.ledger);
         }
+
         self.ledger.restore_letters(&backup.ledger);
         self.resume();
     }
@@ -107,6 +110,7 @@ impl World {
                 .unwrap(),
             None => vec![terms.erase(present, random)],
         };
+
         for (row, puts, index) in steps {
             let expected = self.store.version(&key);
             let version = Version(self.random.random());
@@ -126,6 +130,7 @@ impl World {
         let mut rows = Vec::new();
         let mut start = Mark::first(self.store.version(&key)?);
         terms.sizes.record = self.pick(&[40, 400]);
+
         loop {
             let (version, whole) = self.store.version(&key).zip(self.snapshot(address))?;
             let mut collector = Collector::new(terms, (version, whole.head()?), start)?;
@@ -134,8 +139,10 @@ impl World {
                 collector = collector.with(&read, self.store.read(&read))?;
                 self.pass(self.weather.store_latency);
             }
+
             let part = collector.finish();
             rows.extend(part.rows);
+
             let End::More(mark) = part.end else {
                 check!(
                     "export",
@@ -144,6 +151,7 @@ impl World {
                 );
                 return Some(());
             };
+
             start = mark;
         }
     }
@@ -153,6 +161,7 @@ impl World {
         let key = self.setting.config.key(address);
         let (head, version) = self.store.record(&key).zip(self.store.version(&key))?;
         let mut rows = Vec::new();
+
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let read = |select| RowRead { key: key.clone(), select, limit: usize::MAX, value_bytes: Some(usize::MAX) };
@@ -163,6 +172,7 @@ impl World {
             rows.extend(entries.filter_map(|entry| head.exported(entry)));
             next = after(&from, None);
         }
+
         let end = End::Head(head.into(), rows.len() as u64);
         Some(Part { start: Mark::first(version), rows, end })
     }

@@ -56,6 +56,7 @@ const BREACHES: &[(&str, Breach)] = &[
             first: (0, Bytes::new()),
             batch: Batch::default(),
         };
+
         let receipt = Receipt { applied: 0, stop: Some((Stop::Refused, "full".to_owned())), reply: None };
         for _ in 0..5 {
             it.world.ledger.receipt(&delivery, &receipt);
@@ -179,6 +180,7 @@ fn the_same_steps_pass_without_a_breach() {
         .store_attempt()
         .begin_attempt()
         .put_key();
+
     forger.world.ledger.took_effect(1, Some(&"output".into()));
     forger.handle(Ok("output".into()));
     assert!(forger.world.export(&address("a")).is_some());
@@ -208,6 +210,7 @@ impl Forger {
         setting.has_rows = true;
         setting.has_wrong_clocks = false;
         setting.is_held_back = false;
+
         setting.config.sizes.record = 6_000;
         setting.config.sizes.queues = 1_000;
         setting.config.kinds[0].activities = POLICIES.into();
@@ -215,6 +218,7 @@ impl Forger {
         world.ledger = Ledger::new(setting);
         world.weather.store_latency = 2;
         world.message(Script::default());
+
         let head = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
         Self { world, head, turns: Vec::new() }
     }
@@ -233,6 +237,7 @@ impl Forger {
         for order in orders.iter() {
             self.head.apply(order.clone(), EPOCH_MS, || 1);
         }
+
         self.turns.push(Applied {
             cause,
             before: None,
@@ -241,6 +246,7 @@ impl Forger {
             reply: Some(Bytes::new()),
             kept_until_ms: 0,
         });
+
         self
     }
 

@@ -92,9 +92,11 @@ impl Data {
             Select::Descending(from, to) => (from..to).contains(&key) && last.is_none_or(|last| key >= last),
             Select::Expiring => false,
         });
+
         if matches!(select, Select::Descending(..)) {
             rows.reverse();
         }
+
         rows
     }
 }
@@ -171,6 +173,7 @@ impl World {
                 return Select::Keys(keys);
             }
         };
+
         if self.chance(50) {
             Select::Ascending(from, to)
         } else {
@@ -188,6 +191,7 @@ impl World {
                 world.input(boot, Input::Ran(address, ran));
             });
         };
+
         let lookup = Lookup { ticket: self.unique(), select, limit: self.draw(2..=8) as usize };
         self.lookups.insert(lookup.ticket, callback);
         self.after(0, move |world| world.input(boot, Input::Lookup(address, lookup)));
@@ -214,6 +218,7 @@ impl World {
             let times = if script.panics > HOPELESS { 8 } else { 1 };
             return Ran::Failed("it has panicked or hung, as its script says. ".repeat(times));
         }
+
         let next = self.ledger.data.len() as Stamp;
         let wall_ms = self.clock(boot).wall_ms;
         let mut orders = Vec::new();
@@ -231,6 +236,7 @@ impl World {
             Work::Report(sent) if self.chance(30) => orders.push(Order::DropMessage(sent.number)),
             _ => {}
         }
+
         for (to, handler) in script.sends {
             let kind = self.setting.config.kinds[to.kind].name.into();
             orders.push(Order::Send { kind, id: to.id.clone(), message: self.message(handler) });
@@ -238,18 +244,22 @@ impl World {
                 orders.push(self.ask(&to, wall_ms, script.awaits_all));
             }
         }
+
         if script.cancels {
             orders.extend(self.ledger.activity_keys(&address).into_iter().map(Order::Cancel));
         }
         orders.extend(script.runs.into_iter().map(|handler| self.activity(handler, wall_ms)));
+
         if let Some((span, script)) = script.alarm {
             let name = format!("{:06}", stamp(&self.message(*script))).into();
             orders.push(Order::SetAlarm { name, at_ms: wall_ms + span });
         }
+
         orders.extend(script.resets.map(|(name, span)| match span {
             Some(span) => Order::SetAlarm { name, at_ms: wall_ms + span },
             None => Order::CancelAlarm(name),
         }));
+
         let kind = self.setting.config.kinds[address.kind].clone();
         let payload = stamped(next, script.bytes);
         if script.publishes {
@@ -258,11 +268,13 @@ impl World {
         }
         orders.extend(script.deletes.then_some(Order::Delete));
         orders.extend(self.index_order(boot, &address, next));
+
         let mut data = self.ledger.data[state as usize].clone();
         if kind.uses_rows {
             let value = self.metered(boot, &address, &payload);
             self.change_rows(&mut data, &value, &mut orders);
         }
+
         self.ledger.data.push(data);
         Ran::Done {
             state: Some(State { version: 0, bytes: stamped(next, script.bytes + script.state_bytes) }),
@@ -280,6 +292,7 @@ impl World {
             Some(value) => data.rows.insert(key.clone(), stamp(value)),
             None => data.rows.remove(&key),
         };
+
         orders.push(Order::Row { key, value });
         if appends {
             let next = data.log.end + 1;
@@ -288,6 +301,7 @@ impl World {
             } else {
                 data.log.start
             };
+
             for number in data.log.start..first {
                 data.rows.remove(&log_key("log", number));
             }

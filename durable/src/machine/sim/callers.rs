@@ -108,12 +108,14 @@ impl World {
         if !self.nodes.contains_key(&errand.from) {
             return;
         }
+
         let window = match errand.repeat.next(&OnNode(self, errand.from)) {
             Next::Attempt(window) => window,
             Next::Wait(span) => return self.attempt_after(span, errand),
             // The node's step may have further effects, which precede its next input.
             Next::Fail(error) => return self.after(0, |world| world.conclude(errand, Err(error))),
         };
+
         let id = self.unique();
         let kind = errand.to.kind;
         let request = window.stamp(&errand.request);
@@ -121,6 +123,7 @@ impl World {
             self.after(latency, move |world| world.input(holder, Input::Call(kind, id, request)));
         }
         self.attempts.insert(id, errand);
+
         let timeout = Answer::Refused { refusal: Refusal::new(Why::Expired, "no answer"), perhaps: true };
         self.after(millis(window.limit), move |world| world.answered(id, timeout));
     }

@@ -67,12 +67,14 @@ impl World {
         for _ in 0..7 {
             self.ledger.disturbed(self.now + MINUTE);
             self.pass(millis(SETTLING));
+
             // A real restore may begin to write after the first of these spans.
             for (boot, node) in &self.nodes {
                 check!("restore", node.deliveries == 0, "a delivery of node {boot} could arrive after a restore");
             }
             self.change_control(|control| control.hold_maintenance(token, Maintenance::Backup));
         }
+
         Held::new(token, self.kind_names(), Vec::new(), Bytes::new(), true)
     }
 }
@@ -147,9 +149,11 @@ impl Restorer<DurableError> for Restoring<'_, '_> {
             if world.chance(3) {
                 return ready(Err(DurableError::new(ErrorKind::Closed, "the operator's connection breaks")));
             }
+
             tally.sent(kind, address.id.as_str());
             tally.answered(kind, 1, 0, &[""; 0]);
         }
+
         ready(Ok(tally))
     }
 

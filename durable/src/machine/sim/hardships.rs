@@ -44,8 +44,10 @@ impl World {
                 ],
                 ..Script::default()
             };
+
             world.run_script(&hot, None, script);
         });
+
         10 * SECOND
     }
 
@@ -62,10 +64,12 @@ impl World {
             .take(7)
             .cloned()
             .collect();
+
         for to in others {
             let sends = vec![(to, Script { takes: 3 * SECOND, reply_bytes, ..Script::default() })];
             self.run_script(&asker, None, Script { sends, awaits_all: true, ..Script::default() });
         }
+
         self.after(2 * SECOND, move |world| world.weather.unwritable = Some(asker));
         self.after(12 * SECOND, |world| world.weather.unwritable = None);
         12 * SECOND
@@ -81,6 +85,7 @@ impl World {
             let sends = vec![(hot.clone(), Script { bytes, sends, ..Script::default() })];
             world.run_script(&from, None, Script { sends, ..Script::default() });
         });
+
         10 * SECOND
     }
 
@@ -95,16 +100,19 @@ impl World {
         for child in stricken.iter() {
             self.ledger.strike(child, self.now + 15 * MINUTE);
         }
+
         match is_vacant {
             true => self.place(group.into(), Vec::new()),
             false => self.weather.unwritable = Some(victim.clone()),
         }
+
         self.scatter(25, MINUTE, |world| {
             let to = world.any_child();
             let script = world.draw_script(&to, 2);
             world.run_script(&to, None, script);
         });
         self.pass(8 * MINUTE);
+
         let before: Vec<_> = spared.iter().map(|child| self.ledger.answered_queries(child)).collect();
         for _ in 0..6 {
             for (child, before) in spared.iter().zip(&before) {
@@ -115,6 +123,7 @@ impl World {
             }
             self.pass(20 * SECOND);
         }
+
         let silent = spared
             .iter()
             .zip(before)
@@ -122,6 +131,7 @@ impl World {
         check!("progress", silent.is_none(), "{silent:?} answers no query while {victim:?} has a fault");
         self.weather.unwritable = None;
         self.move_group(group.into(), 1);
+
         for child in stricken.iter() {
             self.ledger.strike(child, self.now + MINUTE);
         }

@@ -42,6 +42,7 @@ impl World {
             let is_outdated = |head: &Record| head.index.as_ref().is_none_or(|index| index.version() != LATEST);
             let Some(head) = self.store.record(&key).filter(|head| is_enabled && is_outdated(head)) else { continue };
             let Some(index) = head.state.as_ref().map(|state| index(LATEST, stamp(&state.bytes))) else { continue };
+
             let row = Record { index: Some(index.clone()), ..head }.row(true, 0);
             let head = Write {
                 expected: self.store.version(&key),
@@ -49,6 +50,7 @@ impl World {
                 version: Version(self.random.random()),
                 row,
             };
+
             let delay = self.draw(0..=SECOND);
             self.after(delay, move |world| _ = world.store.write(&RowWrite { index: Some(index), ..head.into() }));
         }
@@ -59,6 +61,7 @@ impl World {
         if config.kinds[kind].index_version == 0 {
             return;
         }
+
         let mut scan = Vec::new();
         let mut is_outdated = false;
         for address in self.setting.children.iter().filter(|address| address.kind == kind) {
@@ -69,6 +72,7 @@ impl World {
             is_outdated |= derived.as_ref().is_none_or(|index| index.version() != LATEST);
             scan.extend(derived.map(|index| Hit { id: address.id.clone(), values: index.values().clone() }));
         }
+
         scan.sort_by_key(|hit| (hit.values["n"].clone(), hit.id.clone()));
         let mut next = Some(Search::range("n", 0..).limit(scan.len() / 2 + 1).partial());
         let mut found = Vec::new();

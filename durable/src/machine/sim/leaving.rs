@@ -15,6 +15,7 @@ impl World {
             .cut_off
             .filter(|(_, until)| self.now < *until)
             .map(|(node, _)| node);
+
         let is_seen = |other: &Boot| *other == boot || cut_off.is_none_or(|node| node != boot && node != *other);
         let stopping = (0..self.setting.config.kinds.len()).filter(|_| node.is_stopping).collect();
         let alive = self.nodes.keys().copied().filter(is_seen).collect();
@@ -29,6 +30,7 @@ impl World {
     pub(super) fn leave(&mut self, boot: Boot) {
         self.nodes.entry(boot).and_modify(|node| node.is_stopping = true);
         self.show_runners(boot);
+
         let moves_after = self.pick(&[1, 300, 2 * SECOND, 6 * SECOND, MINUTE]);
         let timeout = self.pick(&[3 * SECOND, 10 * SECOND]);
         self.scatter(4, timeout, |world| {
@@ -36,6 +38,7 @@ impl World {
             let runs = vec![Script::default(); 2];
             world.run_script(&child, None, Script { runs, ..Script::default() });
         });
+
         self.after(moves_after, move |world| {
             let Some((&taker, _)) = world.nodes.iter().find(|(_, node)| !node.is_stopping) else { return };
             for group in 0..GROUPS.len() {
@@ -44,6 +47,7 @@ impl World {
                 }
             }
         });
+
         self.after(timeout, move |world| {
             let interrupted: Vec<_> = world.running.iter().filter(|(_, it)| it.0 == boot).map(|(id, _)| *id).collect();
             for attempt in interrupted {
@@ -55,10 +59,12 @@ impl World {
                 world.end_attempt(attempt);
             }
         });
+
         self.after(timeout + SECOND / 2, move |world| {
             world.nodes.entry(boot).and_modify(|node| node.is_ending = true);
             world.show_runners(boot);
         });
+
         let ends_after = self.pick(&[timeout + SECOND, 13 * SECOND]);
         self.after(ends_after, move |world| {
             if world.nodes.contains_key(&boot) {

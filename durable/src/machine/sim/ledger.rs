@@ -217,13 +217,16 @@ impl Ledger {
     pub(super) fn asked(&mut self, now: u64, to: &Address, op: &Op) -> Asked {
         let child = self.child(to);
         let Some(key) = op.key() else { return Asked::Query(child.states.len() - 1) };
+
         let script = if let Op::Call { message, .. } = op { stamp(message) } else { 0 };
         child
             .calls
             .insert((CallName::of(key), script), Call { began: now, ..Call::default() });
+
         if let CallKey::Numbered { caller, .. } = key {
             child.callers.insert(*caller);
         }
+
         Asked::Call(CallName::of(key), script)
     }
 
@@ -316,6 +319,7 @@ impl Ledger {
             let is_in_head = record.keys.find(&call_key(&name)).is_some();
             check!("keys", is_in_head || !is_kept(key), "{at:?} forgets {name:?} early");
         }
+
         for turn in &self.writes[&write.head.version].0 {
             let (Cause::Call(name, _) | Cause::Send(name, _)) = &turn.cause else { continue };
             let key = rows::call_key(&call_key(name));
@@ -393,10 +397,12 @@ impl Ledger {
         let [before, after] = [&turn.before, &turn.after].map(|state| state.as_deref().map_or(0, stamp));
         check!("linear", child.states.last() == Some(&before), "{address:?} runs {:?} on an old state", turn.cause);
         child.states.push(after);
+
         match &turn.cause {
             Cause::Call(name, message) => {
                 let call = child.calls.get_mut(&(name.clone(), stamp(message))).unwrap();
                 check!("linear", !call.is_denied, "{name:?} takes effect on {address:?} after it was denied");
+
                 let is_erased = matches!(name, CallName::Named(_)) && child.erased.remove(name);
                 let (replies, since) = child.replies.entry(name.clone()).or_default();
                 let is_new = replies.is_empty() || is_erased;
@@ -410,8 +416,10 @@ impl Ledger {
                 if letter.is_void {
                     return;
                 }
+
                 check!("loss", letter.to == *address && letter.script == stamp(message), "{letter:?} has changed");
                 check!("once", !letter.has_effect && !letter.has_failed, "{letter:?} takes effect");
+
                 let mut earlier = self.letters.range((sender, 0)..(sender, number)).map(|(_, letter)| letter);
                 let passed = earlier.find(|it| it.to == *address && !(it.has_effect || it.is_given_up || it.is_void));
                 check!("order", passed.is_none(), "{letter:?} passes {passed:?}");
@@ -464,6 +472,7 @@ impl Ledger {
                     is_void,
                     crowded_out,
                 };
+
                 self.letters.insert(*next, letter);
                 self.child(address).outbox.insert(*next);
                 next.1 += 1;
@@ -482,10 +491,12 @@ impl Ledger {
         let parked = parked(record, table);
         check!("loss", parked.len() as u64 == record.outbox.parked_len(), "{address:?} miscounts parked messages");
         self.check_bound(address, &parked, &record.outbox.parked);
+
         let shown = record.outbox.backlog().parked_since_ms;
         let oldest = parked.values().map(|it| it.since_ms).min();
         let is_shown = shown.is_some() == oldest.is_some() && shown <= oldest;
         check!("loss", is_shown, "{address:?} shows parked messages since {shown:?}, not {oldest:?}");
+
         let firsts = record.outbox.firsts().map(|(_, sent)| (sent, false, self.address_of(&sent.to)));
         let unreported = parked
             .values()
@@ -500,6 +511,7 @@ impl Ledger {
                 .waiting
                 .insert(key, (before.get(&key).map_or(now, |(since, _)| *since), runs_on));
         }
+
         child.outbox.retain(|key| {
             let letter = self.letters.get_mut(key).unwrap();
             if let Some(sent) = parked.get(&key.1) {
@@ -512,6 +524,7 @@ impl Ledger {
                 );
                 return true;
             }
+
             let is_unsent = record.outbox.messages.contains_key(&key.1);
             let is_done = letter.is_void || letter.has_effect && !letter.is_given_up;
             check!("loss", is_unsent || is_done, "{address:?} loses {letter:?}");
@@ -550,6 +563,7 @@ impl Ledger {
                 it.is_restored = true;
             });
         }
+
         let child = self.child(address);
         child.states.extend(states.last());
         child.erased.extend(backup.children[address].erased.iter().cloned());
@@ -559,6 +573,7 @@ impl Ledger {
         child.outbox = outbox;
         child.alarms = alarms;
         child.waiting = waiting;
+
         for it in self.letters.values_mut() {
             it.is_void |= it.from == *address || it.to == *address;
         }

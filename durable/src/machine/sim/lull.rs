@@ -36,6 +36,7 @@ impl World {
         } else {
             0
         };
+
         for address in children {
             let due_ms = self.store.heads.get(&config.key(address)).and_then(|(_, row)| row.due_ms);
             let (Some(due_ms), [holder]) = (due_ms, &self.holders[usize::from(address.shard / 64)][..]) else {
@@ -61,6 +62,7 @@ impl World {
                     "node {boot} runs {running} of {taken} {name}, {queued} wait"
                 );
             }
+
             for (index, kind) in self.setting.config.kinds.iter().enumerate() {
                 let gauges = node.host.gauges(self.clock(*boot), index);
                 let may_be_awake = lull <= millis(kind.idle) + SHORTEST + DEFERRAL;

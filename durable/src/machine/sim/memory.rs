@@ -65,11 +65,13 @@ impl Memory {
                 self.waiting_bytes -= self.unanswered.remove(id).expect("a call is answered twice");
             }
         }
+
         let Config { budget, sizes, .. } = config;
         let waiting = self.waiting_bytes;
         check!("memory", waiting <= budget.waiting_bytes + 2 * sizes.record, "calls of {waiting} bytes wait");
         let gauges = (0..config.kinds.len()).map(|kind| host.gauges(now, kind));
         let (awake, bytes) = gauges.fold((0, 0), |(awake, bytes), it| (awake + it.awake, bytes + it.bytes));
+
         // Scheduled work wakes children beyond the budget, and each child may grow by one turn and one read.
         check!("memory", awake <= budget.children + sizes.alarms, "{awake} children are awake under {budget:?}");
         let slack = sizes.alarms * CHILD_BYTES + awake * (sizes.record + sizes.rows);

@@ -52,6 +52,7 @@ impl World {
         if self.setting.is_held_back || self.now < self.weather.no_writes_until {
             return;
         }
+
         let name = self.pick(&POLICIES).name;
         let rate = self.pick(&[None, Some(Rate::per_second(1)), Some(Rate::per_second(7))]);
         let limits = Limits {
@@ -96,6 +97,7 @@ impl World {
             running <= pace.concurrency().max(pace.earlier),
             "node {boot} runs {running} {name}: {pace:?}"
         );
+
         let Some(rate) = pace.limits.rate else { return };
         pace.began.push(self.now);
         for (count, first) in (1..=32_u64).zip(pace.began.iter().rev()) {
@@ -116,6 +118,7 @@ impl World {
             names.partition(|name| matches!(Name::of(name), Some(Name::Caller(_))));
         rows.retain(|name| matches!(Name::of(name), Some(Name::Named(_))));
         rows.truncate(3);
+
         if !callers.is_empty() {
             rows.push(self.pick(&callers));
         }

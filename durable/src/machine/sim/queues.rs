@@ -35,6 +35,7 @@ impl World {
         self.pass(20 * SECOND);
         let is_calm = self.ledger.is_drained();
         self.swell(hot, other);
+
         for _ in 0..if is_calm { 30 } else { 2 } {
             self.pass(30 * SECOND);
             if self.ledger.is_drained() || self.has_rejections && self.ledger.awaits_only_an_operator() {
@@ -53,6 +54,7 @@ impl World {
             let cancels = world.chance(15);
             world.run_script(&hot, None, Script { sends, asks: true, runs, cancels, ..Script::default() });
         });
+
         10 * SECOND
     }
 }

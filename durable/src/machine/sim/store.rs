@@ -87,6 +87,7 @@ impl World {
         for put in writes.iter_mut().flat_map(|write| &mut write.puts) {
             put.value = Bytes::copy_from_slice(&put.value);
         }
+
         let latency = self.store_latency();
         self.after(latency, move |world| {
             let until = world.weather.no_writes_until;
@@ -106,6 +107,7 @@ impl World {
         if self.weather.unwritable.as_ref() == Some(&address) {
             return Written::Unknown(down());
         }
+
         if !self.chance(self.weather.store_faults) {
             return if self.land(&address, &write) {
                 Written::Done
@@ -113,16 +115,19 @@ impl World {
                 Written::Conflict
             };
         }
+
         if self.chance(40) {
             self.land(&address, &write);
         }
         if self.chance(30) {
             return Written::Conflict;
         }
+
         if self.chance(50) {
             let delay = self.draw(1..=15 * SECOND);
             self.after(delay, move |world| _ = world.land(&address, &write));
         }
+
         Written::Unknown(down())
     }
 
@@ -145,6 +150,7 @@ impl World {
         if self.store.version(key) != write.head.expected {
             return false;
         }
+
         let record = write
             .head
             .row
@@ -152,12 +158,14 @@ impl World {
             .map(|row| Record::decode(&row.body).unwrap())
             .unwrap_or_default();
         self.trace(|| format!("the store has {address:?}: {record:?}"));
+
         let latest_ms = self
             .nodes
             .keys()
             .map(|boot| self.clock(*boot).wall_ms)
             .max()
             .unwrap_or(u64::MAX);
+
         let rows = self.store.rows.entry(key.clone()).or_default();
         self.ledger
             .check_keys(address, write, &record, rows, latest_ms.max(EPOCH_MS + self.now));

@@ -76,6 +76,7 @@ impl Setting {
             handles_rejections: name == "b",
             activities: POLICIES.map(|policy| Policy { has_notices: name != "a", ..policy }).into(),
         });
+
         let kinds: Vec<_> = kinds.collect();
         let sizes = Sizes {
             shards_together: 64,
@@ -107,6 +108,7 @@ impl Setting {
             bytes: pick(&[4, 8, 100]) * (CHILD_BYTES + sizes.record),
             waiting_bytes: pick(&[6_000, 100_000]),
         };
+
         let profile = Profile { batches: pick(&[1, 2]), batch_len: pick(&[1, 4, 256]), ..Profile::default() };
         let address = |index| Address::new(index % kinds.len(), ChildId::new(format!("c{index}")).unwrap());
         let children = (0..pick(&[3, 8, 20])).map(address).collect();
@@ -139,6 +141,7 @@ impl World {
     pub(super) fn live(&mut self) {
         self.trace(|| format!("{:?}", self.setting.config));
         self.restart(10 * SECOND);
+
         let mut backup = None;
         let chapters = self.draw(2..=4);
         for chapter in 0..chapters + u64::from(self.gathers_replies) {
@@ -146,12 +149,14 @@ impl World {
                 self.begin_work();
                 backup = Some(self.back_up());
             }
+
             if chapter < chapters || self.setting.is_held_back {
                 self.burst();
             } else {
                 let span = self.gather_replies();
                 self.bad_weather(span);
             }
+
             self.operate(50, 10);
             self.pass(20 * SECOND);
             match &backup {
@@ -162,6 +167,7 @@ impl World {
                 Some(backup) if self.chance(50) => self.replace_sender(backup),
                 _ => {}
             }
+
             if self.chance(30) {
                 self.export_at_work();
             }
@@ -179,6 +185,7 @@ impl World {
             let sends = vec![(to.clone(), self.draw_script(&to, 2))];
             self.run_script(&from, None, Script { sends, ..Script::default() });
         }
+
         self.ledger.disturbed(self.now + MINUTE);
         let span = self.draw(1..=8 * self.weather.store_latency.max(5));
         self.pass(span);
@@ -193,6 +200,7 @@ impl World {
             let name = world.draw(0..=30);
             world.run_script(&called, Some(name), Script::default());
         });
+
         for _ in 0..5 {
             self.pass(span / 5);
             self.export(&child);
@@ -217,6 +225,7 @@ impl World {
         for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.crash(boot);
         }
+
         self.setting.config.profile.scan_every = Duration::from_millis(scan_every);
         // A child without a timer does one piece of work for each scan. Rare scans only serve to save events.
         self.setting.config.sizes.timer_pages = if scan_every > 10 * SECOND {
@@ -224,6 +233,7 @@ impl World {
         } else {
             self.setting.timer_pages
         };
+
         for _ in 0..self.setting.nodes {
             _ = self.start_node(0);
         }
@@ -248,6 +258,7 @@ impl World {
         let hot = self.any_child();
         let other = self.any_child();
         self.weather.store_latency = self.pick(&[2, 20, 200]);
+
         let may_spill = self.setting.has_rows && !self.setting.is_held_back;
         let span = match self.draw(0..=19) {
             0 => return self.drip(hot, other),
@@ -289,6 +300,7 @@ impl World {
                 }
             }
         });
+
         span
     }
 
@@ -312,6 +324,7 @@ impl World {
         self.ledger.disturbed(self.now + MINUTE);
         call_all(self);
         self.pass(10 * SECOND);
+
         let clean_at = self.store.record(&key).and_then(|record| record.rows.clean_at_ms).unwrap_or(0);
         let wait = clean_at.saturating_sub(EPOCH_MS + self.now).min(3 * MINUTE);
         self.pass(wait);
@@ -357,6 +370,7 @@ impl World {
             self.pick(&[Script { takes: 16 * SECOND, ..Script::default() }, Script { panics: 1, ..Script::default() }]);
         let elsewhere = self.any_child();
         self.run_script(&from, None, Script { sends: vec![(to, first)], ..Script::default() });
+
         for step in 1..=90 {
             let from = from.clone();
             let sends = vec![(elsewhere.clone(), Script::default())];
@@ -403,22 +417,26 @@ impl World {
             deletes: self.chance(2),
             ..Script::default()
         };
+
         if depth > 0 && self.chance(35) {
             let to = if self.chance(20) { child.clone() } else { self.any_child() };
             script.sends = (0..self.draw(1..=3))
                 .map(|_| (to.clone(), self.draw_script(&to, depth - 1)))
                 .collect();
         }
+
         if depth > 0 && self.chance(10) {
             let span = self.pick(&[0, 3 * SECOND, MINUTE, 5 * HOUR]);
             script.alarm = Some((span, self.draw_script(child, depth - 1).into()));
         }
+
         if self.setting.has_requests {
             script.asks = self.chance(70);
             script.cancels = self.chance(10);
             let runs = if depth > 0 { self.pick(&[0, 0, 1, 2]) } else { 0 };
             script.runs = (0..runs).map(|_| self.draw_script(child, depth - 1)).collect();
         }
+
         script
     }
 
@@ -428,6 +446,7 @@ impl World {
         self.ledger.disturbed(self.now + span + MINUTE);
         (self.weather.store_faults, self.weather.network_faults) = (self.pick(&[0, 3, 20]), self.pick(&[0, 0, 10]));
         self.reindex();
+
         let faults = self.draw(0..=4);
         self.scatter(faults, span - 14 * SECOND, Self::fault);
         self.steer_activities(span - 14 * SECOND);
@@ -437,9 +456,11 @@ impl World {
         self.weather.network_faults = 0;
         self.weather.no_reads_until = 0;
         self.weather.no_writes_until = 0;
+
         for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.set_clock(boot, 0);
         }
+
         for group in 0..GROUPS.len() {
             if self.holders[group].len() != 1 {
                 self.move_group(group, 1);
@@ -477,6 +498,7 @@ impl World {
         self.crash(boot);
         let boot = self.start_node(0);
         self.set_clock(boot, skew_ms);
+
         for group in 0..GROUPS.len() {
             if self.holders[group].is_empty() {
                 self.move_group(group, 1);
@@ -519,12 +541,14 @@ impl World {
             let scan_every = self.pick(&[10 * SECOND, 5 * MINUTE, HOUR]);
             self.restart(scan_every);
         }
+
         let scan_every = millis(self.setting.config.profile.scan_every);
         match self.draw(0..=5) {
             0 => {
                 for boot in self.nodes.keys().copied().collect::<Vec<_>>() {
                     self.crash(boot);
                 }
+
                 let span = self.pick(&[HOUR, 2 * DAY, 20 * DAY]);
                 self.ledger.disturbed(self.now + span);
                 self.pass(span);
@@ -542,6 +566,7 @@ impl World {
             }
             _ => {}
         }
+
         let scans = self.draw(1..=8);
         self.pass(scans * scan_every);
     }
@@ -550,6 +575,7 @@ impl World {
         self.setting.is_mended = true;
         self.setting.is_held_back = false;
         self.restart(6 * HOUR);
+
         for round in 0.. {
             self.pass(if round < 2 { 2 * HOUR } else { 12 * HOUR });
             if self.ledger.is_drained() {
@@ -558,10 +584,12 @@ impl World {
             check!("progress", round < 8, "alarms or messages remain, although an operator drops every message");
             self.operate(100, if round < 2 { 0 } else { 100 });
         }
+
         let mut permits = self.nodes.values().flat_map(|node| node.host.permits());
         check!("leak", permits.all(|(_, taken, queued)| taken + queued == 0), "permits are taken or awaited");
         drop(permits);
         self.restart(30 * DAY);
+
         // A sender is remembered for 30 days, and a clean-up is late by as long as all nodes were down.
         self.pass(120 * DAY);
         for address in self.setting.children.clone() {
@@ -569,15 +597,18 @@ impl World {
             for rows in self.store.rows.get(&key) {
                 self.ledger.check_rows(&address, rows);
             }
+
             if self.store.heads.contains_key(&key) {
                 self.call(&address, |key| Op::Delete { key });
                 self.pass(2 * SECOND);
             }
         }
+
         self.pass(2 * DAY);
         let heads: Vec<_> = self.store.heads.keys().filter(|key| key.id.as_str() != "control").collect();
         let rows: Vec<_> = self.store.rows.values().flat_map(|rows| rows.entries()).collect();
         check!("leak", heads.is_empty() && rows.is_empty(), "{heads:?} and {rows:?} remain");
+
         let unanswered = self.nodes.values().map(|node| node.memory.unanswered.len()).sum::<usize>();
         check!("leak", unanswered == 0, "{unanswered} calls have no answer");
     }

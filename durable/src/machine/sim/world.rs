@@ -89,6 +89,7 @@ impl World {
         let mut random = ChaCha12Rng::seed_from_u64(seed);
         let mut setting = Setting::draw(&mut random, seed % 4 == 3, has_requests);
         setting.config.sizes.stripes = [4, 1, 2][(seed % 3) as usize];
+
         Self {
             now: 0,
             random,
@@ -153,6 +154,7 @@ impl World {
                 action(self);
                 check!("rest", self.events < MOST_EVENTS, "the nodes are in a loop");
             }
+
             self.now = until;
             self.check_lull();
             self.ledger
@@ -184,6 +186,7 @@ impl World {
                 kind.activities.truncate(1);
             }
         }
+
         let (memory, running, paces, is_stopping, is_ending) = Default::default();
         let boot = self.unique();
         let host = Host::new(config, self.random.random());
@@ -205,6 +208,7 @@ impl World {
                 is_ending,
             },
         );
+
         self.probe(boot);
         boot
     }
@@ -245,6 +249,7 @@ impl World {
                     },
                 );
             }
+
             for boot in before.iter().filter(|boot| !holders.contains(boot)) {
                 let shards = GROUPS[group].clone();
                 self.input(
@@ -257,6 +262,7 @@ impl World {
                 );
             }
         }
+
         for boot in before.iter().chain(&holders) {
             self.review_paces(*boot);
         }
@@ -276,16 +282,19 @@ impl World {
         let mark = if self.setting.is_held_back { Mark::Plain } else { Mark::Six };
         let controller = &mut self.nodes.get_mut(&boot).unwrap().controller;
         controller.loaded(now, self.store.load(&controller.read()), |_| true);
+
         let is_due = controller.is_due(now) || controller.control().is_some_and(|control| control.mark() < mark);
         if is_due && self.now >= self.weather.no_writes_until {
             self.write_control(boot, |control| control.raise(mark));
         }
+
         let controller = &self.nodes[&boot].controller;
         let config = &self.setting.config;
         let must_stop = controller.maintenance(now).is_some();
         self.input(boot, Input::Settings(controller.settings(config, self.setting.has_rows).unwrap()));
         self.review_paces(boot);
         self.show_runners(boot);
+
         for group in (0..GROUPS.len()).filter(|_| must_stop) {
             self.place(group, self.holders[group].iter().copied().filter(|holder| *holder != boot).collect());
         }
@@ -318,6 +327,7 @@ impl World {
         self.trace(|| format!("node {boot} <- {input:?}"));
         let Some(node) = self.nodes.get_mut(&boot) else { return };
         node.memory.arrives(&input);
+
         let is_routine = match &input {
             Input::Scanned(_, page) => page.as_ref().is_ok_and(Vec::is_empty),
             input => matches!(input, Input::Tick | Input::Settings(_) | Input::Runners(_)),
@@ -327,6 +337,7 @@ impl World {
             self.busy_until = self.busy_until.max(self.now);
         }
         node.memory.check(&node.host, now, &effects, &self.setting.config);
+
         let whole_ms = |span: Duration| span.as_nanos().div_ceil(1_000_000) as u64;
         let deadline = tick_at.map(|at| self.now + whole_ms(at.since(now.time)));
         if let Some(at) = deadline.filter(|at| node.tick_at.is_none_or(|planned| *at < planned)) {
@@ -341,6 +352,7 @@ impl World {
                 }
             });
         }
+
         for effect in effects {
             self.carry_out(boot, effect);
         }

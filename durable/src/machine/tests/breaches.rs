@@ -29,6 +29,7 @@ pub(in crate::machine) fn names_in(path: &Path, check: &str) -> Vec<String> {
             .flat_map(|entry| names_in(&entry.unwrap().path(), check))
             .collect();
     }
+
     let name = |rest: &str| rest.split(',').next().unwrap().trim().trim_matches('"').to_owned();
     std::fs::read_to_string(path)
         .unwrap()
@@ -47,6 +48,7 @@ pub(in crate::machine) fn pay() -> Order {
 pub(in crate::machine) fn launch() -> Launch {
     let mut config = config();
     config.kinds[0].activities.push(Policy::for_test("pay", 1, 1, 1));
+
     let permit = Permits::new(&config).take("pay").unwrap();
     Launch {
         request: 1,

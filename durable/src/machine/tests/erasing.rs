@@ -40,6 +40,7 @@ fn a_brief_request_keeps_only_a_child_awake_that_has_other_calls() {
     let brief = |call, id: &str| {
         Input::Call(0, call, Request { wait_ms: 1_000, is_brief: true, ..Request::new(address(id).id, erase(call)) })
     };
+
     bench.wake("a");
     bench.input(brief(1, "a"));
     bench.written(&["a"], &Written::Done);

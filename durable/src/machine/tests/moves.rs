@@ -53,6 +53,7 @@ fn a_shard_that_ends_leaves_its_senders_due() {
         bench.call(1, "a", "x");
         bench.ran("a", 1, vec![send("b", 1)]);
         assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
+
         let mut inputs = [Input::Ended(0, 0..=255), Input::Written(vec![address("a")], vec![Written::Done])];
         inputs.rotate_left(usize::from(is_delivering));
         for input in inputs {
@@ -60,6 +61,7 @@ fn a_shard_that_ends_leaves_its_senders_due() {
         }
         assert_eq!(bench.last_write().row.unwrap().due_ms, Some(50));
         assert!(!bench.host.is_settled(0, 0..=255));
+
         bench.written(&["a"], &Written::Done);
         assert!(bench.host.is_settled(0, 0..=255));
     }

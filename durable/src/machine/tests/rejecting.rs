@@ -19,22 +19,27 @@ impl Bench {
             it.kinds[0].handles_rejections = handles_rejections;
         });
         bench.input(Input::Settings(Settings { mark: Mark::Six, ..Settings::default() }));
+
         let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
         for _ in 0..2 {
             record.apply(send("b", 900), 0, || 1);
         }
+
         record.outbox.resend.at_ms = 60_000;
         for sent in record.outbox.messages.values_mut() {
             sent.ask = ask;
         }
+
         bench.query(1, "a");
         bench.found("a", &record);
         bench.ran("a", 0, Vec::new());
+
         for _ in 0..2 {
             let receipt = Receipt { applied: 0, stop: Some((Stop::Failed, labelled("no"))), reply: None };
             bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
             bench.written(&["a"], &Written::Done);
         }
+
         bench
     }
 
@@ -50,6 +55,7 @@ impl Bench {
 fn rejections_leave_a_sender_all_its_room() {
     let mut bench = Bench::rejected_twice(false, None);
     assert_eq!((bench.parked(), bench.dropped()), (1, 1));
+
     bench.take();
     bench.call(2, "a", "x");
     bench.ran("a", 7_800, Vec::new());
@@ -64,11 +70,13 @@ fn the_bound_hides_no_rejection_from_undelivered() {
     for _ in 0..10 {
         bench.wait(1);
         bench.written(&["a"], &Written::Done);
+
         let is_report = |effect: &&Effect| matches!(effect, Effect::Run(_, Job { work: Work::Report(_), .. }));
         if bench.effects.iter().filter(is_report).count() > reports {
             reports += 1;
             bench.ran("a", 1, Vec::new());
         }
+
         if reports == 2 {
             break;
         }
@@ -91,6 +99,7 @@ fn only_a_true_rejection_of_a_new_sender_fails_at_once() {
     ] {
         let mut bench = Bench::new(|_| {});
         bench.wake("a");
+
         let to = Receiver { kind: "k".into(), id: address("a").id };
         let batch = Batch { may_park: true, knows_rejections, ..Batch::default() };
         let request = Delivery { to, sender: 1, first: (0, Bytes::new()), batch }.request();
@@ -98,6 +107,7 @@ fn only_a_true_rejection_of_a_new_sender_fails_at_once() {
         bench.input(Input::Ran(address("a"), ran));
         bench.written(&["a"], &Written::Done);
         assert_eq!(bench.dropped(), usize::from(stop.is_none()));
+
         let Some(Effect::Answer(1, Answer::Delivered(receipt))) = bench.effects.pop() else { panic!("no receipt") };
         assert_eq!(receipt.stop.map(|(stop, _)| stop), stop);
     }
@@ -107,12 +117,14 @@ fn only_a_true_rejection_of_a_new_sender_fails_at_once() {
 fn a_stale_state_rejects_no_message_of_the_inbox() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");
+
     let request = Request::new(address("a").id, Op::Call { key: CallKey::Named("x".into()), message: Bytes::new() });
     bench.input(Input::Call(
         0,
         1,
         Request { wait_ms: 1_000, post: Some(Post { number: 1, after: None }), ..request },
     ));
+
     bench.input(Input::Ran(address("a"), Ran::Rejected("no".into())));
     bench.found("a", &Record::default());
     assert_eq!(bench.take(), ["run a", "load a", "run a"]);

@@ -28,6 +28,7 @@ fn a_silent_delivery_frees_its_slot() {
     bench.send_to(&["b", "c", "d"]);
     assert_eq!(receivers(&bench.deliveries()), ["b", "c"]);
     assert_eq!(bench.host.deadline(bench.now), Some(bench.now.time + Duration::from_millis(100)));
+
     bench.wait(100);
     assert_eq!(receivers(&bench.deliveries()), ["d"]);
 }
@@ -40,6 +41,7 @@ fn receivers_with_long_queues_take_turns_with_a_later_one() {
     });
     bench.wake("a");
     bench.send_to(&["b", "b", "c", "c", "d"]);
+
     let first = bench.deliveries().remove(0);
     bench.input(Input::Delivered(address("a"), first, Receipt { applied: 1, stop: None, reply: None }));
     assert_eq!(receivers(&bench.deliveries()), ["d"]);
@@ -52,13 +54,16 @@ fn receivers_take_turns_at_the_limit_of_silent_deliveries() {
         config.sizes.batch = 1;
     });
     bench.wake("a");
+
     let silent: Vec<_> = (0..64).map(|number| format!("s{number:02}")).collect();
     bench.send_to(&silent.iter().map(String::as_str).chain(["x", "x", "y"]).collect::<Vec<_>>());
     for _ in 0..32 {
         bench.wait(100);
     }
+
     let mut begun = bench.deliveries();
     assert_eq!(receivers(&begun), silent);
+
     for next in ["x", "y", "x"] {
         bench.input(Input::Delivered(address("a"), begun.remove(0), Receipt { applied: 1, stop: None, reply: None }));
         begun = bench.deliveries();
@@ -70,6 +75,7 @@ fn receivers_take_turns_at_the_limit_of_silent_deliveries() {
 fn first_attempts_come_before_all_retries_but_one() {
     let mut bench = Bench::new(|config| config.sizes.deliveries = 3);
     bench.enable_rows();
+
     let mut record = Record::default();
     for to in ["b", "c", "d", "x", "y", "z"] {
         record.apply(send(to, 1), 0, || 1);
@@ -77,6 +83,7 @@ fn first_attempts_come_before_all_retries_but_one() {
     for sent in record.outbox.messages.values_mut().take(3) {
         sent.retry.attempts = 1;
     }
+
     record.outbox.resend.at_ms = 60_000;
     bench.query(1, "a");
     bench.found("a", &record);
@@ -92,14 +99,17 @@ fn waiting_senders_of_one_kind_leave_wake_ups_to_another() {
         config.budget.children = 4;
         config.sizes.alarms = 1;
     });
+
     let mut record = Record::default();
     record.apply(send("z", 1), 0, || 1);
     bench.input(Input::Scanned(0, Ok(["a", "b", "c", "d"].map(|id| Due(0, address(id).id)).into())));
+
     while let Some(Effect::Load(addresses, _)) = bench.effects.pop() {
         bench.found(addresses[0].id.as_str(), &record);
         bench.written(&[addresses[0].id.as_str()], &Written::Done);
     }
     assert!(bench.host.has_many_senders());
+
     bench.take();
     bench.input(Input::Started(1, 0..=255));
     bench.input(Input::Scanned(1, Ok(vec![Due(0, address("ring").id)])));
@@ -111,14 +121,17 @@ fn a_sender_with_a_plain_record_backs_off_although_it_sleeps() {
     let mut record = Record::default();
     record.apply(send("b", 1), 0, || 1);
     record.outbox.resend.at_ms = 60_000;
+
     let pauses = [(); 3].map(|()| {
         let mut bench = Bench::new(|_| {});
         bench.query(1, "a");
         bench.loaded(&["a"], &Loaded::Found(STORED, record.encode(false)));
+
         let stop = Some((Stop::Refused, "no".into()));
         bench.input(Input::Delivered(address("a"), bench.last_delivery(), Receipt { applied: 0, stop, reply: None }));
         let body = bench.last_write().row.unwrap().body;
         assert!(body.starts_with(b"PHD\x01"));
+
         record = Record::decode(&body).unwrap();
         record.outbox.resend.at_ms - bench.now.wall_ms
     });

@@ -38,6 +38,7 @@ impl Desk {
             config.sizes.batch = 2;
             change(config);
         });
+
         bench.enable_rows();
         Self {
             bench,
@@ -103,6 +104,7 @@ fn alarms_in_rows_are_replaced_and_cancelled_by_name_and_fire_once_in_order() {
     desk.wait(3_000);
     desk.call(2, vec![Order::CancelAlarm("5".into()), alarm("7", 90_000)]);
     assert_eq!((desk.head().alarms.len(), desk.head().queued()), (0, 9));
+
     desk.wait(200_000);
     let fired = desk
         .works
@@ -120,12 +122,14 @@ fn messages_in_rows_keep_their_order_around_a_dropped_one() {
     desk.bench
         .ask(2, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
     desk.settle();
+
     while let Some(delivery) = desk.bench.deliveries().pop() {
         numbers.extend(
             std::iter::once(&delivery.first)
                 .chain(&delivery.batch.more)
                 .map(|(number, _)| *number),
         );
+
         let receipt = Receipt { applied: delivery.batch.more.len() + 1, stop: None, reply: None };
         desk.bench.input(Input::Delivered(address("a"), delivery, receipt));
         desk.settle();
@@ -149,6 +153,7 @@ fn a_cancellation_reaches_an_activity_in_a_row() {
     desk.call(1, five_payments(0));
     desk.wait(3_000);
     desk.call(2, vec![Order::Cancel("4".into())]);
+
     let Some(Work::Result(result)) = desk.works.last() else { panic!("{:?}", desk.works) };
     assert_eq!(result.stage, Stage::Ended(Err(crate::FailureKind::Cancelled)));
     assert_eq!((result.key().unwrap().as_str(), desk.head().queued()), ("4", 4));
@@ -162,10 +167,12 @@ fn a_large_cancelled_activity_holds_up_further_turns_until_its_write() {
     });
     desk.call(1, five_payments(2_000));
     desk.is_stuck = true;
+
     for call in 2..=5 {
         desk.call(call, vec![Order::Cancel(call.to_string().into())]);
     }
     assert_eq!(desk.works.iter().filter(|work| matches!(work, Work::Handle(_))).count(), 2);
+
     desk.is_stuck = false;
     desk.settle();
     assert_eq!(desk.works.iter().filter(|work| matches!(work, Work::Handle(_))).count(), 5);
@@ -197,17 +204,21 @@ fn an_attempt_in_a_row_begins_or_is_referred_if_its_write_lands_despite_a_confli
         desk.call(1, Vec::new());
         desk.bench.call(2, "a", "2");
         desk.bench.take();
+
         let pay = |id: u128| Pending::new("pay", Bytes::new(), Target::Outside(id.to_string().into()), 0, 900_000);
         desk.bench
             .ran("a", 0, (1..=5).map(|id| Order::Request(id, pay(id).into())).collect());
+
         let writes = |effect| if let Effect::Write(_, writes) = effect { Some(writes) } else { None };
         let writes = desk.bench.effects.drain(..).find_map(writes).unwrap();
         assert!(matches!(desk.store.write(&writes[0]), Written::Done) && desk.head().pending.is_empty());
+
         desk.bench.written(&["a"], &Written::Conflict);
         if has_moved {
             desk.bench.input(Input::Ended(0, 0..=255));
         }
         desk.settle();
+
         let effects = &desk.bench.effects;
         let has_begun = effects.iter().any(|effect| matches!(effect, Effect::Attempt(..)));
         let is_referred = effects
@@ -231,8 +242,10 @@ fn a_shard_that_ends_leaves_a_sender_with_messages_in_rows_due() {
 fn a_simulation_finds_a_child_with_spilled_queues_equal_to_its_export() {
     use crate::backup::simulated::Content;
     use crate::record::export::{End, Mark, Part};
+
     let mut desk = Desk::new(|_| {});
     desk.call(1, ten_alarms());
+
     let head = desk.head();
     let (key, table) = desk.store.rows.first_key_value().unwrap();
     let rows: Vec<_> = table.entries().filter_map(|entry| head.exported(entry.clone())).collect();

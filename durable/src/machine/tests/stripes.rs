@@ -12,6 +12,7 @@ fn striped(change: impl FnOnce(&mut Config)) -> Bench {
                 .iter()
                 .any(|id| config.stripe(address(id).shard) != config.stripe(address("c0").shard))
         );
+
         change(config);
     })
 }
@@ -26,6 +27,7 @@ fn run_to_end(host: &Host, now: Now, input: Input, stored: &Loaded) -> Vec<Effec
     let mut effects = Vec::new();
     let mut others = Vec::new();
     host.step(now, input, &mut effects, &|_| {});
+
     while let Some(effect) = effects.pop() {
         let input = match effect {
             Effect::Load(addresses, reads) => {
@@ -42,9 +44,11 @@ fn run_to_end(host: &Host, now: Now, input: Input, stored: &Loaded) -> Vec<Effec
                 continue;
             }
         };
+
         std::thread::yield_now();
         host.step(now, input, &mut effects, &|_| {});
     }
+
     others
 }
 
@@ -54,11 +58,13 @@ fn the_writes_of_all_stripes_leave_in_one_batch() {
     for id in ids().iter() {
         bench.wake(id);
     }
+
     for (id, call) in ids().iter().zip(1..) {
         bench.call(call, id, "x");
         bench.ran(id, 1, Vec::new());
     }
     bench.written(&["c0"], &Written::Done);
+
     let length = |effect: &Effect| {
         if let Effect::Write(_, writes) = effect {
             Some(writes.len())
@@ -77,6 +83,7 @@ fn the_whole_budget_fills_before_the_least_recently_used_child_of_any_stripe_sle
         bench.wait(1);
     }
     assert_eq!(bench.host.gauges(bench.now, 0).awake, 40);
+
     bench.query(1, "new");
     bench.loaded(&["new"], &Loaded::Absent);
     bench.call(2, "c1", "x");
@@ -91,6 +98,7 @@ fn a_budget_may_have_fewer_children_than_the_node_has_stripes() {
     for (id, call) in ids().iter().zip(1..) {
         bench.query(call, id);
     }
+
     assert_eq!(
         bench
             .take()
@@ -106,10 +114,12 @@ fn a_budget_may_have_fewer_children_than_the_node_has_stripes() {
 fn all_stripes_share_the_permits_of_an_activity() {
     let mut bench = striped(|config| config.kinds[0].activities.push(Policy::for_test("pay", 30, 1, 2)));
     bench.enable_rows();
+
     let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
     record
         .pending
         .insert(1, Pending::new("pay", Bytes::new(), Target::Outside("key".into()), 0, 100_000));
+
     for (id, call) in ids().iter().zip(1..) {
         let request = Request::new(address(id).id, Op::Settle(Box::new(Attempted::referral())));
         let input = Input::Call(0, call, Request { wait_ms: 1_000, ..request });
@@ -127,6 +137,7 @@ fn a_call_that_expires_before_the_planned_tick_gets_its_own() {
     bench.wake("a");
     bench.wait(1_000);
     bench.ticks.clear();
+
     let op = Op::Call { key: CallKey::Named("x".into()), message: Bytes::new() };
     bench.input(Input::Call(0, 1, Request { wait_ms: 500, ..Request::new(address("a").id, op) }));
     assert_eq!(bench.ticks, [bench.now.time + Duration::from_millis(500)]);
@@ -138,6 +149,7 @@ fn calls_to_awake_children_take_the_scheduler_only_for_their_batches() {
     for id in ids().iter() {
         bench.wake(id);
     }
+
     let ((), holds) = crate::locks::time_locks(|| {
         for (id, call) in ids().iter().zip(1..) {
             bench.call(call, id, "x");
@@ -153,6 +165,7 @@ fn calls_to_awake_children_take_the_scheduler_only_for_their_batches() {
 fn threads_leave_no_call_unanswered() {
     const THREADS: u64 = 4;
     const CALLS: u64 = 4;
+
     for children in [12, 100_000] {
         let bench = striped(|config| config.budget.children = children);
         let host = &bench.host;
@@ -167,6 +180,7 @@ fn threads_leave_no_call_unanswered() {
                 .filter(|effect| matches!(effect, Effect::Answer(_, Answer::Done(_))))
                 .count() as u64
         };
+
         let caller = move |number: u64| {
             start.wait();
             (number * CALLS..(number + 1) * CALLS).map(answers).sum::<u64>()

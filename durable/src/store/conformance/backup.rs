@@ -19,6 +19,7 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
             fence_race(stores).await?;
         }
     }
+
     Ok(())
 }
 
@@ -43,6 +44,7 @@ async fn write_with_row(store: &impl StateStore, head: &Write, value: &'static s
 async fn holds(rule: &str, store: &impl StateStore, head: &Write, value: &'static str) -> Checked {
     let stored = store.load(&[Read { key: head.key.clone(), known: Some(head.version) }]).await?;
     equal(rule, stored, vec![Loaded::Unchanged])?;
+
     let Some(rows) = store.rows() else { return Ok(()) };
     let read = RowRead {
         key: head.key.clone(),
@@ -50,12 +52,14 @@ async fn holds(rule: &str, store: &impl StateStore, head: &Write, value: &'stati
         limit: 1,
         value_bytes: Some(9),
     };
+
     let values = rows
         .read(&[read])
         .await?
         .into_iter()
         .flat_map(|page| page.entries)
         .map(|entry| entry.value);
+
     equal(rule, values.collect::<Vec<_>>(), vec![Bytes::from(value)])
 }
 
@@ -65,6 +69,7 @@ async fn spaces(store: &impl StateStore) -> Checked {
     for kind in kinds.iter().chain([&foreign]) {
         done(store, &kind.write("c", None, row("body", None))).await?;
     }
+
     let Some(mut found) = store.spaces(&prefix).await? else { return Ok(()) };
     found.sort();
     equal(

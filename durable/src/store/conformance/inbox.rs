@@ -19,6 +19,7 @@ pub(super) async fn run<S: StateStore>(store: &S) -> Checked {
     let (hub, kind) = key.names();
     let mut head = None::<Write>;
     inbox.change_inbox(hub, &InboxChange::Open).await?;
+
     for _ in 0..100 {
         let number = rng.random_range(1..8_u64);
         let id = IDS[rng.random_range(..IDS.len())];
@@ -62,5 +63,6 @@ pub(super) async fn run<S: StateStore>(store: &S) -> Checked {
         }
         equal("the backlog counts all messages", inbox.backlog(hub).await?, model.backlog(hub))?;
     }
+
     Ok(())
 }

@@ -30,6 +30,7 @@ fn draw_index(rng: &mut ChaCha8Rng) -> Index {
             _ => {}
         }
     }
+
     index
 }
 
@@ -43,6 +44,7 @@ fn draw_search(rng: &mut ChaCha8Rng) -> Search {
             pick(rng, &INTEGERS).into()
         }
     });
+
     let search = match rng.random_range(0..6) {
         0 => Search::equal(name, low),
         1 => Search::prefix(name, pick(rng, &["", "a", "a%", "_"])),
@@ -50,6 +52,7 @@ fn draw_search(rng: &mut ChaCha8Rng) -> Search {
         3 => Search::range(name, ..=high),
         _ => Search::range(name, low..),
     };
+
     let search = search.id_prefix(pick(rng, &["", "", "a", "a_"])).limit(pick(rng, &[1, 9]));
     let search = search.after(rng.random_ratio(1, 4).then(|| "1:a9".to_owned()));
     if rng.random() { search.descending() } else { search }
@@ -79,6 +82,7 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
             if round == 0 {
                 try_join_all(clients.iter().map(|client| client.prepare(&space.0))).await?;
             }
+
             let mut writes = Vec::new();
             let mut expected = Vec::new();
             for (id, (head, sent)) in IDS.into_iter().zip(&mut children).skip(rng.random_range(..IDS.len())) {
@@ -89,10 +93,12 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
                     model.write(&write);
                     *head = Some(write.head.clone()).filter(|head| head.row.is_some());
                 }
+
                 expected.push(if wins { Written::Done } else { Written::Conflict });
                 sent.push(write.clone());
                 writes.push(write);
             }
+
             let written = match writes.iter().all(RowWrite::is_plain) {
                 true => {
                     stores[2]
@@ -101,6 +107,7 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
                 }
                 false => rows[0].write(&writes).await,
             };
+
             equal("writes with an index are conditional", written, expected)?;
             for _ in (0..8).filter(|_| round >= 0) {
                 let search = draw_search(rng);
@@ -109,5 +116,6 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
             }
         }
     }
+
     Ok(())
 }

@@ -54,6 +54,7 @@ pub async fn run<S: StateStore>(connect: impl Fn() -> S) -> Result<(), Violation
     let opened = join_all(stores.iter().map(|store| store.open(CLUSTER, StoreId(random())))).await;
     let first = stores[0].open(CLUSTER, StoreId(random())).await?;
     equal("clients that open the store together get one identity", opened, vec![Ok(first); stores.len()])?;
+
     let foreign = connect()
         .open("another", StoreId(random()))
         .await

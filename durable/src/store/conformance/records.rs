@@ -72,10 +72,12 @@ impl Space {
             ),
             ("a first write after a removal", &reborn, Written::Done, found(&reborn)),
         ];
+
         for (step, write, written, loaded) in steps {
             equal(&format!("the result of {step}"), one.write(std::slice::from_ref(write)).await, vec![written])?;
             equal(&format!("another client's read after {step}"), self.load(other, "c", None).await?, vec![loaded])?;
         }
+
         equal("a read of the known version", self.load(one, "c", Some(&reborn)).await?, vec![Loaded::Unchanged])?;
         equal("a read of a former version", self.load(one, "c", Some(&first)).await?, vec![found(&reborn)])?;
         equal(
@@ -83,6 +85,7 @@ impl Space {
             self.load(one, "d", Some(&first)).await?,
             vec![Loaded::Absent],
         )?;
+
         equal("a read in another space", Self::new().load(one, "c", None).await?, vec![Loaded::Absent])
     }
 
@@ -97,6 +100,7 @@ impl Space {
     async fn batches(&self, store: &impl StateStore) -> Checked {
         let [z, y, x, w] = ["z", "y", "x", "w"].map(|id| self.write(id, None, row(id, None)));
         Self::fill(store, &[z.clone(), y.clone(), x.clone(), w.clone()]).await?;
+
         let batch = [
             self.write("z", Some(&z), row("updated", None)),
             self.write("y", Some(&z), row("stale", None)),
@@ -106,6 +110,7 @@ impl Space {
         ];
         let results = [Written::Done, Written::Conflict, Written::Done, Written::Conflict, Written::Done];
         equal("the writes of a batch are independent", store.write(&batch).await, results.to_vec())?;
+
         let reads = batch
             .each_ref()
             .map(|write| Read { key: write.key.clone(), known: Some(w.version) });
@@ -127,6 +132,7 @@ impl Space {
                     .map(|(store, write)| store.write(std::slice::from_ref(write))),
             )
             .await;
+
             let mut winners: Vec<_> = writes
                 .into_iter()
                 .zip(results)
@@ -134,11 +140,13 @@ impl Space {
                 .collect();
             equal("racing writes have one winner", winners.len(), 1)?;
             last = winners.pop().map(|(write, _)| write);
+
             equal(
                 "the winner of a race is stored",
                 self.load(&stores[0], "r", None).await?,
                 last.iter().map(found).collect(),
             )?;
+
             let scan = Scan {
                 space: self.0.clone(),
                 shards: (0..=u8::MAX).collect(),
@@ -148,6 +156,7 @@ impl Space {
             };
             equal("only the winner of a race is due", stores[1].due(&scan).await?, vec![Due(round, self.key("r").id)])?;
         }
+
         Ok(())
     }
 
@@ -158,14 +167,17 @@ impl Space {
         let write =
             |(at, id): (usize, &String)| self.write(id, None, row(id.clone(), None).map(|row| tombstone(at, row)));
         let writes: Vec<_> = ids.iter().enumerate().rev().map(write).collect();
+
         let gone = self.write("gone", None, row("", None));
         Self::fill(store, &[&writes[..], std::slice::from_ref(&gone)].concat()).await?;
         Self::fill(store, &[self.write("gone", Some(&gone), None)]).await?;
+
         let reads: Vec<_> = writes
             .iter()
             .map(|write| Read { key: write.key.clone(), known: None })
             .collect();
         equal("similar ids are kept apart", store.load(&reads).await?, writes.iter().map(found).collect())?;
+
         for with_deleted in [false, true] {
             let mut listed: Vec<ChildId> = Vec::new();
             for _ in 0..ids.len().div_ceil(2) {
@@ -175,9 +187,11 @@ impl Space {
                         .await?,
                 );
             }
+
             let wanted = ids.iter().enumerate().filter(|(at, _)| with_deleted || !is_deleted(*at));
             let wanted: Vec<_> = wanted.map(|(_, id)| self.key(id).id).collect();
             equal("pages list each id once, in order", &listed, &wanted)?;
+
             let mut listing = Listing { space: self.0.clone(), after: None, limit: 5, with_deleted };
             let mut listed = Vec::new();
             for _ in 0..=writes.len() + 1 {
@@ -190,6 +204,7 @@ impl Space {
             }
             equal("pages with a cursor list each id once, and end", (listed, listing.after), (wanted, None))?;
         }
+
         let page = store
             .list(&Listing { space: self.0.clone(), after: None, limit: 3, with_deleted: false })
             .await?;
@@ -204,6 +219,7 @@ impl Space {
             .map(|(id, at_ms)| self.write(id, None, row("", Some(at_ms))))
             .collect();
         Self::fill(one, &writes).await?;
+
         // Change six of the records, in this order: due earlier, due later, never due, due time unchanged, due at the
         // largest possible time, and removed.
         let changes = [
@@ -214,10 +230,12 @@ impl Space {
             row("", Some(i64::MAX as u64)),
             None,
         ];
+
         for (write, row) in writes.iter_mut().zip(changes) {
             *write = self.write(write.key.id.as_str(), Some(write), row);
         }
         Self::fill(other, &writes[..6]).await?;
+
         let all: Vec<u8> = (0..=u8::MAX).collect();
         let even = (0..=u8::MAX).step_by(2).collect();
         for (shards, until_ms) in [(all.clone(), 1 << 41), (all, 9), (even, 1 << 41)] {
@@ -225,12 +243,14 @@ impl Space {
             let due = selected.filter_map(|write| Some(Due(write.row.as_ref()?.due_ms?, write.key.id.clone())));
             let mut expected: Vec<_> = due.filter(|Due(at_ms, _)| *at_ms <= until_ms).collect();
             expected.sort();
+
             let mut scan = Scan { space: self.0.clone(), shards, until_ms, after: None, limit: 3 };
             for page in expected.chunks(3).chain([&[][..]]) {
                 equal("pages have the due records of the shards, oldest first", &one.due(&scan).await?[..], page)?;
                 scan.after = page.last().cloned();
             }
         }
+
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
     clients[0].prepare().await?;
     Space::new().repeats(&stores[2], &*clients[0]).await?;
     Space::new().long_pages(&*clients[0]).await?;
+
     for seed in 0..3 {
         compare(seed, &*clients[0], &*clients[1]).await?;
     }
@@ -70,6 +71,7 @@ impl Model {
         if let Some(earlier) = self.sent.choose(rng).filter(|_| rng.random_ratio(1, 4)) {
             return earlier.clone();
         }
+
         let stays = self.head.is_none() || rng.random_ratio(7, 8);
         let mut write = RowWrite::from(self.space.write(self.id, self.head.as_ref(), row("", None).filter(|_| stays)));
         let share = *[0, 1, 4].choose(rng).unwrap_or(&0);
@@ -84,6 +86,7 @@ impl Model {
                 }
             }
         }
+
         write
     }
 
@@ -92,6 +95,7 @@ impl Model {
         if write.head.expected != self.head.as_ref().map(|head| head.version) {
             return Written::Conflict;
         }
+
         self.head = Some(write.head.clone()).filter(|head| head.row.is_some());
         self.rows.write(write);
         Written::Done
@@ -100,12 +104,14 @@ impl Model {
     fn draw_read(&self, rng: &mut ChaCha8Rng, keys: &[Bytes]) -> RowRead {
         let mut keys = keys.to_vec();
         keys.shuffle(rng);
+
         let select = match rng.random_range(0..4) {
             0 => Select::Keys(keys[..rng.random_range(0..keys.len())].to_vec()),
             1 => Select::Ascending(keys[0].clone(), keys[1].clone()),
             2 => Select::Descending(keys[0].clone(), keys[1].clone()),
             _ => Select::Expiring,
         };
+
         let limit = *[1, 2, 5, usize::MAX].choose(rng).unwrap_or(&1);
         let value_bytes = [0, 1, 11, 5_000, 5_001, usize::MAX].get(rng.random_range(0..8)).copied();
         RowRead { key: self.space.key(self.id), select, limit, value_bytes }
@@ -116,9 +122,11 @@ impl Model {
         let select = format!("{:?}", read.select);
         let rule = format!("{rule} ({select:.99}, {} rows, {:?} bytes)", read.limit, read.value_bytes);
         equal("a page has its head's version", page.version, self.head.as_ref().map(|head| head.version))?;
+
         if read.select != Select::Expiring {
             return equal(&rule, page.entries, self.rows.read(read));
         }
+
         // Rows with the same time may come in any order, so give the model the store's order.
         let place = |entry: &Entry| {
             page.entries
@@ -126,12 +134,14 @@ impl Model {
                 .position(|found| found.key == entry.key)
                 .unwrap_or(usize::MAX)
         };
+
         let mut expiring: Vec<_> = self
             .rows
             .entries()
             .filter(|entry| entry.expires_ms.is_some())
             .cloned()
             .collect();
+
         expiring.sort_by_key(|entry| (entry.expires_ms, place(entry)));
         equal(&rule, page.entries, read.fill(expiring))
     }
@@ -150,6 +160,7 @@ async fn compare(seed: u64, writer: &dyn RowStore, reader: &dyn RowStore) -> Che
         rows: RowTable::default(),
         sent: Vec::new(),
     });
+
     for _ in 0..40 {
         children.shuffle(rng);
         let writing = &mut children[..rng.random_range(1..=4)];
@@ -160,14 +171,17 @@ async fn compare(seed: u64, writer: &dyn RowStore, reader: &dyn RowStore) -> Che
             .map(|(child, write)| child.apply(write))
             .collect();
         equal("the results of writes with rows", writer.write(&writes).await, expected)?;
+
         let asked: Vec<_> = children.iter().cycle().take(rng.random_range(1..=12)).collect();
         let reads: Vec<_> = asked.iter().map(|child| child.draw_read(rng, &keys)).collect();
         let pages = reader.read(&reads).await?;
         equal("each read has a page", pages.len(), reads.len())?;
+
         for ((child, read), page) in asked.iter().zip(&reads).zip(pages) {
             child.check(read, page)?;
         }
     }
+
     Ok(())
 }
 
@@ -197,18 +211,21 @@ impl Space {
             ("a removal of the head", &removal, Written::Done, None, "b"),
             ("a removal of an absent head", &late, Written::Conflict, None, "b"),
         ];
+
         for (step, write, written, head, names) in steps {
             equal(&format!("the result of {step}, with rows"), rows.write(from_ref(write)).await, vec![written])?;
             let head = head.map(|write| &write.head);
             let entries = names.bytes().map(|name| entry(vec![name], vec![name])).collect();
             let page = RowPage::new(head.and_then(version_after), entries);
             equal(&format!("the rows after {step}"), rows.read(&[everything(self.key("c"))]).await?, vec![page])?;
+
             let loaded = store
                 .load(&[Read { key: self.key("c"), known: head.map(|head| head.version) }])
                 .await?;
             let expected = if head.is_some() { Loaded::Unchanged } else { Loaded::Absent };
             equal(&format!("the head after {step}"), loaded, vec![expected])?;
         }
+
         Ok(())
     }
 
@@ -220,6 +237,7 @@ impl Space {
         let mut model = RowTable::default();
         equal("a write of many rows succeeds", rows.write(from_ref(&write)).await, vec![Written::Done])?;
         model.write(&write);
+
         let from = Bytes::new();
         let to = Bytes::from_static(b"z");
         for select in [keys, Select::Ascending(from.clone(), to.clone()), Select::Descending(from, to)] {
@@ -230,6 +248,7 @@ impl Space {
                 equal("a long page matches the model", rows.read(&[read]).await?, vec![expected])?;
             }
         }
+
         Ok(())
     }
 
@@ -245,17 +264,20 @@ impl Space {
                 puts: vec![entry(format!("{round} {racer}"), "")],
                 removals: removals.clone(),
             };
+
             let writes: Vec<_> = (0..clients.len()).map(write).collect();
             let results = join_all(clients.iter().zip(&writes).map(|(rows, write)| rows.write(from_ref(write)))).await;
             let won = writes.into_iter().zip(results).filter(|(_, result)| *result == [Written::Done]);
             let mut winners: Vec<_> = won.map(|(write, _)| write).collect();
             equal("racing writes with rows have one winner", winners.len(), 1)?;
+
             let winner = winners.remove(0);
             removals = vec![winner.puts[0].key.clone()];
             let page = RowPage::new(version_after(&winner.head), winner.puts);
             equal("only the winner changes rows", clients[0].read(&[everything(self.key("c"))]).await?, vec![page])?;
             head = Some(winner.head).filter(|head| head.row.is_some());
         }
+
         Ok(())
     }
 
@@ -274,9 +296,11 @@ impl Space {
                 checked = checked.and(equal("a write beside reads succeeds", written, vec![Written::Done]));
                 last = Some(head);
             }
+
             has_ended.store(true, Ordering::Relaxed);
             checked
         };
+
         let all = everything(self.key("c"));
         let reads = [all.select.clone(), Select::Keys(keys.clone()), Select::Expiring]
             .map(|select| RowRead { select, ..all.clone() });
@@ -287,11 +311,14 @@ impl Space {
                     let expected = version.map_or(Vec::new(), |version| vec![version.0.to_vec(); keys.len()]);
                     equal("a page and its version come from one snapshot", values, expected)?;
                 }
+
                 // A store in memory may never make this task wait, which would starve the writer.
                 yield_now().await;
             }
+
             Ok(())
         };
+
         let (written, read) = join(write, read).await;
         written.and(read)
     }

@@ -112,20 +112,24 @@ pub(super) fn statement<'a>(
     // Sort by key: concurrent batches rarely deadlock if they all lock their rows in the same order.
     let mut sorted = writes.to_vec();
     sorted.sort_by_key(|&(head, _)| &head.key);
+
     let full = column(writes.iter().filter_map(|(_, rows)| *rows));
     let takes = full.iter().any(|write| !write.taken.is_empty());
     let mut columns = Vec::from(head_columns(&sorted, fences));
     if !takes && !with_index && full.iter().all(|write| write.puts.is_empty() && write.removals.is_empty()) {
         return (WRITE, columns);
     }
+
     columns.extend(row_columns(&full));
     if !takes && !with_index {
         return (WRITE_WITH_ROWS, columns);
     }
+
     columns.extend(index_columns(&sorted));
     if !takes {
         return (WRITE_WITH_INDEX, columns);
     }
+
     columns.extend(taken_columns(&full));
     (if with_index { TAKE_WITH_INDEX } else { TAKE_WITH_ROWS }, columns)
 }
@@ -158,6 +162,7 @@ fn row_columns<'a>(writes: &[&'a RowWrite]) -> [Column<'a>; 6] {
         puts.chain(write.removals.iter().map(|key| (key, None)))
             .map(move |(key, put)| (&write.head, key, put))
     }));
+
     [
         Box::new(column(changes.iter().map(|(head, ..)| bytes(&head.version)))),
         Box::new(column(changes.iter().map(|(head, ..)| head.key.space.as_str()))),

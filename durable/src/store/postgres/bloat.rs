@@ -36,6 +36,7 @@ impl Postgres {
         let row = self.query_one(MEASURE).await?;
         let dead: i64 = self.get(&row, 0)?;
         let wasted: i64 = self.get(&row, 1)?;
+
         let size: i64 = self.get(&row, 2)?;
         let holder = self.get::<Option<&str>>(&row, 3)?.zip(self.get::<Option<&str>>(&row, 4)?);
         let is_held = dead >= DEAD && self.get::<bool>(&row, 5)?;
@@ -43,6 +44,7 @@ impl Postgres {
         if !is_held && !is_large {
             return Ok(None);
         }
+
         let remedy = match holder.map(|(sort, _)| sort) {
             Some("process") => "let that transaction finish, or end it with `pg_terminate_backend`",
             Some("standby") => "end the long query on that standby, or turn its `hot_standby_feedback` off",
@@ -50,6 +52,7 @@ impl Postgres {
             Some(_) => "end that transaction with `COMMIT PREPARED` or `ROLLBACK PREPARED`",
             None => "run `VACUUM`, and check that autovacuum is on and keeps up",
         };
+
         let cause = holder.map(|(sort, name)| format!(", and the oldest snapshot belongs to {sort} {name}"));
         let name = self.0.pool.name();
         let megabytes = wasted / 1_000_000;

@@ -36,6 +36,7 @@ impl Cancellation {
             .cancel_query_raw(Recorder(&mut sent), Unencrypted)
             .await
             .ok()?;
+
         Some(Self { endpoint, request: *sent.last_chunk()? })
     }
 

@@ -88,16 +88,19 @@ impl Connector {
                 }
             }
         }
+
         // A replica beside a host that is down is a failover under way, which passes.
         let gravest = errors.iter().min_by_key(|error| match error.trouble {
             StoreTrouble::Unreachable => 1,
             StoreTrouble::ReadOnly => 2,
             _ => 0,
         });
+
         let gravest = gravest
             .cloned()
             .unwrap_or_else(|| StoreError::new(StoreTrouble::Unreachable, ""));
         errors.dedup();
+
         let details: Vec<_> = errors.into_iter().map(|error| error.detail).collect();
         Err(StoreError { detail: details.join("; "), ..gravest })
     }
@@ -112,6 +115,7 @@ async fn addresses(settings: &Settings, host: &Host) -> Result<Vec<Option<IpAddr
     if host.address.is_some() || host.is_socket() {
         return Ok(vec![host.address]);
     }
+
     match timeout(settings.timeout, lookup_host((host.name.as_str(), host.port))).await {
         Ok(found) => Ok(found
             .map_err(|error| unreachable(host, error))?
@@ -131,6 +135,7 @@ async fn connect_to(
     config.host(&host.name).port(host.port);
     address.map(|address| config.hostaddr(address));
     host.password.as_ref().map(|password| config.password(password));
+
     let (mode, fallback) = if host.is_socket() { (SslMode::Disable, None) } else { settings.modes };
     let mut connected = config.ssl_mode(mode).connect(settings.tls.clone()).await;
     // The server's rules may admit only connections with TLS, or only those without.
@@ -142,6 +147,7 @@ async fn connect_to(
             second => connected = second,
         }
     }
+
     let (client, socket) = connected.map_err(|error| Failure::of(&host.title, &error))?;
     let endpoint = match address {
         Some(address) => Endpoint::Tcp((address, host.port).into()),

@@ -141,6 +141,7 @@ impl Connection {
                 }
             }
         });
+
         let client = ClientWrapper::new(client, task);
         let error = |error| Failure::of(&name, &error);
         let row = client.query_typed_one(GREETING, &[]).await.map_err(error)?;
@@ -150,6 +151,7 @@ impl Connection {
         if options.needs_writes && row.try_get(2).map_err(error)? {
             return Err(Failure::new(StoreTrouble::ReadOnly, &name, "its transactions are read-only"));
         }
+
         let cancellation = Cancellation::of(&client, endpoint).await;
         let pid = row.try_get(0).map_err(error)?;
         // A pooler must invent the process id that it sends at login, since its clients share processes.
@@ -160,6 +162,7 @@ impl Connection {
             // Polls find the messages of a server that refuses this.
             let _ = client.batch_execute("LISTEN process_hub_inbox").await;
         }
+
         Ok(Self { client, cancellation, name, is_direct, is_snapshot: false, is_unconfirmed })
     }
 
@@ -197,10 +200,12 @@ impl Connection {
                 false => self.transaction(known, prelude, queries).await,
             }
         };
+
         let result = timeout(DEADLINE, request).await;
         if result.is_err() {
             self.cancel().await;
         }
+
         let failure = |problem| Failure::new(StoreTrouble::Unreachable, &self.name, problem);
         match self.is_unconfirmed.load(Ordering::SeqCst) {
             true => Err(failure("no synchronous standby has confirmed a commit")
@@ -216,6 +221,7 @@ impl Connection {
                 .query(&self.client.prepare_typed_cached(sql, &types).await?, &values)
                 .await
         }));
+
         answers.await.map_err(|error| Failure::of(&self.name, &error))
     }
 
@@ -231,6 +237,7 @@ impl Connection {
         };
         let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {settings} {server} {prelude}");
         let answers = join_all(queries.iter().map(|query| self.unnamed(query)));
+
         // Each future sends its messages when it is first polled, so they leave in this order. After an error,
         // `COMMIT` rolls back.
         let (begun, answers, committed) =
@@ -240,6 +247,7 @@ impl Connection {
         if !server.is_empty() {
             self.check_server(known, &begun)?;
         }
+
         let answers = answers.into_iter().collect::<Result<_, _>>().map_err(error)?;
         committed.map(|()| answers).map_err(error)
     }
@@ -254,6 +262,7 @@ impl Connection {
             let cluster = get("cluster")?;
             Some((get("replica")?, Description { format, identity, cluster }))
         });
+
         match found.unzip() {
             (Some(is_replica), _) if is_replica == "t" => Err(replica(&self.name)),
             (_, description) => Ok(known.check(&self.name, description)?),

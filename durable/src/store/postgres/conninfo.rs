@@ -25,10 +25,12 @@ fn url(text: &str) -> Result<Options, StoreError> {
         .filter(|(login, _)| !login.contains('/'))
         .unwrap_or(("", text));
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+
     // The rest of such a password would become a part of the host or the database, and be logged.
     if place.contains('@') {
         return Err(bad_url("write `@` and `/` in the password as `%40` and `%2F`"));
     }
+
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (hosts, database) = place.split_once('/').unwrap_or((place, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(host_and_port).collect::<Result<_, _>>()?;
@@ -43,6 +45,7 @@ fn url(text: &str) -> Result<Options, StoreError> {
             (name, value) => options.insert(decoded(name), decoded(value)),
         };
     }
+
     Ok(options)
 }
 
@@ -66,9 +69,11 @@ fn pairs(mut text: &str) -> Result<Options, StoreError> {
             },
             None => field(rest.trim_start(), |char| char.is_ascii_whitespace()),
         };
+
         options.insert(name.trim().to_owned(), value);
         text = rest.unwrap_or_default();
     }
+
     Ok(options)
 }
 
@@ -83,6 +88,7 @@ fn field(text: &str, is_end: impl Fn(char) -> bool) -> (String, Option<&str>) {
             char => value.push(char),
         }
     }
+
     (value, None)
 }
 

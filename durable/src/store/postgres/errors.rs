@@ -87,6 +87,7 @@ fn of_server(error: &DbError) -> (StoreTrouble, String) {
         }
         _ => (StoreTrouble::Unreachable, ""),
     };
+
     (trouble, format!("{text}{hint}"))
 }
 
@@ -113,5 +114,6 @@ fn of_driver(error: &tokio_postgres::Error) -> (StoreTrouble, String) {
     } else {
         return (StoreTrouble::Unreachable, text);
     };
+
     (StoreTrouble::Misconfigured, text + hint)
 }

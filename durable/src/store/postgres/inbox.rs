@@ -95,6 +95,7 @@ impl Postgres {
         if !self.has_inbox(hub).await? {
             return Ok(());
         }
+
         self.query("", (MOVE, &[&hub])).await?;
         let began = Instant::now();
         while began.elapsed() < SENDERS_WAIT {
@@ -103,6 +104,7 @@ impl Postgres {
             }
             tokio::time::sleep(SENDERS_CHECK).await;
         }
+
         let problem = "a transaction that has called `process_hub_send` stays open";
         Err(Failure::new(StoreTrouble::Unreachable, &self.0.pool.name(), problem)
             .worded("is locked", "end the transaction, whose lock has the `classid` 7402 in `pg_locks`"))
@@ -141,6 +143,7 @@ impl Postgres {
             &column(messages.iter().map(|it| Some(it.parked))),
             &column(messages.iter().map(|it| it.error.as_deref())),
         ];
+
         self.query("", (PUT, &columns)).await
     }
 }
@@ -166,6 +169,7 @@ impl InboxStore for Postgres {
                 let id = self.get(row, 1)?;
                 firsts.push(First { kind, id, number, bytes, retry_ms: self.unsigned(row, 4)? });
             }
+
             Ok(firsts)
         })
     }
@@ -175,6 +179,7 @@ impl InboxStore for Postgres {
             if matches!(read, InboxRead::List { .. }) && !self.has_inbox(hub).await? {
                 return Ok(Vec::new());
             }
+
             let rows = match read {
                 InboxRead::Next { children, limit, bytes } => {
                     let (kinds, ids) = columns(children);
@@ -190,6 +195,7 @@ impl InboxStore for Postgres {
                         .await?
                 }
             };
+
             let mut messages = rows.iter().map(|row| self.inbox_message(row)).collect::<Result<Vec<_>, _>>()?;
             messages.sort_by_key(|message| message.number);
             Ok(messages)
@@ -208,6 +214,7 @@ impl InboxStore for Postgres {
                     kinds.push(InboxBacklog { kind: self.get(row, 0)?, waiting, parked, oldest_ms });
                 }
             }
+
             kinds.sort_by(|one, other| one.kind.cmp(&other.kind));
             Ok(kinds)
         })
@@ -218,6 +225,7 @@ impl InboxStore for Postgres {
             if matches!(change, InboxChange::Retry(_) | InboxChange::Drop(_)) && !self.has_inbox(hub).await? {
                 return Ok(0);
             }
+
             let changed = match change {
                 InboxChange::Open => self.open_inbox(hub).await?,
                 InboxChange::Put(messages) => self.put_messages(hub, messages).await?,
@@ -231,6 +239,7 @@ impl InboxStore for Postgres {
                 InboxChange::Retry(numbers) => self.query("", (RETRY, &[&hub, &all_signed(numbers)])).await?,
                 InboxChange::Drop(numbers) => self.query("", (DROP, &[&hub, &all_signed(numbers)])).await?,
             };
+
             Ok(changed.len())
         })
     }

@@ -90,13 +90,16 @@ impl Postgres {
                  GRANT SELECT, INSERT, UPDATE, DELETE ON process_hub_index TO {user};"
             ))
         };
+
         if !self.get::<bool>(&state, 1)? {
             return Err(refusal("this user may not use the table of the index"));
         }
+
         let is_valid: Option<bool> = self.get(&state, 2)?;
         if is_valid == Some(false) {
             return Err(refusal("the build of an index has not finished"));
         }
+
         let steps = [(self.get(&state, 0)?, TABLE.to_owned()), (is_valid.is_some(), format!("CREATE INDEX {heads}"))];
         for (_, sql) in steps.iter().filter(|(is_done, _)| !is_done) {
             let refused = *lock(&self.0.index_refusal);
@@ -105,11 +108,13 @@ impl Postgres {
             {
                 return Err(refusal(problem));
             }
+
             if let Some(problem) = self.change_schema(sql).await? {
                 *lock(&self.0.index_refusal) = Some((Instant::now(), problem));
                 return Err(refusal(problem));
             }
         }
+
         Ok(())
     }
 
@@ -119,6 +124,7 @@ impl Postgres {
         if self.has_inboxes().await? {
             let _ = self.mend_inbox().await;
         }
+
         for _ in 0..LOCK_ATTEMPTS {
             let Err(failure) = self.0.pool.run(&format!("{ONE_AT_A_TIME} {BRIEFLY} {sql}"), &[]).await else {
                 return Ok(None);
@@ -132,6 +138,7 @@ impl Postgres {
                 _ => return Err(failure.error),
             }
         }
+
         Ok(Some(LOCKED))
     }
 
@@ -143,6 +150,7 @@ impl Postgres {
             (IndexValue::Integer(_), false) => search!("integer_value", " ASC"),
             (IndexValue::Integer(_), true) => search!("integer_value", " DESC"),
         };
+
         let space = read.space.as_str();
         let ids = read.ids.clone().unwrap_or_default();
         let limit = signed(read.limit);
@@ -154,6 +162,7 @@ impl Postgres {
         let mut page = IndexPage::default();
         let mut rows = column(answers.into_iter().flatten());
         rows.sort_by_cached_key(|row| row.try_get::<_, String>(3).ok());
+
         for row in &rows {
             page.is_partial = self.get(row, 0)?;
             let text = self.get::<Option<String>>(row, 5)?.map(IndexValue::Text);
@@ -161,11 +170,13 @@ impl Postgres {
                 page.push(self.child_id(row, 3)?, self.get(row, 4)?, value);
             }
         }
+
         page.hits
             .sort_by(|one, other| one.values.get(&read.name).cmp(&other.values.get(&read.name)));
         if read.is_descending {
             page.hits.reverse();
         }
+
         Ok(page)
     }
 }

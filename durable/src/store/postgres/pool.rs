@@ -79,12 +79,14 @@ impl Pool {
                         "wait for a backup to end, or raise `pool_max_conns`",
                     )
             })?;
+
         let permit = self.permits.clone().acquire_owned().await;
         let mut reused = None;
         if let Some(connection) = self.take_idle() {
             // An idle connection may be broken, and a backup is not repeated.
             reused = connection.into_snapshot(&self.known).await.ok();
         }
+
         let connection = match reused {
             Some(connection) => connection,
             None => self.connector.connect().await?.into_snapshot(&self.known).await?,
@@ -125,6 +127,7 @@ impl Pool {
         if let Some(Pinned { connection, .. }) = &self.pinned {
             return connection.run(&self.known, "", queries).await;
         }
+
         let _permit = self.permits.acquire().await;
         let connection = match self.take_idle() {
             Some(connection) => connection,
@@ -140,6 +143,7 @@ impl Pool {
             Err(failure) if !failure.is_lock() => {}
             _ => self.idle().extend(connection.map(|connection| (Instant::now(), connection))),
         }
+
         result
     }
 

@@ -48,6 +48,7 @@ impl Postgres {
                 found = pool.description(pool.run("", &[DESCRIBE]).await)?;
             }
         }
+
         // New connections repeat this check, so after a failure no request reads from a different store.
         let identity = pool
             .known
@@ -56,6 +57,7 @@ impl Postgres {
         if let Some(grant) = self.get::<Option<&str>>(&self.query_one(MISSING).await?, 0)? {
             return Err(self.unfit(format!("this user lacks privileges; an administrator must run: {grant}")));
         }
+
         self.count().await?;
         self.watch().await;
         Ok(identity)
@@ -71,6 +73,7 @@ impl Postgres {
             }
             encoding => tracing::warn!(store, encoding, "calls fail for ids that the database's encoding cannot hold"),
         }
+
         Ok(())
     }
 
@@ -85,6 +88,7 @@ impl Postgres {
             let history = self.history();
             (history.counter, history.writes, history.counted)
         };
+
         let read = Read { key: key.clone(), known: before.version };
         let found = match self.load_batch(&[read]).await?.pop() {
             Some(Loaded::Unchanged) => before,
@@ -94,15 +98,18 @@ impl Postgres {
             }
             _ => Counter::default(),
         };
+
         if found.value < before.value || found.value == before.value && found.version != before.version {
             let name = self.0.pool.name();
             self.history()
                 .report_loss(format!("{name}: it lacks writes that it had at an earlier check"));
         }
+
         self.history().counter = found;
         if counted == Some(writes) {
             return Ok(());
         }
+
         let value = found.value.saturating_add(1);
         let version = random_version();
         let row = Some(Row { body: value.to_be_bytes().to_vec().into(), due_ms: None, is_deleted: false });

@@ -53,18 +53,21 @@ impl Postgres {
                 .run(&[prelude, if confirms { CONFIRM } else { "" }].concat(), queries)
                 .await?;
             let Some(first) = answers.iter().flatten().next() else { return Ok(answers) };
+
             // A snapshot was confirmed as a whole.
             let has_standbys = self.get::<bool>(first, 2)? && !self.0.pool.is_snapshot();
             self.0.has_standbys.store(has_standbys, Ordering::Relaxed);
             if !has_standbys {
                 return Ok(answers);
             }
+
             let mut versions = answers
                 .iter()
                 .flatten()
                 .map(|row| self.version(row))
                 .collect::<Result<Vec<_>, _>>()?;
             versions.dedup();
+
             let mut history = self.history();
             if confirms {
                 for version in versions.into_iter().flatten() {
@@ -72,11 +75,13 @@ impl Postgres {
                 }
                 return Ok(answers);
             }
+
             // An absent record has no version: its removal may be the commit that is not confirmed.
             let is_confirmed = |version| history.is_confirmed(version) || known.contains(&Some(version));
             if versions.into_iter().all(|version| version.is_some_and(is_confirmed)) {
                 return Ok(answers);
             }
+
             confirms = true;
         }
     }
@@ -96,12 +101,14 @@ impl Postgres {
             ];
             self.read_confirmed("", &[(LOAD, &parameters)], &known, expects_news).await?
         };
+
         let mut loaded = vec![Loaded::Absent; reads.len()];
         let places = column(0..reads.len());
         for row in answers.iter().flatten() {
             let (at, Some(version)) = (*self.asked(row, &places)?, self.version(row)?) else { continue };
             let body = self.get::<Option<Vec<u8>>>(row, 3)?;
             loaded[at] = body.map_or(Loaded::Unchanged, |body| Loaded::Found(version, body.into()));
+
             if self.history().was_replaced(version, writes) {
                 let name = self.0.pool.name();
                 let key = &reads[at].key;
@@ -110,6 +117,7 @@ impl Postgres {
                 self.history().report_loss(detail);
             }
         }
+
         Ok(loaded)
     }
 }

@@ -140,6 +140,7 @@ impl Postgres {
             (true, false) => return Err(refusal("this user may not use the table of rows", &grant)),
             (false, _) => {}
         }
+
         match self.0.pool.run(&format!("{ONE_AT_A_TIME} {TABLE}"), &[]).await {
             Ok(_) => Ok(()),
             Err(failure) if failure.code == Some(SqlState::INSUFFICIENT_PRIVILEGE) => {
@@ -155,6 +156,7 @@ impl Postgres {
             let (query, keys) = parts(&read.select);
             groups[query].push(place, read, keys);
         }
+
         let groups = column(QUERIES.into_iter().zip(groups).filter(|(_, group)| !group.places.is_empty()));
         let parameters = column(groups.iter().map(|(sql, group)| (*sql, group.parameters())));
         let queries = column(parameters.iter().map(|(sql, parameters)| (*sql, &parameters[..])));
@@ -171,6 +173,7 @@ impl Postgres {
                 }
             }
         }
+
         let page = |(version, mut entries): (_, Vec<(i64, Entry)>)| {
             entries.sort_by_key(|(at, _)| *at);
             RowPage::new(version, column(entries.into_iter().map(|(_, entry)| entry)))

@@ -59,6 +59,7 @@ impl Postgres {
         let rows = self.query("", (INSPECT, &[])).await?;
         let first = rows.first().ok_or_else(|| self.damaged("it has not answered a query"))?;
         let schema: &str = self.get(first, 0)?;
+
         let user: &str = self.get(first, 1)?;
         let owner: &str = self.get(first, 2)?;
         let mut names = rows
@@ -69,6 +70,7 @@ impl Postgres {
         if is_hidden || !self.query("", (IS_BEHIND, &[])).await?.is_empty() {
             names.push(Some("numbers"));
         }
+
         let repairs = PARTS.split("\n-- ").filter_map(|part| {
             let mut lines = part.lines().map(str::trim);
             let (name, flaw) = lines.next()?.split_once(": ").filter(|(name, _)| names.contains(&Some(name)))?;
@@ -79,6 +81,7 @@ impl Postgres {
                 .replace("{owner}", owner);
             Some(Repair { name, flaw, sql })
         });
+
         Ok((repairs.collect(), schema.to_owned()))
     }
 
@@ -94,12 +97,14 @@ impl Postgres {
     pub(super) async fn mend_inbox(&self) -> Result<(), StoreError> {
         let mut before = self.repairs().await?.0;
         let mut obstacle = None;
+
         // An administrator chooses when to index a table that has rows, since that blocks its writes.
         let lacks_tables = needs(&before, "tables");
         before.retain(|repair| repair.name != "due" && (repair.name != "waiting" || lacks_tables));
         if before.is_empty() {
             return Ok(());
         }
+
         // In one transaction if possible, so that no sender sees half of an inbox.
         if let Err(failure) = self.apply(&script(&before)).await {
             obstacle = Some(failure).filter(|it| it.code != Some(SqlState::INSUFFICIENT_PRIVILEGE));
@@ -108,6 +113,7 @@ impl Postgres {
                 let _ = self.apply(&repair.sql).await;
             }
         }
+
         let left = self.repairs().await?.0;
         let is_new = lacks_tables && needs(&before, "send");
         for Repair { name, flaw, .. } in before.iter().filter(|it| !is_new && !needs(&left, it.name)) {
@@ -116,9 +122,11 @@ impl Postgres {
                 _ => tracing::info!(flaw, "this node has mended the store's schema"),
             }
         }
+
         if !needs(&left, "user") {
             return Ok(());
         }
+
         let refusal = || self.unfit(format!("this user has no inbox; an administrator must run: {}", script(&left)));
         Err(obstacle.map_or_else(refusal, |failure| failure.error))
     }
@@ -128,6 +136,7 @@ impl Postgres {
         let rows = self.query("", (DOUBTFUL_SENDERS, &[&schema])).await?;
         let mut roles = rows.iter().map(|row| self.get(row, 0)).collect::<Result<Vec<&str>, _>>()?;
         roles.sort_unstable();
+
         let senders = (!roles.is_empty()).then(|| {
             let problem = format!("perhaps by accident, these roles can send to any child: {}", roles.join(", "));
             let remedy = format!(
@@ -135,10 +144,12 @@ impl Postgres {
                  REVOKE ALL ON {schema}.process_hub_inbox FROM ROLE`, or confirm the role with \
                  `GRANT SELECT (hub) ON {schema}.process_hub_inboxes TO ROLE`"
             );
+
             // Finding `inbox_senders` (warning): while default privileges may let a role send to the
             //   [inbox](../durable/inbox.md#roles-and-schemas)
             Symptom::new("inbox_senders", "default privileges", &problem, &remedy)
         });
+
         Ok(Inspection { flaw: repairs.first().map(|repair| repair.flaw), sql: script(&repairs), senders })
     }
 }

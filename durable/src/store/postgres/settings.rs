@@ -149,6 +149,7 @@ fn passwords(path: &Path) -> String {
         },
         Err(error) => error.to_string(),
     };
+
     tracing::warn!(?path, problem, "the store ignores its password file");
     String::new()
 }
@@ -164,6 +165,7 @@ impl Settings {
                 inherited.push((name, variable));
             }
         }
+
         Self::from_options(Unused(options)).map_err(|mut error| {
             if let Some((name, variable)) =
                 inherited.iter().find(|(name, _)| error.detail.contains(&format!("`{name}`")))
@@ -183,6 +185,7 @@ impl Settings {
             .or_else(|| env::var("USER").ok())
             .unwrap_or_default();
         let database = config.get_dbname().unwrap_or(&user);
+
         let password = options.text("password");
         let file = options.text("passfile");
         let file = file
@@ -197,6 +200,7 @@ impl Settings {
             host.password = password.clone().or_else(|| filed(&host.name)).or_else(|| filed(name));
             host.title = format!("PostgreSQL at {}, database {database}", host.place());
         }
+
         let places: Vec<_> = hosts.iter().map(Host::place).collect();
         let name = format!("PostgreSQL at {}, database {database}", places.join(","));
         let timeout = match options.positive("connect_timeout")? {
@@ -205,6 +209,7 @@ impl Settings {
             None if hosts.len() > 1 => ONE_OF_SEVERAL,
             None => SILENCE,
         };
+
         let target = options.choice("target_session_attrs", &["any", "primary", "read-write"])?;
         let needs_writes = target.map_or(hosts.len() > 1, |target| target == "read-write");
         let connections = options
@@ -213,15 +218,18 @@ impl Settings {
         if !(2..=1_000).contains(&connections) {
             return Err(bad_url("`pool_max_conns` must be 2 to 1000: a backup takes one, and calls need another"));
         }
+
         let (modes, tls) = encryption(&mut options, &config, hosts.iter().all(Host::is_local))?;
         // These values change nothing: only the primary is used, and the driver sends UTF-8 without GSSAPI.
         options.choice("load_balance_hosts", &["disable", "random"])?;
         options.choice("gssencmode", &["disable", "prefer"])?;
         options.choice("client_encoding", &["UTF8", "UTF-8", "auto"])?;
         options.choice("sslcompression", &["0"])?;
+
         if let Some((name, _)) = options.0.iter().find(|(_, value)| !value.is_empty()) {
             return Err(unsupported(name));
         }
+
         Ok(Self {
             name,
             hosts,
@@ -239,12 +247,14 @@ fn hosts(options: &mut Unused) -> Result<Vec<Host>, StoreError> {
     let names = options.list("host");
     let addresses = options.list("hostaddr");
     let ports = options.list("port");
+
     let len = names.len().max(addresses.len()).max(1);
     if [names.len(), addresses.len()].iter().any(|given| ![0, len].contains(given))
         || ![0, 1, len].contains(&ports.len())
     {
         return Err(bad_url("`host`, `hostaddr` and `port` must list equally many values"));
     }
+
     let sockets = if Path::new("/var/run/postgresql").is_dir() {
         "/var/run/postgresql"
     } else {
@@ -263,6 +273,7 @@ fn hosts(options: &mut Unused) -> Result<Vec<Host>, StoreError> {
             title: String::new(),
         })
     };
+
     (0..len).map(host).collect()
 }
 
@@ -271,6 +282,7 @@ fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
     options.text("user").map(|user| config.user(user));
     options.text("dbname").map(|database| config.dbname(database));
     options.text("options").map(|options| config.options(options));
+
     let fallback = options.text("fallback_application_name");
     config.application_name(
         options
@@ -278,19 +290,23 @@ fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
             .or(fallback)
             .unwrap_or_else(|| "process-hub".to_owned()),
     );
+
     config.channel_binding(match options.choice("channel_binding", &["disable", "prefer", "require"])? {
         Some("disable") => ChannelBinding::Disable,
         Some("require") => ChannelBinding::Require,
         _ => ChannelBinding::Prefer,
     });
+
     if options.choice("sslnegotiation", &["postgres", "direct"])? == Some("direct") {
         config.ssl_negotiation(SslNegotiation::Direct);
     }
     config.keepalives(options.positive("keepalives")? != Some(0));
+
     let mut positive = |name| options.positive(name).map(|number| number.filter(|number| *number > 0));
     let seconds = |number: u32| Duration::from_secs(number.into());
     config.keepalives_idle(positive("keepalives_idle")?.map_or(SILENCE, seconds));
     positive("keepalives_interval")?.map(|interval| config.keepalives_interval(seconds(interval)));
+
     // `keepalives_retries` is the driver's name for it.
     positive("keepalives_count")?
         .or(positive("keepalives_retries")?)
@@ -300,6 +316,7 @@ fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
             .positive("tcp_user_timeout")?
             .map_or(SILENCE, |ms| Duration::from_millis(ms.into())),
     );
+
     Ok(config)
 }
 
@@ -312,21 +329,25 @@ fn encryption(
     let mode = options.choice("sslmode", &modes)?;
     let roots = options.text("sslrootcert");
     let certificate = options.text("sslcert");
+
     let is_direct = config.get_ssl_negotiation() == SslNegotiation::Direct;
     let wants_tls = roots.is_some()
         || certificate.is_some()
         || is_direct
         || config.get_channel_binding() == ChannelBinding::Require;
     let mode = mode.unwrap_or(if is_local && !wants_tls { "allow" } else { "require" });
+
     let modes = match mode {
         "disable" => (SslMode::Disable, None),
         "allow" => (SslMode::Disable, Some(SslMode::Require)),
         "prefer" => (SslMode::Prefer, Some(SslMode::Disable)),
         _ => (SslMode::Require, None),
     };
+
     if is_direct && modes.0 != SslMode::Require {
         return Err(bad_url("`sslnegotiation` can be direct only if `sslmode` demands TLS"));
     }
+
     let roots = match roots {
         Some(path) => (path != "system").then(|| path.into()),
         None => at_home(".postgresql/root.crt"),
@@ -337,6 +358,7 @@ fn encryption(
         // The system's authorities sign for the whole internet, so their signature proves nothing without the name.
         _ => Check::Name,
     };
+
     let is_anonymous = options.choice("sslcertmode", &["disable", "allow"])? == Some("disable") || mode == "disable";
     let certificate = certificate.map(PathBuf::from).or_else(|| at_home(".postgresql/postgresql.crt"));
     let key = options

@@ -63,12 +63,14 @@ impl Tls {
                 (Arc::new(roots), listed)
             }
         };
+
         let verifier = Verifier {
             check: self.check,
             roots,
             listed,
             algorithms: provider.signature_verification_algorithms,
         };
+
         let versions = ALL_VERSIONS.iter().copied();
         let versions: Vec<_> = versions
             .filter(|it| self.allows_tls12 || it.version != ProtocolVersion::TLSv1_2)
@@ -97,6 +99,7 @@ impl Tls {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
         };
+
         config.enable_sni = self.sends_name;
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(MakeRustlsConnect::new(config))
@@ -148,12 +151,14 @@ fn check_name(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result
     {
         return verify_server_name(&ParsedCertificate::try_from(certificate)?, host);
     }
+
     let common = decoded
         .subject
         .0
         .iter()
         .flat_map(|part| part.0.iter())
         .find(|part| part.oid == COMMON_NAME);
+
     let common = common.map_or(&[][..], |part| part.value.value());
     let text = host.to_str();
     let wildcard = text.split_once('.').filter(|_| matches!(host, ServerName::DnsName(_)));
@@ -182,9 +187,11 @@ impl ServerCertVerifier for Verifier {
             let parsed = ParsedCertificate::try_from(certificate)?;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
         }
+
         if self.check == Check::Name {
             check_name(certificate, host)?;
         }
+
         Ok(ServerCertVerified::assertion())
     }
 

@@ -46,6 +46,7 @@ fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Sympto
             .iter()
             .any(|name| *name == "*" || !name.is_empty() && name.eq_ignore_ascii_case(it))
     };
+
     // A commit waits only for this many of the named standbys.
     let number = setting
         .split_once('(')
@@ -62,6 +63,7 @@ fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Sympto
         () if safe == 0 || hosts > safe + 1 => "standby_asynchronous",
         () => return None,
     };
+
     let problem = format!(
         "a failover can lose acknowledged calls, since a commit waits for {safe} of these standbys: {}",
         standbys.join(", ")
@@ -81,6 +83,7 @@ impl Postgres {
             // Note the attempt first, so that the next probe does not repeat one that was abandoned.
             watch.began = Some(Instant::now());
         }
+
         let store = self.0.pool.name();
         let late = |_| Failure::new(StoreTrouble::Unreachable, &store, "a query of its statistics timed out").error;
         let settings = timeout(LONGEST, self.unsafe_settings()).await.map_err(late).flatten();
@@ -93,6 +96,7 @@ impl Postgres {
             .err();
         watch.unchecked =
             StoreError::lasting(failure, &mut watch.has_failed).map(|it| it.unchecked("settings and bloat"));
+
         for risk in watch
             .risks()
             .iter()

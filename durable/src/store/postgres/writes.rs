@@ -61,6 +61,7 @@ impl Postgres {
                 }
                 _ => self.send(prelude, &column(group.iter().map(|at| batch[*at]))).await,
             };
+
             match won {
                 Ok(won) => {
                     let mut history = self.history();
@@ -83,6 +84,7 @@ impl Postgres {
                         }
                         locked.extend(group.iter().map(|at| batch[*at].0.key.clone()));
                     }
+
                     if failure.is_lock() && group.len() > 1 {
                         groups.extend([(group.split_off(group.len() / 2), NO_WAIT), (group, NO_WAIT)]);
                     } else {
@@ -94,6 +96,7 @@ impl Postgres {
                 }
             }
         }
+
         results
     }
 
@@ -102,6 +105,7 @@ impl Postgres {
         let spaces = fence::spaces(writes.iter().map(|(head, _)| *head));
         let fences = column(spaces.iter().map(|space| space.as_str()));
         let mut won = self.update_one(prelude, writes, &fences).await?;
+
         // Only the full statement distinguishes a fence from a conflict.
         if won.is_empty() {
             let index_version = writes.iter().filter_map(index_of).map(Index::version).max();
@@ -113,6 +117,7 @@ impl Postgres {
                 won => won?,
             };
         }
+
         let versions = won
             .iter()
             .map(|row| self.get::<Option<Vec<u8>>>(row, 0))
@@ -121,6 +126,7 @@ impl Postgres {
         if !versions.is_empty() {
             self.await_fences(writes).await?;
         }
+
         Ok(versions)
     }
 
@@ -164,12 +170,14 @@ impl Postgres {
                 .filter(|(head, _)| sets_fence(head))
                 .map(|(head, _)| head.key.names().0),
         );
+
         if !hubs.is_empty() {
             self.await_writers().await?;
         }
         for hub in hubs {
             self.await_senders(hub).await?;
         }
+
         Ok(())
     }
 
@@ -186,11 +194,14 @@ impl Postgres {
                 .collect::<Result<BTreeSet<String>, _>>()?;
             let left = earlier.get_or_insert_with(|| writers.clone());
             left.retain(|writer| writers.contains(writer));
+
             if left.is_empty() {
                 return Ok(());
             }
+
             tokio::time::sleep(DRAIN_CHECK).await;
         }
+
         Err(Failure::new(
             StoreTrouble::Unreachable,
             &self.0.pool.name(),

@@ -103,6 +103,7 @@ impl Bucket {
                         "the bucket keeps and bills an old version for each call: turn versioning off, or let old versions expire"
                     );
                 }
+
                 written.e_tag.map(Some).ok_or_else(|| self.unfit("it gives no ETag"))
             }
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
@@ -168,6 +169,7 @@ impl Bucket {
             .list_with_delimiter(Some(&self.path(folder)?))
             .await
             .map_err(|error| self.error(&error))?;
+
         Ok(found
             .common_prefixes
             .iter()
@@ -191,6 +193,7 @@ impl Bucket {
             .map(|(code, _)| code);
         let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
         let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+
         // The client exposes neither the status nor the kind of these errors, so match on their text.
         let has = |words: &str| text.contains(words) || cause.contains(words);
         let (trouble, hint) = match (error, code) {
@@ -212,6 +215,7 @@ impl Bucket {
             _ if PERMANENT.into_iter().any(has) => (StoreTrouble::Misconfigured, ""),
             _ => (StoreTrouble::Unreachable, ""),
         };
+
         let problem = match code {
             Some(code) => code.to_owned(),
             None if text.contains(&cause) => text.clone(),
@@ -230,5 +234,6 @@ async fn resend<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F
             answer => return answer,
         }
     }
+
     request().await
 }

@@ -59,6 +59,7 @@ impl Header {
         let mut bytes = Vec::with_capacity(HEADER + body.len());
         bytes.put_u8(self.standing as u8);
         bytes.put_u64(marker.due_ms);
+
         for version in [self.version, marker.expected.unwrap_or(NONE), marker.version].iter() {
             bytes.extend(version.0);
         }
@@ -112,6 +113,7 @@ pub(super) fn space_of(name: &str, prefix: &str) -> Option<String> {
             .flat_map(|begun| ['-', '_', '.'].map(|sign| format!("{begun}{sign}{word}")))
             .collect();
     }
+
     spaces.into_iter().find(|space| records(space) == wanted)
 }
 
@@ -195,6 +197,7 @@ mod tests {
         let name = format!("00000000000000000007/6162.{}.{}", "00".repeat(16), "01".repeat(16));
         assert_eq!(marker(&key("ab"), &mark), format!("due/shop-cart-ccd4773f0d3f3974/{name}"));
         assert_eq!(parse_marker(&name), Some((key("ab").id, mark)));
+
         let header = Header { version: Version([2; 16]), standing: Standing::Deleted, marker: Some(mark) };
         let bytes = [&[1, 0, 0, 0, 0, 0, 0, 0, 7][..], &[2; 16], &[0; 16], &[1; 16], b"body"].concat();
         assert_eq!(header.encode(b"body"), bytes);

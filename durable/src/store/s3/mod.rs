@@ -81,12 +81,14 @@ impl S3 {
         // Try these first, so that a missing permission leaves no object behind.
         self.bucket.delete(&name).await?;
         pin!(self.bucket.list(&layout::markers(&name), None)?).try_next().await?;
+
         let put = |expected, text: &'static str| self.bucket.put_if(&name, expected, text.into());
         let first = put(None, "first").await?;
         let again = put(None, "again").await?;
         let second = put(first.clone(), "second").await?;
         let stale = put(first, "stale").await?;
         self.bucket.delete(&name).await?;
+
         match (again, second, stale) {
             (None, Some(_), None) => Ok(()),
             // A write that the client sent twice conflicts with itself. So report a temporary error, which makes the
@@ -135,9 +137,11 @@ impl S3 {
                 .check(&self.bucket.name, self.describe().await?)
                 .map(|()| Loaded::Absent);
         };
+
         if known.as_ref() == Some(&tag) {
             return Ok(Loaded::Unchanged);
         }
+
         let (header, body) = Header::decode(bytes).ok_or_else(|| self.damaged(&name))?;
         let loaded = match header.standing {
             Standing::Removed => return Ok(Loaded::Absent),
@@ -155,6 +159,7 @@ impl S3 {
             None => self.get(key, HEADER).await?.map(|(tag, header, _)| (tag, header)),
         }
         .unzip();
+
         if before
             .as_ref()
             .filter(|header| header.standing != Standing::Removed)
@@ -163,6 +168,7 @@ impl S3 {
         {
             return Ok(Written::Conflict);
         }
+
         let old_marker = before.as_ref().and_then(|header| header.marker);
         let marker = row.as_ref().and_then(|row| row.due_ms).map(|due_ms| {
             let new = Marker {
@@ -172,14 +178,17 @@ impl S3 {
             };
             old_marker.filter(|old| old.due_ms == due_ms).unwrap_or(new)
         });
+
         if let Some(marker) = marker.filter(|_| marker != old_marker) {
             self.bucket.put_empty(&layout::marker(key, &marker)).await?;
         }
+
         let standing = row
             .as_ref()
             .map_or(Standing::Removed, |row| if row.is_deleted { Standing::Deleted } else { Standing::Live });
         let header = Header { version: *version, standing, marker };
         let bytes = header.encode(row.as_ref().map_or(&[], |row| &row.body));
+
         // On a conflict, do not delete the new marker: an earlier attempt of this write may have succeeded.
         let Some(tag) = self.bucket.put_if(&layout::record(key), tag, bytes).await? else {
             return Ok(Written::Conflict);
@@ -187,9 +196,11 @@ impl S3 {
         if standing != Standing::Removed {
             self.remember(tag, header);
         }
+
         if let Some(old) = old_marker.filter(|_| marker != old_marker) {
             self.bucket.discard(&layout::marker(key, &old)).await;
         }
+
         Ok(Written::Done)
     }
 
@@ -202,12 +213,15 @@ impl S3 {
             Err(error) if error.trouble() == StoreTrouble::Damaged => return Ok(true),
             found => found?.map(|(_, header, _)| header),
         };
+
         if header.as_ref().is_some_and(|header| header.marker == Some(marker)) {
             return Ok(true);
         }
+
         if header.map(|header| header.version) != marker.expected || self.defeat(key, &marker).await? {
             self.bucket.discard(&layout::marker(key, &marker)).await;
         }
+
         Ok(false)
     }
 
@@ -224,6 +238,7 @@ impl S3 {
             }
             _ => return Ok(false),
         };
+
         Ok(self.bucket.put_if(&layout::record(key), tag, bytes).await?.is_some())
     }
 }
@@ -236,12 +251,14 @@ impl StateStore for S3 {
             self.test(fresh).await?;
             self.bucket.is_untested.store(false, Ordering::Relaxed);
         }
+
         if is_new {
             self.bucket
                 .put_if(DESCRIPTION, None, format!("{FORMAT}\n{fresh}\n{cluster}").into())
                 .await?;
             found = self.describe().await?;
         }
+
         self.known.open(&self.bucket.name, cluster, found)
     }
 
@@ -275,6 +292,7 @@ impl StateStore for S3 {
                     _ => has_ended = true,
                 }
             }
+
             let valid = try_join_all(markers.iter().map(|(key, marker)| self.is_valid(key, *marker))).await?;
             page.extend(
                 markers
@@ -284,6 +302,7 @@ impl StateStore for S3 {
                     .map(|((key, marker), _)| Due(marker.due_ms, key.id)),
             );
         }
+
         page.truncate(scan.limit);
         Ok(page)
     }
@@ -296,6 +315,7 @@ impl StateStore for S3 {
             rest.after = page.next;
             rest.limit = rest.limit - page.ids.len();
             ids.extend(page.ids);
+
             if rest.after.is_none() || rest.limit == 0 {
                 return Ok(ids);
             }
@@ -314,6 +334,7 @@ impl StateStore for S3 {
             let matches = size != HEADER as u64 && (listing.with_deleted || self.is_live(&key(id.clone())).await?);
             Ok::<_, StoreError>((id, matches))
         };
+
         let mut examined = records.take(NAMES).map(examine).buffered(AT_ONCE).boxed();
         let mut page = ListPage::default();
         let mut count = 0;
@@ -323,6 +344,7 @@ impl StateStore for S3 {
             page.next = Some(id);
             count += 1;
         }
+
         Ok(page)
     }
 

@@ -20,16 +20,20 @@ pub(super) fn parse(url: &str) -> Result<(AmazonS3, String, String), StoreError>
             "give the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and a server in `?endpoint=URL`",
         ));
     }
+
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
     if !is_label(bucket) {
         return Err(bad_url("it names no valid bucket; write `s3://BUCKET/PREFIX`"));
     }
+
     let prefix = Path::from_url_path(prefix)
         .map_err(|_| bad_url("its prefix is no valid path"))?
         .to_string();
+
     // Keep the client's retries short, because the hub retries requests itself and knows their deadlines.
     let retry = RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() };
     let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
+
     // A bulk deletion hides the status of its failures.
     let mut builder = builder.with_disable_bulk_delete(true);
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -45,6 +49,7 @@ pub(super) fn parse(url: &str) -> Result<(AmazonS3, String, String), StoreError>
         }
         builder = builder.with_config(setting, value);
     }
+
     let name = format!("S3 at {place}");
     let builder = checked(builder)
         .map_err(|problem| StoreError::new(StoreTrouble::Misconfigured, format!("{name}: {problem}")))?;
@@ -65,22 +70,26 @@ fn checked(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> {
     if get(Setting::Region).is_some_and(|region| !is_label(&region)) {
         return Err("its region is malformed");
     }
+
     let mut in_headers = [Setting::AccessKeyId, Setting::Token].into_iter().filter_map(get);
     if in_headers.any(|text| text.contains(char::is_control)) {
         return Err("its access key or session token contains a line break");
     }
+
     let sources = [
         Setting::AccessKeyId,
         Setting::WebIdentityTokenFile,
         Setting::ContainerCredentialsRelativeUri,
         Setting::ContainerCredentialsFullUri,
     ];
+
     if env::var_os("AWS_PROFILE").is_some_and(|name| !name.is_empty()) && sources.map(get).iter().all(Option::is_none) {
         return Err(
             "AWS_PROFILE is not supported; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or unset it to use \
                     the machine's role",
         );
     }
+
     let Some(endpoint) = get(Setting::S3Endpoint).or_else(|| get(Setting::Endpoint)) else { return Ok(builder) };
     let is_plain = endpoint
         .bytes()

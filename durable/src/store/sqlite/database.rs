@@ -82,6 +82,7 @@ fn checkpoint(connection: &mut Connection) -> bool {
     if pages <= LOG_PAGES {
         return true;
     }
+
     // With the usual handler, this checkpoint would block all writes while it waits for a reader.
     let is_emptied = connection.busy_handler(Some(|_: i32| false)).is_ok()
         && moved_pages(connection, "PRAGMA wal_checkpoint(TRUNCATE)").is_some();
@@ -236,6 +237,7 @@ impl Database {
             }
             batch.iter().map(|write| write_one(connection, write)).collect()
         });
+
         written
             .await
             .unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
@@ -253,6 +255,7 @@ impl Database {
             if answer.is_closed() {
                 return;
             }
+
             let result = slot
                 .take()
                 .map_or_else(|| file.connect(is_writer), Ok)
@@ -261,6 +264,7 @@ impl Database {
             // writes.
             let _ = answer.send(file.check_inodes(slot.as_ref()).and(result.map_err(|error| file.error(&error))));
         });
+
         let (jobs, _) = worker.thread.get_or_init(|| {
             let (jobs, queue) = mpsc::channel::<Job>();
             // If the thread cannot be spawned, the channel closes and each request fails.
@@ -272,6 +276,7 @@ impl Database {
                     .ok(),
             )
         });
+
         let _ = jobs.send(job);
         result.await.unwrap_or_else(|_| {
             Err(StoreError::new(StoreTrouble::Unreachable, format!("{}: its thread has ended", self.file)))
@@ -286,6 +291,7 @@ impl File {
             create_private(&self.path);
         }
         super::header::check(&self.path)?;
+
         let create = if self.known.is_opened() {
             OpenFlags::empty()
         } else {
@@ -296,6 +302,7 @@ impl File {
         let mut connection = Connection::open_with_flags(&self.path, flags)?;
         connection.set_prepared_statement_cache_capacity(48);
         connection.busy_handler(Some(keeps_waiting))?;
+
         let began = Instant::now();
         // Retry here: changing the journal mode ignores the busy handler, and nodes that start together all change it.
         while let Err(error) = connection.execute_batch(PRAGMAS) {
@@ -304,6 +311,7 @@ impl File {
             }
             thread::sleep(Duration::from_millis(5));
         }
+
         // The first read opens the log. From then on, no other connection removes it.
         connection.prepare("SELECT 1 FROM sqlite_master")?.exists([])?;
         connection.execute_batch(if is_writer { WRITER_PRAGMAS } else { "" })?;
@@ -327,6 +335,7 @@ impl File {
             (beside("-wal"), "its -wal file"),
             (beside("-shm"), "its -shm file"),
         ];
+
         for ((path, name), known) in files.into_iter().zip(&self.inodes) {
             let Some(path) = path else { continue };
             let found = inode(&path);
@@ -334,6 +343,7 @@ impl File {
                 return Err(StoreError::new(StoreTrouble::Replaced, format!("{self}: {name} was moved or deleted")));
             }
         }
+
         Ok(())
     }
 
@@ -347,6 +357,7 @@ impl File {
             }
             Some(_) => StoreTrouble::Unreachable,
         };
+
         // SQLite reports only that it cannot open the file.
         let cause = match trouble {
             StoreTrouble::Misconfigured if self.path.is_dir() => "it is a directory".to_owned(),
@@ -357,6 +368,7 @@ impl File {
             }
             _ => error.to_string(),
         };
+
         StoreError::new(trouble, format!("{self}: {cause}"))
     }
 }

@@ -116,6 +116,7 @@ pub(super) fn may_take(connection: &Connection, write: &RowWrite) -> rusqlite::R
             return Ok(false);
         }
     }
+
     Ok(true)
 }
 
@@ -140,6 +141,7 @@ fn apply(connection: &Connection, hub: &str, change: &InboxChange) -> rusqlite::
                 connection.prepare_cached(PUT)?.execute(values)?;
                 connection.prepare_cached(RAISE)?.execute(params![hub, number])?;
             }
+
             Ok(messages.len())
         }
         InboxChange::Fail { number, attempts, retry_ms, parked, error } => {
@@ -171,6 +173,7 @@ impl InboxStore for Database {
                         First { kind: kind.clone(), id, number, bytes, retry_ms },
                     ))
                 };
+
                 let mut after = after.into_bytes();
                 for _ in 0..limit {
                     let Some((id, next)) = select.query_row(params![hub, kind, after], first).optional()? else {
@@ -181,8 +184,10 @@ impl InboxStore for Database {
                     firsts.push(next);
                 }
             }
+
             Ok((firsts, binary))
         });
+
         Box::pin(async move {
             let (firsts, binary) = read.await?;
             // No round can name these children, so their messages would wait for ever.
@@ -191,6 +196,7 @@ impl InboxStore for Database {
                 self.change_inbox(name, &InboxChange::Fail { number, attempts: 1, retry_ms: 0, parked: true, error })
                     .await?;
             }
+
             Ok(firsts)
         })
     }
@@ -222,12 +228,14 @@ impl InboxStore for Database {
             if !has_inbox(connection, &hub)? {
                 return Ok(Vec::new());
             }
+
             let sum = |row: &Row<'_>| -> rusqlite::Result<InboxBacklog> {
                 let waiting = unsigned(row, 1)?;
                 let parked = unsigned(row, 2)?;
                 let oldest_ms = row.get::<_, Option<i64>>(3)?.map(i64::unsigned_abs);
                 Ok(InboxBacklog { kind: text(row, 0)?.unwrap_or_default(), waiting, parked, oldest_ms })
             };
+
             connection.prepare_cached(BACKLOG)?.query_map([hub.as_str()], sum)?.collect()
         }))
     }
@@ -253,6 +261,7 @@ impl InboxStore for Database {
             if matches!(change, InboxChange::Open) && self.read(is_open).await? {
                 return Ok(0);
             }
+
             self.change(move |connection| apply(connection, &hub, &change)).await
         })
     }

@@ -44,6 +44,7 @@ fn track(connection: &Connection, space: &str) -> rusqlite::Result<()> {
     if exists(connection, &name)? {
         return Ok(());
     }
+
     let add = "INSERT OR IGNORE INTO process_hub_indexed SELECT new.space, new.id, 0 WHERE NOT new.deleted;";
     let remove = "DELETE FROM process_hub_indexed WHERE space = old.space AND id = old.id;";
     connection.execute_batch(&format!(
@@ -110,6 +111,7 @@ fn search(snapshot: &Connection, read: &IndexRead) -> rusqlite::Result<IndexPage
             page.push(id.clone(), name, value);
         }
     }
+
     Ok(page)
 }
 
@@ -127,6 +129,7 @@ pub(super) fn write(connection: &Connection, key: &Key, index: &Index) -> rusqli
     if index.version() == 0 && !exists(connection, "process_hub_index")? {
         return Ok(());
     }
+
     let space = key.space.as_str();
     let id = key.id.as_str();
     let stored = values(connection, space, id)?;
@@ -134,6 +137,7 @@ pub(super) fn write(connection: &Connection, key: &Key, index: &Index) -> rusqli
         let remove = "DELETE FROM process_hub_index WHERE space = ? AND id = ? AND name = ?";
         connection.prepare_cached(remove)?.execute([space, id, name])?;
     }
+
     for (name, value) in index
         .values()
         .iter()
@@ -143,6 +147,7 @@ pub(super) fn write(connection: &Connection, key: &Key, index: &Index) -> rusqli
             .prepare_cached(PUT)?
             .execute(params![space, id, name, value.as_text(), value.as_integer()])?;
     }
+
     let mark = "UPDATE process_hub_indexed SET version = ?3 WHERE space = ?1 AND id = ?2 AND version <> ?3";
     connection
         .prepare_cached(mark)?

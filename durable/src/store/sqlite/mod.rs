@@ -100,9 +100,11 @@ impl StateStore for Sqlite {
                 }
                 transaction.commit()?;
             }
+
             if !has_tables(connection)? {
                 return Ok(None);
             }
+
             let describe = |row: &rusqlite::Row<'_>| {
                 Ok(Description { format: row.get(0)?, identity: row.get(1)?, cluster: row.get(2)? })
             };
@@ -110,10 +112,12 @@ impl StateStore for Sqlite {
                 .query_row("SELECT format, identity, cluster FROM process_hub_store", [], describe)
                 .optional()
         });
+
         let found = found.await?;
         if may_create {
             self.database.check_writable().await?;
         }
+
         self.database.file.known.open(&self.database.file.to_string(), cluster, found)
     }
 
@@ -239,5 +243,6 @@ fn write_one(connection: &Connection, Write { key, expected, version, row }: &Wr
             }
         }
     };
+
     Ok(if changed == 1 { Written::Done } else { Written::Conflict })
 }

@@ -49,6 +49,7 @@ impl RowStore for Database {
             if self.read(|connection| connection.prepare(exists)?.exists([])).await? {
                 return Ok(());
             }
+
             self.change(|connection| connection.execute_batch(TABLE))
                 .await
                 .map_err(|error| match error.trouble {
@@ -127,6 +128,7 @@ fn write_with_rows(connection: &Connection, write: &RowWrite) -> rusqlite::Resul
     if !inbox::may_take(connection, write)? {
         return Ok(Written::Conflict);
     }
+
     let written = write_one(connection, &write.head)?;
     if written == Written::Done && !write.is_plain() {
         inbox::take(connection, write)?;
@@ -137,6 +139,7 @@ fn write_with_rows(connection: &Connection, write: &RowWrite) -> rusqlite::Resul
         for key in &write.removals {
             remove.execute(params![space, id, &key[..]])?;
         }
+
         for Entry { key, value, expires_ms } in &write.puts {
             put.execute(params![space, id, &key[..], expires_ms.map(signed), &value[..]])?;
         }
@@ -144,5 +147,6 @@ fn write_with_rows(connection: &Connection, write: &RowWrite) -> rusqlite::Resul
             super::index::write(connection, &write.head.key, index)?;
         }
     }
+
     Ok(written)
 }

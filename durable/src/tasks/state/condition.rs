@@ -102,6 +102,7 @@ impl Condition {
         if is_in_doubt && matches!(layer.guard(SILENCE, test).await, Ok(true)) {
             self.answered();
         }
+
         lock(&self.contact).is_lost(layer.now(), tested, probe_fails)
     }
 }

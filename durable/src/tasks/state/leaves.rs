@@ -126,6 +126,7 @@ impl Leaves {
             .nodes
             .get(&hub.member().node)
             .is_some_and(|it| it.draining);
+
         let now = layer.now();
         let before = std::mem::take(&mut state.movable);
         for kind in config
@@ -137,6 +138,7 @@ impl Leaves {
                 .movable
                 .insert(kind, Vacating::after(before.get(&kind).copied(), now, shards));
         }
+
         let me = members.iter().find(|it| it.member.node == hub.member().node).map(runner);
         let alive = members
             .iter()
@@ -148,12 +150,14 @@ impl Leaves {
             let moving = state.movable.iter().filter(|(_, it)| !it.has_stalled(now));
             (moving.map(|(kind, _)| *kind).collect(), BTreeSet::new())
         };
+
         let runners = Runners {
             me,
             alive: alive.map(runner).chain(me).collect(),
             stopping,
             is_ending: state.is_ending,
         };
+
         state.ceded = ceded;
         if !host.has_runners(&runners) {
             input(Input::Runners(runners));

@@ -66,10 +66,12 @@ impl State {
             is_observed: setup.observer.is_some(),
             skips_audit: setup.skips_audit,
         };
+
         let mut seed = [0; 32];
         let mut caller = [0; 16];
         layer.fill(&mut seed);
         layer.fill(&mut caller);
+
         let names: Arc<[_]> = setup.kinds.iter().map(|kind| kind.name()).collect();
         // A child belongs to one stripe, so it sees one caller for this node.
         let numbers =

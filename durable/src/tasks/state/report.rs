@@ -141,6 +141,7 @@ impl Reporter {
                     //   attempt failed
                     Retried::Activity => ("activities_failing", "its activity", LONGEST_ACTIVITY_PAUSE),
                 };
+
                 let remedy = "mend the cause; `process-hub durable show KIND ID` shows whether it is still retried";
                 report(
                     check,
@@ -156,6 +157,7 @@ impl Reporter {
                     //   is to upgrade or stop that member
                     report("record_unreadable", RECORD_LASTS, &format!("cannot be loaded: {error}"), remedy);
                 }
+
                 if let Some(times) = self.times(Problem::Record, now) {
                     tracing::error!(target: LOG, %hub, kind, id, error, times, "a durable child cannot be loaded");
                 }
@@ -166,6 +168,7 @@ impl Reporter {
                 // Finding `record_nearly_full` (warning): for two minutes after a write of a record that is over half
                 //   full, or of a child with over 500,000 [queued items](limits.md#queues)
                 report("record_nearly_full", RECORD_LASTS, &format!("is more than half full: {part}"), remedy);
+
                 if let Some(times) = self.times(Problem::NearlyFull, now) {
                     tracing::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
                 }
@@ -176,6 +179,7 @@ impl Reporter {
                 // Finding `key_reused` (warning): for two minutes after a call got the reply to another message under
                 //   the same [key](../durable/durable.md#keys)
                 report("key_reused", RECORD_LASTS, problem, "give each call a key of its own, or use `call_strict`");
+
                 if let Some(times) = self.times(Problem::KeyReused, now) {
                     let key = key.as_str();
                     tracing::warn!(target: LOG, %hub, kind, id, key, times, "a key was reused for another message, which was not handled");
@@ -205,6 +209,7 @@ impl Reporter {
                 // Finding `messages_dropped` (warning): for two minutes after a
                 //   [rejected message](../durable/messages.md#rejections) could not be parked
                 report("messages_dropped", RECORD_LASTS, &format!("has dropped a message, because {cause}"), remedy);
+
                 if let Some(times) = self.times(Problem::Dropped, now) {
                     tracing::error!(target: LOG, %hub, kind, id, cause, times, "a rejected message is dropped");
                 }
@@ -224,15 +229,18 @@ impl Reporter {
                     Mishap::CutShort => (None, "an attempt is interrupted: raise the node's leave timeout"),
                     Mishap::RunnerLost => (None, "the node of an attempt counts as dead, so the activity runs again"),
                 };
+
                 for count in count {
                     meters.count(count);
                 }
+
                 if *mishap == Mishap::Undeclared {
                     let problem = format!("waits for the activity `{name}`, which this release lacks");
                     // Finding `activity_undeclared` (warning): for eleven minutes after a child waited for an activity
                     //   that this release lacks
                     report("activity_undeclared", UNDECLARED_LASTS, &problem, "declare it in `results` again");
                 }
+
                 if let Some(times) = lock(&self.mishaps)[*mishap as usize].happened(now) {
                     tracing::warn!(target: LOG, %hub, kind, id, request = name.as_str(), error, times, "{text}");
                 }
@@ -319,6 +327,7 @@ impl Reporter {
             let cause = misfit_cause(problem);
             tracing::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
         }
+
         let text = format!("{problem}; the child's node probably runs another release: try again after the rollout");
         DurableError::new(ErrorKind::Newer, text)
     }
@@ -332,6 +341,7 @@ impl Reporter {
         let remedy = "unless this release has removed that part on purpose, upgrade or stop the node; raise `VERSION` \
                       in a release that uses a new field";
         meters[address.kind].count(Count::ErasedValues);
+
         // Finding `values_erased` (warning): for an hour after a turn dropped a stored field or variant that
         //   [its release does not know](../durable/recipe-state.md)
         vitals.report(now, ERASED_LASTS, Symptom::new("values_erased", kind, &problem, remedy));
@@ -377,6 +387,7 @@ impl Metered<'_> {
         let error =
             error.filter(|it| !matches!(it.kind(), ErrorKind::Invalid | ErrorKind::KeyReused | ErrorKind::NotFound));
         calls[address.kind].count(began, now, &address.id, error.map(|error| error as _));
+
         if let Some(text) = error.filter(|error| error.kind() == ErrorKind::Full).map(ToString::to_string) {
             let remedy = "make room in its record: until then it refuses calls";
             // Finding `record_full` (error): for two minutes after a child with a full record refused a call

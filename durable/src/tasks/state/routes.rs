@@ -42,6 +42,7 @@ impl Routes {
                 .map(|shard| Range::around(shard, sizes.shards_together).id(kind))
                 .collect()
         };
+
         Ok(Self {
             kinds: kinds.to_vec(),
             detours: Rare::default(),

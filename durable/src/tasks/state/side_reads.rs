@@ -53,9 +53,11 @@ impl SideReads {
             queue.get_or_insert_default().push_back((read, answer));
             is_first
         };
+
         if is_first {
             layer.spawn(self.clone().send_queue(layer.clone()));
         }
+
         loaded
             .await
             .unwrap_or_else(|_| Err(StoreError::new(StoreTrouble::Unreachable, "this node has stopped")))
@@ -69,9 +71,11 @@ impl SideReads {
                     queue.retain(|(_, answer)| !answer.is_closed());
                 }
                 queue.take_if(|queue| queue.is_empty());
+
                 let Some(queue) = queue.as_mut() else { return };
                 queue.drain(..queue.len().min(BATCH)).unzip()
             };
+
             match self.storage.load(&layer, &reads).await {
                 Ok(loaded) => {
                     for (answer, loaded) in answers.into_iter().zip(loaded) {

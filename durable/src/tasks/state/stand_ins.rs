@@ -85,23 +85,27 @@ impl StandIns {
                 let placed = placed(layer, &post.shard, &label);
                 let server = roster.choose(now, &view, &post.shard, &placed, &post.server);
                 let is_mine = me.as_ref() == Some(&server) && !has_ceded;
+
                 if is_mine != post.is_mine {
                     input(Input::StandIn(kind, range.shards(), is_mine));
                 }
                 if server != post.server {
                     layer.redirect_subscriptions(&post.shard, server.node().cloned());
                 }
+
                 post.is_failing = view.fails(&server, &placed);
                 post.server = server;
                 post.is_mine = is_mine;
             }
         }
+
         routes.set(
             posts
                 .iter()
                 .filter_map(|(at, post)| Some((*at, post.server.node()?.clone())))
                 .collect(),
         );
+
         rosters.values().filter_map(|roster| roster.deadline(now)).min()
     }
 
@@ -113,6 +117,7 @@ impl StandIns {
                 || DurableError::new(ErrorKind::Store, "the serving nodes cannot use the store: see their logs");
             return Err(condition.health().failure().cloned().map_or_else(elsewhere, DurableError::from));
         }
+
         posts
             .values()
             .find(|post| post.server == Server::Missing)
@@ -141,8 +146,10 @@ pub(crate) fn view(layer: &Layer, mark: Mark, label: &str) -> View {
             is_upgraded: speaks(node, STAND_INS_SINCE) && speaks(&hub.member().node, STAND_INS_SINCE),
             is_failing: has(labels, FAILING) || !speaks(node, needed) && speaks(&hub.member().node, needed),
         };
+
         (node.clone(), seat)
     };
+
     View { seats: steering.nodes.iter().map(seat).collect(), is_locked: hub.is_locked() }
 }
 

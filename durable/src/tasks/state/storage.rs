@@ -104,6 +104,7 @@ impl Storage {
             }
             one_each(self.rows()?.write(&writes).await, len)
         });
+
         written.await.unwrap_or_else(|error| vec![Written::Unknown(error); len])
     }
 

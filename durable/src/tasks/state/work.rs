@@ -57,6 +57,7 @@ impl WorkMeters {
         let vitals = Vitals::default();
         let mut meters = LiteMap::new_vec();
         vitals.start_meters();
+
         for (index, kind) in config.kinds.iter().enumerate() {
             let attempts = kind.activities.iter().map(|policy| Sort::Attempts(policy.name));
             for sort in [Sort::Turns, Sort::Alarms].into_iter().chain(attempts) {
@@ -65,6 +66,7 @@ impl WorkMeters {
                 meters.insert((index, sort), (name, meter));
             }
         }
+
         Self {
             vitals,
             meters,
@@ -81,6 +83,7 @@ impl WorkMeters {
             Ran::Refused(refusal) => Some(&refusal.text),
             Ran::Dropped => return,
         };
+
         self.counters[address.kind].count(sort, error.is_some());
         if let Some(began) = began {
             self.count(layer, address, sort, began, error);
@@ -105,11 +108,13 @@ impl WorkMeters {
                     ("attempts", Some(activity), age(now, host.queued_since_ms(kind, activity)))
                 }
             };
+
             let mut traffic = recent.remove(name);
             let is_paused = activity.is_some_and(|it| host.settings().overrides(it).is_paused);
             for traffic in traffic.iter_mut() {
                 traffic.busiest.clear();
             }
+
             if traffic.is_some() || waiting >= NOTABLE || is_paused {
                 let kind = names[kind].to_owned();
                 let activity = activity.map(str::to_owned);
@@ -118,6 +123,7 @@ impl WorkMeters {
                 workloads.push(Workload { kind, sort, activity, traffic, waiting_ms, is_paused });
             }
         }
+
         workloads
     }
 }
@@ -140,15 +146,18 @@ impl WorkMeters {
             let labels = layer.metric_labels(&[("activity", name)]);
             // Manual: By `activity`: the use of `AT_ONCE`
             gauge!("process_hub_durable_attempts_running", labels.iter()).set(taken as f64);
+
             // Manual: By `activity`: children that wait for `AT_ONCE`, or for a
             //   [limit of the cluster](../durable/retries.md#rate-and-concurrency)
             gauge!("process_hub_durable_activity_queue", labels.iter()).set(queued as f64);
+
             let oldest = age(
                 now,
                 (0..self.counters.len())
                     .filter_map(|kind| host.queued_since_ms(kind, name))
                     .min(),
             );
+
             // Manual: By `activity`: for how long the oldest queued activity has waited
             gauge!("process_hub_durable_oldest_queued_seconds", labels.iter()).set(oldest.as_secs_f64());
         }
@@ -180,6 +189,7 @@ impl Counters {
         if sort == Sort::Alarms {
             return self.alarms.increment(1);
         }
+
         self.turns.increment(1);
         if has_failed {
             self.turn_failures.increment(1);

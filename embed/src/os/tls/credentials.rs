@@ -108,9 +108,11 @@ impl Credentials {
         if stream.alpn_protocol() != Some(ALPN) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the peer uses another protocol inside TLS"));
         }
+
         // Keep the TLS buffer small, so that unsent data waits in the link's own queue, where the link can see whether
         // a slow peer is still reading.
         stream.set_buffer_limit(Some(MAX_BUFFER_BYTES));
+
         let exporter = stream
             .export_keying_material([0; 32], EXPORTER_LABEL, Some(&[]))
             .map_err(io::Error::other)?;
@@ -162,6 +164,7 @@ impl Credentials {
         if !loaded.warned_at.is_none_or(is_due) {
             return;
         }
+
         // A short-lived certificate is always close to expiry, so warn only in the last quarter of its validity period.
         let notice = EXPIRY_WARNING_LEAD.min(end.duration_since(start).unwrap_or_default() / 4);
         let when = match end.duration_since(now) {
@@ -169,6 +172,7 @@ impl Credentials {
             Ok(left) => format!("expires in {} hours", left.as_secs() / 3_600),
             Err(_) => "has expired, so a link that breaks stays down".to_owned(),
         };
+
         loaded.warned_at = Some(now);
         let path = self.files.certificate.display();
         tracing::warn!(target: LOG, "the certificate in {path} {when}: replace it, no restart is needed");
@@ -183,6 +187,7 @@ fn load(files: &TlsFiles, identity: &Identity) -> Result<Configs, TlsError> {
     if !names.map_err(|error| refused(error.to_string()))?.contains(identity) {
         return Err(TlsError::Identity { path, identity: identity.clone() });
     }
+
     let served = configs.verify_own_chain(SystemTime::now());
     served.map_err(|error| refused(format!("which no node would take ({})", describe_error(&error))))?;
     Ok(configs)
@@ -193,6 +198,7 @@ fn load(files: &TlsFiles, identity: &Identity) -> Result<Configs, TlsError> {
 pub fn describe_error(error: &Error) -> String {
     use AlertDescription::{DecodeError, NoApplicationProtocol, ProtocolVersion, UnexpectedMessage};
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext, UnknownIssuer};
+
     match error {
         Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "the certificate has expired".to_owned(),
         Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => {

@@ -186,6 +186,7 @@ impl Configs {
     pub(super) fn validity(&self) -> Range<SystemTime> {
         /// The last second of the year 9999, which X.509 cannot exceed.
         const MAX_X509_TIME: Duration = Duration::from_secs(253_402_300_799);
+
         // Find each end of the period by verifying at an extreme time. The verifier's error names the `not_before` or
         // `not_after` limit that this time violates, so verify again at that limit. Each certificate of the chain needs
         // at most one such retry.
@@ -200,6 +201,7 @@ impl Configs {
                     _ => at,
                 })
         };
+
         bound(Duration::ZERO)..bound(MAX_X509_TIME)
     }
 }

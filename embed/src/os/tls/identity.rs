@@ -61,6 +61,7 @@ impl FromStr for Identity {
         if cluster.is_empty() || node.contains('/') {
             return Err(IdentityError::Form);
         }
+
         Ok(Self { cluster: SmolStr::new(cluster), node: NodeId::new(decode(node)?)? })
     }
 }

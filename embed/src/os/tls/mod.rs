@@ -51,6 +51,7 @@ impl<S: Sockets> Tls<S> {
             }
         });
         watcher.map_err(|error| TlsError::File { path, problem: format!("which no thread can watch ({error})") })?;
+
         let (sessions, failed, unanswered_dials) = Default::default();
         Ok(Self { sockets, credentials, sessions, failed, check_files, unanswered_dials })
     }
@@ -84,6 +85,7 @@ impl<S: Sockets> Sockets for Tls<S> {
         for (link, why) in mem::take(failed).iter() {
             report(SocketEvent::Untrusted(*link, why));
         }
+
         sockets.poll(&mut |event| match event {
             SocketEvent::Received(link, bytes) => {
                 for session in sessions.get_mut(&link) {
@@ -106,6 +108,7 @@ impl<S: Sockets> Sockets for Tls<S> {
             }
             other => report(other),
         });
+
         // Handshakes and alerts are written even if the node has nothing to send.
         for session in sessions.values_mut() {
             session.flush(sockets);

@@ -55,6 +55,7 @@ impl Session {
         while !bytes.is_empty() && self.stage != Stage::Ended {
             let Err(error) = self.decrypt_some(&mut bytes, credentials, report) else { continue };
             self.stage = Stage::Ended;
+
             let why = error.downcast_ref().map_or_else(|| error.to_string(), describe_error);
             if self.dialled.is_some() || error.downcast_ref().is_some_and(is_rejection) {
                 report(SocketEvent::Untrusted(self.link, &why));
@@ -82,16 +83,19 @@ impl Session {
             self.stage = Stage::Secured;
             report(SocketEvent::Secured(self.link, exporter, Some(&names)));
         }
+
         let mut reader = self.tls.reader();
         while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
             let len = plaintext.len();
             report(SocketEvent::Received(self.link, plaintext));
             reader.consume(len);
         }
+
         if state.peer_has_closed() {
             self.stage = Stage::Ended;
             report(SocketEvent::Closed(self.link));
         }
+
         Ok(())
     }
 
@@ -106,6 +110,7 @@ impl Session {
                 .write(&bytes[..bytes.len().min(MAX_BUFFER_BYTES)])
                 .unwrap_or(0);
         }
+
         let written = if self.flush(sockets) { self.unreported.min(bytes.len()) } else { 0 };
         self.unreported -= written;
         written

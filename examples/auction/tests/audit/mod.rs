@@ -17,6 +17,7 @@ pub fn check(agent: &str, diary: &Diary) -> Duration {
     let [None, bids @ .., Some(News::Closed { winner, due, at })] = &diary.news[..=end] else {
         panic!("{agent} has missed the close: its last news is {:?}", diary.news[end]);
     };
+
     let bids = bids.iter().map(|news| match news {
         Some(News::Bid(bid)) => bid,
         other => panic!("{agent} has seen a gap or a second close: {other:?}"),
@@ -27,10 +28,12 @@ pub fn check(agent: &str, diary: &Diary) -> Duration {
         "{agent} has bid up to {}, and the lot took {own:?}",
         diary.offered
     );
+
     assert!(
         diary.offered > 0 && winner.as_ref().is_some_and(|bid| bid.amount >= diary.offered),
         "{winner:?} has won"
     );
+
     // The wall clock counts whole milliseconds.
     (*at + Duration::from_millis(2))
         .duration_since(*due)

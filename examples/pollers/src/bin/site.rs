@@ -14,5 +14,6 @@ async fn main() -> Result<(), pollers::BoxError> {
         println!("{connections} connections, {refused} refused; the watchdog reports {readings} readings");
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
+
     Ok(server.await??)
 }

@@ -43,6 +43,7 @@ impl Leaky {
                 clock.sleep(BACK_OFF).await;
             }
         };
+
         ctx.spawn(read, |_, (), _| {});
     }
 
@@ -87,8 +88,10 @@ fn careless_feed(timeout: Duration) -> Feed {
                 };
                 socket.write_all(request.as_bytes()).await?;
                 socket.flush().await?;
+
                 let mut line = Vec::new();
                 clock.timeout(timeout, socket.read_buf(&mut line)).await??;
+
                 let line = String::from_utf8_lossy(&line);
                 let mut numbers = line.split_whitespace().flat_map(str::parse);
                 Ok(numbers
@@ -148,6 +151,7 @@ impl Reporter {
         // Faults skew the node's clocks, but not this one.
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() % 1_000_000;
         process_hub::mark("counted, not yet reported");
+
         let Ok(mut site) = Connection::to(SITE.to_owned()).await else { return };
         let token = if self.is_fenced {
             ctx.token().to_sortable_text()
@@ -164,12 +168,14 @@ fn with<C: Child<Args: Copy + Sync>>(ids: &'static [&str], args: C::Args, faults
         let mut config = HubConfig::new("pollers".parse()?);
         config.set("partition", "majority:3")?;
         config.set("migration", "hot:handover")?;
+
         let specs = ids
             .iter()
             .map(|id| ChildSpec::of::<C>(*id, args))
             .collect::<Result<Vec<_>, _>>()?;
         Ok::<_, BoxError>(node.hub(config).child::<C>().static_children(specs).start().await?)
     });
+
     simulation
         .host(SITE, site)
         .faults(faults)
@@ -214,6 +220,7 @@ fn a_reader_without_a_timeout_is_found() {
             .await;
         assert!(read() > before, "dev0 is no longer read");
     };
+
     let failure = careless(Duration::from_secs(3_600)).try_run(reads_again).unwrap_err();
     assert_mentions(&failure, &["is no longer read", "site vanishes"]);
     careless(TIMEOUT).case(&failure.case).run(reads_again);
@@ -233,6 +240,7 @@ fn a_read_that_is_taken_for_a_line_is_found() {
     };
     let failure = careless(TIMEOUT).try_run(sums_are_right).unwrap_err();
     assert_mentions(&failure, &["has the sum", "A read from site gets only"]);
+
     careless(TIMEOUT)
         .resources(|hub, _| hub.resource(Feed::at(SITE)))
         .case(&failure.case)
@@ -248,6 +256,7 @@ fn a_timer_that_is_lost_in_an_aborted_move_is_found() {
         cluster.sleep(Duration::from_millis(300)).await;
         assert!(ticks().await != before, "clock stands still");
     });
+
     assert_mentions(
         &failure.unwrap_err(),
         &["sets timer 0", "handles timer 0", "cancels timer 0", "its move is aborted"],
@@ -279,6 +288,7 @@ fn an_unfenced_write_is_found_at_a_mark() {
         &failure,
         &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused", "takes over from"],
     );
+
     reporter(true, Faults::any()).case(&failure.case).run(no_report_is_stale);
     reporter(false, Faults::any().ignore_marks())
         .case(&failure.seed.to_string())
@@ -293,6 +303,7 @@ fn a_failure_repeats_exactly_in_another_process() {
         let output = String::from_utf8(output).unwrap();
         Vec::from_iter(output.lines().filter(|line| line.contains(" s  ")).map(str::to_owned))
     };
+
     let first = story();
     assert!(!first.is_empty());
     assert_eq!(first, story());

@@ -62,6 +62,7 @@ fn the_service_recovers_from_any_fault() {
             let before = report();
             cluster.sleep(Duration::from_secs(3)).await;
             assert_ne!(report(), before, "the watchdog has not reported");
+
             // A crash loses totals, but no fault may add to them.
             for device in DEVICES {
                 let Totals { last, count, .. } =
@@ -81,6 +82,7 @@ fn the_majority_reads_all_devices_during_a_partition() {
         let owner = poller(0).pid().unwrap().node;
         let cut_off = (0..3).find(|node| cluster.hub(*node).member().node == owner).unwrap();
         cluster.isolate(&[cut_off]);
+
         let reads = async || poller((cut_off + 1) % 3).totals().await.is_ok_and(|totals| totals.count > 0);
         cluster.until_async("the majority reads the device", reads).await;
         cluster.rejoin(&[cut_off]);

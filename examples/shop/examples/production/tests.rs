@@ -81,18 +81,21 @@ async fn a_service_with_two_cookies_joins_a_node_that_has_only_the_old_one() {
 fn write_files(dir: &Path) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     for node in ["n1", "n2"] {
         let mut params = CertificateParams::default();
         let key = KeyPair::generate().unwrap();
         let name = Ia5String::try_from(format!("processhub://{CLUSTER}/{node}")).unwrap();
         params.subject_alt_names = vec![SanType::URI(name)];
+
         let dir = dir.join(node);
         fs::create_dir(&dir).unwrap();
         fs::write(dir.join("node.pem"), params.signed_by(&key, &authority).unwrap().pem()).unwrap();
         fs::write(dir.join("node.key"), key.serialize_pem()).unwrap();
         fs::write(dir.join("authority.pem"), authority.pem()).unwrap();
     }
+
     let gateway = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     for (name, text) in [
         ("gateway.pem", gateway.cert.pem()),
@@ -122,6 +125,7 @@ impl<'a> Service<'a> {
             .args(["--nocapture", "the_service_leaves"])
             .current_dir(dir)
             .env(IS_SERVICE, "1");
+
         command
             .env("NAME", "n1")
             .env("CLUSTER", CLUSTER)
@@ -129,6 +133,7 @@ impl<'a> Service<'a> {
             .envs(peer.map(|peer| ("JOIN", peer)));
         command.envs(["LISTEN", "ADMIN", "GATEWAY"].map(|name| (name, "127.0.0.1:0")));
         command.stdout(Stdio::piped()).stderr(File::create(dir.join("log")).unwrap());
+
         let mut process = command.spawn().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut service = Self { dir, process, output, admin: String::new(), gateway: String::new() };
@@ -138,6 +143,7 @@ impl<'a> Service<'a> {
             .map(Result::unwrap)
             .find(|line| line.contains("admin="))
             .unwrap();
+
         let (admin, gateway) = line.split_once("admin=").unwrap().1.split_once(" gateway=").unwrap();
         service.admin = admin.to_owned();
         service.gateway = gateway.to_owned();
@@ -152,6 +158,7 @@ impl<'a> Service<'a> {
             .unwrap();
         let tea = client.child("item", "tea");
         let more = Item { stock: 3, cents: 250 };
+
         // On a starved machine, the service may need longer than the client's timeout.
         for _ in 0..4 {
             match tea.call_once::<Result<Item, String>>(key, "add", &more).await {

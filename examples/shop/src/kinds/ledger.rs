@@ -34,10 +34,12 @@ impl Ledger {
     fn book(&mut self, cents: i64, ctx: &mut Turn<Self>) -> Result<Self, ChildError> {
         self.cents += cents;
         self.today = Books { entries: self.today.entries + 1, cents: self.today.cents + cents };
+
         let order = sender(ctx);
         if ctx.log(ENTRIES).append(&(order, cents))? == 1 {
             ctx.set_alarm_cron("report", NIGHTLY)?;
         }
+
         Ok(*self)
     }
 

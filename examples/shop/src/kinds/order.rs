@@ -67,6 +67,7 @@ impl Order {
         if basket.count == 0 || basket.card.len() > 64 {
             return Err(ChildError::new(NOT_PLACED));
         }
+
         ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
         ctx.set_alarm("deadline", DEADLINE);
         self.status = Status::Reserving;
@@ -86,6 +87,7 @@ impl Order {
             }
             _ => self.release(Reason::Cancelled, ctx)?,
         }
+
         self.publish(ctx)
     }
 
@@ -98,6 +100,7 @@ impl Order {
         } else {
             self.release(Reason::SoldOut, ctx)?;
         }
+
         self.publish(ctx)
     }
 
@@ -114,6 +117,7 @@ impl Order {
             self.release(Reason::Declined, ctx)?;
             self.refund(ctx)?;
         }
+
         self.publish(ctx)
     }
 
@@ -161,6 +165,7 @@ impl Order {
             }
             self.status = Status::Released(reason);
         }
+
         Ok(())
     }
 

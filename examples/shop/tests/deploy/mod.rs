@@ -40,6 +40,7 @@ fn provider(bank: Arc<Bank>, journal: Arc<Journal>) -> Router {
     let charge = move |key: Path<String>, charge: Json<Charge>| async move {
         journal.note(&charge.card, CHARGED);
         bank.take(&key, &charge.card, charge.cents);
+
         let millis = if charge.card == "stuck" {
             u32::MAX
         } else {
@@ -87,6 +88,7 @@ impl Deploy {
             } else {
                 (SHOP, "today's")
             };
+
             for (at, node) in nodes[..3].iter_mut().enumerate() {
                 slots.tick().await;
                 if (round, at) == (upgraded.start, 0) {
@@ -94,6 +96,7 @@ impl Deploy {
                     check.arg("--check-store");
                     journal.act("the next release's check of the store", run(check)).await;
                 }
+
                 // Both releases run at this point.
                 if (round, at) == (upgraded.end, 1) {
                     backup_began = Some(SystemTime::now());
@@ -101,15 +104,18 @@ impl Deploy {
                         .act("the backup", node.operate(&["durable", "backup", &self.backup]))
                         .await;
                 }
+
                 journal.act(&format!("leave {} of n{at}", round + 1), node.leave()).await;
                 journal
                     .act(&format!("the start of n{at} with {release} release"), node.join(program))
                     .await;
             }
+
             if round == upgraded.start {
                 journal.act("the search by the new name", self.search_by_new_name()).await;
             }
         }
+
         slots.tick().await;
         journal.act("the start of n3", nodes[3].join(SHOP)).await;
         journal.act("the drain of n0", nodes[0].operate(&["drain"])).await;
@@ -143,6 +149,7 @@ impl Deploy {
                 .waited("the test's own timer", wall_clock + offset, SystemTime::now());
             number
         };
+
         let numbers = stream::iter(0_u32..).then(pace).take_while(|_| ready(!is_over.get()));
         let work = numbers.map(|number| async move { tokio::join!(self.place(number), self.probe(number)) });
         work.buffer_unordered(usize::MAX).count().await
@@ -155,6 +162,7 @@ impl Deploy {
         if self.journal.request("a call", call(&self.shop.client, &id)).await {
             self.journal.note(&id, ACKNOWLEDGED);
         }
+
         for _ in 0..3 {
             sleep(DEADLINE / 4).await;
             if !self.journal.times(&id, CHARGED).is_empty() {
@@ -170,6 +178,7 @@ impl Deploy {
         if !number.is_multiple_of(ORDERS_PER_SECOND) {
             return;
         }
+
         let client = Client::new(&self.shop.gateways, TOKEN).unwrap();
         for search in [Search::equal("status", "open").limit(10), Search::equal("cents", 250).limit(10)] {
             let found = async {
@@ -181,6 +190,7 @@ impl Deploy {
             };
             self.journal.request("a search", found).await;
         }
+
         self.journal
             .request("a repeated call", call(&client, &format!("o{}", number / 2)))
             .await;
@@ -210,12 +220,14 @@ impl Deploy {
                 journal.waited("a charge to begin", placed, charged);
                 slowest = slowest.max((charged.duration_since(placed).unwrap_or_default(), id));
             }
+
             if !paid.contains(id) || charges.len() != 1 {
                 self.note_record(id).await;
                 let end = if paid.contains(id) { "paid" } else { "not paid" };
                 journal.fail(format!("{id} is {end} after {} charges:\n{}", charges.len(), journal.history(id)));
             }
         }
+
         println!(
             "{} of {} orders are paid; {} waited longest:\n{}",
             paid.len(),
@@ -233,8 +245,10 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
         Shop::prepare(1, new_database("restored").await, |bank| provider(bank, Arc::default())).await;
     nodes[0].join(SHOP).await.unwrap();
     log(nodes[0].operate(&["durable", "restore", backup]).await.unwrap());
+
     // The orders that were open in the backup are paid now, or expire.
     until("the restored orders end", async || shop.search("open").await.is_empty()).await;
+
     let paid = shop.search("paid").await;
     let released = shop.search("released").await;
     let lost: Vec<_> = earlier
@@ -243,9 +257,11 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
         .filter(|id| !paid.contains(*id) && !released.contains(*id))
         .collect();
     assert!(!earlier.is_empty() && lost.is_empty(), "the backup lacks {lost:?} of {} orders", earlier.len());
+
     for id in released.iter() {
         assert_eq!(shop.bank.taken(id), 0, "{id} is released, and not refunded");
     }
+
     shop.check_books(paid.len() as u64, STOCK).await;
     log(format!(
         "the restored stock and money add up: {} orders are paid, and {} released",
@@ -318,15 +334,18 @@ async fn a_killed_nodes_charge_is_retried_before_its_order_expires() {
     let journal = Arc::<Journal>::default();
     let (shop, mut nodes) = Shop::prepare(2, None, |bank| provider(bank, journal.clone())).await;
     let charges = || journal.times("stuck", CHARGED).len();
+
     nodes[0].start(SHOP);
     shop.add_stock(1).await;
     shop.call("order", "o0", "place", &Basket { item: "tea".into(), count: 1, card: "stuck".into() })
         .await;
     until("the charge begins", async || charges() == 1).await;
+
     let peer = format!("--join={}", nodes[0].listen);
     nodes[1].flags.push(peer);
     nodes[1].join(SHOP).await.unwrap();
     nodes[0].kill();
+
     let killed = Instant::now();
     // The order expires before the attempt's deadline, and would then get no further attempt.
     until("the charge is retried", async || charges() == 2).await;

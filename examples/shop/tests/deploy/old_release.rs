@@ -39,6 +39,7 @@ fn server(bank: Arc<Bank>, provider: Arc<Provider>) -> Router {
         if provider.is_failing.load(Ordering::Relaxed) {
             return StatusCode::BAD_GATEWAY;
         }
+
         sleep(Duration::from_millis(200)).await;
         StatusCode::OK
     };
@@ -53,6 +54,7 @@ fn old_shop() -> String {
 async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
     println!("n{at} starts as {program}");
     nodes[at].start(program);
+
     let item = Client::new([&shop.gateways[at]], TOKEN).unwrap().child("item", "tea");
     let child = nodes[at].child.as_mut().unwrap();
     until("the node answers", async || {
@@ -70,6 +72,7 @@ async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
         node.flags.retain(|flag| !flag.starts_with("--admin-port"));
     }
     start(&shop, &mut nodes, 0, &old_shop()).await;
+
     let peers: Vec<_> = nodes
         .iter()
         .filter(|_| count > 1)
@@ -78,6 +81,7 @@ async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
     for node in nodes.iter_mut() {
         node.flags.extend_from_slice(&peers);
     }
+
     for at in 1..count {
         start(&shop, &mut nodes, at, &old_shop()).await;
     }
@@ -157,6 +161,7 @@ async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
         }
         is_over.set(true);
     };
+
     let order = async |number: u64| {
         place(&shop, number).await;
         place(&shop, number / 2).await;
@@ -165,6 +170,7 @@ async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
             cancel(&shop, number).await;
         }
     };
+
     let load = stream::iter(0_u64..)
         .take_while(|_| ready(!is_over.get()))
         .map(order)
@@ -172,6 +178,7 @@ async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
         .count();
     let ((), orders) = tokio::join!(roll, load);
     shop.audit(orders as u64, STOCK).await;
+
     let paid = shop.search("paid").await.len();
     println!("{paid} of {orders} orders are paid");
     assert!(paid > orders / 2, "only {paid} of {orders} orders are paid");

@@ -50,6 +50,7 @@ pub(super) fn process_hub() -> PathBuf {
         "{} is missing: run `cargo build --profile test --bin process-hub`",
         program.display()
     );
+
     program
 }
 
@@ -76,6 +77,7 @@ impl Process {
             .arg("--admin")
             .arg(&self.admin)
             .env("PROCESS_HUB_TOKEN_FILE", token.path());
+
         run(command).await
     }
 
@@ -104,6 +106,7 @@ impl Process {
         run(kill).await?;
         let child = self.child.as_mut().unwrap();
         until("a node leaves", async || child.try_wait().unwrap().is_some()).await;
+
         let status = child.wait().unwrap();
         if status.success() {
             Ok(status.to_string())

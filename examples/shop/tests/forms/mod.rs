@@ -32,9 +32,11 @@ fn messages_have_the_same_bytes() {
     fn bytes(message: impl Serialize) -> Vec<u8> {
         encode(&message, usize::MAX).unwrap().to_vec()
     }
+
     has_types::<Order, kinds::Step>();
     has_types::<Item, kinds::Stock>();
     has_types::<Ledger, i64>();
+
     let basket = Basket { item: "tea".into(), count: 2, card: "good".into() };
     let item = Item { stock: 3, cents: 250 };
     assert_eq!(bytes(kinds::Stock::Add(item)), bytes(Stock::Add(item)));

@@ -50,6 +50,7 @@ async fn a_renamed_alarm_fails_both_checks_unless_it_keeps_its_name() {
         .lend()
         .await
         .unwrap();
+
     for (this, place) in [(release::<Renamed>(), Some("loan/alarm/remind")), (release::<Aliased>(), None)] {
         for result in [this.check(&last), this.check_store(&store, "test").await.unwrap().result] {
             assert_eq!(result.as_ref().err().map(|problems| problems.list()[0].place.as_str()), place);

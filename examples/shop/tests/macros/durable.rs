@@ -158,6 +158,7 @@ fn earlier_forms_are_read() {
     assert_eq!([read(r#"{"put":1}"#), read(r#"{"Pay":2}"#)], [1, 2].map(AccountMessage::Deposit));
     assert_eq!(read(r#"{"withdraw":{"amount":1}}"#), AccountMessage::Withdraw { amount: 1, note: String::new() });
     assert_eq!(serde_json::from_str::<AccountReply>(r#"{"put":1}"#).unwrap(), AccountReply::Deposit(1));
+
     let mut account = TestChild::<Account>::new("a");
     account.reset(9);
     assert_eq!(account.balance(), 9);
@@ -234,6 +235,7 @@ async fn an_error_from_a_result_is_undone_and_retried() {
     let office = hub.durable_ref::<Office>("o").unwrap().with_timeout(TIMEOUT);
     let key = office.post_once("k").await.unwrap();
     assert_eq!(office.post_once("k").await.unwrap(), key);
+
     let is_posted = |reply: &OfficeReply| matches!(reply, OfficeReply::History(history) if history.len() > 1);
     office.wait_for(OfficeQuery::History, is_posted).await.unwrap();
     assert_eq!(office.history().await.unwrap(), ["attempt 1", "posted"]);

@@ -48,6 +48,7 @@ async fn a_final_error_is_rolled_back_and_not_parked() {
         .await
         .unwrap();
     assert_eq!((door.knock().await.unwrap(), door.count().await.unwrap()), (Err(404), 1));
+
     let messages = hub.durables().messages("door", "d", None).await.unwrap();
     assert_eq!(
         Vec::from_iter(messages.iter().map(|it| it.error.as_deref())),

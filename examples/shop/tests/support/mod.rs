@@ -41,6 +41,7 @@ impl Drop for Shop {
         if !std::thread::panicking() {
             return;
         }
+
         self.dir.disable_cleanup(true);
         for path in (0..self.gateways.len()).map(|number| self.dir.path().join(format!("n{number}.log"))) {
             let log = fs::read_to_string(&path).unwrap_or_default();
@@ -119,6 +120,7 @@ async fn proxy(listener: TcpListener, to: String, is_cut: watch::Receiver<bool>)
     while let Ok((mut near, _)) = listener.accept().await {
         let (Ok(mut far), mut is_cut) = (TcpStream::connect(&to).await, is_cut.clone()) else { continue };
         let _ = (near.set_nodelay(true), far.set_nodelay(true));
+
         tokio::spawn(async move {
             tokio::select! {
                 _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
@@ -149,6 +151,7 @@ impl Shop {
             process.flags.push(format!("--advertise={address}"));
             peers.push(format!("--join={address}"));
         }
+
         for process in &mut processes {
             process.flags.extend_from_slice(&peers);
             process.start(SHOP);
@@ -168,6 +171,7 @@ impl Shop {
         let store = store.unwrap_or("sqlite:shop.db".into());
         let (listener, provider) = listen().await;
         tokio::spawn(axum::serve(listener, server(bank.clone())).into_future());
+
         let mut gateways = Vec::new();
         let mut processes = Vec::new();
         for number in 0..nodes {
@@ -184,9 +188,11 @@ impl Shop {
                 format!("--provider=http://{provider}"),
                 format!("--store={store}"),
             ];
+
             gateways.push(format!("http://127.0.0.1:{port}"));
             processes.push(Process { name, listen, admin, flags, dir: dir.path().to_owned(), child: None });
         }
+
         let client = Client::new(&gateways, TOKEN).unwrap();
         let is_cut = watch::Sender::new(false);
         (Self { client, gateways, bank, is_cut, dir }, processes)
@@ -226,6 +232,7 @@ impl Shop {
             let page = self.client.search("order", &search).await.unwrap();
             ids.extend(page.hits.into_iter().map(|hit| hit.id));
             next = page.next;
+
             if next.is_none() {
                 return ids;
             }
@@ -244,6 +251,7 @@ impl Shop {
             if is_paid { &mut paid } else { &mut released }.insert(id);
         }
         assert!(self.search("paid").await == paid && self.search("released").await == released);
+
         self.check_books(paid.len() as u64, stock).await;
         println!("{} orders are paid, and {} released", paid.len(), released.len());
     }
@@ -259,6 +267,7 @@ impl Shop {
             if (item.stock, ledger.cents) == wanted {
                 return;
             }
+
             assert!(began.elapsed() < TIMEOUT / 2, "the stock and the cents must be {wanted:?}: {item:?}, {ledger:?}");
             sleep(Duration::from_millis(200)).await;
         }

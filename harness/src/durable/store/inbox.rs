@@ -34,17 +34,20 @@ impl Cluster {
         let Some(((child, outgoing), bytes)) = sendable.zip(layer::encode(&message, usize::MAX).ok()) else {
             panic!("cannot send {text} to \"{id}\": give a valid id, and a message with a JSON form");
         };
+
         let to = simulation::key(&hub, D::KIND, child);
         let mut row = InboxMessage::default();
         row.kind = D::KIND.to_owned();
         row.id = id.to_owned();
         row.key = key.map(str::to_owned);
         row.message = outgoing.parameters()[4].unwrap_or_default().to_owned();
+
         let mut rng = rng_stream(world.seed, &format!("send {id} {text}"));
         loop {
             row.number = lock(&world.store.state).mail.tick();
             let longest_ms = if rng.random_bool(0.2) { 3_000 } else { 3 };
             world.sleep(Duration::from_millis(rng.random_range(1..longest_ms))).await;
+
             {
                 let State { sites, current, backups, mail, wall_ms, .. } = &mut *lock(&world.store.state);
                 let tables = &mut sites[*current].tables;
@@ -52,6 +55,7 @@ impl Cluster {
                     row.sent_ms = *wall_ms;
                     mail.committed(row.number, to.clone(), key, bytes);
                     tables.inbox.change(&hub, &InboxChange::Put(vec![row]));
+
                     for moments in backups.values_mut() {
                         moments.changed(tables, &to);
                     }
@@ -93,6 +97,7 @@ impl InboxStore for Connection {
                 }
                 _ => {}
             }
+
             count
         }))
     }

@@ -52,6 +52,7 @@ fn honest_confirmed_as_stopped_and_running() {
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 1);
     bench.wait(1_000);
     bench.ask_stop(0, 1);
+
     let stopped = vec![(child(), vec![name(1)])];
     let result = StopResult { status: Status::Ok, stopped, errors: Vec::new() };
     bench.reply(0, 1, Reply::Stop(Ok(StopOutcome::Done(result))));

@@ -13,6 +13,7 @@ use crate::oracles::seen::StepSize;
 fn owners_owners_differ_for_same_members() {
     let mut bench = Bench::settled(3);
     bench.run(2, 1, 10);
+
     let row = row(10, &[pid(2, 1)]);
     bench.show(0, Some(&row), 2);
     bench.show(1, Some(&row), 2);
@@ -28,6 +29,7 @@ fn owners_undeclared_child_has_custom_owner() {
     let declared = row(10, &[pid(2, 1)]);
     bench.run(2, 1, 10);
     bench.show(0, Some(&declared), 2);
+
     let ending = Lookup { spec: None, ..declared };
     bench.see(&Seen::Row { host: 0, id: &child(), lookup: Some(&ending), owners: &[] });
     bench.assert_quiet();
@@ -45,6 +47,7 @@ fn owners_a_node_runs_too_many_shards() {
             let node = NodeSteering { weight: 1, labels: Labels::new(), cordoned: false, draining: false };
             census.steering.nodes.insert(name(host), node);
         }
+
         for number in 0..shards {
             let id = ChildId::new(format!("counter.shard.{number}")).expect("a name");
             census.rows.push((id, row(10, &[pid(0, number)]), vec![name(0)]));
@@ -85,6 +88,7 @@ fn supervised_more_restarts_than_allowed() {
         bench.exit(0, sequence, ExitReason::Error("told to fail".into()));
         bench.wait(1_000);
     }
+
     bench.assert_quiet();
     bench.run(0, 5, 10);
     bench.assert_fired("SUPERVISED");
@@ -104,6 +108,7 @@ fn supervised_a_restart_that_does_not_wait() {
             bench.exit(0, sequence, ExitReason::Error("told to fail".into()));
             bench.wait(waits);
         }
+
         bench.assert_quiet();
         bench.run(0, 3, 10);
         assert_eq!(bench.fired().contains(&"SUPERVISED"), fires, "after {waits} us");
@@ -146,6 +151,7 @@ fn self_a_registry_that_miscounts() {
 fn bounded_too_many_effects_in_one_step() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 10;
+
     let size = StepSize { input_children: 1, effects: 8 * 11 + 64 * 2, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
@@ -166,6 +172,7 @@ fn robust_a_node_that_spins() {
 fn robust_step_visits_too_many_children() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 2;
+
     let size = StepSize {
         input_children: 10,
         effects: 5,
@@ -173,6 +180,7 @@ fn robust_step_visits_too_many_children() {
         visited: 16 * 22 + 300,
         ..StepSize::default()
     };
+
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
     bench.see(&Seen::Step { host: 0, size: StepSize { visited: size.visited + 1, ..size } });
@@ -186,6 +194,7 @@ fn a_pid_that_is_used_twice() {
     bench.stop(0, 1);
     bench.exit(0, 1, ExitReason::Shutdown);
     bench.assert_quiet();
+
     let spec = Arc::new(spec(10));
     bench.announce(0);
     let (pid, token) = (pid(0, 1), token(&pid(0, 9)));

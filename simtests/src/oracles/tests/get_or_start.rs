@@ -78,6 +78,7 @@ fn found_needs_an_instance_of_the_kind() {
         let mut bench = Bench::settled(1);
         let version = bench.declare(0, 1);
         bench.get_or_start(0, 2, kind);
+
         if runs {
             bench.run(0, 1, version);
             bench.show(0, Some(&row(version, &[pid(0, 1)])), 0);

@@ -35,11 +35,13 @@ fn guided_a_copy_is_missing_at_rest() {
         let mut bench = Bench::settled(2);
         bench.watch.truth.bounds.guided = true;
         bench.watch.truth.bounds.copies = 2;
+
         let mapping: ChildMapping = BTreeMap::from([(child(), vec![member(0).node, member(1).node])]);
         let options = StartOptions { child_mapping: Some(mapping), ..StartOptions::default() };
         let request = Request::Start { hub: hub_id(), children: vec![spec(10)], options };
         bench.input(0, &Input::Request { id: RequestId(1), request });
         bench.run(0, 1, 10);
+
         let mut held = census(&[(10, pid(0, 1))], 0, &[1]);
         held.wanted_copies = 2;
         for host in (0..2).filter(|host| *host == 0 || !away) {
@@ -51,6 +53,7 @@ fn guided_a_copy_is_missing_at_rest() {
             };
             held.steering.nodes.insert(name(host), node_steering);
         }
+
         bench.converged(&[held.clone(), Census { local_instances: Vec::new(), ..held }]);
         assert_eq!(bench.fired().contains(&"GUIDED"), fires, "{:?}", bench.watch.violations);
     }
@@ -69,6 +72,7 @@ fn owners_applies_after_noop_steering() {
         for act in acts {
             bench.input(0, &Input::Request { id: RequestId(2), request: Request::Steer { hub: hub_id(), act } });
         }
+
         bench.show(0, Some(&row(10, &[])), 0);
         bench.show(1, Some(&row(10, &[])), 0);
         bench.assert_quiet();

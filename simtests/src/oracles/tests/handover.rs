@@ -100,11 +100,13 @@ fn read_standby_serves_stale_data() {
         bench.run(0, 1, 10);
         bench.apply(0, 1, 1);
         bench.start_standby(1, 1, 10);
+
         if writes {
             bench.apply(0, 1, 2);
         }
         bench.exit(0, 1, ExitReason::Killed);
         bench.serve(1, 1);
+
         if writes {
             bench.assert_fired("READ");
         } else {
@@ -141,6 +143,7 @@ enum Fate {
 #[test]
 fn handover_state_is_dropped_silently() {
     use Fate::*;
+
     for fate in [Nothing, Taken, GivenUp, NodeDied, Locked, Stopped, StoppedBefore] {
         let mut bench = if fate == StoppedBefore { bench(cold) } else { ended_with_snapshot() };
         match fate {
@@ -163,6 +166,7 @@ fn handover_state_is_dropped_silently() {
             }
             Stopped => bench.show(0, None, 0),
         }
+
         bench.assert_quiet();
         bench.see(&Seen::Healed { survivors: &[0, 1] });
         bench.see(&Seen::Converged);
@@ -196,6 +200,7 @@ fn handover_a_state_that_is_not_merged() {
         bench.run(1, 1, 10);
         bench.freeze(0, 1);
         bench.end(0, 1, StopReason::Moved);
+
         bench.exit(0, 1, ExitReason::Shutdown);
         bench.see(&Seen::Healed { survivors: &[0, 1] });
         bench.see(&Seen::Converged);
@@ -209,6 +214,7 @@ fn handover_a_lock_asks_for_the_state_unless_the_copy_has_just_started() {
         let mut bench = bench(cold);
         bench.run(0, 1, 10);
         bench.input(0, &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::Started });
+
         if !has_just_started {
             bench.input(0, &Input::Tick);
         }

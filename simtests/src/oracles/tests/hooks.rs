@@ -36,6 +36,7 @@ fn hookorder_start_hooks_fire_in_order() {
     for step in [announce, ask, emit_start, posted] {
         step(&mut bench);
     }
+
     registered(&mut bench, pid(0, 1));
     registered(&mut bench, pid(1, 1));
     bench.assert_quiet();
@@ -83,9 +84,11 @@ fn redistribution(stages: &[usize]) -> Bench {
         HookEvent::PostRedistribution { event, nodes },
         HookEvent::PostNodeJoin { node },
     ];
+
     for stage in stages {
         emit_hook(&mut bench, all[*stage].clone());
     }
+
     bench
 }
 
@@ -121,6 +124,7 @@ fn hookonce_delivery_reported_without_adoption() {
                 operations: &[],
             });
         }
+
         emit_hook(&mut bench, HookEvent::HandoverDelivered { node: name(1), children: vec![child()] });
         assert_eq!(bench.fired().contains(&"HOOKONCE"), !taken);
     }
@@ -146,6 +150,7 @@ fn hookonce_events_match_the_registry() {
         bench.see(&Seen::Serving { host: 0, sequence: 1 });
         posted(&mut bench);
         registered(&mut bench, pid(0, 1));
+
         if !is_emitted {
             emit_hook(&mut bench, HookEvent::ChildUnregistered { id: child(), pid: pid(0, 1) });
         }
@@ -162,6 +167,7 @@ fn hookorder_view_hooks_never_finish() {
         bench
     };
     end(&[0, 1, 2, 3], true).assert_quiet();
+
     for open in [&[0][..], &[0, 1], &[0, 1, 2]] {
         end(open, false).assert_quiet();
         end(open, true).assert_fired("HOOKORDER");
@@ -183,12 +189,14 @@ fn hookorder_post_start_hook_is_missing() {
         let mut bench = Bench::settled(1);
         announce(&mut bench);
         emit_start(&mut bench);
+
         if is_emitted {
             posted(&mut bench);
         }
         bench.see(&Seen::Census { host: 0, census: &census(&[], 0, &[]) });
         bench
     };
+
     ended(true).assert_quiet();
     ended(false).assert_fired("HOOKORDER");
 }

@@ -133,6 +133,7 @@ impl Bench {
         for host in 0..hosts {
             bench.see(&Seen::Booted { host, member: &member(host) });
         }
+
         for host in 0..hosts {
             bench.view(host, &(0..hosts).collect::<Vec<_>>());
         }
@@ -303,6 +304,7 @@ fn each_oracle_has_a_test_that_it_fires() {
         include_str!("needless.rs"),
         include_str!("rows.rs"),
     ];
+
     for id in super::all().iter().map(|oracle| oracle.id()) {
         let forms = [format!("assert_fired(\"{id}\")"), format!("fired().contains(&\"{id}\")")];
         let is_shown = tests.iter().any(|text| forms.iter().any(|form| text.contains(form)));

@@ -76,6 +76,7 @@ impl Bench {
         for reason in reasons {
             bench.input(1, &Input::Link(LinkEvent::Failed { addr: "n1:1".into(), reason: *reason, node: None }));
         }
+
         bench.wait(3 * SECOND);
         bench.view(1, &[1]);
         bench
@@ -121,6 +122,7 @@ fn kept_allows_a_child_with_its_state() {
         merge: false,
         operations: &[],
     });
+
     bench.see(&Seen::Serving { host: 0, sequence: 2 });
     assert!(!bench.fired().contains(&"KEPT"));
 }
@@ -133,6 +135,7 @@ fn kept_allows_a_loss_after_others_served() {
         let message = Packet(Message::Hub { hub: hub_id(), body });
         bench.effect(1, &Effect::Send { to: member(2), lane: process_hub_core::Lane::Probe, message });
     });
+
     bench.run(0, 2, 10);
     assert!(!bench.fired().contains(&"KEPT"));
 }
@@ -149,6 +152,7 @@ fn ready_a_node_begins_before_its_look_up() {
         bench.see(&Seen::Died { host: 1 });
         bench.see(&Seen::Booted { host: 1, member: &member(1) });
         bench.input(1, &Input::Search(SearchEvent::LookingUp { seed: "n1:1".into() }));
+
         if resolves {
             bench.input(1, &Input::Search(SearchEvent::Resolved { seed: "n1:1".into() }));
         }
@@ -193,6 +197,7 @@ fn honest_credits_a_removal_to_the_first_stop() {
         bench.ask_stop(0, 1);
         bench.ask_stop(0, 2);
         bench.show(0, None, 1);
+
         let result = StopResult { status: Status::Ok, stopped: vec![(child(), Vec::new())], errors: Vec::new() };
         bench.reply(0, answered, Reply::Stop(Ok(StopOutcome::Done(result))));
         bench.start(1, 1, 10);

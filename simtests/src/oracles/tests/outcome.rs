@@ -11,6 +11,7 @@ fn one_child() -> Bench {
     let mut bench = Bench::settled(2);
     bench.ask_start(0, 1, 10, true);
     bench.run(0, 1, 10);
+
     for host in 0..2 {
         bench.show(host, Some(&row(10, &[pid(0, 1)])), 0);
     }
@@ -73,6 +74,7 @@ fn quiet_chatter_after_convergence() {
     for _ in 0..500 {
         bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet::KEEPALIVE });
     }
+
     bench.wait(SECOND);
     bench.see(&Seen::Finished);
     bench.assert_fired("QUIET");
@@ -112,6 +114,7 @@ fn twice_batch_resent_without_faults() {
             },
         );
     };
+
     for calm in [false, true] {
         let mut bench = Bench::settled(2);
         bench.watch.truth.is_fault_free = calm;

@@ -29,6 +29,7 @@ fn locked_a_start_without_a_quorum() {
     bench.view(0, &[0, 1]);
     bench.start(0, 1, 10);
     bench.assert_quiet();
+
     let mut bench = Bench::quorate();
     bench.view(0, &[0]);
     bench.start(0, 1, 10);
@@ -46,9 +47,11 @@ fn locked_locked_hub_keeps_running_copy() {
         if stalled {
             bench.see(&Seen::Stalled { host: 0, on: true });
         }
+
         bench.wait(SECOND);
         bench.wait(SECOND);
         bench.assert_quiet();
+
         if is_stopped {
             bench.stop(0, 1);
         }
@@ -64,6 +67,7 @@ fn outrank_promotion_below_known_token() {
         bench.watch.truth.bounds.one_active = true;
         bench.run(0, 1, 10);
         bench.show(0, Some(&row(10, &[pid(0, 1), pid(1, 7)])), 1);
+
         let token = Token { counter, ..token(&pid(0, 1)) };
         let hub = hub_id();
         let id = child();
@@ -79,11 +83,13 @@ fn outrank_start_below_known_token() {
     for (counter, altered) in [(6, false), (7, false), (8, false), (6, true)] {
         let mut bench = Bench::settled(2);
         bench.show(0, Some(&row(10, &[pid(1, 7)])), 1);
+
         let pid = pid(0, 1);
         if altered {
             let spec = Arc::new(spec(10));
             bench.effect(0, &Effect::Alter { hub: hub_id(), spec, pid: pid.clone() });
         }
+
         let token = Token { counter, ..token(&pid) };
         let hub = hub_id();
         let spec = Arc::new(spec(10));

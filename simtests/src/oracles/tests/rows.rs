@@ -33,6 +33,7 @@ fn ownrows_an_instance_that_never_was() {
 fn ownrows_node_reports_nonexistent_instance() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
+
     let report = |sequence| {
         let dot = WireDot { origin: 0, counter: 1 };
         let row = WireRow {
@@ -44,11 +45,13 @@ fn ownrows_node_reports_nonexistent_instance() {
             role: Role::Active,
             state: RowState::Running,
         };
+
         let batch = Arc::new(Batch { rows: vec![row], snapshot: Snapshot::Part, ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: 0, batch };
         let message = Message::Hub { hub: hub_id(), body };
         Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) }
     };
+
     bench.effect(0, &report(1));
     bench.assert_quiet();
     bench.effect(0, &report(2));
@@ -70,6 +73,7 @@ fn inview_row_from_outside_the_view() {
 fn inview_allows_a_raised_boot() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
+
     let raised = [member(0), member_with_boot(1, 9)];
     bench.see(&Seen::View { host: 1, member: &raised[1], view: &raised, hash: 99, phase: Phase::Ready });
     bench.see(&Seen::View { host: 0, member: &raised[0], view: &raised, hash: 99, phase: Phase::Ready });
@@ -82,6 +86,7 @@ fn mir_registry_changes_without_effect() {
     let mut bench = Bench::settled(1);
     bench.run(0, 1, 10);
     bench.show(0, Some(&row(10, &[pid(0, 1)])), 0);
+
     let reported = census(&[(10, pid(0, 1))], 0, &[1]);
     bench.see(&Seen::Census { host: 0, census: &reported });
     bench.assert_quiet();
@@ -111,6 +116,7 @@ fn a_member_with_another_encoding() {
     bench.see(&Seen::Booted { host: 1, member: &member_with_boot(1, 2) });
     bench.view(0, &[0]);
     bench.assert_quiet();
+
     let both = [member(0), member_with_boot(1, 2)];
     bench.see(&Seen::View { host: 0, member: &both[0], view: &both, hash: 99, phase: Phase::Ready });
     bench.assert_fired("CFG");

@@ -13,6 +13,7 @@ fn steering_from(nodes: &[&str]) -> Steering {
         let weight = u32::from(*keyword != "weighs nothing");
         (name(host), NodeSteering { weight, labels: Labels::default(), cordoned, draining })
     };
+
     Steering { paused: false, nodes: nodes.iter().enumerate().map(node).collect() }
 }
 
@@ -22,6 +23,7 @@ fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     let host = runs.unwrap_or(0);
     bench.ask_start(0, 1, 10, false);
     bench.run(host, 1, 10);
+
     let placed = row(10, &[pid(host, 1)]);
     for other in 0..nodes.len() {
         bench.show(other, Some(&placed), owner);
@@ -29,6 +31,7 @@ fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     if runs.is_none() {
         bench.exit(host, 1, ExitReason::Error("lost".into()));
     }
+
     let census = |at: HostId| {
         let local: &[u64] = if runs == Some(at) { &[1] } else { &[] };
         let mut census = Census { steering: steering_from(nodes), ..census(&[(10, pid(host, 1))], owner, local) };
@@ -37,6 +40,7 @@ fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
         }
         census
     };
+
     let censuses: Vec<_> = (0..nodes.len()).map(census).collect();
     bench.converged(&censuses);
     !bench.fired().contains(&"PLACED")
@@ -49,6 +53,7 @@ fn placed_child_must_use_eligible_node() {
     assert!(is_accepted(&["", "cordoned", ""], Some(0), 1));
     assert!(is_accepted(&["draining", "cordoned", "cordoned"], Some(0), 1), "no other node can take the child");
     assert!(!is_accepted(&["draining", "cordoned", ""], Some(0), 1), "the third could take it");
+
     // The child runs nowhere, because its owner is cordoned.
     assert!(is_accepted(&["cordoned", "cordoned", "cordoned"], None, 0));
     assert!(is_accepted(&["cordoned", "weighs nothing", "draining"], None, 0));
@@ -64,6 +69,7 @@ fn placed_pause_allows_any_node() {
         if runs.is_none() {
             bench.exit(1, 1, ExitReason::Error("lost".into()));
         }
+
         let placed = row(10, &runs.map(|host| pid(host, 1)).into_iter().collect::<Vec<_>>());
         let census = |at: HostId| {
             let steering = Steering { paused: true, ..steering_from(&["", ""]) };
@@ -74,6 +80,7 @@ fn placed_pause_allows_any_node() {
                 ..census(&[], 0, local)
             }
         };
+
         bench.converged(&[census(0), census(1)]);
         assert_eq!(!bench.fired().contains(&"PLACED"), content);
     }

@@ -54,6 +54,7 @@ impl Decisions {
         if read.format != FORMAT {
             return Err(format!("the trace is of format {}, this program reads {FORMAT}", read.format));
         }
+
         read.check()?;
         Ok(read)
     }
@@ -91,6 +92,7 @@ impl Decisions {
                 return Err(format!("decision {index} speaks of n{}, and there are {nodes} nodes", host + 1));
             }
         }
+
         let sorted = self.decisions.is_sorted_by_key(|decision| decision.at);
         if sorted {
             Ok(())

@@ -154,6 +154,7 @@ impl Decisions {
             .filter(|decision| matches!(decision.act, Act::Boot { .. }))
             .count();
         let first = |at: usize| matches!(self.decisions[at].act, Act::Boot { .. });
+
         // Omit the initial boots, which every run has.
         let skipped = (0..boots).take_while(|at| first(*at)).count();
         let mut parts = vec![format!("{} nodes", self.setup.nodes)];

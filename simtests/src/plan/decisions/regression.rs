@@ -45,6 +45,7 @@ impl Decisions {
             ("quirks", json_array(&self.quirks)),
             ("decisions", json_array(&self.decisions)),
         ]);
+
         let fields: Vec<_> = fields.iter().map(|(name, value)| format!("  \"{name}\": {value}")).collect();
         format!("{{\n{}\n}}\n", fields.join(",\n"))
     }

@@ -162,6 +162,7 @@ impl Setup {
                 host_name::MAX_HOSTS
             ));
         }
+
         if let Some((one, other)) = self.aliases.iter().find(|(one, other)| *one.max(other) >= self.nodes) {
             return Err(format!("an alias names nodes {one} and {other}, and there are {}", self.nodes));
         }
@@ -171,10 +172,12 @@ impl Setup {
         if self.seeds > self.nodes {
             return Err(format!("all look for {} nodes, and there are {}", self.seeds, self.nodes));
         }
+
         let spans = [self.delay, self.jitter, self.dial_timeout, self.apart, self.faults_until];
         if let Some(span) = spans.into_iter().find(|span| *span > MAX_DURATION) {
             return Err(format!("{span} is too much for a span of the setup: there may be {MAX_DURATION} us"));
         }
+
         self.world_config().map(drop)
     }
 
@@ -186,11 +189,13 @@ impl Setup {
                 hub.set(field, value).map_err(|error| error.to_string())?;
             }
         }
+
         hub.window = self.window;
         hub.slice = self.slice;
         hub.part = self.part;
         sabotage(&mut hub, self.sabotage.as_deref())?;
         hub.check().map_err(|error| error.to_string())?;
+
         let longest = self.delay + self.delay.saturating_mul(self.jitter) / 1_000_000;
         let mut bounds = bounds(&hub, &MembershipConfig::default(), self.nodes, longest, self.dial_timeout);
         if self.altering {
@@ -198,15 +203,18 @@ impl Setup {
             // again if the child has moved to another node by then.
             bounds.converge += 2 * ALTER_HANDLER_TIMEOUT;
         }
+
         bounds.mutex &= !self.overlong;
         if self.disks {
             bounds.converge += u64::try_from(hub.recovery_grace.as_micros()).unwrap_or(u64::MAX);
         }
+
         if self.relays && self.two_releases && bounds.lease > 0 {
             // Allow extra time: a relaying node on the older release cannot forward a query about a child's kept state,
             // so the node that asks waits for an answer that never comes.
             bounds.converge += 30 * crate::base::SECOND;
         }
+
         Ok((hub, bounds))
     }
 
@@ -219,12 +227,14 @@ impl Setup {
             later = Some(Box::new((hub, bounds)));
             (hub, bounds) = before;
         }
+
         let mut nodes = node_configs(self.nodes, &MembershipConfig::default());
         if self.seeds > 0 {
             let seeds: Vec<_> = (0..self.seeds).map(address).collect();
             for node in nodes.iter_mut() {
                 node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed));
             }
+
             // A node with an empty join list considers itself the first node of the cluster. In half of the runs, the
             // only seed node lists its own address instead and waits for others to contact it, as in the `process-hub`
             // program.
@@ -232,6 +242,7 @@ impl Setup {
                 nodes[0].join = vec![address(0).into()];
             }
         }
+
         for (host, other) in &self.aliases {
             let plain = address(*other);
             let place = nodes[*host].join.iter_mut().find(|addr| addr.as_str() == plain);
@@ -239,11 +250,13 @@ impl Setup {
                 *place = alias(&plain).into();
             }
         }
+
         let clocks = self
             .clocks
             .iter()
             .map(|clock| Clock { offset: clock.offset, ppm: clock.ppm })
             .collect();
+
         Ok(WorldConfig {
             seed: self.seed,
             nodes,
@@ -266,6 +279,7 @@ impl Setup {
                     .set_delay(from, to, random.log_between((self.delay / 10).max(20), self.delay));
             }
         }
+
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
         world.has_alter_handlers = self.altering;
         world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
@@ -273,6 +287,7 @@ impl Setup {
         world.disks_lag = self.disks_lag;
         world.clocks_jump = self.clocks_jump;
         world.slow_disks = self.part.is_some();
+
         world.two_releases = self.two_releases;
         world.observer.truth.older_release = self.two_releases;
         world.has_second_hub = self.neighbour;
@@ -280,6 +295,7 @@ impl Setup {
         world.has_lasting_steering = self.steered;
         world.mailbox_capacity = self.mailbox.unwrap_or(usize::MAX);
         world.mail.setup = self.mail;
+
         world.set_contract(self.contract);
         world.insider = self.insider;
         world.observer.truth.insider = self.insider;
@@ -298,6 +314,7 @@ pub(crate) fn hub_settings(hub: &HubConfig) -> BTreeMap<String, String> {
         .iter()
         .map(|(field, value)| (field.to_string(), value.to_string()))
         .collect();
+
     let spans = [
         ("restart_window", hub.restart_window),
         ("restart_backoff", hub.restart_backoff),
@@ -307,6 +324,7 @@ pub(crate) fn hub_settings(hub: &HubConfig) -> BTreeMap<String, String> {
         ("pause_bound", hub.pause_bound),
         ("recovery_grace", hub.recovery_grace),
     ];
+
     settings.extend(custom::to_fields(hub).into_iter().map(|(field, text)| (field.to_owned(), text)));
     settings.insert("past_lives".to_owned(), hub.past_lives.to_string());
     settings.extend(spans.map(|(field, span)| (field.to_owned(), text(span))));

@@ -36,6 +36,7 @@ impl Generator {
             let chain = numbering::sample(self.plan.setup.seed / CHAIN_SETTINGS.len() as u64);
             return chain.iter().map(|phase| phase.renamed(names)).collect();
         }
+
         let may_forget = !self.has(Feature::SeedNodes) && !self.has(Feature::SecondHub);
         // A drawn phase seldom leaves a quorum that can drop a name.
         let first = self
@@ -65,16 +66,19 @@ impl Generator {
                     _ => {}
                 }
             }
+
             self.begin_fault(Feature::Chain);
             if let Some((Leave | Forget, host)) = before.act {
                 self.restart(now, host);
             }
+
             let mut settled = now + DETECTION_TIME;
             if self.has(Feature::Numbered) || self.random.chance(600_000) {
                 self.at(settled, Act::Quiet);
             } else {
                 settled = now + self.random.log_between(SECOND / 4, 8 * SECOND);
             }
+
             self.begin_fault(Feature::Chain);
             match phase.act {
                 Some((Start, host)) => self.start(settled, host, children / 2..children + 2, true),
@@ -98,10 +102,12 @@ impl Generator {
                 }
                 None => {}
             }
+
             let ends = settled + 3 * SECOND / 2;
             for call in 0..nodes * children {
                 self.request(ends, Feature::Call, call % nodes, call / nodes);
             }
+
             now = ends + SECOND / 5;
             before = phase;
             self.plan.setup.faults_until = now;

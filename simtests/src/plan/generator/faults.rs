@@ -13,6 +13,7 @@ impl Generator {
     /// bring requests along.
     pub(super) fn fault(&mut self, world: &mut World, now: u64, family: Feature, host: HostId) {
         self.begin_fault(family);
+
         // A fault goes unnoticed, lasts about as long as its detection, or outlasts a takeover.
         let span = match self.random.below(3) {
             0 => self.random.log_between(1_000, SECOND / 2),
@@ -20,6 +21,7 @@ impl Generator {
             _ => world.config.bounds.fence.max(4 * SECOND) + self.random.log_between(SECOND / 4, 4 * SECOND),
         };
         self.plan_fault(world, now, family, host, now + span);
+
         let acts = self.queue.iter().filter(|(_, (origin, _))| *origin == self.origin);
         let times: Vec<u64> = acts.map(|((at, _), _)| *at).collect();
         if let Some(at) = self.random.pick(&times).filter(|_| self.occurs(Feature::Company)) {
@@ -38,6 +40,7 @@ impl Generator {
                 if family == Feature::Reconfigure {
                     self.at(now, Act::Reconfigure);
                 }
+
                 for host in self.hosts() {
                     let down = self.random.log_between(1, 100_000);
                     let back = self.random.log_between(150_000, 4 * SECOND);
@@ -140,6 +143,7 @@ impl Generator {
         for to in self.hosts().filter(|to| *to != host && (3..6).contains(&way)) {
             self.at(now, Act::Disconnect { from: host, to });
         }
+
         match way {
             0..3 => self.crash(now, host, way == 0, until),
             3..5 => {}
@@ -161,12 +165,14 @@ impl Generator {
                 Act::Leave { host, deadline, hub_only }
             },
         );
+
         let midway = now + self.random.log_between(16, 2 * SECOND);
         match self.random.below(4) {
             0 => self.at(midway, Act::KillLeaver { host }),
             1 => self.isolate(midway, host, until.max(midway)),
             _ => {}
         }
+
         // A host ignores a boot while its process runs.
         self.restart(until, host);
         self.restart(until.max(now + deadline + SECOND / 2), host);
@@ -178,6 +184,7 @@ impl Generator {
         let Some(expires) = world.hub(host).and_then(Hub::leased_until) else { return };
         let until = now + world.config.bounds.fence + self.random.between(SECOND, 4 * SECOND);
         self.isolate(now, host, until);
+
         if let Some(span) = self.plan.pause_bound {
             let at = world.hosts[host]
                 .clock
@@ -185,6 +192,7 @@ impl Generator {
                 .saturating_sub(self.random.log_between(1, 20_000));
             self.at(at.max(now), Act::Pause { host, span });
         }
+
         if self.has(Feature::Settings) && self.random.coin() {
             // The others shorten the lease while the host still holds its long one.
             let lease = micros(world.config.hub.lease);

@@ -17,6 +17,7 @@ impl Generator {
     pub(crate) fn heal(&self, world: &World) -> Act {
         let mut random = Random::new(self.plan.setup.seed, Stream::Heal);
         let hosts = world.hosts.len();
+
         // Two cases need all hosts in the core. Under leases, a node that lost its quorum state is readmitted only if
         // all nodes are present. The custom partition rule never forgets a lost node.
         let needs_all = world.config.bounds.lease > 0 || matches!(world.config.hub.partition, Partition::Custom(_));
@@ -26,6 +27,7 @@ impl Generator {
             survivors.remove(random.below(hosts));
             survivors.retain(|_| random.chance(850_000));
         }
+
         if let Some((mut part, needed)) = serving_part(world).filter(|_| !loses_none) {
             let stay = random.between(needed as u64, part.len() as u64);
             while part.len() as u64 > stay {
@@ -33,6 +35,7 @@ impl Generator {
             }
             survivors = part;
         }
+
         // The malicious member is not among the hosts that must converge.
         survivors.retain(|host| Some(*host) != world.insider);
         if survivors.is_empty() {
@@ -40,6 +43,7 @@ impl Generator {
             survivors = vec![if Some(one) == world.insider { (one + 1) % hosts } else { one }];
         }
         self.keep_seed_nodes(world, &mut survivors, needs_all || loses_none, &mut random);
+
         let mut crashed = Vec::new();
         let mut silenced = Vec::new();
         for host in (0..hosts).filter(|host| !survivors.contains(host)) {
@@ -47,6 +51,7 @@ impl Generator {
                 if random.coin() { silenced.push(host) } else { crashed.push(host) }
             }
         }
+
         Act::Heal { core: survivors, crashed, silenced }
     }
 
@@ -56,11 +61,13 @@ impl Generator {
         if self.plan.setup.seeds == 0 {
             return;
         }
+
         let others: Vec<_> = survivors
             .iter()
             .copied()
             .filter(|host| *host >= self.plan.setup.seeds)
             .collect();
+
         if others.len() > 1 && !needs_all && random.coin() && world.can_meet(&others) {
             *survivors = others;
         } else if !world.can_meet(survivors) {
@@ -83,6 +90,7 @@ pub(crate) fn serving_part(world: &World) -> Option<(Vec<HostId>, usize)> {
         let hub = world.hub(*host).filter(|_| goes_on && reads && !world.needs_restart(*host))?;
         (hub.phase() == Phase::Ready && !hub.is_locked()).then_some(hub)
     };
+
     (0..world.hosts.len()).find_map(|host| {
         let hub = serves(&host)?;
         let needed = grants(&hub.config().partition, hub.cluster_size())?;

@@ -85,6 +85,7 @@ impl Generator {
             encoding: 0,
             last_call: None,
         };
+
         this.plan_chain();
         let until = this.plan.setup.faults_until;
         for host in 0..nodes {
@@ -97,16 +98,19 @@ impl Generator {
             };
             this.at(at, Act::Boot { host, lower: false });
         }
+
         // Planned acts need a cluster that has formed.
         let formed = if this.is_healthy() { 4 * SECOND } else { BOOTED_AT };
         this.schedule(formed, Task::Populate);
         this.schedule(formed, Task::Save);
+
         for (group, from) in
             [(Group::Request, 0), (Group::Fault, if point.has(Feature::EarlyFaults) { 0 } else { formed })]
         {
             let at = from + this.gap(group);
             this.schedule(at, Task::Pick(group));
         }
+
         for at in [until, this.random.between(0, until)]
             .into_iter()
             .take(point.get(Feature::QuietPhases) as usize)
@@ -114,15 +118,18 @@ impl Generator {
             this.begin_fault(Feature::QuietPhases);
             this.at(at, Act::Quiet);
         }
+
         if this.plan.setup.hub_before.is_some() {
             let at = this.random.between(until / 4, until);
             this.schedule(at, Task::Fire(Feature::Reconfigure, 0));
         }
+
         if let Some(branch) = this.plan.branch.filter(|branch| branch.host < nodes) {
             // The branch takes no sequence number, so the run is the same until then.
             this.queue
                 .insert((branch.at, 0), (this.origin, Task::Fire(branch.feature(), branch.host)));
         }
+
         this
     }
 
@@ -175,6 +182,7 @@ impl Generator {
             Group::Fault => self.plan.point.get(Feature::FaultGap) << u8::from(self.has(Feature::Chain)),
             _ => self.plan.point.get(Feature::RequestGap),
         };
+
         self.random.draw_wait(mean * 1_000)
     }
 
@@ -223,6 +231,7 @@ impl Generator {
             Task::Pick(group) => {
                 let next = now + self.gap(group);
                 self.schedule(next, Task::Pick(group));
+
                 let feature = self.plan.point.pick(group, &mut self.random)?;
                 let host = self.random.pick(&world.running_hosts())?;
                 match self.moment_for(feature, now, host) {
@@ -247,6 +256,7 @@ impl Generator {
             }
             _ => {}
         }
+
         None
     }
 

@@ -99,6 +99,7 @@ fn chain(mut number: u64) -> Vec<Phase> {
         chain.push(PHASES[phase].clone());
         renamings = left;
     }
+
     chain
 }
 

@@ -61,6 +61,7 @@ impl Outage {
             0
         };
         world.count(if spread > 0 { "outage_ends_link_by_link" } else { "outage" });
+
         let mut acts = Vec::new();
         for (one, other) in links(world.hosts.len()).filter(|(one, other)| one < other) {
             let back = self.until.saturating_sub(random.between(0, spread)).max(self.from);
@@ -68,6 +69,7 @@ impl Outage {
                 acts.extend([(self.from, Act::Cut { from, to }), (back, Act::Uncut { from, to })]);
             }
         }
+
         acts
     }
 
@@ -84,11 +86,13 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
     let membership = &world.hosts[0].config.membership;
     let silence = 3 * membership.keepalive;
     let mut timeouts = vec![silence, membership.suspicion, silence + membership.suspicion, hub.barrier_timeout];
+
     if hub.partition.is_leased() {
         let fence = hub.lease + hub.stop_timeout + hub.pause_bound;
         timeouts.extend([hub.lease / 3, hub.lease * 2 / 3, hub.lease, hub.lease + hub.stop_timeout]);
         timeouts.extend([fence, fence + hub.barrier_timeout]);
     }
+
     for way in custom::migration_modes(hub) {
         match way {
             Migration::ColdSwap { handover: true, state_ttl, .. } => timeouts.push(state_ttl),
@@ -98,6 +102,7 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
             _ => {}
         }
     }
+
     let timeout = random.pick(&timeouts).map_or(SECOND, micros).clamp(2_000, MAX_OUTAGE);
     let off = random.log_between(timeout / 200, timeout / 4);
     if random.coin() { timeout + off } else { timeout - off }

@@ -23,10 +23,12 @@ impl Generator {
             target = self.last_call.filter(|_| self.random.coin()).unwrap_or(target);
             self.last_call = Some(target);
         }
+
         self.request(now, kind, target.0, target.1);
         if self.occurs(Feature::Flurry) {
             self.flurry(now, host, target.1);
         }
+
         for _ in 0..if self.occurs(Feature::Storm) {
             self.random.log_between(10, 200)
         } else {
@@ -83,6 +85,7 @@ impl Generator {
                     self.request(at, kind, other, nth);
                     at += self.random.log_between(1, 50_000);
                 }
+
                 let key = ["tag", "room", "owner"][self.random.below(3)].to_owned();
                 let value = self.random.chance(750_000).then(|| self.next_number());
                 Act::Metadata { host, child, key, value, timeout }
@@ -104,6 +107,7 @@ impl Generator {
             Feature::Query => Act::Plan { host, leaves: other },
             _ => unreachable!("{kind:?} is no request"),
         };
+
         self.at(at, act);
     }
 
@@ -132,6 +136,7 @@ impl Generator {
     pub(super) fn start(&mut self, at: u64, host: HostId, children: Range<usize>, must_stay: bool) {
         let mut children: Vec<_> = children.map(|nth| self.declared(nth)).collect();
         self.random.shuffle(&mut children);
+
         let wait = self.random.chance(800_000);
         let timeout = self.timeout();
         let mapped = self.plan.mapped;
@@ -154,16 +159,19 @@ impl Generator {
         } else {
             self.plan.children + nth % ON_DEMAND
         };
+
         if self.random.chance(600_000) {
             self.stop(at, host, nth..nth + 1);
             at += self.random.log_between(1, 300_000);
         }
+
         for _ in 0..self.random.between(2, 6) {
             let declared = self.declared(nth);
             let other_kind = self.random.chance(100_000);
             let timeout = self.timeout();
             self.at(at, Act::GetOrStart { host, declared, other_kind, timeout });
             at += self.random.log_between(1, 20_000);
+
             if self.random.chance(100_000) {
                 self.at(at, Act::Cancel { host, child: declared.child });
             }

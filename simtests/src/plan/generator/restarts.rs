@@ -16,6 +16,7 @@ impl Generator {
             self.busy_until = now + order.len() as u64 * 4_000_000;
             return self.at(now, Act::RollOut { order, deadline, setting });
         }
+
         self.busy_until = self.restart_in_turn(now, &order, |host| Act::Boot { host, lower: false });
     }
 
@@ -28,6 +29,7 @@ impl Generator {
             _ => Act::TryLeave { host, deadline },
         };
         self.at(now, leave);
+
         // A host ignores a boot while its process runs.
         for latest in [MIN_DRAWN_TIMEOUT / 2, deadline] {
             let back = now + self.random.log_between(latest / 100, latest);
@@ -44,6 +46,7 @@ impl Generator {
         if self.random.chance(700_000) {
             self.isolate(now, host, until);
         }
+
         let back = now + self.random.log_between(1_000, 500_000);
         self.restart(back, host);
     }
@@ -57,11 +60,13 @@ impl Generator {
             self.at(now, Act::Upgrade { host, encoding: next });
             return self.at(until, Act::Upgrade { host, encoding: former });
         }
+
         let mut order = self.shuffled_hosts();
         if self.random.coin() {
             order.truncate(self.random.between(1, order.len() as u64) as usize);
         }
         self.busy_until = self.restart_in_turn(now, &order, |host| Act::Upgrade { host, encoding: next });
+
         if order.len() == self.plan.setup.nodes {
             self.encoding = next;
         } else {
@@ -87,6 +92,7 @@ impl Generator {
             self.at(at, back(host));
             at += self.random.log_between(1_000, 3_000_000);
         }
+
         at
     }
 }

@@ -20,6 +20,7 @@ impl Generator {
         if way == 3 {
             order = vec![host];
         }
+
         // Also configure the hosts to start with the new values, unless `way` is 2. In that case the operator changes
         // the running cluster but forgets to update the nodes' command-line flags.
         if way != 2 {
@@ -29,6 +30,7 @@ impl Generator {
                 self.at(now, Act::Wish { host, field: field.clone(), value: value.clone() });
             }
         }
+
         match way {
             0 if now >= self.busy_until => {
                 let deadline = self.random.between(1_000_000, 15_000_000);
@@ -41,6 +43,7 @@ impl Generator {
                     self.at(at, Act::Set { host, field, value });
                     at += self.random.log_between(1, 1_000_000);
                 }
+
                 if self.random.chance(300_000) {
                     self.partition_during_change(world, now, host);
                 }
@@ -76,6 +79,7 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
         }
         other.lease = Duration::from_millis(random.between(2_000, 4_000));
     }
+
     // The simulated callers depend on whether the distribution is `Guided` (callers name each child's nodes) and, if
     // so, on the number of copies, so neither may change. Custom strategies are left alone too, because they cannot be
     // set from text.
@@ -86,6 +90,7 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
             .iter()
             .any(|(field, value)| field == name && value.starts_with("custom "))
     };
+
     let may = |name: &str| match name {
         "distribution" => !is_guided(base) && !is_guided(&other),
         "redundancy" => !is_guided(base),

@@ -18,6 +18,7 @@ fn delivered() -> Trace {
     let payload = Bytes::new();
     trace.request(0, Request::Call { hub: hub_id(), to, payload: payload.clone(), timeout: Duration::ZERO });
     trace.send(0, 1, call(1));
+
     let call = Some(CallKey { caller: member(0), number: 1 });
     let effect = &Effect::Deliver { hub: hub_id(), id: child_id(1), sequence: 1, call, payload };
     trace.see(&Seen::Effect { host: 1, effect });

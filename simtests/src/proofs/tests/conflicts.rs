@@ -32,6 +32,7 @@ fn declare(trace: &mut Trace, host: HostId, counter: u64) -> Arc<ChildSpec> {
         2,
         listing(vec![WireEntry { dot: WireDot { origin: 0, counter }, spec: spec.clone() }], Vec::new()),
     );
+
     let result = StartResult { status: Status::Ok, started: Vec::new(), errors: Vec::new(), rollback: false };
     let reply = Reply::Start(Ok(StartOutcome::Done(result)));
     trace.see(&Seen::Effect { host, effect: &Effect::Reply { id: RequestId(1), reply } });
@@ -65,6 +66,7 @@ fn pins_and_generations_never_fall() {
         let assignment = Assignment { version, by: node_name(0), nodes: Vec::new(), is_preference: true };
         let pin = WireAssign { id: child_id(1), dot: WireDot { origin: 0, counter: 1 }, assignment };
         trace.send(0, 1, listing(Vec::new(), vec![pin]));
+
         let (config, position, sender_position, answer, attributes, memory, known) = Default::default();
         let terms = WireTerms { generation: Some(version), ..WireTerms::default() };
         let hello = Hello {
@@ -79,6 +81,7 @@ fn pins_and_generations_never_fall() {
             memory,
             known,
         };
+
         trace.send(0, 1, HubMessage::Hello(Box::new(hello)));
         assert_eq!([trace.has_fired("PIN"), trace.has_fired("GENERATION")], [fires; 2]);
     }

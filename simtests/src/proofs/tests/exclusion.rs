@@ -27,6 +27,7 @@ fn newcomer_counts_no_returned_promise() {
         trace.see(&Seen::Size { host: 0, size: 3 });
         trace.end_step(0);
         trace.send(0, 1, HubMessage::LeaseRelease { round: 1 });
+
         for from in [1, 2] {
             trace.receive(0, from, answer(round, false));
         }
@@ -44,6 +45,7 @@ fn late_return_frees_no_place_that_was_promised_again() {
         trace.see(&Seen::Size { host: 0, size: 2 });
         trace.end_step(0);
         trace.send(0, 1, names(KNOWN, 1));
+
         for round in [1, 2] {
             trace.send(0, 1, answer(round, false));
         }
@@ -64,6 +66,7 @@ fn shrinking_keeps_the_members_and_the_configured_size() {
         if forgets {
             trace.request(1, Request::Steer { hub: hub_id(), act: Steer::Forget { node: node_name(2) } });
         }
+
         trace.receive(0, 1, answer(1, true));
         trace.send(0, 1, names(Known { epoch: 1, size, ..KNOWN }, kept));
         assert_eq!(trace.has_fired("LEAVERS"), fires);
@@ -93,15 +96,18 @@ fn order_outlasts_a_restart() {
         let mut trace = Trace::new();
         let shared = ordered.shared_fields();
         trace.request(0, open());
+
         let overridden = configured
             .shared_fields()
             .into_iter()
             .filter(|it| it.0 == "partition")
             .collect();
         trace.send(0, 1, hello(WireTerms { generation: Some(1), shared, overridden, ..WireTerms::default() }));
+
         if withdraws {
             trace.request(0, steer(Steer::Unset { name: "partition".into() }));
         }
+
         trace.see(&Seen::Effect { host: 0, effect });
         trace.end_step(0);
         trace.see(&Seen::Booted { host: 0, member: &member(0) });
@@ -145,6 +151,7 @@ fn dropped_name_returns_only_after_an_answer() {
         trace.send(2, 0, names(KNOWN, 3));
         trace.receive(2, 0, names(next, 2));
         trace.end_step(2);
+
         if is_answered {
             trace.receive(2, 0, answer(1, false));
         }

@@ -58,11 +58,13 @@ impl Trace {
         for host in 0..3 {
             trace.see(&Seen::Booted { host, member: &member(host) });
         }
+
         for host in 0..3 {
             trace.configure(host, true);
             trace.see(&Seen::Size { host, size: 3 });
             trace.view(host, &[0, 1, 2]);
         }
+
         trace
     }
 
@@ -150,6 +152,7 @@ fn another_view_needs_a_higher_ballot() {
         for host in [0, 1] {
             trace.see(&Seen::Confirmed { host, ballot: (0, 2) });
         }
+
         trace.view(2, &[1, 2]);
         trace.see(&Seen::Confirmed { host: 2, ballot: (0, ballot) });
         assert_eq!(trace.has_fired("BALLOT"), fires);
@@ -163,6 +166,7 @@ fn vote_must_be_on_the_disk() {
         trace.truth.saves_states = true;
         let saved = Known { ballot: 1, ..Known::default() };
         trace.see(&Seen::StatePersisted { host: 0, promises: Some((saved, &[member(1)])) });
+
         let known = Known { epoch, ballot, ..saved };
         trace.send(
             0,
@@ -192,6 +196,7 @@ fn newcomer_votes_only_once_a_quorum_knows_it() {
         trace.see(&Seen::Step { host: 0, size: StepSize::default() });
         trace.truth.now = 10 * SECOND;
         trace.send(0, 1, HubMessage::LeaseAsk { round: 1, ballot: 0, known });
+
         let answer =
             |granted| HubMessage::LeaseGrant { round: 1, granted, mark: 0, standing: Standing::Counted, known };
         for from in [1, 2] {
@@ -211,6 +216,7 @@ fn leaver_counts_only_members_that_have_seen_its_ticket() {
         trace.send(0, 1, HubMessage::Departure { ticket: Some(1), clock: 1, answer: true });
         trace.receive(0, 1, HubMessage::Departure { ticket: None, clock: 1, answer: false });
         trace.receive(0, 2, HubMessage::Departure { ticket: None, clock, answer: false });
+
         let view = [0, 1, 2].map(member);
         trace.see(&Seen::View { host: 0, member: &member(0), view: &view, hash: 8, phase: Phase::Leaving });
         assert_eq!(trace.has_fired("TICKET"), fires);
@@ -228,6 +234,7 @@ fn closing_waits_for_every_name() {
         for to in [1, 2] {
             trace.send(0, to, same(5));
         }
+
         trace.receive(0, 1, same(5));
         trace.receive(0, 2, same(upto));
         trace.send(0, 1, same(u64::MAX));
@@ -251,6 +258,7 @@ fn copy_resumes_only_with_a_new_token_after_its_standby_has_ended() {
     for (has_ended, counter, fires) in [(false, 2, true), (true, 1, true), (true, 2, false)] {
         let mut trace = Trace::new();
         let id = child_id(1);
+
         for host in [0, 1] {
             let pid = Pid { node: node_name(host), boot: Boot(1), sequence: 1 };
             let effect = &Effect::Start {
@@ -263,14 +271,17 @@ fn copy_resumes_only_with_a_new_token_after_its_standby_has_ended() {
             };
             trace.see(&Seen::Effect { host, effect });
         }
+
         trace.send(
             0,
             1,
             HubMessage::Handover { id: id.clone(), source: 1, to: 1, attempt: 1, step: HandoverStep::Commit },
         );
+
         if has_ended {
             trace.see(&Seen::Died { host: 1 });
         }
+
         let effect = &Effect::Serve { hub: hub_id(), id, sequence: 1, token: token(counter) };
         trace.see(&Seen::Effect { host: 0, effect });
         assert_eq!(trace.has_fired("RESUME"), fires);
@@ -282,6 +293,7 @@ fn state_is_given_once() {
     for why in [StateUse::Handover, StateUse::Merge { token: token(1) }] {
         let mut trace = Trace::new();
         trace.see(&Seen::Configured { host: 0, config: &HubConfig::new(hub_id()), protocol: 5, ppm: 0 });
+
         let id = child_id(1);
         let effect = &Effect::GiveState {
             hub: hub_id(),
@@ -291,6 +303,7 @@ fn state_is_given_once() {
             why,
             deadline: Duration::ZERO,
         };
+
         let input = &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::StateTaken { result: Ok(()) } };
         for fires in [false, true] {
             trace.see(&Seen::Effect { host: 0, effect });
@@ -339,6 +352,7 @@ fn minority_imposes_no_settings() {
     for view in [&[0][..], &[0, 1, 2], &[0]] {
         trace.view(0, view);
     }
+
     trace.configure(0, false);
     trace.end_step(0);
     assert!(trace.has_fired("WISH"));
@@ -360,6 +374,7 @@ fn voter_adopts_a_larger_size_of_its_epoch() {
         let mut trace = Trace::new();
         let theirs = Known { size: 5, ..Known::default() };
         trace.receive(0, 1, HubMessage::LeaseAsk { round: 1, ballot: 0, known: theirs });
+
         let known = Known { epoch, size, ..theirs };
         trace.send(
             0,
@@ -375,6 +390,7 @@ fn reset_names_the_ready_members() {
     for (named, fires) in [(2, true), (3, false)] {
         let mut trace = Trace::new();
         trace.request(0, Request::ResetClusterSize { hub: hub_id(), size: 3 });
+
         let memory = WireMemory { names: (0..named).map(node_name).collect(), ..WireMemory::default() };
         for to in [1, 2] {
             trace.send(0, to, HubMessage::Reset(memory.clone()));
@@ -395,6 +411,7 @@ fn promotion_waits_for_all_marks_of_the_epoch() {
         trace.send(0, 1, marking(7, 2));
         trace.receive(0, 1, marking(7, 2));
         trace.receive(0, 2, marking(view, epoch));
+
         for role in [Role::Passive, Role::Active] {
             let effect = &Effect::SetRole { hub: hub_id(), id: child_id(1), sequence: 1, role, token: token(2) };
             trace.see(&Seen::Effect { host: 0, effect });
@@ -408,6 +425,7 @@ fn answer_lists_names_if_the_digests_differ() {
     for (incarnations, lists, fires) in [(1, false, false), (2, true, false), (2, false, true)] {
         let mut trace = Trace::new();
         trace.receive(0, 1, HubMessage::Pull { round: 1, root: 0, lives: 1 });
+
         let names = Vec::from_iter(lists.then(|| WireLife { member: member(0), mints: Boot(1), forgotten: false }));
         trace.send(
             0,

@@ -91,6 +91,7 @@ fn second_copy_has_neither_a_grant_nor_a_place() {
     let mut trace = marked();
     trace.send(0, 1, grant(1, 1, Some(Act::Run)));
     trace.receive(1, 0, grant(1, 1, Some(Act::Run)));
+
     for (host, fires) in [(1, false), (2, true)] {
         trace.start(host);
         assert_eq!([trace.has_fired("GRANTED"), trace.has_fired("COPIES")], [fires; 2]);
@@ -142,6 +143,7 @@ fn new_stream_repeats_a_report() {
         host: 0,
         input: &Input::Unreadable { hub: hub_id(), id: child_id(1), reason: "".into() },
     });
+
     for (epoch, child, fires) in [(1, 1, false), (2, 1, false), (3, 2, true)] {
         let report = WireFailure { id: child_id(child), dot: WireDot { origin: 0, counter: 1 }, reason: "".into() };
         let batch = Arc::new(Batch { unreadable: vec![report], snapshot: Snapshot::Last, ..Batch::default() });
@@ -169,6 +171,7 @@ fn hello_without_a_position_ends_only_an_acknowledged_stream() {
             trace.receive(0, 1, ack(0));
         }
         trace.receive(0, 1, hello(WireTerms::default()));
+
         for _ in 0..2 {
             trace.send(0, 1, listing(epoch));
             trace.end_step(0);

@@ -18,6 +18,7 @@ impl Run {
             self.end_steering(hosts);
         }
         self.settle(hosts)?;
+
         let hub = self.world.hub(hosts[0])?;
         let is_free = |spec: &ChildSpec| {
             spec.kind == counter_kind() && spec.restart == Restart::Permanent && spec.requires.is_empty()
@@ -30,6 +31,7 @@ impl Run {
         if free.is_empty() || hub.copies() >= hosts.len() || hub.steering().paused {
             return self.ok_so_far();
         }
+
         for part in [Self::break_in_place, Self::return_broken, Self::break_everywhere] {
             let id = free[random.between(0, free.len() as u64 - 1) as usize].clone();
             let host = random.pick(&self.serving(&id))?;
@@ -39,6 +41,7 @@ impl Run {
             self.world.breakages.broken.clear();
             self.settle(&hosts)?;
         }
+
         self.ok_so_far()
     }
 
@@ -53,6 +56,7 @@ impl Run {
             on.len() == copies && !on.contains(&host)
         })?;
         self.settle(hosts)?;
+
         let explains = |at: &HostId| {
             let rule = self.world.hub(*at).and_then(|hub| hub.explain(id).ok()).map(|why| why.rule);
             matches!(rule, Some(Rule::Avoiding { avoided, .. }) if avoided.iter().any(|(node, _)| *node == node_name(host)))
@@ -62,6 +66,7 @@ impl Run {
             .find(|at| !explains(at))
             .map(|at| format!("n{} does not say why {id} moved", at + 1));
         self.report_check(host, "a child that fails on one host", problem)?;
+
         let since = self.world.now;
         self.restart_one(hosts, random)?;
         self.check_not_restarted(id, hosts, since)
@@ -71,6 +76,7 @@ impl Run {
     fn return_broken(&mut self, id: &ChildId, hosts: &[HostId], random: &mut Random) -> Option<()> {
         self.leave_or_crash(hosts[0], random)?;
         self.advance(random.log_between(1_000, 20 * SECOND))?;
+
         let since = self.world.now;
         self.world
             .breakages
@@ -88,6 +94,7 @@ impl Run {
                 .break_child(*host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
         }
         self.advance(random.log_between(SECOND / 10, 10 * SECOND))?;
+
         let repaired = random.pick(hosts)?;
         self.world.breakages.broken.remove(&(repaired, id.clone()));
         self.await_serving(id, hosts, "a child that fails on all hosts but one", |on| on.contains(&repaired))
@@ -114,6 +121,7 @@ impl Run {
         let attempts = hosts.len() as u64 * u64::from(self.world.breakages.max_failures.unwrap_or(1));
         let within = self.converges_within(hosts) + attempts * self.bounds().restart_window;
         self.advance_until(within, |run| is_right(&run.serving(id)))?;
+
         let on = self.serving(id);
         let nodes: Vec<_> = on.iter().copied().map(node_name).collect();
         self.report_check(
@@ -126,10 +134,12 @@ impl Run {
     /// Lets the cluster converge, and checks that the first host has not started the child since then.
     fn check_not_restarted(&mut self, id: &ChildId, hosts: &[HostId], since: u64) -> Option<()> {
         self.settle(hosts)?;
+
         // An autonomous node starts children before it has met all members.
         if self.bounds().autonomous {
             return Some(());
         }
+
         let mut instances = self.world.observer.truth.instances.iter();
         let tried = instances.find(|(key, it)| key.0 == hosts[0] && it.id == *id && it.ordered_at > since);
         let problem = tried.map(|(_, instance)| format!("{id} is started there, as {}", instance.pid));

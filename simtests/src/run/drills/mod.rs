@@ -39,14 +39,17 @@ impl Run {
     pub(super) fn drill(&mut self, drill: Drill, survivors: &[HostId]) {
         self.world.count(drill.counter_name());
         let random = &mut Random::new(self.setup.seed, Stream::DrillSteps);
+
         // From here on each disk holds its node's latest state, as with the real driver on a healthy machine.
         self.world.disks_lag = false;
         self.world.notify_oracles(&Seen::Healed { survivors });
         self.wait_until_idle(survivors);
         self.start_some_children(survivors, random);
+
         let mut hosts = survivors.to_vec();
         random.shuffle(&mut hosts);
         let declared = self.declared_at(survivors[0]);
+
         // Each drill updates `hosts` to the hosts that must converge afterwards.
         let done = match drill {
             Drill::ShortCuts => self.cut_briefly(&hosts, random),
@@ -62,9 +65,11 @@ impl Run {
             Drill::Broken => self.break_children(&hosts, random),
             Drill::Survivors => self.reset_to_survivors(&mut hosts, random),
         };
+
         if done.is_none() {
             return;
         }
+
         hosts.sort_unstable();
         self.check_recovery(&hosts, random);
         let left = self.declared_at(hosts[0]);
@@ -136,6 +141,7 @@ impl Run {
             hosts.iter().copied().find(|host| !rests(host))
         };
         self.advance_until(self.converges_within(hosts), |run| busy(run).is_none())?;
+
         let problem = busy(self).map(|host| {
             let state = self.world.hub(host).map(|hub| (hub.readiness(), hub.view()));
             format!("n{} is not ready, or not at rest: {state:?}", host + 1)

@@ -13,6 +13,7 @@ impl Run {
         if !self.quorum_admits_newcomer() {
             return self.rename(hosts, random);
         }
+
         self.add_node(hosts)?;
         let visitor = hosts.pop()?;
         self.retire(visitor, hosts, random)?;
@@ -26,11 +27,13 @@ impl Run {
         if has_room {
             self.add_node(hosts)?;
         }
+
         let old = hosts.remove(0);
         self.retire(old, hosts, random)?;
         if !has_room {
             self.add_node(hosts)?;
         }
+
         self.await_size(hosts)?;
         random.shuffle(hosts);
         self.restart_one(hosts, random)
@@ -42,12 +45,14 @@ impl Run {
             if hosts.len() - 1 <= self.quorum_for(hosts.len() - 1) {
                 break;
             }
+
             let old = hosts.pop()?;
             self.retire(old, hosts, random)?;
             self.cause_random_outage(hosts, random)?;
             self.await_ready(hosts, "an outage after a node was forgotten")?;
             self.await_size(hosts)?;
         }
+
         self.restart_one(hosts, random)
     }
 
@@ -57,6 +62,7 @@ impl Run {
         for host in &lost {
             self.world.crash(*host, random.coin());
         }
+
         // The operator acts once the survivors are locked and no longer count the lost nodes as members.
         let has_noticed = |run: &Run| {
             let is_locked = |host: &HostId| run.world.hub(*host).is_some_and(|hub| hub.is_locked());
@@ -65,16 +71,19 @@ impl Run {
         self.advance_until(self.converges_within(hosts), has_noticed)?;
         self.advance(random.log_between(SECOND, 10 * SECOND))?;
         self.world.lower_quorum(survivors / 2 + 1);
+
         let reset =
             Request::ResetClusterSize { hub: self.world.hub_id().clone(), size: u32::try_from(survivors).ok()? };
         self.expect_reply(hosts[0], "a reset", reset, |reply| matches!(reply, Reply::Reset(Ok(()))));
         self.await_ready(hosts, "a reset to the survivors")?;
+
         if self.tracks_size() && random.coin() {
             // Sometimes one of the lost machines is repaired and rejoins.
             hosts.push(lost[0]);
             self.world.boot(lost[0], false);
             self.await_ready(hosts, "the return of a lost node")?;
         }
+
         if hosts.len() > 2 {
             self.restart_one(hosts, random)
         } else {
@@ -99,9 +108,11 @@ impl Run {
                 .map(|hub| hub.cluster_size() as usize);
             sizes.find(|size| run.tracks_size() && *size != hosts.len())
         };
+
         self.advance_until(self.bounds().unlocks, |run| other_size(run).is_none())?;
         let problem = other_size(self).map(|size| format!("{} nodes count as {size}", hosts.len()));
         self.report_check(hosts[0], "a forget", problem)?;
+
         // Wait a little longer: the last step of forgetting a node must reach the disks. Also, if the cluster size is
         // fixed, the check above cannot show that the node has been forgotten.
         self.advance(SECOND)
@@ -113,6 +124,7 @@ impl Run {
         self.await_ready(others, "the end of a node")?;
         self.world.lower_quorum(self.quorum_for(others.len()));
         self.world.count("forgotten");
+
         let forget = Request::Steer { hub: self.world.hub_id().clone(), act: Steer::Forget { node: node_name(old) } };
         self.expect_reply(random.pick(others)?, "a forget", forget, |reply| matches!(reply, Reply::Steered(Ok(_))));
         self.advance(random.log_between(1_000, 3 * SECOND))

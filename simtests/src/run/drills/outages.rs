@@ -17,6 +17,7 @@ impl Run {
             let acts = outage.draw_acts(&mut self.world, random);
             self.play_acts(acts)?;
         }
+
         self.ok_so_far()
     }
 
@@ -33,6 +34,7 @@ impl Run {
             self.play_acts(acts)?;
             self.advance(self.bounds().slack)?;
         }
+
         self.ok_so_far()
     }
 
@@ -71,10 +73,12 @@ impl Run {
                 Act::Cut { from, to } => self.world.cut(from, to),
                 _ => act.carry_out(&mut self.world),
             }
+
             if let Act::Pause { span, .. } = act {
                 ends = at + span;
             }
         }
+
         self.advance(ends.saturating_sub(self.world.now))
     }
 }

@@ -22,14 +22,17 @@ impl Run {
             self.leave(*host, TRIAL_TIMEOUT)?;
             self.advance(random.log_between(1_000, 2 * SECOND))?;
         }
+
         let deadline = 2 * self.converges_within(hosts);
         Act::TryLeave { host: needed[0], deadline }.carry_out(&mut self.world);
         self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
+
         for host in spared.iter() {
             self.world.boot(*host, false);
         }
         self.await_exit(needed[0], deadline)?;
         self.world.boot(needed[0], false);
+
         let mut instances = self.world.observer.truth.instances.iter();
         let ended = instances
             .find(|(_, it)| it.stop_reason == Some(StopReason::Locked) && it.gone_at.is_none_or(|at| at > began));
@@ -43,20 +46,24 @@ impl Run {
             self.world.crash(*host, random.coin());
         }
         self.advance(random.log_between(1_000, 10 * SECOND))?;
+
         if random.chance(300_000) {
             for host in stay[1..].iter() {
                 self.world.crash(*host, false);
             }
         }
+
         self.leave_or_crash(stay[0], random)?;
         for host in stay {
             self.advance(random.log_between(1_000, 2 * SECOND))?;
             self.world.boot(*host, false);
         }
+
         self.await_ready(stay, "a majority with its disks")?;
         for host in killed.iter() {
             self.world.boot(*host, false);
         }
+
         self.ok_so_far()
     }
 
@@ -66,10 +73,12 @@ impl Run {
         let host = hosts[0];
         let before = self.world.hosts[hosts[0]].encoding;
         self.leave(host, TRIAL_TIMEOUT)?;
+
         // Simulate the wrong cookie by giving the node an incompatible encoding: the handshake rejects both in the same
         // way.
         self.world.set_encoding(host, before.wrapping_add(1));
         self.world.boot(host, false);
+
         let is_ready = |run: &Run| run.world.hub(host).is_some_and(|hub| hub.readiness().is_ok());
         self.advance_until(random.between(4 * SECOND, 15 * SECOND), is_ready)?;
         self.report_check(host, "a roll with another cookie", is_ready(self).then(|| "the node is ready".to_owned()))?;
@@ -84,6 +93,7 @@ impl Run {
         changes.retain(|(field, value)| !before.contains(&(field.into(), value.into())));
         random.shuffle(&mut changes);
         let Some((field, value)) = changes.pop() else { return self.ok_so_far() };
+
         // If settings have changed earlier in the run, the nodes restart with new command-line flags, and those replace
         // the value that the operator sets here.
         let keeps_flags = !self.world.may_have_other_settings();
@@ -92,10 +102,12 @@ impl Run {
         self.ok_so_far()?;
         self.world.notify_oracles(&Seen::Healed { survivors: hosts });
         let ordered = self.world.hub_in_effect().shared_fields();
+
         // Skip the restart if the new partition strategy does not fit this drill: the hub might then need a reset.
         if !Drill::Setting.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks) {
             return Some(());
         }
+
         if self.setup.disks && random.coin() {
             for host in hosts.iter() {
                 self.world.crash(*host, false);
@@ -109,9 +121,11 @@ impl Run {
             let within = (self.bounds().leaves + self.converges_within(hosts)) * hosts.len() as u64;
             self.advance_until(within, |run| !run.world.operator.is_rolling_out())?;
         }
+
         self.await_ready(hosts, "restarts after a change of settings")?;
         // If the nodes' flags wrongly replaced the operator's setting, that would show within a few round trips.
         self.advance(SECOND)?;
+
         let now = self.world.hub_in_effect().shared_fields();
         let problem =
             (keeps_flags && now != ordered).then(|| format!("{field} = {value} was ordered, and {now:?} is in effect"));
@@ -123,9 +137,11 @@ impl Run {
         self.world.steer(host, Steer::Drain { deadline: TRIAL_TIMEOUT });
         self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
         self.restart_one(hosts, random)?;
+
         let steering = self.world.hub(hosts[1]).map(process_hub_core::Hub::steering)?;
         let drains = steering.nodes.get(&node_name(host)).is_some_and(|node| node.draining);
         self.report_check(host, "a reboot after a drain", (!drains).then(|| "the node no longer drains".to_owned()))?;
+
         // The convergence checks detect whether the drained node takes children anyway.
         self.world.has_lasting_steering = true;
         self.agree(hosts);

@@ -23,12 +23,14 @@ impl Cluster {
         while !lasts {
             self.run_until(until.saturating_sub(self.now()), Self::is_idle);
             assert!(self.is_idle() && self.now() < until, "something is under way: {}", self.describe_unsettled());
+
             // Check that nothing changes for `IDLE_PERIOD`. A child may be waiting for the next periodic comparison of
             // registries, which `is_idle` does not count as pending work.
             let before = self.placed();
             self.run_for(IDLE_PERIOD);
             lasts = self.is_idle() && self.placed() == before;
         }
+
         let hubs = self.world.running_hosts().into_iter().filter_map(|host| self.world.hub(host));
         let of = |hub: &Hub| {
             let children = hub
@@ -53,6 +55,7 @@ impl Cluster {
                 && hub.registry().declared_digest() == first.registry().declared_digest()
                 && hub.registry().iter().eq(first.registry().iter())
         };
+
         // An instance that is starting or stopping also counts as pending work.
         let serves = |hub: &Hub| hub.registry().iter().map(|(_, row)| row.placements.len()).sum::<usize>();
         let instances = hubs.iter().flatten().map(|hub| hub.local_len()).sum::<usize>();

@@ -47,6 +47,7 @@ impl Load {
                 let mut cluster = Cluster::for_costs(nodes, partition);
                 (cluster.cost_under_load(event, children, service), cluster)
             });
+
             // Probes and leases also flow at rest, so both runs count their frames for the same time.
             let span = runs[0].0.took().max(runs[1].0.took());
             let frames = runs
@@ -58,9 +59,11 @@ impl Load {
                 (event, "frames", frames),
                 (event, "frames at rest", runs.each_mut().map(|(_, c)| c.frames_at_rest())),
             ]);
+
             let [(fast, _), (slow, _)] = runs;
             (event, fast, slow)
         });
+
         Self { nodes, costs, counts }
     }
 
@@ -109,29 +112,35 @@ impl Cluster {
         for host in self.world.hosts.iter_mut() {
             host.pulses = Some(Default::default());
         }
+
         let names: Vec<_> = (0..self.world.hosts.len()).map(node_name).collect();
         let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
         for node in names.iter() {
             self.joins(node, if *node == "n1" { &[] } else { &["n1"] });
         }
+
         let running = match event {
             Event::Start => 0,
             Event::Join => names.len() - 1,
             Event::Takeover | Event::Heal => names.len(),
         };
+
         if running > 0 {
             self.cost_of(|c| c.boot_in_turn(running));
             self.start("n1", &(0..children).map(|child| format!("c{child}")).collect::<Vec<_>>());
             self.run_for_secs(2);
         }
+
         if let Event::Heal = event {
             let (most, rest) = names.split_at(names.len() * 2 / 3);
             self.partition(&[most, rest]);
             self.run_for_secs(20);
         }
+
         for node in names.iter() {
             self.slow(node, service);
         }
+
         self.count(|c| {
             match event {
                 Event::Start | Event::Join => {
@@ -142,6 +151,7 @@ impl Cluster {
                 Event::Takeover => c.crash("n2"),
                 Event::Heal => c.heal(),
             }
+
             let end = c.now() + TIMEOUT;
             while c.now() < end && !c.is_settled() {
                 c.run_for(service * 10);

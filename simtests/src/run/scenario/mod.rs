@@ -98,6 +98,7 @@ impl Cluster {
         let mut hub = HubConfig::new(hub_id());
         hub.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(2) };
         settings(&mut hub);
+
         let membership = MembershipConfig::default();
         let bounds = bounds(&hub, &membership, nodes, 2 * DELAY, DIAL_TIMEOUT);
         let config = WorldConfig {
@@ -110,6 +111,7 @@ impl Cluster {
             bounds,
             reconfigured: None,
         };
+
         let mut world = World::new(config, Observer::new(nodes, bounds));
         world.trace.is_hashing = false;
         world.keep_replies = true;
@@ -208,6 +210,7 @@ impl Cluster {
             self.world.request(*host, Request::Leave { deadline });
             self.world.run_until(self.world.now + micros(apart));
         }
+
         self.run_until(deadline + Duration::from_secs(1), |cluster| {
             hosts.iter().all(|host| !cluster.world.is_up(*host))
         });
@@ -331,6 +334,7 @@ impl Cluster {
                 && hub.is_settled()
                 && hub.open_requests() == 0
         });
+
         let truth = &self.world.observer.truth;
         let members: Vec<_> = up.iter().filter_map(|host| truth.hosts[*host].member.clone()).collect();
         same && first.view().iter().all(|member| members.contains(member))
@@ -352,6 +356,7 @@ impl Cluster {
             let open = hub.open_requests();
             format!("n{}: view {view:?}, digest {digest:x}, settled {settled}, open {open}", host + 1)
         });
+
         lines.collect::<Vec<_>>().join("; ")
     }
 
@@ -372,6 +377,7 @@ impl Cluster {
                 && live.iter().all(|instance| instance.serves() && placed(instance))
                 && active == if one_active { 1 } else { owners }
         };
+
         // A child without an owner must not run.
         let right = |id: &ChildId, row: &Lookup, owners: usize| match owners {
             0 => truth.live(id).is_empty() && row.placements.is_empty(),
@@ -393,8 +399,10 @@ impl Cluster {
             let census = Census { state_bytes: Some(state_size(hub)), ..take_census(hub) };
             self.world.notify_oracles(&Seen::Census { host: *host, census: &census });
         }
+
         self.world.judge_converged(&survivors);
         self.world.notify_oracles(&Seen::Converged);
+
         // Let the oracles accept further activity, since the script may continue.
         self.world.notify_oracles(&Seen::Healed { survivors: &survivors });
         if let Some(violation) = self.world.observer.violations.first() {
@@ -557,6 +565,7 @@ impl Cluster {
                 .map(|instance| instance.pid.clone())
                 .collect()
         };
+
         truth
             .live
             .iter()

@@ -83,6 +83,7 @@ impl Cluster {
                 .get(child)
                 .is_some_and(|pids| pids.iter().any(|pid| pid.node.as_str() == node))
         };
+
         self.run_until(span, on);
         assert!(on(self), "{child} does not come to {node} within {span:?}: {:?}", self.placed().get(child));
     }

@@ -15,6 +15,7 @@ impl Cluster {
         let mut cluster = Self::unbooted(nodes, settings);
         cluster.world.has_disks = disks;
         cluster.world.disks_lag = false;
+
         for host in 0..nodes {
             cluster.world.boot(host, false);
         }
@@ -39,6 +40,7 @@ impl Cluster {
                 .or_default()
                 .extend(instance.up_at.map(|up| (up, instance.gone_at.unwrap_or(now))));
         }
+
         let down = uptimes.into_values().map(|mut uptimes| {
             uptimes.sort_unstable();
             uptimes.push((now, now));

@@ -87,6 +87,7 @@ impl Cluster {
         let pending = self.world.net.pending_dials();
         self.world.traffic = Some(Traffic::new());
         event(self);
+
         let took = self.now() - began;
         self.run_for(EXTRA_COUNTING_TIME);
         let dials = self.world.net.dials()[dialled..].iter().flatten().copied();
@@ -137,9 +138,11 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
         if children > 0 {
             c.start("n1", &(0..children).map(|child| format!("c{child}")).collect::<Vec<_>>());
         }
+
         c.run_for_secs(2);
         c.joins(last, &["n1"]);
         costs.push((event, c.cost_of(|c| c.boot(last))));
+
         if children > 0 {
             costs.push(("crash", c.cost_of(|c| c.crash(last))));
             costs.push(("leave", c.cost_of(|c| c.leave("n2"))));
@@ -161,11 +164,13 @@ pub(super) fn table(nodes: usize, costs: &[(impl AsRef<str>, Cost)]) -> String {
         // Writing to a String cannot fail.
         let _ = writeln!(table, "| {name:<14} | {} |", cells.join(" | "));
     };
+
     row(&format!("{nodes} nodes"), &|event, _| event.to_owned());
     row("---", &|_, _| "---:".to_owned());
     for sort in costs.iter().flat_map(|(_, cost)| cost.traffic.keys()).collect::<BTreeSet<_>>() {
         row(&format!("{sort:?}").to_lowercase(), &|_, cost| cost.traffic.get(sort).unwrap_or(&0).to_string());
     }
+
     row("all of the hub", &|_, cost| cost.messages().to_string());
     row("dials", &|_, cost| cost.dials.to_string());
     row("ms to agree", &|_, cost| cost.took.as_millis().to_string());

@@ -67,6 +67,7 @@ impl Instance {
         let refuses = cx.dice.occurs(&roll, QuirkKind::StateRefused, cx.child_faults.state_refused);
         let big = cx.dice.occurs(&roll, QuirkKind::StateBig, cx.child_faults.state_big);
         let len = if big { roll.span(300_000, 3_000_000) } else { roll.span(28, 2_000) };
+
         let stale = cx.dice.occurs(&roll, QuirkKind::StateStale, cx.child_faults.state_stale);
         let source = (self.process.0, self.process.1, self.sequence);
         if self.snapshot_attempt != Some(attempt) {
@@ -74,15 +75,18 @@ impl Instance {
             let state = Ok(SimState { value: 0, source }.encode(&[], 0));
             return stale.then(|| Outcome::Event(ChildEvent::State { attempt, state, queued: Vec::new() }));
         }
+
         if self.is_handling {
             self.schedule(cx, 100, ChildStep::SnapshotReady { attempt });
             return None;
         }
+
         self.snapshot_attempt = None;
         self.frozen = true;
         cx.count_if(!self.mailbox.is_empty(), "state_with_queue");
         cx.count(if refuses { "state_refused" } else { "state_taken" });
         cx.count_if(big, "state_big");
+
         let state = SimState { value: self.handled_count, source };
         let state = state.encode(&self.operations, usize::try_from(len).unwrap_or(0));
         Some(Outcome::Frozen {
@@ -103,6 +107,7 @@ impl Instance {
             cx.count("take_refused");
             return Some(Outcome::Event(ChildEvent::StateTaken { result: Err("told to refuse".into()) }));
         };
+
         self.handled_count = if merge { self.handled_count.max(state.value) } else { state.value };
         self.operations.retain(|own| merge && !operations.contains(own));
         self.operations.extend(&operations);

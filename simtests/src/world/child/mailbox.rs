@@ -51,6 +51,7 @@ impl Children {
     pub(crate) fn begin_next_message(&mut self, cx: &mut Context<'_>, sequence: u64, burst_time: u64) {
         let Some(it) = self.up(sequence).filter(|it| it.serves() && !it.is_handling) else { return };
         let Some(message) = it.mailbox.front() else { return };
+
         // Other messages consist of their operation alone.
         let least = if message.payload.len() > size_of::<u64>() { burst_time } else { 0 };
         let takes = it.roll(cx, Occasion::Handle).span(5, 3_000).max(least);
@@ -64,11 +65,13 @@ impl Instance {
         let roll = self.roll(cx, Occasion::Call);
         let fails = cx.dice.occurs(&roll, QuirkKind::CallFails, cx.child_faults.call_fails);
         self.is_handling = false;
+
         let Queued { call, payload } = self.mailbox.pop_front()?;
         let operation = operation_of(&payload);
         self.handled_count += 1;
         self.operations.push(operation);
         cx.count_if(fails && call.is_some(), "call_fails");
+
         let reply = || {
             if fails {
                 Err("told to fail".into())
@@ -76,6 +79,7 @@ impl Instance {
                 Ok(reply_to(operation, self.handled_count))
             }
         };
+
         Some(Outcome::Handled { operation, reply: call.map(|call| ChildEvent::Replied { call, reply: reply() }) })
     }
 }

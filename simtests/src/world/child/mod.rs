@@ -172,8 +172,10 @@ impl Children {
             (_, true) => roll.span(10_000, 400_000),
             _ => roll.span(20, 2_000),
         };
+
         cx.count_if(slow, "child_slow_start");
         cx.count_if(hangs, "child_hangs_on_start");
+
         let instance = Instance {
             process: self.process,
             sequence,
@@ -192,6 +194,7 @@ impl Children {
             snapshot_attempt: None,
             incoming_state: None,
         };
+
         instance.schedule(cx, takes, if fails { ChildStep::Fail } else { ChildStep::Up });
         self.instances.insert(sequence, instance);
     }
@@ -218,6 +221,7 @@ impl Children {
             it.defers_move = defer;
             asking.push(it.sequence);
         }
+
         asking
     }
 
@@ -227,6 +231,7 @@ impl Children {
         if cx.dice.occurs(&roll, QuirkKind::AlterHangs, cx.child_faults.alter_lost) {
             return cx.count("alter_handler_hangs");
         }
+
         let alters = cx.dice.occurs(&roll, QuirkKind::Altered, cx.child_faults.altered);
         if alters && cx.dice.occurs(&roll, QuirkKind::AlteredBadly, cx.child_faults.altered_badly) {
             cx.count("child_altered_badly");
@@ -235,6 +240,7 @@ impl Children {
             cx.count("child_altered");
             spec = Arc::new(ChildSpec::clone(&spec).metadata(spec.metadata.clone().with("altered", "yes")));
         }
+
         self.altered_specs.insert(sequence, spec);
         cx.schedule(roll.span(20, 100_000), Event::Task(self.process, Task::Child(sequence, ChildStep::Altered)));
     }
@@ -244,6 +250,7 @@ impl Children {
         let Some(it) = self.instances.get_mut(&sequence) else { return };
         let mut roll = it.roll(cx, Occasion::Stop);
         let hangs = cx.dice.occurs(&roll, QuirkKind::HangsOnStop, cx.child_faults.hangs_on_stop);
+
         let gives_up = roll.coin();
         let takes = roll.span(20, 5_000).min(deadline);
         match it.stage {
@@ -257,6 +264,7 @@ impl Children {
             Stage::Up if hangs => it.schedule(cx, deadline, ChildStep::Killed),
             Stage::Up => it.schedule(cx, takes, ChildStep::Stopped),
         }
+
         it.stage = Stage::Stopping;
         cx.count_if(hangs, "child_hangs_on_stop");
     }
@@ -272,6 +280,7 @@ impl Children {
         if step == ChildStep::Altered {
             return Some(Outcome::Event(ChildEvent::Altered { spec: self.altered_specs.remove(&sequence)? }));
         }
+
         let it = self.instances.get_mut(&sequence)?;
         // A scheduled exit is skipped in a quiet phase, and once the faults are over.
         let may_fail = !cx.healed && !cx.dice.is_quiet;
@@ -340,6 +349,7 @@ impl Children {
         if fault.is_none() && self.delayed_events.is_empty() {
             return Some(event);
         }
+
         cx.count_if(fault.is_some(), "told_late");
         self.delayed_until = self
             .delayed_until
@@ -383,6 +393,7 @@ impl Instance {
         let after = roll.span(1_000, 20_000_000);
         let takes = roll.span(20, 5_000);
         self.stage = if self.is_stop_requested { Stage::Stopping } else { Stage::Up };
+
         if self.is_stop_requested {
             self.schedule(cx, takes, ChildStep::Stopped);
         } else if broken.exits(self.process.0, &self.id) {
@@ -390,6 +401,7 @@ impl Instance {
         } else if error || content {
             self.schedule(cx, after, if error { ChildStep::Error } else { ChildStep::Done });
         }
+
         Outcome::Up { serves: !self.standby }
     }
 }

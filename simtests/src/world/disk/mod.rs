@@ -63,20 +63,24 @@ impl Disk {
         if cx.healed || self.files.parts.is_empty() {
             return Ok(());
         }
+
         let roll = cx
             .dice
             .roll_for(QuirkKind::DiskFails, cx.disk_failure_rate, Occasion::Boot, self.host, "");
         let Some(mut roll) = roll else { return Ok(()) };
+
         cx.count("disk_failed");
         let mut file = files::begin_children("cluster").unwrap_or_default();
         for part in self.files.parts.iter() {
             files::write_block(part, &mut file).unwrap_or_default();
         }
         self.wipe();
+
         let at = roll.below(file.len());
         let was_intact = files::read_children(&file).is_ok();
         file[at] ^= 1 << roll.below(8);
         file.truncate(if roll.below(4) == 0 { at } else { file.len() });
+
         let is_noticed = was_intact && files::read_children(&file).is_err();
         if is_noticed {
             Ok(())
@@ -127,6 +131,7 @@ impl Disk {
             }
             cx.count("nothing_to_save");
         }
+
         false
     }
 
@@ -138,10 +143,12 @@ impl Disk {
             // Also after the last part: the parts date from different times, and a crash tests their restore.
             cx.offer(self.host, Moment::Part);
         }
+
         while let Some(part) = hub.save_part(&mut save.saving) {
             if !save.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
                 return Err("a saved part does not follow the one before it".to_owned());
             }
+
             save.parts.push(part);
             if is_gradual {
                 self.pending_save = Some(save);
@@ -150,6 +157,7 @@ impl Disk {
                 return Ok(false);
             }
         }
+
         self.files.parts = vec![Vec::new(); save.parts.len()];
         self.last_save = Some(save.fingerprint);
         for (part, bytes) in save.parts.iter().zip(&mut self.files.parts) {

@@ -51,9 +51,11 @@ impl Disk {
             .encode(&mut bytes)
             .map_err(|error| format!("a durable state has no encoding: {error}"))?;
         self.writes.queued = Some((number, bytes));
+
         if self.writes.current.is_none() {
             self.begin_write(cx, 0);
         }
+
         Ok(())
     }
 
@@ -75,11 +77,13 @@ impl Disk {
             self.schedule(cx, RETRY_DELAY / 4, Task::Persist);
             return None;
         }
+
         if self.fails_write(cx, cx.disk_failure_rate / 2, RANDOM_KEY) {
             cx.count("state_write_failed");
             self.begin_write(cx, RETRY_DELAY);
             return None;
         }
+
         let (number, bytes) = self.writes.current.take()?;
         self.files.state = Some(bytes);
         self.writes.written_in = self.incarnation;

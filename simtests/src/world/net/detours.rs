@@ -46,12 +46,14 @@ impl Detours {
         if cx.healed || !acknowledges(body) {
             return false;
         }
+
         let rate = cx.net_faults.acknowledged_late;
         let (from, (to, _)) = route;
         let roll =
             cx.dice
                 .roll_for(QuirkKind::AcknowledgedLate, rate, Occasion::Acknowledge, from, node_name(to).as_str());
         let Some(mut roll) = roll else { return false };
+
         cx.count("acknowledged_late");
         let message = Message::Relayed { origin: origin.clone(), hub: hub.clone(), body: body.clone() };
         self.send(cx, roll.span(100_000, MAX_ACK_DELAY), route, InFlight { message, ..*letter });
@@ -65,12 +67,14 @@ impl Detours {
         if matches!(body, HubMessage::Call { .. } | HubMessage::CallWithTerms { .. } | HubMessage::Mail { .. }) {
             self.calls.insert((to, origin.clone()), (from, letter.clone()));
         }
+
         let mut roll = cx.dice.roll(Occasion::Relay, to.0, node_name(from).as_str());
         let late = cx.dice.occurs(&roll, QuirkKind::RelayedLate, cx.net_faults.relayed_late);
         if late || cx.dice.occurs(&roll, QuirkKind::RelayedTwice, cx.net_faults.relayed_twice) {
             cx.count(if late { "relayed_frame_late" } else { "relayed_frame_twice" });
             self.send(cx, roll.span(1_000, 20_000_000), (from, to), letter.clone());
         }
+
         late
     }
 

@@ -104,6 +104,7 @@ impl Net {
         self.dials.push(to);
         self.sockets
             .insert(id, Socket { host, peer: to.unwrap_or(host), dialect, ..Socket::default() });
+
         for to in to {
             cx.schedule(0, Event::Syn(id, to));
         }
@@ -125,6 +126,7 @@ impl Net {
         } else {
             cx.schedule(self.draw_latency(cx, host, peer) + self.draw_latency(cx, peer, host), Event::Refuse(id));
         }
+
         false
     }
 
@@ -147,6 +149,7 @@ impl Net {
         if socket.state != SocketState::Open || socket.unread >= BUFFER_BYTES && !waits {
             return 0;
         }
+
         let frame = &bytes[..PREFIX + u32::from_be_bytes(*prefix) as usize];
         if !frame.ends_with(&FILLER) {
             socket.unread += frame.len();
@@ -158,6 +161,7 @@ impl Net {
             flood.next_at += flood.interval;
             cx.queue.push(flood.next_at, Event::Writable(id));
         }
+
         frame.len()
     }
 
@@ -170,6 +174,7 @@ impl Net {
         let len = frame.as_ref().map_or(0, Vec::len) as u64;
         let last = socket.last_arrival;
         socket.last_departure = socket.last_departure.max(cx.now * 1_000) + len * NANOS_PER_BYTE;
+
         let at = (socket.last_departure / 1_000 + latency)
             .max(last)
             .max((last + cx.frame_gap).min(latest));
@@ -193,6 +198,7 @@ impl Net {
         let sender = self.sockets.get_mut(&id)?;
         let (_, frame) = sender.in_flight.pop_front_if(|(at, _)| *at <= now)?;
         sender.arrived_frames += 1;
+
         let arrived = frame.map_or(Arrived::End, |frame| match state {
             SocketState::Open => Arrived::Frame { from: sender.host, nth: sender.arrived_frames, frame },
             _ => Arrived::Stray { state, encoding: sender.dialect.encoding, frame },
@@ -223,6 +229,7 @@ impl Net {
         if self.live_host(id.peer()).is_none() {
             lost.extend(self.reset(id).1);
         }
+
         let Some(socket) = self.sockets.get_mut(&id) else { return lost };
         socket.state = state;
         if is_abrupt && socket.is_used && !socket.in_flight.is_empty() {
@@ -232,9 +239,11 @@ impl Net {
                 cx.count("tail_lost");
             }
         }
+
         if state == SocketState::Closed {
             self.transmit(cx, id, None);
         }
+
         lost
     }
 

@@ -67,6 +67,7 @@ impl Trace {
         if !self.is_hashing {
             return;
         }
+
         ((now, host), event).trace(&mut self.hash);
         if let Some(log) = &mut self.log {
             log.push((now, self.hash.value()));

@@ -18,6 +18,7 @@ impl Show {
         if self.sold == SEATS {
             return Err(ChildError::new("sold out"));
         }
+
         self.sold += 1;
         let ticket = Ticket { show: ctx.id().to_string(), seat: self.sold, buyer };
         ctx.resource::<Mailer>()?.send(ticket)?;

@@ -29,6 +29,7 @@ impl Show {
         if self.sold == SEATS {
             return Err(ChildError::new("sold out"));
         }
+
         self.sold += 1;
         let ticket = Ticket { show: ctx.id().to_string(), seat: self.sold, buyer };
         ctx.run(ticket)?; // new

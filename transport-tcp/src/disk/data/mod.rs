@@ -142,12 +142,14 @@ impl DataDir {
             |source| DataDirError::Io { path, source }
         };
         create_dir(&dir).map_err(at(&dir))?;
+
         let path = dir.join(LOCK_FILE);
         let lock = private::create(&path).map_err(at(&path))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => DataDirError::InUse { dir: dir.clone() },
             TryLockError::Error(source) => DataDirError::Io { path, source },
         })?;
+
         let lock = Arc::new(lock);
         let DirContents { saved, states } = read(&dir, cluster)?;
         let states = States::start(dir.clone(), cluster.to_owned(), states, lock.clone()).map_err(at(&dir))?;
@@ -164,6 +166,7 @@ impl DataDir {
             started_at: Instant::now(),
             _lock: lock,
         };
+
         let writer = thread::Builder::new()
             .name("data".to_owned())
             .spawn(move || writer.run(parts))
@@ -208,6 +211,7 @@ impl SavedStore for DataDir {
         let hub = part.hub().clone();
         // Count the part before sending it, because the writer may finish it and decrement the count at once.
         lock_mutex(&self.progress).entry(hub.clone()).or_default().queued_parts += 1;
+
         to_writer
             .try_send(part)
             .map_err(|(TrySendError::Full(part) | TrySendError::Disconnected(part))| {
@@ -262,9 +266,11 @@ fn read(dir: &Path, cluster: &str) -> Result<DirContents, DataDirError> {
             found.saved.insert(hub, file.parts);
         }
     }
+
     for path in unfinished {
         fs::remove_file(&path).map_err(|source| io(&path, source))?;
     }
+
     Ok(found)
 }
 
@@ -284,6 +290,7 @@ fn check_file_identity(
     if !path.ends_with(&name) {
         return Err(DataDirError::Copy { path, hub: hub.clone(), name });
     }
+
     Ok(())
 }
 
@@ -309,6 +316,7 @@ impl Writer {
                 // Remove the partial file, if there is one, or it would keep a full disk full.
                 let _ = fs::remove_file(self.temp_path(&hub));
             }
+
             let is_lost = {
                 let mut progress = lock_mutex(&self.progress);
                 let progress = progress.entry(hub.clone()).or_default();
@@ -340,12 +348,14 @@ impl Writer {
             let file = BufWriter::new(private::create(&unfinished)?);
             self.files.insert(hub.clone(), SavedWriter::begin(file, &self.cluster)?);
         }
+
         // If an earlier part of this save failed, there is no open file: drop the remaining parts.
         let Some(file) = self.files.get_mut(hub) else { return Ok(()) };
         file.part(part)?;
         if !part.is_last() {
             return Ok(());
         }
+
         let Some(file) = self.files.remove(hub) else { return Ok(()) };
         let mut file = file.into_inner();
         file.flush()?;
@@ -372,6 +382,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
             synced => synced?,
         }
     }
+
     Ok(())
 }
 
@@ -387,10 +398,12 @@ fn dirs_to_sync(dir: &Path) -> Vec<PathBuf> {
         } else {
             holder.to_owned()
         });
+
         if holder.exists() {
             break;
         }
     }
+
     holders
 }
 
@@ -399,6 +412,7 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     if cfg!(not(unix)) {
         return Ok(());
     }
+
     match File::open(dir)?.sync_all() {
         // Some file systems, such as shared folders of virtual machines, cannot sync directories.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
@@ -434,6 +448,7 @@ mod tests {
             assert!(began.elapsed() < Duration::from_secs(120), "the save does not end");
             thread::sleep(Duration::from_millis(1));
         }
+
         data.outcome(&hub)
     }
 
@@ -446,13 +461,16 @@ mod tests {
             assert_eq!(save(&data, hub), Outcome::Written);
         }
         assert!(matches!(DataDir::open(dir.path(), "c"), Err(DataDirError::InUse { .. })), "it is locked");
+
         drop(data);
         fs::write(dir.path().join("a-0.phsaved.new"), "half").unwrap();
+
         let data = DataDir::open(dir.path(), "c").unwrap();
         for hub in hubs {
             assert_eq!(data.load(&HubId::new(hub).unwrap()), [*part(hub)]);
         }
         drop(data);
+
         let mut names: Vec<_> = fs::read_dir(dir.path())
             .unwrap()
             .map(|entry| entry.unwrap().file_name())
@@ -466,6 +484,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |names: &str| dir.path().join(names);
         assert_eq!(dirs_to_sync(&at("a/b/c")), [at("a/b"), at("a"), dir.path().to_owned()]);
+
         create_dir(&at("a/b/c")).unwrap();
         assert_eq!(dirs_to_sync(&at("a/b/c")), [at("a/b")]);
         assert_eq!(dirs_to_sync(Path::new("not-there/data")), [Path::new("not-there"), Path::new(".")]);
@@ -476,14 +495,17 @@ mod tests {
     fn unrestorable_files_are_reported_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         save(&DataDir::open(dir.path(), "c").unwrap(), "h");
+
         let other = DataDir::open(dir.path(), "other").unwrap_err().to_string();
         assert!(
             other.ends_with("belongs to cluster `c`, and the node to `other`: name another directory"),
             "{other}"
         );
+
         let path = dir.path().join(name(&HubId::new("h").unwrap()));
         let bytes = fs::read(&path).unwrap();
         fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
+
         let error = DataDir::open(dir.path(), "c").unwrap_err().to_string();
         assert!(error.contains("it ends at byte") && error.contains("move it away"), "{error}");
         assert_eq!(fs::read(&path).unwrap().len(), bytes.len() - 1);
@@ -493,14 +515,17 @@ mod tests {
     fn copies_are_rejected_and_foreign_files_kept() {
         let dir = tempfile::tempdir().unwrap();
         save(&DataDir::open(dir.path(), "c").unwrap(), "h");
+
         let own = name(&HubId::new("h").unwrap());
         let copy = dir.path().join("backup.phsaved");
         fs::write(dir.path().join("config.yaml.new"), "not ours").unwrap();
         fs::write(dir.path().join("x.phsaved.new"), "half").unwrap();
         fs::copy(dir.path().join(&own), &copy).unwrap();
+
         let error = DataDir::open(dir.path(), "c").unwrap_err().to_string();
         assert!(error.contains(&format!("rename it to {own} if it is to be restored")), "{error}");
         assert!(dir.path().join("x.phsaved.new").exists(), "nothing has changed");
+
         fs::remove_file(&copy).unwrap();
         assert_eq!(DataDir::open(dir.path(), "c").unwrap().load(&HubId::new("h").unwrap()).len(), 1);
         assert!(dir.path().join("config.yaml.new").exists() && !dir.path().join("x.phsaved.new").exists());
@@ -519,16 +544,20 @@ mod tests {
                 .unwrap();
             let opened = node.hub(HubConfig::new(hub.clone())).start().await.unwrap();
             assert_eq!(opened.operator().steering().nodes["n1"].cordoned, cordoned);
+
             opened.operator().cordon().await.unwrap();
             node.shutdown().await;
         }
+
         fs::remove_file(dir.path().join(name(&hub))).unwrap();
         let refusal = |cluster| DataDir::open(dir.path(), cluster).unwrap_err().to_string();
         assert!(refusal("other").contains(".phstate belongs to cluster `c`"));
+
         let path = dir.path().join(file_name(&hub, states::EXTENSION));
         let copy = dir.path().join("copy.phstate");
         fs::rename(&path, &copy).unwrap();
         assert!(refusal("c").contains("copy.phstate holds the data of hub `h`"));
+
         let bytes = fs::read(&copy).unwrap();
         fs::remove_file(&copy).unwrap();
         fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
@@ -546,6 +575,7 @@ mod tests {
             .join(name(&HubId::new("h").unwrap()))
             .with_added_extension(TEMP_SUFFIX);
         let data = DataDir::open(dir.path(), "c").unwrap();
+
         std::os::unix::fs::symlink("/dev/full", &unfinished).unwrap();
         data.save(part("h")).unwrap();
         drop(data);
@@ -560,12 +590,14 @@ mod tests {
         let data = DataDir::open(dir.path(), "c").unwrap();
         assert_eq!(data.outcome(&hub), Outcome::Written, "nothing was to be written");
         assert_eq!(save(&data, "h"), Outcome::Written);
+
         let before = fs::read(&path).unwrap();
         let in_the_way = path.with_added_extension(TEMP_SUFFIX);
         fs::create_dir(&in_the_way).unwrap();
         save(&data, "h");
         save(&data, "other");
         assert_eq!((data.outcome(&hub), fs::read(&path).unwrap()), (Outcome::Lost, before));
+
         fs::remove_dir(&in_the_way).unwrap();
         assert_eq!(save(&data, "h"), Outcome::Written);
         drop(data);

@@ -56,6 +56,7 @@ impl States {
                 found_last.insert(name, seeds);
             }
         }
+
         let last = Arc::<Mutex<LiteMap<HubId, Option<String>>>>::default();
         let writes = queue.clone();
         let marks = last.clone();
@@ -67,12 +68,14 @@ impl States {
                     let result = replace(&dir, &cluster, write.state());
                     write.finish(result);
                 }
+
                 let batch = std::mem::take(&mut *lock_mutex(&marks));
                 for (hub, seeds) in batch.iter() {
                     write_last_node_file(&dir, hub, seeds.as_deref());
                 }
             }
         })?;
+
         Ok(Self {
             loaded: found,
             loaded_last_node: found_last,
@@ -112,6 +115,7 @@ impl SavedStateStore for States {
     fn save_state(&self, write: StateWrite) {
         let hub = write.state().hub().clone();
         lock_mutex(&self.queue).insert(hub.clone(), write);
+
         // Wake the writer. A full channel is not an error: the writer then has a wake-up pending, and will find this
         // write in the queue.
         if let Some(Err(TrySendError::Disconnected(()))) = self.wake.as_ref().map(|wake| wake.try_send(()))
@@ -150,6 +154,7 @@ fn replace(dir: &Path, cluster: &str, state: &SavedState) -> io::Result<()> {
         fs::rename(&unfinished, &path)?;
         sync_dir(dir)
     };
+
     write().map_err(|error| {
         let _ = fs::remove_file(&unfinished);
         io::Error::new(error.kind(), format!("{}: {error}", path.display()))

@@ -125,6 +125,7 @@ fn inputs() -> impl Strategy<Value = Vec<(u64, Input)>> {
         1 => Just(AllReaped),
         1 => Just(MainEnded(Exit::Status(1))),
     ];
+
     prop::collection::vec((0..2_000_u64, input), 0..30)
 }
 
@@ -145,14 +146,17 @@ fn check(inputs: Vec<(u64, Input)>) -> TestCaseResult {
             let timeout = machine.next_timeout().filter(|at| runs && *at < next);
             now = timeout.unwrap_or(next);
             prop_assert!(!runs || now <= covered + ms(GRACE), "it runs at {now:?}");
+
             if let (None, Input::Lease { until, .. }) = (timeout, input)
                 && (spawns == 0 || now < covered)
             {
                 covered = until.max(now);
             }
+
             let input = timeout.map_or(input, |_| Idle);
             has_lock |= input == Locked;
             is_stopped |= matches!(input, Stop(_) | NodeGone);
+
             for action in machine.step(now, input) {
                 prop_assert!(!has_finished, "{action:?} follows the end");
                 has_finished = matches!(action, Finish(_));
@@ -162,12 +166,14 @@ fn check(inputs: Vec<(u64, Input)>) -> TestCaseResult {
                 runs = (runs || action == Spawn) && action != Kill && !has_finished;
             }
             prop_assert!(!runs || input != NodeGone, "it outlives its node");
+
             if timeout.is_none() {
                 break;
             }
         }
     }
     prop_assert!(!runs);
+
     Ok(())
 }
 

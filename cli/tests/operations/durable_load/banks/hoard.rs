@@ -82,6 +82,7 @@ impl Durable for Hoard {
                 self.0.entry(sort).or_default().push(number);
             }
         }
+
         Self::default()
     }
 
@@ -93,6 +94,7 @@ impl Durable for Hoard {
         if is_held() {
             return Err(ChildError::new("held"));
         }
+
         self.0
             .entry("alarm".to_owned())
             .or_default()

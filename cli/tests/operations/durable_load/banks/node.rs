@@ -61,6 +61,7 @@ pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
         .with_ansi(false)
         .with_writer(std::io::stderr)
         .init();
+
     let node = process_hub_tcp::Node::builder(args.name).listen(args.listen);
     let node = args.advertise.into_iter().fold(node, |node, address| node.advertise(address));
     let node = args
@@ -68,6 +69,7 @@ pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
         .into_iter()
         .fold(node, |node, version| node.max_protocol(version));
     let node = node.join(args.join).start().await?;
+
     let store = AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?;
     node.hub(HubConfig::new("demo".parse()?))
         .state_store(store)
@@ -75,6 +77,7 @@ pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
         .durable::<D>()
         .start()
         .await?;
+
     let listener = tokio::net::TcpListener::bind(args.admin).await?;
     tracing::info!(listen = %node.listens_at(), admin = %format_args!("http://{}", listener.local_addr()?), "the node runs");
     let _server = process_hub_admin::Admin::new(node.clone()).serve(listener)?;

@@ -40,6 +40,7 @@ impl Durable for Account {
             Change::Later { add, after_ms } => ctx.set_alarm(add.to_string(), Duration::from_millis(after_ms)),
             Change::Credit { from, amount } => *self.credits.entry(from).or_default() += amount,
         }
+
         self.query(Question::Get)
     }
 

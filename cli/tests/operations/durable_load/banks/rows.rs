@@ -81,6 +81,7 @@ impl Durable for Account {
                 }
             }
         }
+
         json!({"value": sum})
     }
 

@@ -36,13 +36,16 @@ impl DownScan {
         if now < self.next_step_at {
             return;
         }
+
         // Discard the results while the hub is locked: the node then cannot know where children run.
         if view.is_locked() {
             *self = Self::default();
             return;
         }
+
         self.next_step_at = now + STEP_PERIOD;
         self.step = (self.step + 1) % STEPS;
+
         let before = &self.parts[self.step].down_hashes;
         let mut part = ScanPart::default();
         view.for_each_down((self.step..SHARDS).step_by(STEPS), |id, hash| {
@@ -54,6 +57,7 @@ impl DownScan {
                 }
             }
         });
+
         part.down_hashes.sort_unstable();
         self.parts[self.step] = part;
     }

@@ -29,6 +29,7 @@ pub(super) fn other_host(hub: &Hub, child: &ChildId, why: StopReason, counter: u
         StopReason::Moved if !config.partition.is_leased() => counter,
         _ => return None,
     };
+
     let others = hub.registry().lookup(child)?.placements;
     others
         .into_iter()

@@ -57,15 +57,18 @@ impl FailingChildren {
             }
             return;
         }
+
         if self.children.len() >= MAX_LOGGED && !self.children.contains_key(child) {
             if let Some(times) = self.overflow_backoff.happened(now) {
                 tracing::warn!(target: LOG, hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
             }
             return;
         }
+
         let failure = self.children.entry(child.clone()).or_default();
         failure.running_since = None;
         failure.had_started = had_started;
+
         let Some(times) = failure.log_backoff.happened(now) else { return };
         let kind = spec.map_or("", |spec| spec.kind.as_str());
         if had_started {

@@ -150,6 +150,7 @@ impl Journal {
                 let children = hub.local_len();
                 // The cause may be `None`, because the same step of the core may have unlocked the hub again.
                 let lock = hub.lock_cause();
+
                 // If this node has just stalled, give the stall as the cause. The core sees only that its peers were
                 // silent, so its advice would wrongly point the operator to those peers.
                 let (cause, why) = match (stall, &lock) {
@@ -239,6 +240,7 @@ impl Journal {
                 if matches!(reason, ExitReason::Normal) {
                     hub_log.log_self_stop(now, hub, sequence);
                 }
+
                 let ExitReason::Error(why) = reason else { return };
                 // `child_of` returns `None` for an instance that was being stopped anyway, so its failure is ignored.
                 if let Some(child) = hub.child_of(sequence).cloned() {
@@ -353,15 +355,18 @@ impl Journal {
         if now.since(self.checked_at) < CHECK_PERIOD {
             return;
         }
+
         self.checked_at = now;
         for (id, hub_log) in self.hubs.iter_mut() {
             let Some(hub) = node.hub(id) else { continue };
             hub_log.failing.log_recoveries(now, id);
             hub_log.log_lost_states(id);
             hub_log.duplicates.log(id);
+
             if let Some(hub) = children.hub(id) {
                 hub_log.down_scan.scan_if_due(now, &hub.shared().view);
             }
+
             if let Some(moving) = hub_log.move_batch.take_if(|moving| moving.is_over(now, hub)) {
                 let took = moving.log(id);
                 if let Some((took, hub)) = took.zip(children.hub(id)) {

@@ -62,10 +62,12 @@ impl MoveBatch {
         if self.moved_in.is_empty() && self.moved_out.is_empty() {
             return None;
         }
+
         let from = format_counts(&self.moved_in);
         let to = format_counts(&self.moved_out);
         let came: usize = self.moved_in.values().sum();
         let went: usize = self.moved_out.values().sum();
+
         // A node that has just joined does not know where some of its new children ran before, so they are missing from
         // `came`. Count them as `others`.
         let others = self.started.saturating_sub(came);
@@ -85,5 +87,6 @@ fn format_counts(nodes: &BTreeMap<NodeId, usize>) -> Option<String> {
         // Writing into a string cannot fail.
         let _ = write!(text, "{comma}{count} {node}");
     }
+
     (!text.is_empty()).then_some(text)
 }

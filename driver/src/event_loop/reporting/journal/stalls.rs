@@ -36,10 +36,12 @@ impl Stalls {
         if late < STALL_THRESHOLD {
             return false;
         }
+
         self.last = Some((now, late));
         self.count += 1;
         self.total = self.total + late;
         self.longest = self.longest.max(late);
+
         if let Some(times) = self.log_backoff.happened(now) {
             tracing::warn!(
                 target: LOG,
@@ -49,6 +51,7 @@ impl Stalls {
                  machine or a child that blocks its thread"
             );
         }
+
         true
     }
 

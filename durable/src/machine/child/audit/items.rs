@@ -25,6 +25,7 @@ impl Audit {
             if self.items.contains_key(&key) || deletes && Area::of(&key[PREFIX..]) == Area::Data {
                 continue;
             }
+
             self.next.learn(&item);
             for (_, record, _) in self.writing.iter_mut() {
                 record.move_in(item.clone());
@@ -42,9 +43,11 @@ impl Audit {
             self.items.insert(key.clone(), value.and_then(|value| decode_value(value).ok()));
         }
         self.is_over |= self.items.len() > MOST_ITEMS;
+
         let is_allowed = step.shared.settings.mark >= Mark::Six || self.head().spilled.is_some();
         rule!(96, head.spilled.is_none() || is_allowed, "a node of protocol 5 could not read {:?}", head.spilled);
         rule!(96, head.spilled.is_none() || head.queues_size() == 0, "a head has items beside those in rows");
+
         for (key, item) in self.items.iter().filter_map(|(key, item)| Some((key, item.as_ref()?))) {
             if head.rows.key(&key[PREFIX..]).as_ref() == Some(key) {
                 let is_counted = head.spilled.as_ref().is_some_and(|spilled| spilled.may_have(&key[PREFIX..]));
@@ -52,6 +55,7 @@ impl Audit {
                 head.move_in(item.clone());
             }
         }
+
         head
     }
 }

@@ -96,6 +96,7 @@ impl Audit {
         let shared = &step.shared;
         let mut begun = Begun::default();
         begun.lengths = [step.effects.len(), shared.reads.len(), shared.fetches.len(), shared.writes.len()];
+
         match event {
             Event::Call(call) => self.arrived(call),
             Event::Wake(_) => begun.must_wake = !child.is_waking() && step.is_hosted && !step.stands_in,
@@ -132,6 +133,7 @@ impl Audit {
             Event::Delivered(delivery, receipt) => self.delivered(delivery, receipt),
             _ => {}
         }
+
         self.next.see_clocks(step);
         begun
     }
@@ -141,10 +143,12 @@ impl Audit {
         if self.is_over {
             return false;
         }
+
         let [effects, reads, fetches, writes] = begun.lengths;
         for turn in step.turns.iter() {
             self.applied(turn, begun.ended, step);
         }
+
         for effect in &step.effects[effects..] {
             match effect {
                 Effect::Answer(id, answer) => self.answered(*id, answer, step),
@@ -167,15 +171,18 @@ impl Audit {
                 _ => {}
             }
         }
+
         if step.shared.fetches.len() > fetches {
             let writing = self.writing.iter().map(|(head, ..)| head.row.as_ref().map(|_| head.version));
             self.versions = Some(self.stored.iter().map(|(version, _)| *version).chain(writing).collect());
         }
+
         if step.shared.reads.len() > reads {
             self.sent += 1;
             // The child has given its write up, so it no longer knows the head.
             self.stored.take_if(|_| self.writing.take().is_some());
         }
+
         for write in step.shared.writes.queued(writes) {
             self.writes(write, step);
         }
@@ -205,6 +212,7 @@ impl Audit {
             Some(name) if self.unconfirmed().any(|changes| changes.calls.contains(name)) => (self.sent, 4),
             Some(_) => (0, 0),
         };
+
         let attempt = if let Op::Settle(it) = &call.op {
             Some(((it.request, it.attempt), writes::Ending::of(it)))
         } else {
@@ -226,21 +234,25 @@ impl Audit {
             Loaded::Absent => (None, &[][..]),
             Loaded::Unchanged => (known.flatten(), &[][..]),
         };
+
         self.is_over |= body.len() > LARGEST_HEAD;
         if known == Some(version) || self.is_over {
             return;
         }
+
         // A deletion replaces a damaged or half-imported record as if that were empty.
         let record = Record::decode(body)
             .ok()
             .filter(|record| !record.is_importing)
             .unwrap_or_default();
+
         self.next = Changes::after(&record);
         self.items = BTreeMap::new();
         self.stored = Some((version, record));
         self.versions = None;
         self.is_stale = false;
         self.is_outdated = true;
+
         for call in self.calls.values_mut().filter(|call| call.name.is_some()) {
             call.needs = (0, 0);
         }
@@ -255,6 +267,7 @@ impl Audit {
         {
             return;
         }
+
         for (index, (number, _)) in std::iter::once(&delivery.first).chain(&delivery.batch.more).enumerate() {
             let fate = match index {
                 _ if index >= receipt.applied => Fate::Unknown,
@@ -275,11 +288,13 @@ impl Audit {
         // Deletions and an operator's acts have no message, and run no callback.
         let has_callback = ended.is_some() && !matches!(&turn.cause, Cause::Call(_, message) if message.is_empty());
         rule!(25, !(has_callback && self.is_outdated), "{:?} has run on a head that was discarded", turn.cause);
+
         if let (Cause::Call(name, _), Some(call)) =
             (&turn.cause, ended.flatten().and_then(|id| self.calls.get_mut(&id)))
         {
             call.has_turn |= call.name.as_ref() == Some(name);
         }
+
         let keep_ms = |sender| {
             let is_sender = |call: &&OpenCall| matches!(call.name, Some(CallName::Numbered(id, _)) if id == sender);
             self.calls
@@ -289,6 +304,7 @@ impl Audit {
                 .min()
                 .unwrap_or(0)
         };
+
         let mut kept_until_ms = turn.kept_until_ms;
         if let Cause::Send(CallName::Numbered(sender, number), _) = turn.cause {
             kept_until_ms = kept_until_ms.max(step.now.wall_ms.saturating_add(keep_ms(sender)));
@@ -308,6 +324,7 @@ impl Audit {
                     *perhaps || refusal.why != Why::KeyReused,
                     "{call:?} denies the effect of its key's first call"
                 );
+
                 let is_absent = call.absence.is_some_and(|request| request <= self.confirmed);
                 rule!(114, is_absent || refusal.why != Why::NotFound, "{call:?} is refused without asking the store");
                 rule!(6, is_true, "{call:?} may be stored, but is refused as not applied");
@@ -327,6 +344,7 @@ impl Audit {
         rule!(10, self.stored.is_some(), "a callback runs although no load has succeeded");
         rule!(25, !self.is_stale, "a callback begins after another node's write");
         self.is_outdated = false;
+
         let state = job.state.as_ref().map(|state| &state.bytes);
         let head = self.head();
         let is_cached = job.call.and_then(|id| self.calls.get(&id)).is_some_and(|call| call.is_cached);
@@ -335,17 +353,20 @@ impl Audit {
             false => state == self.next.state.as_ref(),
         };
         rule!(5, is_current, "a callback gets another state than the last turn has left");
+
         let must_exist = job
             .call
             .and_then(|id| self.calls.get(&id))
             .is_some_and(|call| call.absence.is_some());
         rule!(114, state.is_some() || !must_exist, "a call for an existing child runs on the default state");
+
         let bytes = self.unconfirmed().map(|changes| changes.bytes).sum::<usize>();
         rule!(
             39,
             job.call.is_none() || bytes <= step.sizes().unwritten,
             "a call runs while {bytes} bytes are unwritten"
         );
+
         match &job.work {
             Work::Alarm(name) => {
                 let is_stored = head.alarms.get(name).is_some_and(|it| self.next.alarms.get(name) == Some(it));
@@ -370,10 +391,12 @@ impl Audit {
     fn delivers(&mut self, delivery: &Delivery, step: &Step<'_>) {
         let Delivery { to, sender, first, batch } = delivery;
         invariant!(self.delivering.insert(to.clone(), step.now.time).is_none(), "two deliveries go to {to:?}");
+
         let all = self.delivering.values();
         let slots = step.sizes().deliveries;
         let recent = all.clone().filter(|began| millis(step.now.time.since(**began)) < 100).count();
         rule!(94, recent <= slots && all.len() <= 32 * slots, "one delivery too many goes to {to:?}");
+
         let head = self.head();
         let last = batch.more.last().unwrap_or(first).0;
         let expiry_ms = writes::expiry_ms(step);
@@ -391,6 +414,7 @@ impl Audit {
                 rule!(65, !is_lost, "a delivery passes the ask {number}, whose reply is not stored");
                 continue;
             }
+
             let is_early = number == first.0 && fate(number).is_none() && sent.retry.wait_ms(step.now.wall_ms) > 0;
             rule!(34, !is_early, "{sent:?} is delivered before its retry time");
             rule!(35, batch.keep_ms / 2 >= sent.until_ms.saturating_sub(expiry_ms), "the receiver may forget {sent:?}");
@@ -408,8 +432,10 @@ impl Audit {
             .get(&launch.request)
             .filter(|it| it.stage == Stage::Running(launch.attempt));
         rule!(53, stored.is_some() && is_first_start, "{launch:?} is not stored, or has started before");
+
         let Some((pending, policy)) = stored.zip(step.policy(launch.permit.name())) else { return };
         rule!(54, pending.name == policy.name, "{launch:?} has the permit of another activity");
+
         let runners = &step.shared.runners;
         rule!(76, !runners.stopping.contains(&step.address.kind), "{launch:?} begins on a stopping node");
         rule!(60, !pending.is_cancelled, "{launch:?} is cancelled");
@@ -426,6 +452,7 @@ impl Audit {
         if let Some((unsettled, ..)) = &self.writing {
             return rule!(6, *unsettled == write.head, "a write that may still land is followed by another");
         }
+
         let Write { expected, version, row, .. } = &write.head;
         let builds_on_stored = self.stored.as_ref().is_some_and(|(stored, _)| stored == expected);
         rule!(
@@ -433,19 +460,23 @@ impl Audit {
             builds_on_stored && *expected != Some(*version),
             "a write does not build on the confirmed version"
         );
+
         self.is_over |= row.as_ref().is_some_and(|row| row.body.len() > LARGEST_HEAD);
         if self.is_over {
             return;
         }
+
         let record = match row.as_ref().map(|row| Record::decode(&row.body)).transpose() {
             Ok(record) => record.unwrap_or_default(),
             Err(refusal) => panic!("invariant violated: a written head cannot be read: {}", refusal.text),
         };
         let record = self.with_items(record, write, step);
         self.next.reported.extend(self.calls.values().filter_map(|call| call.attempt));
+
         let begun = self.next.check(self.head(), &record, write, &self.unstarted, step);
         self.postponed.extend(begun.alarms);
         self.postponed.retain(|name| record.alarms.contains_key(name));
+
         // After a conflict, the request of such an attempt may be in a row that the child has yet to read.
         let is_seen = |attempt: AttemptId| self.head().pending.values().any(|it| it.stage == Stage::Running(attempt));
         let unseen = self
@@ -454,9 +485,11 @@ impl Audit {
             .copied()
             .filter(|attempt| record.spilled.is_some() && !is_seen(*attempt));
         self.unstarted = unseen.chain(begun.attempts).collect();
+
         for versions in self.versions.iter_mut() {
             versions.push(row.as_ref().map(|_| *version));
         }
+
         let changes = std::mem::replace(&mut self.next, Changes::after(&record));
         self.next.see_clocks(step);
         self.writing = Some((write.head.clone(), record, changes));
@@ -467,6 +500,7 @@ impl Audit {
         let is_unwritten = child.is_loaded() && (self.writing.is_some() || self.next.has_turns);
         let is_busy = is_unwritten || self.running.is_some() || !self.calls.is_empty() || !self.delivering.is_empty();
         rule!(12, !(child.is_idle() && is_busy), "a child with unfinished work may sleep");
+
         // The oldest calls expire first, and a pass over all would make a long queue quadratic.
         for (_, call) in self.calls.iter().filter(|(id, _)| self.running != Some(Some(**id))).take(8) {
             invariant!(child.deadline().is_some_and(|at| at <= call.deadline), "no tick would expire {call:?}");

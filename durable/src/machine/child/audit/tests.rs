@@ -211,11 +211,13 @@ fn forge(history: Breach) {
     for order in [Order::SetAlarm { name: "alarm".into(), at_ms: LATER }, send("b", 0), send("b", 0), pay()] {
         head.apply(order, NOW, || 1);
     }
+
     for sent in head.outbox.messages.values_mut() {
         sent.until_ms = LATER;
     }
     head.rows.key_to_put(b"m", NOW, || 1);
     head.rows.clean_by(LATER);
+
     let mut shared = Shared {
         config: config(),
         settings: Settings { mark: Mark::Six, has_rows: true, ..Settings::default() },
@@ -226,8 +228,10 @@ fn forge(history: Breach) {
         writes: Batcher::new(),
         needs_scheduler: false,
     };
+
     shared.config.sizes.unwritten = 100;
     shared.config.kinds[0].activities.push(Policy::for_test("pay", 30, 5, 2));
+
     let step = Step {
         now: Now { time: Time::ZERO, wall_ms: NOW },
         address: &address("a"),
@@ -240,6 +244,7 @@ fn forge(history: Breach) {
         answered_bytes: 0,
         turns: Vec::new(),
     };
+
     let mut forger = Forger { audit: Audit::default(), step, head };
     history(
         forger
@@ -298,6 +303,7 @@ impl Forger<'_> {
             skips_pause: true,
             is_interrupted: false,
         };
+
         self.receive(1, Op::Settle(attempted.into()))
     }
 
@@ -320,6 +326,7 @@ impl Forger<'_> {
             reply: None,
             kept_until_ms: LATER,
         };
+
         self.audit.applied(&turn, None, &self.step);
         self
     }

@@ -147,6 +147,7 @@ impl Changes {
         let expired_ms = expiry_ms(step).saturating_add(step.keys_early_ms());
         let first = Clocks { earliest_ms: wall_ms, latest_ms: wall_ms, expired_ms, shortened_ms: u64::MAX };
         let clocks = self.clocks.get_or_insert(first);
+
         clocks.earliest_ms = clocks.earliest_ms.min(wall_ms);
         clocks.latest_ms = clocks.latest_ms.max(wall_ms);
         clocks.expired_ms = clocks.expired_ms.max(expired_ms);
@@ -162,6 +163,7 @@ impl Changes {
         self.has_turns = true;
         self.index.take_if(|_| turn.before != turn.after);
         self.erases = turn.orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
+
         match &turn.cause {
             Cause::Call(name, _) | Cause::Send(name, _) => {
                 let row = match name {
@@ -179,6 +181,7 @@ impl Changes {
             Cause::Notice(id, number) => rule!(99, self.noticed.insert((*id, *number)), "{:?} is repeated", turn.cause),
             Cause::Report(_) => {}
         }
+
         for order in &turn.orders {
             match order {
                 Order::SetAlarm { name, at_ms } => {
@@ -231,6 +234,7 @@ impl Changes {
             write,
             step,
         };
+
         comparison.check_state();
         comparison.check_keys();
         comparison.check_messages();
@@ -264,13 +268,16 @@ impl Comparison<'_> {
             after.state.as_ref().map(|it| &it.bytes) == changes.state.as_ref(),
             "no turn has left the written state"
         );
+
         let old = before.position();
         let new = after.position();
         let is_counted = old.epoch != new.epoch || new.number == old.number.saturating_add(changes.events);
         rule!(21, is_counted, "{} events lead from {old:?} to {new:?}", changes.events);
+
         let generation = |head: &Record| head.rows.key_in(Area::Data, b"");
         let keeps_rows = generation(before).is_some() && generation(before) == generation(after);
         rule!(30, !(changes.deletes && keeps_rows), "a deleted child keeps its rows");
+
         if changes.erases {
             let has_names = after
                 .keys
@@ -279,6 +286,7 @@ impl Comparison<'_> {
             let has_messages = before.spilled.is_none() && !after.outbox.messages.is_empty();
             rule!(110, after.state.is_none() && !has_names && !has_messages, "an erasure leaves {after:?}");
         }
+
         let index = after.index.clone().unwrap_or_default();
         let indexed = write.index.as_ref().or(before.index.as_ref()).cloned().unwrap_or_default();
         rule!(70, index == indexed, "the head has {index:?}, and the index {indexed:?}");
@@ -289,6 +297,7 @@ impl Comparison<'_> {
         let Self { after, clocks, step, .. } = self;
         let mut kept: BTreeMap<_, _> = after.keys.expiries().collect();
         invariant!(kept.values().all(|until_ms| *until_ms > expiry_ms(step)), "a head is written with expired keys");
+
         for (name, until_ms) in self.puts().filter_map(|(name, expires_ms)| Some((name, expires_ms?))) {
             invariant!(after.rows.clean_at_ms.is_some(), "no clean-up would remove the row {name:?}");
             if let Some(Name::Event(event)) = Name::of(&name) {
@@ -299,6 +308,7 @@ impl Comparison<'_> {
                 rule!(27, kept.insert(name.clone(), until_ms).is_none(), "{name:?} is in the head and in a row");
             }
         }
+
         for (name, &until_ms) in &self.changes.keys {
             let is_named = matches!(Name::of(name), Some(Name::Named(_)));
             let until_ms = until_ms.min(if is_named { clocks.shortened_ms } else { u64::MAX }).min(LATEST);
@@ -312,6 +322,7 @@ impl Comparison<'_> {
         let set = &self.changes.alarms;
         let written = &self.after.alarms;
         rule!(17, set.keys().eq(written.keys()), "the turns have left the alarms {set:?}, not {written:?}");
+
         let postponed =
             set.iter()
                 .zip(written.values())
@@ -324,8 +335,10 @@ impl Comparison<'_> {
                         was_due && new.attempts == old.attempts.saturating_add(1),
                         "{name} moves from {old:?} to {new:?}"
                     );
+
                     name.clone()
                 });
+
         postponed.collect()
     }
 
@@ -335,6 +348,7 @@ impl Comparison<'_> {
         let new = &self.after.outbox;
         let has_new_numbers = old.sender != new.sender || new.next >= old.next.saturating_add(changes.sends);
         rule!(41, has_new_numbers || self.write.head.row.is_none(), "a message's number is used again");
+
         let sent = new.next.saturating_sub(changes.sends)..new.next;
         for number in old.messages.keys().chain(old.parked.keys()).copied().chain(sent) {
             let is_settled = changes.dropped.contains(&number) || changes.receipts.get(&number) >= Some(&Fate::Applied);
@@ -342,10 +356,12 @@ impl Comparison<'_> {
             let is_in_row = || self.puts().any(|(name, _)| name == rows::parked_key(number));
             rule!(32, is_settled || is_kept || is_in_row(), "the message {number} is lost");
         }
+
         let asks = self.after.pending.values().filter_map(Pending::awaited_message);
         for sent in asks.filter_map(|number| new.messages.get(&number)) {
             rule!(92, sent.ask.is_some() || self.step.shared.settings.mark < Mark::Six, "{sent:?} is not marked");
         }
+
         // Formats 1 and 2 have no times.
         for (number, sent) in old.messages.iter().filter(|(_, sent)| sent.until_ms > 0) {
             if let Some(now) = new.messages.get(number).filter(|now| now.until_ms > 0) {
@@ -361,6 +377,7 @@ impl Comparison<'_> {
 
     fn check_due_time(&self) {
         let (Some(row), after, wall_ms) = (&self.write.head.row, self.after, self.step.now.wall_ms) else { return };
+
         // In rows, activities and messages may wait behind others that the audit has not seen.
         let is_spilled = after.spilled.is_some();
         let timed = after
@@ -372,6 +389,7 @@ impl Comparison<'_> {
             .values()
             .copied()
             .chain(timed.map(|it| it.handling().unwrap_or(it.retry)));
+
         let checks = after.pending.values().filter_map(|pending| Some(pending.runner?.check_ms));
         let resends = after.outbox.firsts().map(|(_, sent)| match sent.retry.wait_ms(wall_ms) {
             _ if sent.until_ms == 0 || is_spilled => HOUR,
@@ -388,6 +406,7 @@ impl Comparison<'_> {
         if let Some(work_ms) = schedules.map(|it| it.at_ms).chain(checks).chain(outbox).chain(clean_up).min() {
             rule!(13, row.due_ms.is_some_and(|it| it <= work_ms), "work at {work_ms} is due at {:?}", row.due_ms);
         }
+
         let would_end = row.due_ms.is_some() || self.write.head.expected.is_none();
         rule!(
             9,
@@ -401,6 +420,7 @@ impl Comparison<'_> {
         let made = &self.changes.requests;
         let written = requests(self.after);
         rule!(56, *made == written, "the turns have left the requests {made:?}, not {written:?}");
+
         let mut attempts = BTreeSet::new();
         for (id, new) in &self.after.pending {
             let old = self.before.pending.get(id);
@@ -408,15 +428,18 @@ impl Comparison<'_> {
             for old in old {
                 self.check_request(*id, old, new, unstarted);
             }
+
             for old in old {
                 self.check_notice(*id, old, new, unstarted);
             }
+
             if let Stage::Running(attempt) = new.stage
                 && (unstarted.contains(&attempt) || old.is_none_or(|old| old.stage != new.stage))
             {
                 attempts.insert(attempt);
             }
         }
+
         attempts
     }
 
@@ -427,6 +450,7 @@ impl Comparison<'_> {
             let is_allowed = self.step.shared.settings.mark >= Mark::Six;
             rule!(78, is_allowed || new.runner.is_none(), "a node of protocol 5 could not read {new:?}");
         }
+
         let is_new_failure = matches!(new.stage, Stage::Ended(Err(_))) && new.retry.attempts == 0;
         rule!(79, !is_new_failure || new.retry.at_ms >= new.abandoned_ms, "the failure of {new:?} is due early");
         rule!(79, old.is_none_or(|old| old.abandoned_ms <= new.abandoned_ms), "{new:?} forgets a deadline");
@@ -437,6 +461,7 @@ impl Comparison<'_> {
         let is_allowed = old.notice.is_some() || step.shared.settings.mark >= Mark::Six;
         rule!(99, is_allowed || new.notice.is_none(), "a node of protocol 5 could not read {new:?}");
         rule!(99, new.notice.is_none() || !matches!(new.stage, Stage::Running(_)), "{new:?} passes its notice");
+
         let is_wanted = !changes.lacks_mark && step.policy(&new.name).is_some_and(|policy| policy.has_notices);
         let has_begun = |attempt| {
             !unstarted.contains(&attempt) && changes.reported.get(&(id, attempt)).is_none_or(|it| !it.is_unstarted)
@@ -460,6 +485,7 @@ impl Comparison<'_> {
         if self.changes.failed.contains(&id) {
             return rule!(89, new.has_ended() && new.perhaps, "an operator has failed {old:?}, which becomes {new:?}");
         }
+
         let is_retried = self.changes.retried.contains(&id);
         if old.stage == new.stage {
             let is_put_off = new.stage == Stage::Queued && new.retry.at_ms > old.retry.at_ms.max(latest_ms);
@@ -467,21 +493,26 @@ impl Comparison<'_> {
             let keeps_deadline = !matches!(new.stage, Stage::Running(_)) || new.retry.at_ms >= old.retry.at_ms;
             return rule!(101, !is_retried || keeps_deadline, "an operator has shortened the attempt {old:?}");
         }
+
         let has_succeeded = matches!(new.stage, Stage::Ended(Ok(_)));
         let was_due = old.retry.at_ms <= latest_ms;
         let has_result = self.changes.reported.range((id, 0)..=(id, AttemptId::MAX)).next().is_some();
         let may_change = !old.has_ended() || has_succeeded && !matches!(old.stage, Stage::Ended(Ok(_)));
         rule!(58, may_change, "the result of {old:?} becomes {:?}", new.stage);
+
         if new.stage == Stage::Ended(Err(FailureKind::TimedOut)) && !has_result {
             rule!(66, new.until_ms <= latest_ms, "{new:?} times out early");
             rule!(66, new.perhaps || new.key().is_some(), "{new:?} denies an effect");
         }
+
         let Some(policy) = policy.filter(|_| new.key().is_some()) else {
             return rule!(63, new.key().is_none() || has_result, "the undeclared {old:?} becomes {new:?}");
         };
+
         if let Stage::Running(_) = new.stage {
             let may_begin = !old.is_cancelled && new.retry.attempts <= policy.attempts && earliest_ms < new.until_ms;
             rule!(60, may_begin, "{old:?} gets another attempt");
+
             let is_rival = |it: &&Pending| it.name == new.name && matches!(it.stage, Stage::Running(_));
             let running = self
                 .after
@@ -490,9 +521,11 @@ impl Comparison<'_> {
                 .filter(is_rival)
                 .filter(|it| it.retry.at_ms > latest_ms)
                 .count();
+
             rule!(54, running <= policy.at_once.div_ceil(2), "one child runs {running} attempts of {}", new.name);
             invariant!(old.stage != Stage::Waiting || was_due || is_retried, "{old:?} is attempted early");
         }
+
         let Stage::Running(attempt) = old.stage else { return };
         let ending = self.changes.reported.get(&(id, attempt));
         let skips_pause = ending.map(|it| it.skips_pause);

@@ -22,6 +22,7 @@ impl Ledger {
         if turn.before != turn.after || turn.orders.contains(&Order::Delete) {
             return;
         }
+
         match turn.cause {
             Cause::Send(..) => {
                 check!("rejected", turn.reply.is_none() || self.has_old_senders, "{address:?} swallows {turn:?}");
@@ -40,6 +41,7 @@ impl Ledger {
         if self.config.kinds[address.kind].handles_rejections {
             return;
         }
+
         let count = parked.values().filter(|sent| sent.is_rejected()).count() as u64;
         let bytes = in_head
             .values()

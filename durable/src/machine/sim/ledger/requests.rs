@@ -99,6 +99,7 @@ impl Ledger {
             self.child(address).pending.contains_key(&id),
             "{address:?} gets a notice after the result"
         );
+
         let request = self.requests.get_mut(&id).unwrap();
         check!("notice", request.noticed < number || request.is_restored, "{request:?} gets attempt {number} again");
         request.noticed = number;
@@ -125,6 +126,7 @@ impl Ledger {
                 !(request.is_denied && request.has_effect || failure.kind() == FailureKind::Failed && has_attempts_left)
             }
         };
+
         check!("truth", is_true, "{address:?} gets {result:?} for {request:?}");
     }
 
@@ -132,6 +134,7 @@ impl Ledger {
     pub(super) fn check_requests(&mut self, now: u64, address: &Address, record: &Record) {
         let before = std::mem::replace(&mut self.child(address).pending, record.pending.clone());
         check!("result", before.keys().eq(record.pending.keys()), "{address:?} stores {:?}", record.pending);
+
         let has_advanced = before
             .values()
             .zip(record.pending.values())
@@ -141,6 +144,7 @@ impl Ledger {
             .spilled
             .as_ref()
             .map(|_| child.advanced_at.filter(|_| !has_advanced).unwrap_or(now));
+
         for ((id, before), after) in before.iter().zip(record.pending.values()) {
             let request = self.requests.get_mut(id).unwrap();
             if let Stage::Running(attempt) = after.stage {
@@ -148,10 +152,12 @@ impl Ledger {
                 check!("cancel", may_begin || before.stage == after.stage, "{before:?} gets another attempt");
                 request.attempts.entry(attempt).or_insert(Some(after.retry.at_ms));
             }
+
             // The text of an attempt's error is the attempt's id.
             if let Some(failed) = after.error.parse().ok().filter(|_| after.error != before.error) {
                 check!("truth", before.stage == Stage::Running(failed), "{before:?} counts the failure of {failed}");
             }
+
             let had_succeeded = matches!(before.stage, Stage::Ended(Ok(_)));
             check!("result", !had_succeeded || before.stage == after.stage, "{before:?} becomes {after:?}");
             if let Some((number, key)) = after.awaited_message().zip(request.letter) {

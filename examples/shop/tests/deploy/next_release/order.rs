@@ -48,6 +48,7 @@ impl Order {
         if basket.count == 0 || basket.card.len() > 64 {
             return Err(ChildError::new(NOT_PLACED));
         }
+
         ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
         ctx.set_alarm("deadline", DEADLINE);
         self.status = Status::Reserving;
@@ -66,6 +67,7 @@ impl Order {
             }
             _ => self.release(Reason::Cancelled, ctx)?,
         }
+
         self.publish(ctx)
     }
 
@@ -78,6 +80,7 @@ impl Order {
         } else {
             self.release(Reason::SoldOut, ctx)?;
         }
+
         self.publish(ctx)
     }
 
@@ -93,6 +96,7 @@ impl Order {
             self.release(Reason::Declined, ctx)?;
             self.refund(ctx)?;
         }
+
         self.publish(ctx)
     }
 
@@ -138,6 +142,7 @@ impl Order {
             }
             self.status = Status::Released(reason);
         }
+
         Ok(())
     }
 
