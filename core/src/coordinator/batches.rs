@@ -16,6 +16,9 @@ use crate::sync::outbox::resolve;
 use crate::sync::stream::Arrival;
 use crate::sync::{Channel, receive_rumor};
 
+/// The defect `AnswerLate` omits the acknowledgement of one batch in this many.
+const ANSWER_LATE_PERIOD: u64 = 8;
+
 impl Hub {
     /// Forwards a batch that came by gossip, and applies the batch.
     pub(super) fn receive_gossip(
@@ -48,13 +51,10 @@ impl Hub {
         // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
         // asks for them again.
         if !self.site.quorum().has_room_for(&self.site, from, 0) {
-            return self
-                .site
-                .membership
-                .peers_mut()
-                .channel_mut(from)
-                .into_iter()
-                .for_each(Channel::note_dropped_batch);
+            if let Some(channel) = self.site.membership.peers_mut().channel_mut(from) {
+                channel.note_dropped_batch();
+            }
+            return;
         }
 
         let applies_again = sabotaged!(self, ApplyAgain);
@@ -74,7 +74,7 @@ impl Hub {
             let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
 
             peer.channel.advance(step.now, (epoch, number), &batch);
-            if answers_late && number % 8 == 7 {
+            if answers_late && number % ANSWER_LATE_PERIOD == ANSWER_LATE_PERIOD - 1 {
                 return self.apply_batch(step, from, &batch);
             }
 
@@ -107,8 +107,8 @@ impl Hub {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let had_installed = peer.channel.inbound().last_mark.is_some();
         let member = peer.member.clone();
-        let minted = peer.pid_boot();
-        let staged = self.site.registry.add_host(member.clone(), minted);
+
+        let staged = self.site.registry.add_host(member.clone(), peer.pid_boot());
         for gone in peer.channel.begin_listing(&self.site.registry, epoch, staged) {
             self.hide_host_rows(gone, &member);
         }
@@ -133,14 +133,14 @@ impl Hub {
             .prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
 
         let origins = self.site.registry.intern_origins(&batch.origins);
-        let stops = batch
-            .stops
-            .iter()
-            .filter(|_| !batch.starts.is_empty())
-            .flat_map(|stop| &stop.dots);
-        let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
 
         // Skip starts that the same batch stops, so that they cannot supersede another start.
+        let stopped: BTreeSet<Dot> = if batch.starts.is_empty() {
+            BTreeSet::new()
+        } else {
+            let dots = batch.stops.iter().flat_map(|stop| &stop.dots);
+            dots.filter_map(|dot| resolve(&origins, *dot)).collect()
+        };
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
         let starts = batch.starts.iter().filter(|start| !is_over(start));
         self.apply_starts(step, &origins, starts, &batch.assigns, &batch.metadata);
@@ -164,8 +164,9 @@ impl Hub {
                     continue;
                 }
 
-                let dot = resolve(&origins, row.dot);
-                if let Some(dot) = dot.filter(|_| self.site.registry.has_room_for_row(host, &row.id)) {
+                if let Some(dot) = resolve(&origins, row.dot)
+                    && self.site.registry.has_room_for_row(host, &row.id)
+                {
                     self.apply_row(step, from, host, dot, row, restarted.contains(&row.sequence));
                 }
             }
@@ -188,19 +189,17 @@ impl Hub {
             .map(|(failure, round)| (failure, Cause::Failing { round: *round }));
         for (WireFailure { id, dot, reason }, cause) in unreadable.chain(failing) {
             if let Some(dot) = resolve(&origins, *dot) {
-                self.placement.record_peer_unfit(
-                    step,
-                    &self.site,
-                    from,
-                    Key::new(id),
-                    Report::new(dot, cause, reason.clone()),
-                );
+                let key = Key::new(id);
+                let report = Report::new(dot, cause, reason.clone());
+                self.placement.record_peer_unfit(step, &self.site, from, key, report);
             }
         }
 
         self.apply_peer_state(step, from, batch);
         for grant in &batch.grants {
-            if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.site.me.node) {
+            if let Some(dot) = resolve(&origins, grant.dot)
+                && grant.to == self.site.me.node
+            {
                 self.site.membership.record_token(grant.token);
                 self.receive_grant(step, from, dot, grant);
             }

@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 
 use crate::calls::{Calls, Routes};
-
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effects, QueuedMessage};
 use crate::id::{ChildId, RequestId};
@@ -14,16 +13,12 @@ use crate::time::Time;
 
 impl Hub {
     pub(super) fn with_routes<T>(&mut self, act: impl FnOnce(&mut Calls, &Routes<'_>) -> T) -> T {
-        let other_requests = self.open_requests() - self.calls.len();
-
-        act(
-            &mut self.calls,
-            &Routes {
-                site: &self.site,
-                other_request_count: other_requests,
-                migrations: &self.migrations,
-            },
-        )
+        let routes = Routes {
+            site: &self.site,
+            other_request_count: self.open_requests() - self.calls.len(),
+            migrations: &self.migrations,
+        };
+        act(&mut self.calls, &routes)
     }
 
     /// Sends the messages that wait for a serving copy of the child.
@@ -38,6 +33,7 @@ impl Hub {
         }
     }
 
+    /// Takes back the messages that an instance has not handled, with its snapshot or because it `has_ended`.
     pub(super) fn take_mailbox_back(
         &mut self,
         step: &mut Step<'_>,
@@ -50,8 +46,8 @@ impl Hub {
 
     /// Drops and counts the casts that this node still keeps when it has left.
     pub(crate) fn drop_backlogs(&mut self, now: Time, effects: &mut Effects) {
-        self.calls
-            .abandon_backlogs(&mut Step::new(self.site.config().id.clone(), now, effects));
+        let step = &mut Step::new(self.site.config().id.clone(), now, effects);
+        self.calls.abandon_backlogs(step);
     }
 
     /// How many messages this node has dropped without their senders' knowledge, for each cause that has occurred.
@@ -74,8 +70,10 @@ impl Hub {
     }
 
     pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
-        !self.site.presence().incarnations().is_past(shortcut.peer())
-            && self.with_routes(|calls, routes| calls.lend(routes, shortcut))
+        if self.site.presence().incarnations().is_past(shortcut.peer()) {
+            return false;
+        }
+        self.with_routes(|calls, routes| calls.lend(routes, shortcut))
     }
 
     pub(crate) fn recall_shortcut<T>(

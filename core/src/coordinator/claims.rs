@@ -10,17 +10,18 @@ impl Hub {
     /// Publishes the claims of starting instances, a slice at a time, and then marks the view. The mark announces that
     /// this node has installed the view, and has published all its claims.
     pub(super) fn claim_starting(&mut self, step: &mut Step<'_>) {
-        let Some(from) = self.site.view.claim_cursor().filter(|_| !self.site.view.is_mark_held()) else { return };
-        let starting = self
-            .site
-            .supervisor
-            .starting_after(from)
-            .take(self.site.config().children_per_slice());
+        let Some(from) = self.site.view.claim_cursor() else { return };
+        if self.site.view.is_mark_held() {
+            return;
+        }
+
+        let most = self.site.config().children_per_slice();
+        let starting = self.site.supervisor.starting_after(from).take(most);
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
-        let cursor = starting
-            .last()
-            .filter(|_| starting.len() == self.site.config().children_per_slice())
-            .map(|(last, _)| *last);
+
+        // Only a full slice can have left instances out.
+        let is_full = starting.len() == most;
+        let cursor = if is_full { starting.last().map(|(last, _)| *last) } else { None };
         reached!(ClaimsInSlices, if cursor.is_some());
 
         for (_, key) in starting {

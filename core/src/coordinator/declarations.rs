@@ -18,6 +18,9 @@ use crate::time::Time;
 
 const LOG: &str = "process_hub_core::hub::repair";
 
+/// The exclusive upper bound of a received pin's version, so that `pin_child` cannot overflow when it adds one.
+const PIN_VERSION_END: u64 = 1 << 48;
+
 impl Hub {
     /// Applies a batch's starts, pins and changed metadata. The starts go last, so that no start is visible without
     /// its values.
@@ -61,18 +64,19 @@ impl Hub {
         metadata: &[WireMetadata],
     ) -> bool {
         let mut early = false;
-        for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
+        for assign in assigns.iter().filter(|assign| assign.assignment.version < PIN_VERSION_END) {
             if let Some(dot) = resolve(origins, assign.dot) {
                 let key = Key::new(&assign.id);
                 self.site.sync.pulls_mut().note_dirty_hash(key.hash);
-                early |= self.apply_pin(step, &key, dot, assign.assignment.clone()) == AttachOutcome::Buffered;
+                let outcome = self.apply_pin(step, &key, dot, assign.assignment.clone());
+                early |= outcome == AttachOutcome::Buffered;
             }
         }
 
         for changed in metadata {
             if let Some(dot) = resolve(origins, changed.dot) {
-                early |= self.merge_metadata(step, &Key::new(&changed.id), dot, &changed.metadata)
-                    == AttachOutcome::Buffered;
+                let outcome = self.merge_metadata(step, &Key::new(&changed.id), dot, &changed.metadata);
+                early |= outcome == AttachOutcome::Buffered;
             }
         }
 
@@ -116,10 +120,9 @@ impl Hub {
             self.site.sync.skip_counters_to(dot.counter());
         }
 
-        if declared == DeclareOutcome::Concurrent
-            && self.requests.fail_superseded_starts(&self.site, key)
-            && self.site.phase == Phase::Ready
-        {
+        let has_superseded =
+            declared == DeclareOutcome::Concurrent && self.requests.fail_superseded_starts(&self.site, key);
+        if has_superseded && self.site.phase == Phase::Ready {
             // No row of the losing start will bring the acknowledgement that its answer waits for.
             self.outbox.probe(self.site.phase);
         }
@@ -141,8 +144,11 @@ impl Hub {
     /// Applies a stop of these starts. All are removed before the child is reconciled, so that none of them briefly
     /// becomes the winning start when the one ahead of it is removed.
     pub(super) fn undeclare(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
-        let removed = dots.iter().filter(|dot| self.remove_start(step.now, key, **dot)).count();
-        if removed == 0 {
+        let mut has_removed = false;
+        for dot in dots {
+            has_removed |= self.remove_start(step.now, key, *dot);
+        }
+        if !has_removed {
             return;
         }
 
@@ -179,10 +185,9 @@ impl Hub {
 
         if let Some(start) = &removed {
             self.watches.start_removed(now, &key.id);
-            if self
-                .requests
-                .start_removed(&self.site, key, dot, start.spec.restart != Restart::Permanent)
-            {
+            let is_job = start.spec.restart != Restart::Permanent;
+            let repeats_stop = self.requests.start_removed(&self.site, key, dot, is_job);
+            if repeats_stop {
                 self.outbox.advance_op();
                 self.outbox.add_stop(&self.site.registry, &key.id, &[dot]);
                 self.requests.add_uncertain_start(dot.counter(), self.outbox.op());
@@ -234,7 +239,9 @@ impl Hub {
         let taken = self.site.registry.merge_metadata(key, dot, metadata);
         if taken == AttachOutcome::Applied {
             self.emit_registry_changed(step, &key.id);
-            if let Some(spec) = current(self).filter(|spec| Some(spec) != before.as_ref()) {
+            if let Some(spec) = current(self)
+                && Some(&spec) != before.as_ref()
+            {
                 step.emit_hook(HookEvent::ChildMetadataChanged { id: key.id.clone(), metadata: spec.metadata.clone() });
             }
         }

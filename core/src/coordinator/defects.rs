@@ -39,8 +39,9 @@ impl Hub {
     pub(super) fn resume_retracted(&mut self, node: &NodeId) {
         let Some(peer) = self.site.membership.peers_mut().get_mut(node) else { return };
         let Some(inbound) = self.defects.lost_stream_positions.remove(&peer.member) else { return };
-        peer.channel
-            .skip_listing(inbound, self.site.registry.add_host(peer.member.clone(), peer.member.boot));
+
+        let host = self.site.registry.add_host(peer.member.clone(), peer.member.boot);
+        peer.channel.skip_listing(inbound, host);
     }
 
     /// Injects `StopUnseen`: when the start with the id `dot` is removed, also removes all other starts of the same
@@ -56,12 +57,8 @@ impl Hub {
     /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
     /// has seen as seen here too, as if the comparison had finished.
     pub(super) fn inject_count_broken_off(&mut self, node: &NodeId) {
-        if let Some(seen) = self
-            .site
-            .sync
-            .pulls()
-            .comparison_with(node)
-            .and_then(|round| round.context.as_ref())
+        if let Some(round) = self.site.sync.pulls().comparison_with(node)
+            && let Some(seen) = &round.context
         {
             self.site.registry.join_context(seen);
         }

@@ -20,7 +20,8 @@ impl Hub {
 
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
         let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
-        self.monitors.record_reason(now, &pid, self.ends.record(sequence, stop, exit));
+        let reason = self.ends.record(sequence, stop, exit);
+        self.monitors.record_reason(now, &pid, reason);
     }
 
     pub(super) fn receive_end_reasons(&mut self, now: Time, from: &NodeId, boot: Boot, ends: Vec<(u64, EndReason)>) {
@@ -49,11 +50,12 @@ impl Hub {
         let is_busy = self.calls.delivered_to(sequence).next().is_some()
             || self.migrations.source(sequence).is_some()
             || self.placement.deferrals().would_defer_move(sequence);
-        if let Some(key) = self
-            .site
-            .supervisor
-            .key_of(sequence)
-            .filter(|key| !is_busy && !self.calls.has_backlog(key))
+        if is_busy {
+            return;
+        }
+
+        if let Some(key) = self.site.supervisor.key_of(sequence)
+            && !self.calls.has_backlog(&key)
             && let Some(dots) = idle_starts_to_remove(&self.site, &key)
         {
             self.ends.note_idle_removal(&self.site, &key.id, sequence);

@@ -63,14 +63,10 @@ impl Hub {
     /// Starts an instance that has waited for the handlers, unless the view has changed meanwhile. In that case
     /// this node gives up its claim on the child, and the child's placement is checked again.
     fn child_altered(&mut self, step: &mut Step<'_>, sequence: u64, answer: Option<Arc<ChildSpec>>) {
-        let Some(key) = self
-            .site
-            .supervisor
-            .key_of(sequence)
-            .filter(|_| self.site.supervisor.is_altering(sequence))
-        else {
+        let Some(key) = self.site.supervisor.key_of(sequence) else { return };
+        if !self.site.supervisor.is_altering(sequence) {
             return;
-        };
+        }
 
         let site = &self.site;
         let standby = self.migrations.is_standby(sequence);
@@ -88,7 +84,8 @@ impl Hub {
                 .start_altered(step, &self.site.registry, sequence, answer, standby);
         }
 
-        self.stop_instance(step, &key, sequence, if owns { StopReason::Superseded } else { StopReason::Moved });
+        let why = if owns { StopReason::Superseded } else { StopReason::Moved };
+        self.stop_instance(step, &key, sequence, why);
     }
 
     /// Starts instances with their declared specs if the handlers have timed out.
@@ -110,8 +107,9 @@ impl Hub {
         self.failure_streaks.record_up(&key, step.now);
 
         if stopped {
-            let mine = self.site.registry.own_row(&key);
-            if let Some(row) = mine.filter(|row| row.sequence == sequence) {
+            if let Some(row) = self.site.registry.own_row(&key)
+                && row.sequence == sequence
+            {
                 let words = SmolStr::new_static("was told to stop before it was up");
                 announce_started(step, &self.site.registry, &key, row.dot(), Err(words));
             }
@@ -126,14 +124,15 @@ impl Hub {
 
         // If this node is both the child's first owner and its home, it promotes its copy before publishing it, so that
         // the copy never appears passive.
-        let changed = self.placement.promotes_itself(&self.site, &key) && self.set_local_role(step, &key, Role::Active);
+        let is_promoted =
+            self.placement.promotes_itself(&self.site, &key) && self.set_local_role(step, &key, Role::Active);
         let Some(row) = self.publish_row(&key) else { return };
 
         step.queue_reconcile(&key);
         let pid = self.site.registry.pid(&row);
         announce_started(step, &self.site.registry, &key, row.dot(), Ok(pid.clone()));
 
-        if changed || self.site.config().redundancy.signals(row.role) {
+        if is_promoted || self.site.config().redundancy.signals(row.role) {
             emit_role(step, &self.site.registry, &key, &row);
         }
         self.child_is_up(step, &key, &row);
@@ -152,9 +151,15 @@ impl Hub {
         let moved = local.stop_reason == Some(StopReason::Moved);
         let dot = self.site.registry.own_row(&key).map(Row::dot);
         let is_over = !stood_by && ends_child(&self.site, local, reason);
-        self.note_end(step.now, sequence, local.stop_reason.filter(|_| !is_over), reason);
 
-        if let Some(node) = self.site.successor(&key).filter(|_| moved && !stood_by && !is_over) {
+        let stop_reason = if is_over { None } else { local.stop_reason };
+        self.note_end(step.now, sequence, stop_reason, reason);
+
+        if let Some(node) = self.site.successor(&key)
+            && moved
+            && !stood_by
+            && !is_over
+        {
             step.moved.push((node, key.id.clone()));
         }
 
@@ -176,7 +181,7 @@ impl Hub {
             self.migrations.saving_copy_exited(step, &self.site, &key, sequence);
         }
 
-        let given = self.migrations.is_frozen(sequence);
+        let was_frozen = self.migrations.is_frozen(sequence);
         if self.migrations.frozen_copy_exited(sequence) {
             self.site.registry.edit_own_row(&key, |row| row.state = RowState::Stopping);
             self.report_not_serving(step, &key, sequence);
@@ -189,7 +194,7 @@ impl Hub {
             return self.keep_state(step, &key, sequence);
         }
 
-        if !(is_over || stopped || stood_by || given) {
+        if !(is_over || stopped || stood_by || was_frozen) {
             self.end_failed_instance(step, &key, sequence);
             self.site
                 .supervisor
@@ -199,10 +204,11 @@ impl Hub {
                 .supervisor
                 .plan_restart(step, self.site.membership.config(), &key, dot);
         }
+
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
 
         // The exit of a standby, or of a copy that was frozen to hand over its state, does not end the child.
-        if is_over && !given {
+        if is_over && !was_frozen {
             if row.state == RowState::Running {
                 // Report the start as successful now: copies that are still pending will never come up.
                 self.requests.resolve_with_copy(&self.site, &row);

@@ -18,12 +18,18 @@ fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Op
     let subject = record.placement_subject(key)?;
     let from = before.owners(&subject);
     let to = after.owners(&subject);
-    let mut sorted = (from.clone(), to.clone());
-    sorted.0.sort_unstable();
-    sorted.1.sort_unstable();
+
+    // Compare the owners as sets: a new order alone is no move.
+    let mut sorted_from = from.clone();
+    let mut sorted_to = to.clone();
+    sorted_from.sort_unstable();
+    sorted_to.sort_unstable();
+    if sorted_from == sorted_to {
+        return None;
+    }
 
     let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
-    (sorted.0 != sorted.1).then(|| Move { id: key.id.clone(), from: names(from), to: names(to) })
+    Some(Move { id: key.id.clone(), from: names(from), to: names(to) })
 }
 
 impl Hub {
@@ -53,6 +59,7 @@ impl Hub {
             Some(subject) => self.site.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
+
         let seen = record
             .rows()
             .iter()
@@ -78,11 +85,16 @@ impl Hub {
     fn placement_rule(&self, key: &Key, record: &Record) -> Rule {
         let assigned = record.winner().and_then(|start| start.pin());
         let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
+
         let avoided = |node: &NodeId| {
-            assigned.filter(|assigned| !assigned.nodes.contains(node))?;
-            Some((node.clone(), self.placement.failure_report_of(&self.site, node, key)?.reason().clone()))
+            if assigned?.nodes.contains(node) {
+                return None;
+            }
+            let report = self.placement.failure_report_of(&self.site, node, key)?;
+            Some((node.clone(), report.reason().clone()))
         };
         let avoided: Vec<_> = self.site.view.members().keys().filter_map(avoided).collect();
+
         match (&self.site.config().distribution, assigned) {
             (_, Some(assigned)) if !avoided.is_empty() => {
                 Rule::Avoiding { nodes: assigned.nodes.clone(), by: assigned.by.clone(), avoided }
@@ -110,7 +122,6 @@ impl Hub {
             .map(|copy| &copy.pid.node)
             .filter(|node| !owners.contains(node))
             .collect();
-
         let missing: Vec<&NodeId> = owners
             .iter()
             .filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner))
@@ -128,13 +139,8 @@ impl Hub {
         }
 
         if !self.site.view.is_complete() {
-            obstacles.push(Obstacle::ViewIncomplete(
-                self.site
-                    .view
-                    .awaited_members(&self.site.peers, self.site.settings())
-                    .cloned()
-                    .collect(),
-            ));
+            let awaited = self.site.view.awaited_members(&self.site.peers, self.site.settings());
+            obstacles.push(Obstacle::ViewIncomplete(awaited.cloned().collect()));
         }
 
         if self.site.is_paused() && !misplaced.is_empty() {
@@ -150,17 +156,16 @@ impl Hub {
             .iter()
             .copied()
             .filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
-        let unable =
-            unable.filter_map(|owner| Some((owner, self.placement.unfit_report_of(&self.site, owner, key)?.reason())));
+        let unable = unable.filter_map(|owner| {
+            let report = self.placement.unfit_report_of(&self.site, owner, key)?;
+            Some((owner, report.reason()))
+        });
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
 
-        if let Some((to, reason)) = self
-            .site
-            .supervisor
-            .failed_handover(key)
-            .filter(|(to, _)| missing.contains(&to))
+        if let Some((to, reason)) = self.site.supervisor.failed_handover(key)
+            && missing.contains(&to)
         {
             obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
         }
@@ -194,6 +199,7 @@ impl Hub {
             true => after.set_complete(&self.site.registry.children_summary(self.site.config().full_scan_limit())),
             false => alloc::vec![(0, u64::MAX)],
         };
+
         let mut plan = Plan::default();
         for (from, to) in ranges {
             for (key, record) in self.site.registry.range(&RangeStart::Hash(from), to) {
@@ -215,7 +221,8 @@ impl Hub {
                 let attributes =
                     Attributes { weight: *weight, labels: labels.iter().collect(), ..Attributes::default() };
                 let seat = ViewMember { boot: Boot(0), phase: Phase::Ready, attributes };
-                if members.insert(node.clone(), seat).is_some() {
+                let was_member = members.insert(node.clone(), seat).is_some();
+                if was_member {
                     return Err(SteerError::NotAMember(node.clone()));
                 }
             }
@@ -234,10 +241,8 @@ impl Hub {
     /// The member that chooses nodes for children, if there is one and all agree on it.
     #[must_use]
     pub fn leader(&self) -> Option<&NodeId> {
-        self.site
-            .balancer_options()
-            .and_then(|_| self.site.view.leader())
-            .filter(|_| self.site.view.is_complete())
+        let has_leader = self.site.balancer_options().is_some() && self.site.view.is_complete();
+        if has_leader { self.site.view.leader() } else { None }
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if

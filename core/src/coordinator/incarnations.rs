@@ -38,7 +38,10 @@ impl Hub {
             self.placement.rename_start(&key, dot, former);
             self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
 
-            if let Some(row) = self.site.registry.own_row(&key).filter(|row| row.published && row.dot() == dot) {
+            if let Some(row) = self.site.registry.own_row(&key)
+                && row.published
+                && row.dot() == dot
+            {
                 self.outbox.add_row(&self.site.registry, &key.id, row);
             }
         }

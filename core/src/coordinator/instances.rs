@@ -5,6 +5,7 @@ use smol_str::SmolStr;
 
 use crate::config::{MoveSettings, limits};
 use crate::coordinator::Hub;
+use crate::coordinator::rows::RowEnd;
 use crate::driver::{Effect, ExitReason, StopReason};
 use crate::hook::HookEvent;
 use crate::id::Pid;
@@ -20,7 +21,9 @@ impl Hub {
     /// is broadcast when it is up, or before this node announces its next view.
     pub(super) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.site.registry.record(key)?;
-        let (dot, spec) = record.winner().map(|start| (start.dot, start.current_spec().clone()))?;
+        let winner = record.winner()?;
+        let dot = winner.dot;
+        let spec = winner.current_spec().clone();
         invariant!(
             record.own_row().is_none_or(Row::awaits_restart),
             "[one-claim] a node starts a child that it has already"
@@ -89,9 +92,7 @@ impl Hub {
         let Some(row) = self.publish_row(key) else { return };
         emit_role(step, &self.site.registry, key, &row);
 
-        let id = key.id.clone();
-        let pid = self.site.registry.pid(&row);
-        step.emit_hook(HookEvent::ChildRoleChanged { id, pid, role });
+        step.emit_hook(HookEvent::ChildRoleChanged { id: key.id.clone(), pid: self.site.registry.pid(&row), role });
         self.emit_registry_changed(step, &key.id);
 
         if role == Role::Active {
@@ -104,8 +105,17 @@ impl Hub {
     /// Sets the role in this node's registry entry for a child. Returns false if a promotion has to wait for its new
     /// fencing token.
     pub(super) fn set_local_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
-        let may = role == Role::Passive || !self.site.quorum().is_locked() && self.renew_token(step, key);
-        may && self.site.registry.edit_own_row(key, |row| row.role = role).is_some()
+        if role != Role::Passive {
+            if self.site.quorum().is_locked() {
+                return false;
+            }
+            let has_token = self.renew_token(step, key);
+            if !has_token {
+                return false;
+            }
+        }
+
+        self.site.registry.edit_own_row(key, |row| row.role = role).is_some()
     }
 
     pub(super) fn stop_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) {
@@ -114,10 +124,13 @@ impl Hub {
         }
 
         if self.begin_to_stop(step, key, sequence, why) {
-            let hub = self.site.config().id.clone();
-            let id = key.id.clone();
-            let deadline = self.site.config().stop_timeout;
-            step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
+            step.fx.push(Effect::Stop {
+                hub: self.site.config().id.clone(),
+                id: key.id.clone(),
+                sequence,
+                why,
+                deadline: self.site.config().stop_timeout,
+            });
         }
     }
 
@@ -127,8 +140,10 @@ impl Hub {
         if !self.site.supervisor.note_stopping(sequence, why) {
             return false;
         }
+
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.site.supervisor.announce_starts(step, self.site.membership.config());
+
         let was_up = self
             .site
             .registry
@@ -143,6 +158,7 @@ impl Hub {
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Stopping);
         self.migrations.end_freeze(step, self.site.config(), sequence);
         self.review_backlog(step, key);
+
         // Publish `Stopping`, or a member that later decides the child's placement might keep this copy and end the
         // other one. A stop, or a cold swap without handover, has no other copy, so it can skip the update.
         let is_plain = |way: MoveSettings| !way.is_hot && !way.hands_over;
@@ -151,9 +167,11 @@ impl Hub {
         } else {
             self.publish_row(key);
         }
+
         if was_up {
             self.report_not_serving(step, key, sequence);
         }
+
         if self.site.supervisor.cancel_alter(sequence) {
             self.child_start_failed(step, sequence, SmolStr::new_static("was stopped before it was started"));
             return false;
@@ -197,8 +215,8 @@ impl Hub {
     /// Claims a child for an instance that is not started yet. The new row replaces the previous instance's row, so
     /// other members never see the child unclaimed.
     fn reserve_claim(&mut self, key: &Key, dot: Dot) {
-        let mut row =
-            Row::new(ME, dot, self.site.supervisor.reserve(key.clone()), self.site.quorum().lineage(), Row::NO_TOKEN);
+        let sequence = self.site.supervisor.reserve(key.clone());
+        let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), Row::NO_TOKEN);
         row.role = self.site.config().redundancy.first_role();
         self.site.registry.put_row(key, row);
         self.publish_row(key);
@@ -236,7 +254,7 @@ impl Hub {
             return Some((local, row));
         }
 
-        self.report_row_removed(step, &key, &row, true);
+        self.report_row_removed(step, &key, &row, RowEnd::Confirmed);
         Some((local, row))
     }
 
@@ -300,16 +318,18 @@ impl Hub {
     /// Counts the failure of an instance, if its kind moves when it keeps failing. At the limit, reports that this node
     /// cannot run the child.
     pub(super) fn count_failure(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, reason: SmolStr) {
-        let start = self.site.registry.winner(key).filter(|start| start.dot == dot);
-        let limit = start.and_then(|start| self.move_after_failures.get(&start.spec.kind).copied());
-        // A kind with only a precondition must not stay on a node that was tried as a last resort.
-        let limit = limit.or_else(|| {
-            start
-                .and(self.placement.failure_report_of(&self.site, &self.site.me.node, key))
-                .map(|_| 1)
-        });
+        let Some(start) = self.site.registry.winner(key).filter(|start| start.dot == dot) else { return };
 
-        if limit.is_some_and(|limit| self.failure_streaks.record_failure(key, dot, step.now, limit)) {
+        let is_reported = || self.placement.failure_report_of(&self.site, &self.site.me.node, key).is_some();
+        let limit = match self.move_after_failures.get(&start.spec.kind) {
+            Some(limit) => *limit,
+            // A kind with only a precondition must not stay on a node that was tried as a last resort.
+            None if is_reported() => 1,
+            None => return,
+        };
+
+        let is_at_limit = self.failure_streaks.record_failure(key, dot, step.now, limit);
+        if is_at_limit {
             self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
         }
     }

@@ -38,20 +38,16 @@ impl Hub {
             return;
         }
 
-        let some = self
-            .site
-            .supervisor
-            .instances_after(from)
-            .take(self.site.config().children_per_slice());
+        let most = self.site.config().children_per_slice();
+        let instances = self.site.supervisor.instances_after(from).take(most);
+        let slice: Vec<(u64, Key)> = instances.map(|(sequence, local)| (sequence, local.key.clone())).collect();
 
-        let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
-        self.work.lock_cursor = some
-            .last()
-            .filter(|_| some.len() == self.site.config().children_per_slice())
-            .map(|(sequence, _)| *sequence);
+        // Only a full slice can have left instances out.
+        let is_full = slice.len() == most;
+        self.work.lock_cursor = if is_full { slice.last().map(|(sequence, _)| *sequence) } else { None };
         reached!(LockInSlices, if self.work.lock_cursor.is_some());
 
-        for (sequence, key) in some {
+        for (sequence, key) in slice {
             let next = self.migrations.lock_instance(step, &self.site, &key, sequence);
             self.apply_handover_step(step, sequence, next);
         }

@@ -23,12 +23,15 @@ impl Hub {
             HandoverAction::Wait => {}
             HandoverAction::Stop(why) => self.stop_instance(step, key, sequence, why),
             HandoverAction::Save(ask) => {
-                if self.begin_to_stop(step, key, sequence, StopReason::Locked)
-                    && let Some((attempt, deadline)) = ask
-                {
-                    let hub = step.hub.clone();
-                    let id = key.id.clone();
-                    step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
+                let must_stop = self.begin_to_stop(step, key, sequence, StopReason::Locked);
+                if must_stop && let Some((attempt, deadline)) = ask {
+                    step.fx.push(Effect::TakeState {
+                        hub: step.hub.clone(),
+                        id: key.id.clone(),
+                        sequence,
+                        attempt,
+                        deadline,
+                    });
                 }
             }
             HandoverAction::Discard => {
@@ -52,8 +55,9 @@ impl Hub {
             HandoverAction::Serve => self.serve(step, key, sequence),
             HandoverAction::Abort => self.abort_standby(step, key, sequence),
             HandoverAction::Reject(answer) => {
+                let (to, message) = *answer;
                 self.abort_standby(step, key, sequence);
-                step.send(&answer.0, answer.1);
+                step.send(&to, message);
             }
         }
     }
@@ -140,7 +144,11 @@ impl Hub {
 
         let left = self.migrations.end_source(sequence);
         self.remove_instance(step, sequence);
-        if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
+
+        let begun = self.start_instance(step, key, &Act::StandBy { inherits: true });
+        if let Some(begun) = begun
+            && let Some(left) = left
+        {
             self.migrations.inherit(step.now, begun, (self.site.me.clone(), sequence), left);
         }
         self.publish_row(key);
@@ -176,7 +184,8 @@ impl Hub {
 
         // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
         // issued a higher one.
-        if is_outdated && !self.renew_token(step, key) {
+        let has_token = !is_outdated || self.renew_token(step, key);
+        if !has_token {
             return;
         }
 

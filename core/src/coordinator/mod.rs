@@ -154,12 +154,15 @@ impl Hub {
         now: Time,
     ) -> Result<Hub, ConfigError> {
         config.check()?;
+
         let membership = Membership::new(config, me, attributes, alone, disk, now);
         let config = membership.config();
         let me = &membership.me;
+
         let mut registry = Registry::new(me.clone(), me.boot);
         registry.defect = InjectedDefect::of(config);
 
+        // Built here, because `config` and `me` borrow the membership, which then moves into the site.
         let sync = Synchronizer::new(config, &me.node, now);
         Ok(Hub {
             placement: Placement::new(config, now),
@@ -267,10 +270,8 @@ impl Hub {
     /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
-        self.site
-            .quorum()
-            .votes_needed()
-            .map(|_| (self.site.quorum().lineage(), self.site.quorum().ballot()))
+        let quorum = self.site.quorum();
+        quorum.votes_needed().map(|_| (quorum.lineage(), quorum.ballot()))
     }
 
     /// Whether this node is joining the hub, ready, or leaving.
@@ -290,15 +291,10 @@ impl Hub {
     #[must_use]
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
-        let declared = self
-            .site
-            .registry
-            .record(&key)
-            .and_then(|record| record.placement_subject(&key));
-        self.site
-            .view
-            .owners(&declared.unwrap_or(Subject::undeclared(key.hash)))
-            .into_vec()
+        let record = self.site.registry.record(&key);
+        let declared = record.and_then(|record| record.placement_subject(&key));
+        let subject = declared.unwrap_or(Subject::undeclared(key.hash));
+        self.site.view.owners(&subject).into_vec()
     }
 
     /// How many copies of each child run in the installed view, given enough eligible members. A mapping under

@@ -10,6 +10,9 @@ use crate::step::{Delivery, Step};
 use crate::sync::stream::Outbound;
 use crate::time::Time;
 
+/// The value of `Hello::told` if the sender has no stream to the receiver.
+const NO_STREAM: (u32, u64) = (0, 0);
+
 /// The state in which a peer's hello finds this node's stream to that peer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StreamState {
@@ -44,18 +47,20 @@ impl Hub {
         let due: Vec<_> = due
             .map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline())))
             .collect();
+
         for (node, greets) in due {
             if greets {
                 self.update_membership(step, |membership, update| membership.send_hello(update, &node, true));
             }
 
-            if self
-                .site
-                .membership
-                .peers_mut()
-                .channel_mut(&node)
-                .is_some_and(|channel| channel.expire(step.now) && !channel.probe_tail(step))
-            {
+            let Some(channel) = self.site.membership.peers_mut().channel_mut(&node) else { continue };
+            let has_expired = channel.expire(step.now);
+            if !has_expired {
+                continue;
+            }
+
+            let has_probed = channel.probe_tail(step);
+            if !has_probed {
                 self.retransmit(step, &node);
             }
         }
@@ -92,12 +97,8 @@ impl Hub {
     /// Resumes the stream to a member after congestion, and repeats the hello or the acknowledgement that the link may
     /// have dropped.
     pub(super) fn link_drained(&mut self, step: &mut Step<'_>, member: &Member) {
-        if let Some(peer) = self
-            .site
-            .membership
-            .peers_mut()
-            .of_mut(member)
-            .filter(|peer| peer.channel.is_congested())
+        if let Some(peer) = self.site.membership.peers_mut().of_mut(member)
+            && peer.channel.is_congested()
         {
             peer.channel.set_congested(false);
             if let Some((epoch, expected @ 1..)) = peer.channel.inbound().position() {
@@ -143,7 +144,7 @@ impl Hub {
         let Some(channel) = self.site.membership.peers_mut().channel_mut(from) else { return StreamState::Broken };
         if channel.raced_with_hello(hello) && !self.placement.grants().has_exchanged_with(from) {
             // The peer sent such an answer as it accepted this node, so the peer takes all that follows on the link.
-            let is_first_answer = !hello.answer && hello.told == (0, 0);
+            let is_first_answer = !hello.answer && hello.told == NO_STREAM;
             let is_ordered = delivery == Delivery::Direct && channel.is_linked();
             return if is_first_answer && is_ordered {
                 StreamState::Intact
@@ -152,7 +153,8 @@ impl Hub {
             };
         }
 
-        let has_dropped_this_node = hello.position.is_none() && channel.replace_mark(None).is_some();
+        let former_mark = if hello.position.is_none() { channel.replace_mark(None) } else { None };
+        let has_dropped_this_node = former_mark.is_some();
         let state = if channel.resume(step.now, hello) {
             StreamState::Resumable
         } else {
@@ -171,7 +173,7 @@ impl Hub {
             StreamState::Intact => return,
             StreamState::Resumable => {
                 self.propagate_acks(to);
-                for channel in self.site.membership.peers_mut().channel_mut(to) {
+                if let Some(channel) = self.site.membership.peers_mut().channel_mut(to) {
                     channel.resend_all_unacked(step);
                 }
             }

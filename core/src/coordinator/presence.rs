@@ -12,23 +12,20 @@ const END_OF_TIME: Time = Time(u64::MAX);
 impl Hub {
     /// Ends the joining phase, if this node may become ready.
     pub(super) fn join(&mut self, step: &mut Step<'_>) {
+        if self.site.phase != Phase::Joining {
+            return;
+        }
+
         let is_restoring = self.site.sync.is_restoring();
-        if self.site.phase != Phase::Joining
-            || !self.update_membership(step, |membership, update| membership.try_join(update, is_restoring))
-        {
+        let has_joined = self.update_membership(step, |membership, update| membership.try_join(update, is_restoring));
+        if !has_joined {
             return;
         }
 
         // Send this node's seniority together with its new phase, so that all members that have it in their view
         // agree on its seniority.
-        let highest = self
-            .site
-            .peers
-            .values()
-            .map(|peer| peer.attributes().seniority)
-            .max()
-            .unwrap_or(0);
-
+        let seniorities = self.site.peers.values().map(|peer| peer.attributes().seniority);
+        let highest = seniorities.max().unwrap_or(0);
         self.change_attributes(step, |attributes| attributes.seniority = highest.saturating_add(1));
         self.update_membership(step, Membership::refresh_view);
     }
@@ -75,16 +72,19 @@ impl Hub {
 
     /// Whether nothing runs here, all changes are sent and acknowledged, and all messages are passed on or answered.
     fn is_idle_and_acknowledged(&self) -> bool {
+        let presence = self.site.presence();
+        let is_needed_by_joiner = || {
+            presence.has_registry_to_share(&self.site.registry)
+                && presence.is_needed_by_joiner(&self.site.peers, self.site.quorum(), &self.outbox)
+        };
+        let has_work_for_members =
+            || self.requests.may_roll_back() || self.calls.has_queued_casts() || self.calls.delays_leave();
+
         self.has_ended()
             && !self.has_changes_to_send()
             && self.in_flight() == 0
-            && !(self.site.presence().has_registry_to_share(&self.site.registry)
-                && self
-                    .site
-                    .presence()
-                    .is_needed_by_joiner(&self.site.peers, self.site.quorum(), &self.outbox))
-            && (self.site.presence().all_view_peers_leave(&self.site)
-                || !(self.requests.may_roll_back() || self.calls.has_queued_casts() || self.calls.delays_leave()))
+            && !is_needed_by_joiner()
+            && (presence.all_view_peers_leave(&self.site) || !has_work_for_members())
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.

@@ -14,12 +14,18 @@ use crate::spec::Role;
 use crate::step::Step;
 use crate::work::{Job, Pass};
 
+/// A step that reconciles this many children in a row counts as an endless loop.
+const MAX_RECONCILIATIONS: u64 = 10_000_000;
+
+/// The most waiting children that one step reconciles for each budget of moves.
+const THROTTLED_PER_STEP: usize = 16;
+
 impl Hub {
     /// Reconciles all children that this step has queued so far.
     pub(super) fn reconcile_dirty(&mut self, step: &mut Step<'_>) {
         for round in 0_u64.. {
             let Some(key) = step.next_dirty() else { return };
-            invariant!(round < 10_000_000, "a step reconciles without end");
+            invariant!(round < MAX_RECONCILIATIONS, "a step reconciles without end");
             self.reconcile(step, &key);
             self.review_backlog(step, &key);
         }
@@ -30,6 +36,7 @@ impl Hub {
         let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();
+
         let is_concerned = || record.is_some_and(|record| self.placement.may_have_work_for(&self.site, key, record));
         let is_stale = self.site.is_stale(key);
         if is_stale && is_concerned() {
@@ -57,7 +64,10 @@ impl Hub {
             self.placement.expect_grant(&self.site, key, mine.is_some() && act.is_none());
         }
 
-        match (mine, act.filter(|_| !is_stale)) {
+        // A stale node may have missed a stop or a pin, so it carries out no order (rule H5 in
+        // `docs/internals/placement.md`).
+        let act = if is_stale { None } else { act };
+        match (mine, act) {
             (Some(mine), act) => self.execute_grant(step, key, winner, &mine, act),
             (None, Some(act)) => self.start_granted(step, key, &act),
             (None, None) => self.free_move_slot(key),
@@ -76,13 +86,11 @@ impl Hub {
         }
 
         if decision.is_provisional() && self.site.view.is_complete() && !is_stale {
-            if self
-                .placement
-                .nodes_to_pin(&self.site, key)
-                .and_then(|nodes| self.pin_child(step, key, nodes))
-                .is_some()
-            {
-                return None;
+            if let Some(nodes) = self.placement.nodes_to_pin(&self.site, key) {
+                let pin = self.pin_child(step, key, nodes);
+                if pin.is_some() {
+                    return None;
+                }
             }
 
             self.work.keep_misplaced(key);
@@ -167,7 +175,9 @@ impl Hub {
         if self.site.quorum().is_locked() || self.site.supervisor.is_backing_off(key) {
             return;
         }
-        if room.is_some_and(|room| !self.migrations.admit_or_queue(self.site.config(), room, key)) {
+
+        let is_admitted = room.is_none_or(|room| self.migrations.admit_or_queue(self.site.config(), room, key));
+        if !is_admitted {
             reached!(GrantAwaitsRoom);
             return;
         }
@@ -219,11 +229,14 @@ impl Hub {
 
         self.migrations.expire_slots(step.now);
         for room in MoveBudget::ALL {
-            for _ in 0..16 {
+            for _ in 0..THROTTLED_PER_STEP {
                 if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_in(self.site.config(), room) {
                     break;
                 }
-                self.migrations.next_waiting(room).inspect(|key| step.queue_reconcile(key));
+
+                if let Some(key) = self.migrations.next_waiting(room) {
+                    step.queue_reconcile(&key);
+                }
                 self.reconcile_dirty(step);
             }
         }
@@ -241,11 +254,12 @@ impl Hub {
         // Bound the number of ranges too, since thousands may be empty.
         for _ in 0..limits::PASS {
             let Some(pass) = self.work.next_pass() else { return };
-            left = left.saturating_sub(match pass.job {
+            let looked = match pass.job {
                 Job::Reconcile => self.reconcile_pass(step, pass, left),
                 Job::Sweep(host) => self.sweep_pass(step, pass, host, left),
-            });
+            };
 
+            left = left.saturating_sub(looked);
             if left == 0 {
                 return;
             }
@@ -268,10 +282,12 @@ impl Hub {
             }
         }
 
-        if let Some(last) = last.filter(|_| looked == most) {
+        if looked == most
+            && let Some(last) = last
+        {
             self.work.requeue_pass(pass, last.clone());
         }
-        for key in awaited.iter() {
+        for key in &awaited {
             self.recheck_start(step, key);
         }
 

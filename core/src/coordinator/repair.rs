@@ -9,7 +9,6 @@ use crate::coordinator::Hub;
 use crate::id::{Boot, Member, NodeId};
 use crate::membership::Membership;
 use crate::peers::incarnations::FORGOTTEN_WINDOW;
-use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireContext};
 use crate::registry::{ALL_STARTS, BUCKETS, Context, Dot};
 use crate::saved::{RestoreError, SavedPart, Saving};
@@ -17,6 +16,9 @@ use crate::step::Step;
 use crate::sync::compare::{AppliedListing, Listing, compares_metadata, differing_ranges, list_range, repeat_removals};
 use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
+
+/// 2^64 divided by the golden ratio. It spreads a small lineage over all bits of a digest.
+const LINEAGE_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Hub {
     /// Runs once per sync interval: plans comparisons, and drops old history. The next run is delayed by `late`.
@@ -38,12 +40,9 @@ impl Hub {
     pub(super) fn receive_pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.read_answer_context(&from.node, context);
         let ranges = self.site.sync.pulls().dirty_ranges(&from.node);
-        if self
-            .site
-            .sync
-            .pulls_mut()
-            .record_first_answer(step.now, &from.node, round, context, ranges)
-        {
+        let pulls = self.site.sync.pulls_mut();
+        let is_awaited = pulls.record_first_answer(step.now, &from.node, round, context, ranges);
+        if is_awaited {
             if let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node) {
                 peer.found_in_sync();
             }
@@ -71,12 +70,9 @@ impl Hub {
             return;
         }
 
-        if self
-            .site
-            .sync
-            .pulls_mut()
-            .record_first_answer(step.now, &from.node, round, context, ranges)
-        {
+        let pulls = self.site.sync.pulls_mut();
+        let is_awaited = pulls.record_first_answer(step.now, &from.node, round, context, ranges);
+        if is_awaited {
             self.pull_next_range(step, from);
         }
     }
@@ -94,16 +90,12 @@ impl Hub {
 
     /// Begins the comparisons that are due.
     pub(super) fn begin_comparisons(&mut self, step: &mut Step<'_>) {
-        let is_due = |hub: &Self| {
-            hub.site
-                .sync
-                .pulls()
-                .deferred()
-                .find(|peer| !hub.serves_during_join_of(peer))
-                .cloned()
+        let next_due = |hub: &Self| {
+            let mut deferred = hub.site.sync.pulls().deferred();
+            deferred.find(|peer| !hub.serves_during_join_of(peer)).cloned()
         };
 
-        while let Some(peer) = is_due(self) {
+        while let Some(peer) = next_due(self) {
             self.site.sync.pulls_mut().resume(&peer);
         }
         self.site.sync.begin_pull(step, &self.site.membership, &self.site.registry);
@@ -124,12 +116,9 @@ impl Hub {
 
         self.site.registry.join_context(&seen);
         self.compact_incarnations();
-        self.site
-            .membership
-            .peers_mut()
-            .get_mut(&from.node)
-            .into_iter()
-            .for_each(Peer::end_comparison);
+        if let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node) {
+            peer.end_comparison();
+        }
         self.join(step);
     }
 
@@ -152,10 +141,8 @@ impl Hub {
         }
 
         let asker = self.context_from_wire(asker);
-        step.send(
-            from,
-            list_range(self.site.config(), self.site.presence(), &self.site.registry, round, range, &asker),
-        );
+        let listing = list_range(self.site.config(), self.site.presence(), &self.site.registry, round, range, &asker);
+        step.send(from, listing);
     }
 
     pub(super) fn receive_pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
@@ -175,15 +162,14 @@ impl Hub {
     fn apply_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> AppliedListing {
         let origins = self.site.registry.intern_origins(&listing.origins);
         let theirs = self.context_from_wire(&listing.context);
+
         let listed = listing.dots.iter().chain(listing.entries.iter().map(|entry| &entry.dot));
         let listed: Vec<Dot> = listed.filter_map(|dot| resolve(&origins, *dot)).collect();
         let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.site.registry.context().covers(**dot)).count();
-        let before = lacking(self);
-        let (removed, to) =
-            self.site
-                .registry
-                .removed_by_peer(first, last, &theirs, &listed, self.site.config().children_per_slice());
+        let unseen_before = lacking(self);
 
+        let most = self.site.config().children_per_slice();
+        let (removed, to) = self.site.registry.removed_by_peer(first, last, &theirs, &listed, most);
         for (key, dot) in removed.iter() {
             self.warn_if_closed_unseen(&theirs, key, *dot);
         }
@@ -192,8 +178,9 @@ impl Hub {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);
         }
+
         self.apply_starts(step, &origins, listing.entries.iter(), &listing.assigns.pins, &listing.assigns.metadata);
-        AppliedListing { to, unseen_before: before, still_unseen: lacking(self) }
+        AppliedListing { to, unseen_before, still_unseen: lacking(self) }
     }
 
     /// Decodes the answerer's context. Also records the incarnations that it lists, and which past incarnations it
@@ -240,9 +227,8 @@ impl Hub {
     /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let by = Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() };
         let mut saving = Saving {
-            writer: by,
+            writer: Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() },
             contexts: whole_context(self.site.presence(), &self.site.registry),
             next_hash: Some(0),
         };
@@ -292,13 +278,12 @@ impl Hub {
         }
 
         let listing = self.site.sync.part_to_listing(part);
+
+        // One call removes at most a slice of starts, so the range may need several.
         let mut next = Some(from);
         while let Some(from) = next {
-            next = self
-                .apply_listing(step, from, to, &listing)
-                .to
-                .checked_add(1)
-                .filter(|next| *next <= to);
+            let applied = self.apply_listing(step, from, to, &listing);
+            next = applied.to.checked_add(1).filter(|next| *next <= to);
         }
 
         if last {
@@ -314,8 +299,9 @@ impl Hub {
     /// A digest of the state that a save would write, except for the token counter.
     #[must_use]
     pub fn saved_print(&self) -> u64 {
-        let lineage = u64::from(self.site.quorum().known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.site.registry.digest(true)
+        let lineage = u64::from(self.site.quorum().known().lineage).wrapping_mul(LINEAGE_MULTIPLIER);
+        let with_metadata = true;
+        self.site.registry.digest(with_metadata)
             ^ self.site.registry.context().digest()
             ^ self.site.presence().incarnations().digest()
             ^ lineage

@@ -10,7 +10,7 @@ use crate::coordinator::Hub;
 use crate::driver::{CallKey, ExitReason};
 use crate::id::{ChildId, Member};
 use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
-use crate::registry::{Dot, Key, Lookup, Row};
+use crate::registry::{Dot, Key, Lookup};
 use crate::request::StartOptions;
 use crate::requests::finishing::FinishingInstances;
 use crate::requests::{Caller, RequestNumber, SliceKind};
@@ -57,10 +57,10 @@ impl Hub {
         self.deprioritize_lone_starts(step.now, origin);
         let specs = self.requests.take_specs(number, most, self.site.config().send_window());
         let count = specs.len();
-
         for spec in specs {
             self.issue_start(step, number, origin, spec);
         }
+
         self.requests.finish_start_slice(step, number);
         count
     }
@@ -79,8 +79,8 @@ impl Hub {
         }
 
         let spec = Arc::new(spec);
-        let by = self.site.me.node.clone();
-        let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
+        let assignment =
+            nodes.map(|nodes| Assignment { version: 0, by: self.site.me.node.clone(), nodes, is_preference: false });
         self.site.sync.repeat_stops(&self.site.registry, &mut self.outbox, &key);
 
         if let Some(assignment) = assignment {
@@ -165,7 +165,8 @@ impl Hub {
             return Some(self.site.me.clone());
         }
 
-        let (node, seat) = self.site.view.members().get_key_value(self.site.view.home(key.hash)?)?;
+        let home = self.site.view.home(key.hash)?;
+        let (node, seat) = self.site.view.members().get_key_value(home)?;
         (seat.phase == Phase::Ready).then(|| Member { node: node.clone(), boot: seat.boot })
     }
 
@@ -253,10 +254,13 @@ impl Hub {
 
     pub(super) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
         let Some(key) = self.site.supervisor.key_of(sequence) else { return };
-        let mine = self.site.registry.own_row(&key);
-        let finishes =
-            |row: &&Row| row.state == RowState::Running && is_final_exit(&self.site, &key, row.dot(), reason);
-        let Some(pid) = mine.filter(finishes).map(|row| self.site.registry.pid(row)) else { return };
+        let Some(row) = self.site.registry.own_row(&key) else { return };
+        let finishes = row.state == RowState::Running && is_final_exit(&self.site, &key, row.dot(), reason);
+        if !finishes {
+            return;
+        }
+
+        let pid = self.site.registry.pid(row);
         if self.site.finishing.begin(step.now, sequence, pid) {
             self.emit_registry_changed(step, &key.id);
             FinishingInstances::announce_to_callers(step, &self.site, &self.calls, WireGone { id: key.id, sequence });
@@ -276,8 +280,7 @@ impl Hub {
     fn deprioritize_lone_starts(&mut self, now: Time, origin: u16) {
         let Some(counter) = self.site.presence().lone_counter(now) else { return };
         // Record the skipped counters as seen, so that the causal context has no gaps on any node.
-        self.site
-            .registry
-            .record_seen_upto(origin, self.site.sync.skip_counters_to(counter));
+        let skipped = self.site.sync.skip_counters_to(counter);
+        self.site.registry.record_seen_upto(origin, skipped);
     }
 }

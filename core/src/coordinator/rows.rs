@@ -31,6 +31,15 @@ enum RowChange {
     StillNotServing,
 }
 
+/// How this node knows that a row is gone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowEnd {
+    /// The row's member has removed or replaced the row.
+    Confirmed,
+    /// The row's member has left the view, so the instance may still run.
+    MemberLost,
+}
+
 impl RowChange {
     fn between(before: Option<&Row>, was_hidden: bool, row: &Row, is_flagged_restart: bool) -> Self {
         let serving = before.filter(|before| before.state == RowState::Running);
@@ -86,7 +95,7 @@ impl Hub {
 
         let change = RowChange::between(before.as_ref(), hidden, &row, restarted);
         if let Some(replaced) = before.filter(|before| before.sequence != row.sequence) {
-            self.claim_gone(step, &key, &replaced, true);
+            self.claim_gone(step, &key, &replaced, RowEnd::Confirmed);
         }
 
         if !matches!(change, RowChange::KeepsServing { .. }) {
@@ -168,7 +177,7 @@ impl Hub {
         for host in hosts {
             if let Some(row) = self.site.registry.take_row(key, host, sequence) {
                 self.migrations.receiver_gone(&self.site.registry, key, &member, &row);
-                self.claim_gone(step, key, &row, true);
+                self.claim_gone(step, key, &row, RowEnd::Confirmed);
             }
         }
         step.queue_reconcile(key);
@@ -205,7 +214,8 @@ impl Hub {
                 .get(&member.node)
                 .is_some_and(|peer| peer.channel.inbound().has_complete_listing());
 
-        self.claim_gone(step, key, row, confirmed);
+        let end = if confirmed { RowEnd::Confirmed } else { RowEnd::MemberLost };
+        self.claim_gone(step, key, row, end);
         if !has_ended && self.site.quorum().is_leased() {
             self.site.membership.note_possibly_running(key);
             self.migrations.note_lost_claim(&self.site, key, row);
@@ -213,10 +223,10 @@ impl Hub {
         step.queue_reconcile(key);
     }
 
-    /// Handles the end of another member's row: either the member removed it (`confirmed`), or the member was lost.
-    fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
-        self.report_row_removed(step, key, row, confirmed);
-        if confirmed {
+    /// Handles the end of another member's row.
+    fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, end: RowEnd) {
+        self.report_row_removed(step, key, row, end);
+        if end == RowEnd::Confirmed {
             let member = self.site.registry.host(row.host).member.clone();
             self.placement.claim_removed(key, &member.node, row.sequence);
             self.migrations.source_gone(step, &self.site, key, &member, row);
@@ -224,13 +234,14 @@ impl Hub {
     }
 
     /// Reports the removal of a row to hooks and to waiting stop requests.
-    pub(super) fn report_row_removed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
+    pub(super) fn report_row_removed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, end: RowEnd) {
         if row.state == RowState::Running {
             let pid = self.site.registry.pid(row);
             self.emit_registry_changed(step, &key.id);
             step.emit_hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
 
+        let confirmed = end == RowEnd::Confirmed;
         self.site.finishing.forget_instance(&self.site.registry, row);
         self.monitors.row_ended(step.now, &self.site.registry, row);
         self.watches.row_removed(step.now, &self.site, key, row, confirmed);

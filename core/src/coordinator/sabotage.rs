@@ -10,6 +10,15 @@ use crate::id::Member;
 use crate::protocol::HubMessage;
 use crate::step::Step;
 
+/// How many needless broadcasts `Chatter` sends on each tick.
+const CHATTER_BROADCASTS: usize = 32;
+
+/// How many needless effects `Shout` emits on each tick.
+const SHOUT_EFFECTS: usize = 64 * limits::SLICE;
+
+/// `Unrest` stops an instance once the hub has been settled for more anti-entropy rounds than this.
+const UNREST_ROUNDS: u32 = 40;
+
 impl Hub {
     /// Injects `AcceptOldBoot`: applies batches of changes from a member's previous incarnation, and replays that
     /// incarnation's last instance records after the restart. Returns whether the message is consumed.
@@ -24,13 +33,11 @@ impl Hub {
         }
 
         let known = peer.channel.inbound().current_host.is_some();
-        if let Some((_, late)) = self
-            .defects
-            .batches_to_replay
-            .get(&from.node)
-            .filter(|(boot, _)| known && *boot != from.boot)
-            .cloned()
+        if let Some((boot, late)) = self.defects.batches_to_replay.get(&from.node)
+            && known
+            && *boot != from.boot
         {
+            let late = late.clone();
             self.defects.batches_to_replay.remove(&from.node);
             self.apply_batch(step, &from.node, &late);
         }
@@ -48,7 +55,7 @@ impl Hub {
     pub(super) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
         if sabotaged!(self, Chatter) {
             let memory = HubMessage::Memory(self.site.quorum().wire_memory(step.now));
-            for _ in 0..32 {
+            for _ in 0..CHATTER_BROADCASTS {
                 self.site.send_to_all(step, &memory);
             }
         }
@@ -62,7 +69,7 @@ impl Hub {
         if sabotaged!(self, Shout)
             && let Some(id) = self.local().next().map(|(id, _)| id.clone())
         {
-            for _ in 0..64 * limits::SLICE {
+            for _ in 0..SHOUT_EFFECTS {
                 self.emit_registry_changed(step, &id);
             }
         }
@@ -91,7 +98,7 @@ impl Hub {
             .next()
             .map(|(sequence, local)| (sequence, local.key.clone()));
 
-        if self.defects.settled_rounds > 40
+        if self.defects.settled_rounds > UNREST_ROUNDS
             && let Some((sequence, key)) = first
         {
             self.defects.settled_rounds = 0;

@@ -25,17 +25,14 @@ impl Hub {
     ) -> Result<(), Vec<Difference>> {
         let shared_rule = self.site.shares_quorum_rule(from);
         let Some(offer) = self.site.membership.record_settings(from, hello, delivery) else {
-            return self
-                .site
-                .peers
-                .get(from)
-                .and_then(Peer::mismatched_settings)
-                .cloned()
-                .map_or(Ok(()), Err);
+            let differences = self.site.peers.get(from).and_then(Peer::mismatched_settings);
+            return differences.cloned().map_or(Ok(()), Err);
         };
+
         // Pass an empty `WireMemory`, so that the quorum's memory keeps its epoch. A new epoch would reset the memory
         // of a cluster that this node meets later.
-        self.switch_settings(step, self.site.settings().count_votes(&self.site), Some(&WireMemory::default()));
+        let voted = self.site.settings().count_votes(&self.site);
+        self.switch_settings(step, voted, Some(&WireMemory::default()));
 
         let (switch, differences) = self.site.negotiate_settings(hello, offer);
         self.switch_settings(step, switch, Some(&hello.memory));

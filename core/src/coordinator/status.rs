@@ -43,9 +43,8 @@ impl Hub {
             .presence()
             .readiness(self.site.config(), &self.site, self.site.quorum());
         readiness.map_err(|why| {
-            self.site
-                .disk()
-                .explain_not_ready(why, self.site.quorum().standing() == Standing::Counted)
+            let is_counted = self.site.quorum().standing() == Standing::Counted;
+            self.site.disk().explain_not_ready(why, is_counted)
         })
     }
 
@@ -88,19 +87,15 @@ impl Hub {
     /// Whether this node wishes to leave, and waits because the quorum needs it.
     #[must_use]
     pub fn waits_to_leave(&self) -> bool {
-        self.site.presence().wishes_to_leave()
-            && self
-                .site
-                .presence()
-                .needed_for_quorum(self.site.config(), &self.site, self.site.quorum())
-                .is_some()
+        self.site.presence().wishes_to_leave() && self.needed_for_quorum().is_some()
     }
 
     /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
     pub(crate) fn awaits_turn_to_leave(&self) -> bool {
+        let needs_answers = true;
         self.site
             .presence()
-            .leave_blocker(self.site.config(), &self.site, self.site.quorum(), true)
+            .leave_blocker(self.site.config(), &self.site, self.site.quorum(), needs_answers)
             .is_some()
     }
 

@@ -13,6 +13,7 @@ impl Hub {
         let lasts =
             matches!(act, Steer::Cordon | Steer::Uncordon | Steer::Undrain | Steer::Weight(_) | Steer::Labels(_))
                 || matches!(act, Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. });
+
         let done = match act {
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::DeferMove { sequence, limit } => {
@@ -60,16 +61,26 @@ impl Hub {
             Steer::Weight(weight) => self.set_weight(step, weight),
             Steer::Labels(labels) => self.replace_labels(step, &labels, self.site.disk().offered_labels().clone()),
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
-            Steer::Set { name, value } => self
-                .site
-                .settings()
-                .order_setting(self.site.config(), &self.site, self.site.quorum(), &name, &value)
-                .map(|switch| self.switch_settings(step, switch, None)),
-            Steer::Unset { name } => self
-                .site
-                .settings()
-                .withdraw_order(self.site.config(), &self.site, self.site.quorum(), &name)
-                .map(|switch| self.switch_settings(step, switch, None)),
+            Steer::Set { name, value } => {
+                let settings = self.site.settings();
+                match settings.order_setting(self.site.config(), &self.site, self.site.quorum(), &name, &value) {
+                    Ok(switch) => {
+                        self.switch_settings(step, switch, None);
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                }
+            }
+            Steer::Unset { name } => {
+                let settings = self.site.settings();
+                match settings.withdraw_order(self.site.config(), &self.site, self.site.quorum(), &name) {
+                    Ok(switch) => {
+                        self.switch_settings(step, switch, None);
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                }
+            }
             Steer::Forget { node } => {
                 let forgotten = self.site.membership.forget_name(&node);
                 if forgotten.is_ok() {
@@ -149,10 +160,8 @@ impl Hub {
 
     /// Advances a few operator moves, and answers those that have finished.
     pub(super) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        for dot in self
-            .placement
-            .moves_to_check(is_only_a_tick, self.site.config().full_scan_limit())
-        {
+        let most = self.site.config().full_scan_limit();
+        for dot in self.placement.moves_to_check(is_only_a_tick, most) {
             if let Some((key, nodes)) = self.placement.pin_when_probed(step, &self.site, dot)
                 && let Some(pin) = self.pin_child(step, &key, nodes)
             {

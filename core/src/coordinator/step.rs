@@ -61,6 +61,7 @@ impl Hub {
     ) -> StepScope {
         let step = &mut Step::new(self.site.config().id.clone(), now, effects);
         let effects_before = step.fx.len();
+
         // The lease may have run out since the last step, so lock before an input reaches or starts an instance.
         self.update_membership(step, Membership::review_quorum);
 
@@ -71,7 +72,6 @@ impl Hub {
             let is_call = input.is_call();
             let closes = matches!(input, HubInput::Close);
             self.handle_input(step, input);
-
             if closes {
                 return StepScope::Whole;
             }
@@ -130,11 +130,9 @@ impl Hub {
     fn advance_membership(&mut self, step: &mut Step<'_>) {
         self.stop_locked_instances(step);
         self.join(step);
-        if self
-            .site
-            .presence()
-            .may_resume_leave(&self.site.peers, self.site.quorum(), &self.outbox)
-        {
+
+        let presence = self.site.presence();
+        if presence.may_resume_leave(&self.site.peers, self.site.quorum(), &self.outbox) {
             self.update_membership(step, Membership::leave);
         }
 
@@ -170,7 +168,8 @@ impl Hub {
 
     fn answer_callers(&mut self, step: &mut Step<'_>, inputs: InputKinds) {
         self.answer_requests(step);
-        self.advance_moves(step, !inputs.has_non_tick);
+        let is_only_a_tick = !inputs.has_non_tick;
+        self.advance_moves(step, is_only_a_tick);
 
         // An answer can roll a failed start back, and the reply to that request then waits for the children's
         // reconciliation.

@@ -6,7 +6,7 @@ use crate::peers::Peers;
 use crate::site::Site;
 use crate::step::Step;
 use crate::sync::outbox::Outbox;
-use crate::sync::{Channel, StreamedState, Synchronizer};
+use crate::sync::{StreamedState, Synchronizer};
 use crate::work::Job;
 
 impl Hub {
@@ -62,17 +62,15 @@ impl Hub {
 
     /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
     pub(super) fn retransmit(&mut self, step: &mut Step<'_>, node: &NodeId) {
-        if self
-            .site
-            .membership
-            .peers_mut()
-            .channel_mut(node)
-            .is_some_and(|channel| !channel.resend_oldest(step))
-        {
+        let Some(channel) = self.site.membership.peers_mut().channel_mut(node) else { return };
+        let is_stuck = !channel.resend_oldest(step);
+        if is_stuck {
             self.begin_stream(step, node, 0);
         }
     }
 
+    /// Handles the acknowledgement of the batch at `position`, which the member sent with its own stream at
+    /// `sender_position`. Each is an epoch and a batch number.
     pub(super) fn receive_batch_ack(
         &mut self,
         step: &mut Step<'_>,
@@ -97,19 +95,15 @@ impl Hub {
     /// Passes a member's acknowledgements on to the requests and placement orders that wait for them. An
     /// acknowledgement counts only once this node has applied all changes that the member sent before it.
     pub(super) fn propagate_acks(&mut self, from: &NodeId) {
-        if let Some((before, acked)) = self
-            .site
-            .membership
-            .peers_mut()
-            .channel_mut(from)
-            .and_then(Channel::settle_acks)
-        {
-            self.requests.wake_acked(before, acked);
-            self.site.membership.note_acked(from, acked);
-            let freed = self.placement.drop_acked_withdrawals(from, acked);
-            self.work
-                .add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
-        }
+        let Some(channel) = self.site.membership.peers_mut().channel_mut(from) else { return };
+        let Some((before, acked)) = channel.settle_acks() else { return };
+
+        self.requests.wake_acked(before, acked);
+        self.site.membership.note_acked(from, acked);
+
+        let freed = self.placement.drop_acked_withdrawals(from, acked);
+        self.work
+            .add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
     }
 
     /// Sends the changes and acknowledgements that are due.

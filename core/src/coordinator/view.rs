@@ -15,10 +15,9 @@ impl Hub {
             self.site.sync.pulls_mut().recheck_newly_met(&self.site.membership.view);
         }
 
-        if is_marked
-            && !self.site.presence().may_have_cofounder(&self.site.peers)
-            && self.update_membership(step, Membership::confirms_view)
-        {
+        let may_confirm = is_marked && !self.site.presence().may_have_cofounder(&self.site.peers);
+        let is_confirmed = may_confirm && self.update_membership(step, Membership::confirms_view);
+        if is_confirmed {
             self.requests.wake_unacked();
             let children = self.site.registry.children_summary(self.site.config().full_scan_limit());
             let ranges = self.site.membership.complete_view(&children);
@@ -34,6 +33,7 @@ impl Hub {
         }
 
         self.site.sync.pulls_mut().clear_newly_met(&self.site.membership.view);
+
         if self.site.view.is_complete()
             && self.work.is_done()
             && self.site.view.is_redistributing()
