@@ -19,7 +19,8 @@
 //!
 //! // The boot must grow with each restart of the node. 7 seeds its random choices.
 //! let mut node = Node::new(NodeConfig::new(NodeId::new("n1")?, "127.0.0.1:7401"), Boot(1), 7)?;
-//! let (hub, child) = (HubId::new("jobs")?, ChildId::new("c1")?);
+//! let hub = HubId::new("jobs")?;
+//! let child = ChildId::new("c1")?;
 //! let children = vec![ChildSpec::new(child.clone(), Kind::new("counter")?, Vec::new())];
 //! let start = Request::Start { hub: hub.clone(), children, options: StartOptions::default() };
 //! let mut inputs = VecDeque::from([
@@ -27,7 +28,9 @@
 //!     Input::Request { id: RequestId(2), request: start },
 //! ]);
 //!
-//! let (mut now, mut effects, mut answered) = (Time::ZERO, Effects::new(), false);
+//! let mut now = Time::ZERO;
+//! let mut effects = Effects::new();
+//! let mut answered = false;
 //! while !answered {
 //!     // A real driver waits for an input or the timeout. This one skips ahead.
 //!     let input = inputs.pop_front().unwrap_or_else(|| {

@@ -67,8 +67,8 @@ pub struct Node {
     hubs: SmallMap<HubId, Hub>,
     /// The highest boot that a peer has reported for another incarnation of this node.
     earlier_boot: Option<Boot>,
-    /// The latest boots that this process has used. A peer that reports one of them refers to this process, and not to
-    /// another incarnation.
+    /// The latest boots that this process has used, newest first. A peer that reports one of them refers to this
+    /// process, and not to another incarnation.
     own_boots: [Boot; 3],
     /// The storage that the driver has announced for the hub that it opens next.
     next_hub_disk: Option<(HubId, Disk)>,
@@ -236,12 +236,10 @@ impl Node {
         }
 
         let now = self.now;
-        for hub in self
-            .hubs
-            .values_mut()
-            .filter(|hub| hub.next_timeout().is_some_and(|at| at <= now))
-        {
-            hub.step(now, HubInput::Tick, effects);
+        for hub in self.hubs.values_mut() {
+            if hub.next_timeout().is_some_and(|at| at <= now) {
+                hub.step(now, HubInput::Tick, effects);
+            }
         }
     }
 
@@ -314,9 +312,8 @@ impl Node {
             }
             Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
             Request::TryLeave { hub, deadline, guards_last_copies } => {
-                return self
-                    .leave_attempts
-                    .push(LeaveAttempt::new(id, hub, self.now, deadline, guards_last_copies));
+                let attempt = LeaveAttempt::new(id, hub, self.now, deadline, guards_last_copies);
+                return self.leave_attempts.push(attempt);
             }
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
@@ -347,7 +344,8 @@ impl Node {
 
         let hub = hub.clone();
         if let Request::Steer { act: Steer::Forget { node }, .. } = &request
-            && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.detector.absent_incarnation(node))
+            && let Some(hub) = self.hubs.get_mut(&hub)
+            && let Some(member) = self.detector.absent_incarnation(node)
         {
             hub.membership_mut().record_absent_member(&member);
         }
@@ -381,7 +379,6 @@ impl Node {
             let problem = "this node has left that hub: restart the node, or choose another name";
             return Err(ConfigError::new("id", id, problem));
         }
-
         if self.leaving.is_some() {
             return Err(ConfigError::new("id", id, "this node is leaving the cluster: restart it"));
         }
@@ -404,7 +401,7 @@ impl Node {
 
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.set_options(options);
-        for boot in self.earlier_boot {
+        if let Some(boot) = self.earlier_boot {
             hub.membership_mut().note_own_past_boot(boot);
         }
 
@@ -421,11 +418,15 @@ impl Node {
     /// Removes from the member list the nodes that an operator has asked the hubs to forget, and stops dialling them.
     fn hide_forgotten(&mut self, effects: &mut Effects) {
         let digest = forget::digest_known_names(self.hubs.values().map(Hub::presence));
-        if self.known_names_digest.replace(digest) != Some(digest)
-            && self
-                .detector
-                .hide_forgotten(|member| forget::is_forgotten(self.hubs.values().map(Hub::presence), member))
-        {
+        if self.known_names_digest == Some(digest) {
+            return;
+        }
+        self.known_names_digest = Some(digest);
+
+        let has_hidden = self
+            .detector
+            .hide_forgotten(|member| forget::is_forgotten(self.hubs.values().map(Hub::presence), member));
+        if has_hidden {
             effects.push(Effect::ViewChanged { hub: None });
         }
     }
@@ -433,11 +434,10 @@ impl Node {
     fn hub_message(&mut self, hub: HubId, message: HubInput, effects: &mut Effects) {
         if self.detector.is_checking_boot() {
             // The hub must not conclude from the silence that it is alone.
-            return self
-                .hubs
-                .get_mut(&hub)
-                .into_iter()
-                .for_each(|hub| hub.membership_mut().extend_search(self.now));
+            if let Some(hub) = self.hubs.get_mut(&hub) {
+                hub.membership_mut().extend_search(self.now);
+            }
+            return;
         }
 
         if self.hubs.contains_key(&hub) {
@@ -458,9 +458,9 @@ impl Node {
         }
     }
 
-    fn step_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
+    fn step_hubs(&mut self, inputs: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
-            hub.step_all(self.now, known.iter().cloned(), effects);
+            hub.step_all(self.now, inputs.iter().cloned(), effects);
             hub.membership_mut().note_links(|member| self.detector.has_link(member));
         }
     }
@@ -468,14 +468,20 @@ impl Node {
     fn with_detector(&mut self, effects: &mut Effects, act: impl FnOnce(&mut FailureDetector, Time, &mut Vec<Fact>)) {
         let mut facts = Vec::new();
         act(&mut self.detector, self.now, &mut facts);
-        self.known_names_digest = self.known_names_digest.filter(|_| !facts.contains(&Fact::MembersChanged));
+        if self.known_names_digest.is_some() && facts.contains(&Fact::MembersChanged) {
+            self.known_names_digest = None;
+        }
 
-        let known: Vec<HubInput> = facts
-            .into_iter()
-            .filter_map(|fact| self.apply_detector_fact(fact, effects))
-            .collect();
-        if !known.is_empty() {
-            self.step_hubs(&known, effects);
+        // Collect the inputs, so that each hub handles them in one step: see `Hub::step_all`.
+        let mut inputs = Vec::new();
+        for fact in facts {
+            if let Some(input) = self.apply_detector_fact(fact, effects) {
+                inputs.push(input);
+            }
+        }
+
+        if !inputs.is_empty() {
+            self.step_hubs(&inputs, effects);
         }
     }
 
@@ -532,15 +538,12 @@ impl Node {
     /// hub's view, readiness or lease.
     #[must_use]
     pub fn call_timeout(&self) -> Option<Time> {
-        let earliest = || {
-            self.hubs
-                .values()
-                .filter_map(Hub::next_call_timeout)
-                .min()
-                .unwrap_or(Time(u64::MAX))
-        };
+        if !self.last_step_was_call {
+            return None;
+        }
 
-        self.last_step_was_call.then(earliest)
+        let earliest = self.hubs.values().filter_map(Hub::next_call_timeout).min();
+        Some(earliest.unwrap_or(Time(u64::MAX)))
     }
 
     /// This node in its current incarnation.
@@ -560,7 +563,8 @@ impl Node {
     /// forgotten node that returns with an earlier clock can join only if the handshake reports its last boot.
     #[must_use]
     pub fn handshake_members(&self) -> Vec<MemberInfo> {
-        self.detector.list_members(true)
+        let with_forgotten = true;
+        self.detector.list_members(with_forgotten)
     }
 
     /// The highest boot that this node knows for `node`. The handshake sends this number to `node` in its hello.

@@ -97,11 +97,15 @@ pub struct Overdue {
 impl fmt::Display for Overdue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`Effect::{:?}`", self.effect)?;
-        self.instance
-            .iter()
-            .try_for_each(|(id, sequence)| write!(f, " for instance {sequence} of child `{id}`"))?;
-        self.hub.iter().try_for_each(|hub| write!(f, " in hub `{hub}`"))?;
-        self.addr.iter().try_for_each(|addr| write!(f, " to {addr:?}"))?;
+        if let Some((id, sequence)) = &self.instance {
+            write!(f, " for instance {sequence} of child `{id}`")?;
+        }
+        if let Some(hub) = &self.hub {
+            write!(f, " in hub `{hub}`")?;
+        }
+        if let Some(addr) = &self.addr {
+            write!(f, " to {addr:?}")?;
+        }
         write!(f, " still awaits {}", self.effect.expected_answer())
     }
 }
@@ -129,6 +133,13 @@ enum PendingEvidence {
     Confirmed(u64),
 }
 
+/// The limits of a hub's handlers: see [`Input::HandlerLimits`].
+#[derive(Clone, Copy, Debug, Default)]
+struct HandlerTimeouts {
+    starts: Duration,
+    moves: Duration,
+}
+
 /// The effects that the driver may not have answered yet.
 #[derive(Debug, Default)]
 pub(crate) struct EffectTracker {
@@ -142,7 +153,7 @@ pub(crate) struct EffectTracker {
     /// How many effects of each kind have been late. Only the first, second, fourth and so on are logged.
     late_counts: SmallMap<Awaited, u64>,
     /// The limits of each hub's handlers, before starts and before moves.
-    handler_timeouts: SmallMap<HubId, (Duration, Duration)>,
+    handler_timeouts: SmallMap<HubId, HandlerTimeouts>,
     next_sample_at: Time,
 }
 
@@ -213,7 +224,8 @@ impl EffectTracker {
             ) => (Awaited::Dial, Subject::Addr(addr.clone())),
             Input::Load { hub, .. } => (Awaited::SampleLoad, Subject::Hub(hub.clone())),
             Input::HandlerLimits { hub, starts, moves } => {
-                self.handler_timeouts.insert(hub.clone(), (*starts, *moves));
+                self.handler_timeouts
+                    .insert(hub.clone(), HandlerTimeouts { starts: *starts, moves: *moves });
                 return;
             }
             Input::Child { hub, sequence, event } => {
@@ -238,7 +250,7 @@ impl EffectTracker {
     pub(crate) fn step(&mut self, now: Time, effects: &[Effect], hubs: &mut Hubs) {
         // Check first: the step in which a snapshot times out also cancels that snapshot.
         self.check(now, CHECKS_PER_STEP + effects.len(), hubs);
-        for effect in effects.iter() {
+        for effect in effects {
             self.record(now, effect);
         }
         self.check_stops(now, CHECKS_PER_STEP + effects.len(), hubs);
@@ -258,7 +270,7 @@ impl EffectTracker {
             }
             Effect::Serve { hub, sequence, .. } => {
                 let key = (Awaited::TakeState, of(hub, *sequence));
-                for (sign, _) in self.late.get_mut(&key) {
+                if let Some((sign, _)) = self.late.get_mut(&key) {
                     *sign = PendingEvidence::Cancelled(now + LONG_TIMEOUT);
                 }
                 return self.cancel(&key);
@@ -268,14 +280,16 @@ impl EffectTracker {
                 return;
             }
             Effect::BeforeMove { hub, instances, .. } => {
-                let due = now + limits(hub).1;
-                let keys = instances.iter().map(|(_, sequence)| (Awaited::BeforeMove, of(hub, *sequence)));
-                return keys.for_each(|key| self.begin_wait(key, due, PendingEvidence::None));
+                let due = now + limits(hub).moves;
+                for (_, sequence) in instances.iter() {
+                    self.begin_wait((Awaited::BeforeMove, of(hub, *sequence)), due, PendingEvidence::None);
+                }
+                return;
             }
             Effect::Dial { addr } => ((Awaited::Dial, Subject::Addr(addr.clone())), now + LONG_TIMEOUT),
             Effect::SampleLoad { hub } => ((Awaited::SampleLoad, Subject::Hub(hub.clone())), now + SHORT_TIMEOUT),
             Effect::Alter { hub, pid, .. } => {
-                ((Awaited::Alter, of(hub, pid.sequence)), now + SHORT_TIMEOUT + limits(hub).0)
+                ((Awaited::Alter, of(hub, pid.sequence)), now + SHORT_TIMEOUT + limits(hub).starts)
             }
             Effect::TakeState { hub, sequence, deadline, .. } => {
                 ((Awaited::TakeState, of(hub, *sequence)), now + *deadline)
@@ -346,12 +360,17 @@ impl EffectTracker {
         invariant!(self.deadlines.len() == self.waits.len(), "each wait has one deadline");
         for _ in 0..budget {
             let is_due = self.deadlines.first().is_some_and(|(due, _)| *due <= now);
-            let Some((_, key)) = is_due.then(|| self.deadlines.pop_first()).flatten() else { return };
+            if !is_due {
+                return;
+            }
+
+            let Some((_, key)) = self.deadlines.pop_first() else { return };
             let Some((_, sign)) = self.waits.remove(&key) else { continue };
             let Some(overdue) = describe_unanswered(hubs, &key, &sign) else { continue };
 
-            if let (Awaited::Persist, Some(hub)) =
-                (overdue.effect, overdue.hub.as_ref().and_then(|id| hubs.get_mut(id)))
+            if overdue.effect == Awaited::Persist
+                && let Some(id) = &overdue.hub
+                && let Some(hub) = hubs.get_mut(id)
             {
                 hub.membership_mut().note_overdue_write();
             }

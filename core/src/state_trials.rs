@@ -140,7 +140,9 @@ impl StateTrials {
         }
 
         let is_late = now.since(*self.began_at.get_or_insert(now)) >= MAX_WAIT;
-        if let Some(from) = self.scan_from.take().filter(|_| !is_late) {
+        // Take the cursor in any case, so that a late scan ends.
+        let scan_from = self.scan_from.take();
+        if !is_late && let Some(from) = scan_from {
             for (at, (key, record)) in site.registry.range(&from, u64::MAX).take(SCAN_SLICE).enumerate() {
                 if let Some(trials) = record.winner().and_then(|start| self.kinds.get_mut(&start.spec.kind))
                     && trials.awaited.len() < SAMPLE_SIZE

@@ -32,9 +32,10 @@ pub(crate) struct Step<'a> {
     pub(crate) starting: Vec<Effect>,
     /// Children of this node that have ended so that another node can start them.
     pub(crate) moved: Vec<(NodeId, ChildId)>,
-    /// Children that this step stops for a move. `move_hook_index` is the index in the effects at which their hooks are
-    /// inserted, and the topology change that those hooks report.
+    /// Children that this step stops for a move.
     pub(crate) stopping_for_move: Vec<(NodeId, ChildId)>,
+    /// The index in the effects at which the hooks of `stopping_for_move` are inserted, and the topology change that
+    /// those hooks report.
     pub(crate) move_hook_index: (usize, Option<TopologyChange>),
     /// Children whose state has been handed over to a copy on another node.
     pub(crate) handed_over: Vec<(NodeId, ChildId)>,
@@ -133,7 +134,8 @@ impl<'a> Step<'a> {
     }
 
     pub(crate) fn next_dirty(&mut self) -> Option<Key> {
-        core::mem::replace(&mut self.first_dirty, self.more_dirty.pop_front())
+        let second = self.more_dirty.pop_front();
+        core::mem::replace(&mut self.first_dirty, second)
     }
 
     /// Answers an operator's request.

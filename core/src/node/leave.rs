@@ -66,7 +66,7 @@ impl Node {
         closing.callers.push(caller);
         closing.deadline = closing.deadline.min(deadline);
 
-        for hub in self.hubs.get_mut(&hub) {
+        if let Some(hub) = self.hubs.get_mut(&hub) {
             hub.end_successor_wait(Time(u64::MAX));
         }
         self.hub_input(&hub, HubInput::Leave, effects);
@@ -97,7 +97,7 @@ impl Node {
             }
 
             for id in guarded {
-                for hub in self.hubs.get_mut(&id) {
+                if let Some(hub) = self.hubs.get_mut(&id) {
                     hub.await_successors(until);
                 }
             }
@@ -167,7 +167,9 @@ impl Node {
                 effects.push(Effect::Reply { id, reply: Reply::Left(left) });
             }
 
-            if !mem::replace(&mut leaving.is_finished, true) {
+            if !leaving.is_finished {
+                leaving.is_finished = true;
+
                 let mut has_closed = false;
                 for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.is_leaving_locked_hub()) {
                     hub.step(self.now, HubInput::Close, effects);
@@ -177,15 +179,14 @@ impl Node {
                 let begin = effects.len();
                 self.with_detector(effects, |detector, now, facts| detector.leave(now, facts));
 
-                let sends = effects.iter_mut_from(begin).filter_map(|effect| match effect {
-                    Effect::Send { lane, .. } if has_closed => Some(lane),
-                    _ => None,
-                });
-
                 // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the
                 // messages that the hubs sent as they closed.
-                for lane in sends {
-                    *lane = Lane::Bulk;
+                if has_closed {
+                    for effect in effects.iter_mut_from(begin) {
+                        if let Effect::Send { lane, .. } = effect {
+                            *lane = Lane::Bulk;
+                        }
+                    }
                 }
             }
         }

@@ -23,10 +23,14 @@ impl Node {
         is_last: bool,
         effects: &mut Effects,
     ) {
-        let mut whole = self.partial_messages.remove(&from).filter(|_| offset > 0).unwrap_or_default();
+        // A first part discards the remains of an earlier message.
+        let earlier = self.partial_messages.remove(&from);
+        let mut whole = earlier.filter(|_| offset > 0).unwrap_or_default();
+
         // If an earlier part is missing or the link is gone, drop the message. It is then lost like any other message
         // that a link drops.
-        if u32::try_from(whole.len()) != Ok(offset) || !self.detector.has_link(&from) {
+        let is_next_part = u32::try_from(whole.len()) == Ok(offset);
+        if !is_next_part || !self.detector.has_link(&from) {
             return;
         }
 

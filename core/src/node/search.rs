@@ -23,13 +23,13 @@ impl Node {
         match input {
             Input::Search(event) => {
                 self.search_leads.apply_search_report(now, event);
-                for obstacles in self.founding_obstacles.iter_mut() {
+                if let Some(obstacles) = &mut self.founding_obstacles {
                     obstacles.apply_search_report(now, event, is_up);
                 }
             }
             Input::Link(event) => {
                 self.search_leads.apply_link_event(event);
-                for obstacles in self.founding_obstacles.iter_mut() {
+                if let Some(obstacles) = &mut self.founding_obstacles {
                     obstacles.apply_link_event(now, event, is_up);
                 }
             }
