@@ -85,21 +85,22 @@ impl Membership {
     /// Applies the pause, mark, attributes and phase in a peer's batch. Returns whether the peer's phase has advanced.
     pub(crate) fn apply_peer_state(&mut self, update: &mut Update<'_, '_>, from: &NodeId, batch: &Batch) -> bool {
         self.record_token(batch.token);
-        let has_new_pause = batch
-            .pause
-            .as_ref()
-            .is_some_and(|pause| self.apply_pause(update, pause.clone()));
-        let Some(peer) = self.topology.peers.get_mut(from) else { return false };
+        let has_new_pause = match &batch.pause {
+            Some(pause) => self.apply_pause(update, pause.clone()),
+            None => false,
+        };
 
+        let Some(peer) = self.topology.peers.get_mut(from) else { return false };
         if batch.installed.is_some() {
             peer.channel.replace_mark(batch.installed);
         }
-
         let has_new_attributes = batch.attributes.as_ref().is_some_and(|new| peer.update_attributes(new.clone()));
+
         // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
         // gossip. A peer that is already ready in that listing became ready before it knew of this node.
         let knew = batch.snapshot == Snapshot::Not && self.presence.is_known_to(peer);
         let has_advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
+
         if has_new_pause || has_new_attributes || has_advanced {
             self.refresh_view(update);
         } else if batch.installed.is_some() {
@@ -185,9 +186,12 @@ impl Membership {
             self.send_hello(update, &from.node, false);
         }
 
-        let has_majority = 2 * (self.topology.peers.accepted().count() + 1) > self.topology.peers.len() + 1;
+        // Both counts include this node.
+        let on_this_side = self.topology.peers.accepted().count() + 1;
+        let all = self.topology.peers.len() + 1;
+        let has_majority = 2 * on_this_side > all;
         let gives_way = !has_majority && self.presence.incarnations().is_forgotten(&from.node);
-        if let Some(known) = hello.known.as_ref().filter(|_| gives_way) {
+        if gives_way && let Some(known) = &hello.known {
             self.receive_rejection(update, &from.node, known);
         }
     }

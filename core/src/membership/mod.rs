@@ -90,7 +90,7 @@ impl Membership {
         let presence = Presence::new(&me, alone, is_ready, now);
         let pause = restored
             .and_then(|restored| restored.pause.clone())
-            .filter(|pause| pause.version < 1 << 48);
+            .filter(|pause| pause.version < view::PAUSE_VERSION_END);
         let topology = Topology {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
             // A node that is ready at once is the first of its cluster, so it gets seniority 1, the most senior rank.

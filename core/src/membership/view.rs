@@ -15,6 +15,9 @@ use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::view::{ChildSummary, JoinStage, eligible_members};
 
+/// A pause with this version or a higher one is ignored, so that adding one to a version cannot overflow.
+pub(super) const PAUSE_VERSION_END: u64 = 1 << 48;
+
 impl Membership {
     /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
     /// as long as the new view locks or unlocks the hub.
@@ -41,6 +44,7 @@ impl Membership {
         }
 
         self.topology.view.announce_owner_change(update.step, &members);
+
         let lost = self.topology.view.lost_members(&members);
         let is_displaced = |node: &&NodeId| {
             !members.contains_key(*node) && self.topology.peers.get(*node).is_some_and(Peer::takes_part)
@@ -84,10 +88,10 @@ impl Membership {
     }
 
     pub(super) fn note_members(&mut self, update: &mut Update<'_, '_>, lost: &[Member]) {
-        if self
+        let has_changed = self
             .quorum
-            .note_members(update.step, &self.topology, self.presence.incarnations(), lost)
-        {
+            .note_members(update.step, &self.topology, self.presence.incarnations(), lost);
+        if has_changed {
             update.push_fact(Fact::QuorumChanged);
         }
     }
@@ -256,11 +260,12 @@ impl Membership {
     /// hello, unless their marks may still be in transit.
     pub(crate) fn handle_barrier_timeout(&mut self, update: &mut Update<'_, '_>) {
         self.presence.end_founding();
-        if self
+
+        let is_stretched = self
             .topology
             .view
-            .stretch_barrier(update.step.now, &self.config, &self.topology.peers)
-        {
+            .stretch_barrier(update.step.now, &self.config, &self.topology.peers);
+        if is_stretched {
             // The acknowledgements renew the round trips, so that the stretch ends with the load.
             update.outbox.probe(self.topology.phase);
             return;
@@ -290,6 +295,7 @@ impl Membership {
                 spared,
             );
         }
+
         self.refresh_view(update);
     }
 
@@ -297,6 +303,7 @@ impl Membership {
         if self.is_paused() == paused {
             return;
         }
+
         let version = self.pause().as_ref().map_or(0, |pause| pause.version + 1);
         self.apply_pause(update, Pause { version, by: self.topology.me.node.clone(), paused });
         self.refresh_view(update);
@@ -305,7 +312,7 @@ impl Membership {
     /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
     /// once, since its author may fail before it reaches all.
     pub(super) fn apply_pause(&mut self, update: &mut Update<'_, '_>, pause: Pause) -> bool {
-        if pause.version >= 1 << 48 || self.pause.as_ref().is_some_and(|known| *known >= pause) {
+        if pause.version >= PAUSE_VERSION_END || self.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }
 

@@ -52,23 +52,22 @@ impl Header<'_> {
 /// Lets this node's frozen copy or standby handle messages.
 pub(crate) fn emit_serve(step: &mut Step<'_>, registry: &Registry, key: &Key) {
     let Some(row) = registry.own_row(key) else { return };
-    let hub = step.hub.clone();
-    let id = key.id.clone();
-    let token = registry.token(row);
-    step.fx.push(Effect::Serve { hub, id, sequence: row.sequence, token });
+    step.fx.push(Effect::Serve {
+        hub: step.hub.clone(),
+        id: key.id.clone(),
+        sequence: row.sequence,
+        token: registry.token(row),
+    });
 }
 
 /// Ends a standby that its source has aborted. If the standby's token was too old, the replacement needs no back-off:
 /// this node has seen the source's token, and so issues a later one.
 fn end_aborted_standby(site: &Site, key: &Key, header: Header<'_>) -> HandoverAction {
     let source = site.registry.peer_rows(key).find(|row| site.target(row) == header.sender());
-    let is_outdated = site
-        .registry
-        .own_row(key)
-        .zip(source)
-        .is_some_and(|(mine, source)| has_stale_token(mine, source));
-
-    if is_outdated {
+    if let Some(mine) = site.registry.own_row(key)
+        && let Some(source) = source
+        && has_stale_token(mine, source)
+    {
         HandoverAction::Stop(StopReason::NotNeeded)
     } else {
         HandoverAction::Abort
@@ -103,13 +102,8 @@ impl Migrations {
             _ if site.supervisor.get(to).is_none_or(|local| local.key != key) => {}
             HandoverStep::Offer { len, checksum, why } => {
                 let state = StateIdentity::of(&site.with_pid_boot(&header.sender()), checksum, Vec::new());
-                return self.state_offered(
-                    step,
-                    site,
-                    &key,
-                    to,
-                    Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state },
-                );
+                let offer = Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state };
+                return self.state_offered(step, site, &key, to, offer);
             }
             HandoverStep::OfferWithId { len, checksum, why, id, includes }
             | HandoverStep::OfferWhole { len, checksum, why, id, includes, .. } => {
@@ -119,14 +113,8 @@ impl Migrations {
                     clock_offset,
                     included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };
-
-                return self.state_offered(
-                    step,
-                    site,
-                    &key,
-                    to,
-                    Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state },
-                );
+                let offer = Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state };
+                return self.state_offered(step, site, &key, to, offer);
             }
             _ if site.is_ending(to) => {}
             HandoverStep::Chunk { offset, bytes } => {
@@ -226,12 +214,10 @@ impl Migrations {
         if !standby {
             self.add_taker(header.to, Taker::new(key.clone(), false, site.view.serial()));
         }
-
         if let Some(taker) = self.taker_mut(header.to) {
-            taker
-                .transfer
-                .insert(Transfer::new(header.sender(), header.attempt, why, len, checksum, step.now))
-                .state = state;
+            let mut transfer = Transfer::new(header.sender(), header.attempt, why, len, checksum, step.now);
+            transfer.state = state;
+            taker.transfer = Some(transfer);
         }
 
         self.ack_chunks(step, site, key, header)
@@ -288,9 +274,14 @@ impl Migrations {
                     step.fx.push(Effect::Belongings(Box::new(belongings)));
                 }
 
-                let hub = step.hub.clone();
-                let id = key.id.clone();
-                step.fx.push(Effect::GiveState { hub, id, sequence, state, why, deadline });
+                step.fx.push(Effect::GiveState {
+                    hub: step.hub.clone(),
+                    id: key.id.clone(),
+                    sequence,
+                    state,
+                    why,
+                    deadline,
+                });
                 None
             }
             Some(Err(reason)) => self.state_taken(step, site, sequence, Err(reason)),
@@ -335,18 +326,17 @@ impl Migrations {
             StateUse::Handover => (false, site.token_of(&key, &from)),
         };
         let id = state.id;
-        let minted = site.with_pid_boot(&from);
         let given = ReceivedState {
             id,
-            source_instance: minted,
+            source_instance: site.with_pid_boot(&from),
             checksum,
             token,
             result: result.clone(),
             is_merge: merged,
             commit_token: 0,
         };
-
         self.record_received(sequence, given);
+
         if result.is_ok() && site.config().partition == Partition::Divergence {
             invariant!(
                 !merged || self.included_states.get(&sequence).is_none_or(|ids| !ids.contains(&id)),
@@ -432,10 +422,8 @@ impl Migrations {
 
     pub(crate) fn expire_taker(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64) -> Option<HandoverAction> {
         let taker = self.taker(sequence)?;
-        if taker
-            .transfer
-            .as_ref()
-            .is_some_and(|transfer| transfer.stage == TransferStage::Receiving)
+        if let Some(transfer) = &taker.transfer
+            && transfer.stage == TransferStage::Receiving
         {
             // No chunk has arrived in time, so the sender is gone or has given up. Continue with the next queued merge.
             let key = taker.key.clone();
@@ -448,7 +436,11 @@ impl Migrations {
 
     /// Handles a standby whose predecessor is gone: it serves if it has the state, and is stopped otherwise.
     pub(super) fn predecessor_gone(&self, site: &Site, sequence: u64) -> Option<HandoverAction> {
-        let taker = self.taker(sequence).filter(|_| !site.quorum().is_locked())?;
+        let taker = self.taker(sequence)?;
+        if site.quorum().is_locked() {
+            return None;
+        }
+
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
             Some(TransferStage::Delivering(_)) => None,
             Some(stage) if stage.is_accepted() => Some(HandoverAction::Serve),
@@ -495,15 +487,15 @@ impl Migrations {
     }
 
     pub(crate) fn standby_serves(&mut self, key: &Key, sequence: u64) {
+        let inherited = self.end_taker(sequence).and_then(|taker| taker.inherited_state);
+        let is_proven_newest = inherited.is_some_and(|left| left.is_proven_newest);
+
         // Do not add the start to the history if the state was proven to be the newest after a loss of quorum: no
         // absent node has a competing state. Recording all such starts would fill the history after a large outage.
-        if !self
-            .end_taker(sequence)
-            .and_then(|taker| taker.inherited_state)
-            .is_some_and(|left| left.is_proven_newest)
-        {
+        if !is_proven_newest {
             self.note_serving(key, sequence);
         }
+
         self.proof.history.standby_served(sequence);
     }
 

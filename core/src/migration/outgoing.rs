@@ -11,7 +11,7 @@ use crate::driver::{Belongings, Effect, StopReason};
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
 use crate::migration::locked::stop_after_snapshot;
-use crate::migration::send::{merges_by_id, send_step};
+use crate::migration::send::{Transmission, merges_by_id, send_step};
 use crate::migration::{
     HandoverAction, InstanceRef, Migrations, MoveBudget, RETRY_BACKOFF, Sending, Source, Stage, StateIdentity,
     emit_serve,
@@ -120,9 +120,9 @@ impl Migrations {
     /// Asks a copy for its snapshot; its messages wait from now on. `yields` is true if the copy has lost a
     /// conflict with a duplicate, which is to merge its state.
     fn freeze(&mut self, step: &mut Step<'_>, site: &Site, work: &mut Work, key: &Key, sequence: u64, yields: bool) {
-        // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
         let is_held = site.supervisor.is_backing_off(key) && !self.replacing_stale_standby.contains(&sequence);
-        if is_held && !yields || self.taker(sequence).is_some() {
+        // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
+        if (is_held && !yields) || self.taker(sequence).is_some() {
             return;
         }
 
@@ -134,7 +134,9 @@ impl Migrations {
         if site.registry.peer_rows(key).any(merged) {
             return work.await_view(key);
         }
-        if !self.admit_or_queue(site.config(), if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
+
+        let budget = if yields { MoveBudget::Yield } else { MoveBudget::Snapshot };
+        if !self.admit_or_queue(site.config(), budget, key) {
             return;
         }
 
@@ -146,9 +148,8 @@ impl Migrations {
         source.grant_view = site.view.serial();
         self.add_source(sequence, source);
 
-        let hub = step.hub.clone();
-        let id = key.id.clone();
-        step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
+        step.fx
+            .push(Effect::TakeState { hub: step.hub.clone(), id: key.id.clone(), sequence, attempt, deadline });
     }
 
     /// Returns the standby `named` in a grant, if it may receive a state. Aborts it if it may hold an older state of
@@ -170,18 +171,18 @@ impl Migrations {
             return Ok(to);
         }
 
-        if !site.supervisor.is_backing_off(key) {
-            reached!(StandbyAborted);
-            if !is_abandoned {
-                self.replacing_stale_standby.insert(sequence);
-            }
-
-            let attempt = self.next_attempt();
-            send_step(step, key, sequence, attempt, &to, HandoverStep::Abort);
-            return Err(Some(HandoverAction::BackOff));
+        if site.supervisor.is_backing_off(key) {
+            return Err(None);
         }
 
-        Err(None)
+        reached!(StandbyAborted);
+        if !is_abandoned {
+            self.replacing_stale_standby.insert(sequence);
+        }
+
+        let attempt = self.next_attempt();
+        send_step(step, key, sequence, attempt, &to, HandoverStep::Abort);
+        Err(Some(HandoverAction::BackOff))
     }
 
     pub(crate) fn awaits_snapshot(&self, sequence: u64, attempt: u32) -> bool {
@@ -345,6 +346,7 @@ impl Migrations {
         let is_redirected =
             |source: &Source| source.grant_view != site.view.serial() && step.now < source.frozen_since + RETRY_BACKOFF;
         let backs_off = !self.source(sequence).is_some_and(is_redirected);
+
         match receiver_status(site, key, sending) {
             // Check the child again later: the outcome may depend on a membership change that is not applied here yet.
             ReceiverStatus::Pending => work.await_view(key),
@@ -409,7 +411,7 @@ impl Migrations {
     /// state shows whether that instance ever served.
     pub(crate) fn receiver_gone(&mut self, registry: &Registry, key: &Key, from: &Member, row: &Row) {
         let mine = registry.own_row(key).map(|row| row.sequence);
-        for sequence in mine {
+        if let Some(sequence) = mine {
             self.forget_abandoned(sequence, &(from.clone(), row.sequence));
         }
 
@@ -451,11 +453,9 @@ impl Migrations {
         }
 
         // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
-        Some(HandoverAction::Retry(if source.frozen_since + RETRY_BACKOFF <= now {
-            self.count_long_freeze(sequence)
-        } else {
-            RETRY_BACKOFF
-        }))
+        let was_long = source.frozen_since + RETRY_BACKOFF <= now;
+        let back_off = if was_long { self.count_long_freeze(sequence) } else { RETRY_BACKOFF };
+        Some(HandoverAction::Retry(back_off))
     }
 
     /// Ends the move of a frozen copy, and lets it serve.
@@ -485,7 +485,7 @@ impl Migrations {
         let committed = source.is_committed();
 
         if source.stage_deadline.is_none_or(|until| until > now) {
-            self.send_chunks(step, site, sequence, true);
+            self.send_chunks(step, site, sequence, Transmission::Repeat);
             return None;
         }
 
@@ -535,11 +535,15 @@ impl Migrations {
     /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
     /// children, or the view is waiting for old leases to expire (the fence).
     fn extended_deadline(&self, now: Time, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
-        if self.is_queued(key) || site.quorum().is_leased() && !site.view.is_complete() {
+        if self.is_queued(key) || (site.quorum().is_leased() && !site.view.is_complete()) {
             return Some(now + site.move_settings(key).state_ttl);
         }
-        self.source(sequence).filter(|source| !source.has_successor_started)?;
+        if self.source(sequence)?.has_successor_started {
+            return None;
+        }
+
         let owner = site.peers.get(&site.successor(key)?)?;
-        Some(owner.last_start_at() + site.move_settings(key).state_ttl).filter(|until| *until > now)
+        let until = owner.last_start_at() + site.move_settings(key).state_ttl;
+        (until > now).then_some(until)
     }
 }

@@ -11,6 +11,15 @@ use crate::site::Site;
 use crate::step::{Step, truncate_error};
 use crate::wire::version::{STATE_IDS_SINCE, WHOLE_MOVES_SINCE};
 
+/// The messages of a transfer that [`Migrations::send_chunks`] sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Transmission {
+    /// The messages that follow those already sent.
+    Next,
+    /// A retransmission, because an answer is overdue.
+    Repeat,
+}
+
 pub(super) fn send_step(
     step: &mut Step<'_>,
     key: &Key,
@@ -45,34 +54,39 @@ impl Migrations {
 
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
-        let renewed = (why != StateUse::Handover).then(|| self.next_attempt());
+        let renewed = if why == StateUse::Handover { None } else { Some(self.next_attempt()) };
         let source = self.source_mut(sequence)?;
-        let left_behind = (site.protocol_with(&to.0.node) < WHOLE_MOVES_SINCE)
-            .then(|| source.take_belongings())
-            .flatten();
-        source.attempt = renewed.unwrap_or(source.attempt);
+        if let Some(attempt) = renewed {
+            source.attempt = attempt;
+        }
+
+        let takes_belongings = site.protocol_with(&to.0.node) >= WHOLE_MOVES_SINCE;
+        let left_behind = if takes_belongings { None } else { source.take_belongings() };
 
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
 
-        if source.stage == Stage::Kept && !core::mem::replace(&mut source.has_successor_started, true) {
+        if source.stage == Stage::Kept && !source.has_successor_started {
+            source.has_successor_started = true;
             // Restart the timeout: the state may have waited long for the successor's node to have room for the move.
             source.stage_deadline = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
 
         source.is_proven_newest = false;
-        source.sending.insert(Sending::new(to, token, why, step.now)).has_state_id = with_id;
-        self.send_chunks(step, site, sequence, false);
+        let mut sending = Sending::new(to, token, why, step.now);
+        sending.has_state_id = with_id;
+        source.sending = Some(sending);
+        self.send_chunks(step, site, sequence, Transmission::Next);
 
         // Subscribers learn of their gap by themselves.
-        left_behind
-            .filter(|it| !(it.timers.is_empty() && it.watches.is_empty()))
-            .map(|_| HandoverAction::CountBelongings)
+        let has_lost_some = left_behind.is_some_and(|it| !(it.timers.is_empty() && it.watches.is_empty()));
+        has_lost_some.then_some(HandoverAction::CountBelongings)
     }
 
-    pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64, again: bool) {
+    pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64, transmission: Transmission) {
         let now = step.now;
+        let again = transmission == Transmission::Repeat;
         let wait = self.source(sequence).filter(|_| again).map(|source| {
             let kept_for = site.move_settings(&source.key).state_ttl;
             self.resend_interval().min(kept_for / 4).max(RESEND_INTERVAL)
@@ -90,7 +104,10 @@ impl Migrations {
 
         // A busy receiver cannot answer sooner, and a repeated offer would send its chunks twice.
         let lag = site.peers.of(&to.0).map(|peer| peer.channel.lag(now) * 2);
-        if let Some(lag) = lag.filter(|lag| *lag > RESEND_INTERVAL && !parts.is_empty()) {
+        if let Some(lag) = lag
+            && lag > RESEND_INTERVAL
+            && !parts.is_empty()
+        {
             sending.resend_at = sending.resend_at.max(now + lag.min(site.move_settings(&key).state_ttl / 4));
         }
 
@@ -126,7 +143,7 @@ impl Migrations {
             // The receiver has no room yet: keep the state longer.
             source.stage_deadline = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
-        self.send_chunks(step, site, sequence, false);
+        self.send_chunks(step, site, sequence, Transmission::Next);
     }
 
     pub(super) fn receiver_answered(

@@ -53,6 +53,13 @@ pub(crate) struct Grants {
     children_awaiting_grant: BTreeSet<Key>,
 }
 
+/// A pending grant that the home's latest decision does not contain.
+pub(super) struct ContradictedGrant {
+    pub(super) to: NodeId,
+    pub(super) start: Dot,
+    pub(super) is_withdrawn: bool,
+}
+
 impl Grants {
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.received.is_empty() && self.children_awaiting_grant.is_empty()
@@ -83,19 +90,23 @@ impl Grants {
         true
     }
 
-    /// The pending grants that `decision` does not contain: member, start, and whether the grant is already withdrawn.
+    /// The pending grants that `decision` does not contain.
     pub(super) fn contradicted_by(
         &self,
         key: &Key,
         start: Option<Dot>,
         decision: &[Grant],
-    ) -> ShortList<(NodeId, Dot, bool)> {
+    ) -> ShortList<ContradictedGrant> {
         let stands = |one: &PendingGrant| {
             one.withdrawal_op.is_none() && Some(one.start) == start && decision.contains(&one.grant)
         };
         let others = self.pending.get(key).into_iter().flatten().filter(|one| !stands(one));
         others
-            .map(|one| (one.grant.to.clone(), one.start, one.withdrawal_op.is_some()))
+            .map(|one| ContradictedGrant {
+                to: one.grant.to.clone(),
+                start: one.start,
+                is_withdrawn: one.withdrawal_op.is_some(),
+            })
             .collect()
     }
 

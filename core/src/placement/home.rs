@@ -169,10 +169,11 @@ impl Placement {
         decision: &Decision,
     ) -> bool {
         let others = self.grants.contradicted_by(key, decision.start, &decision.grants);
-        for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
-            send_grant(site, outbox, key, *start, member.clone(), None, None);
+        for grant in others.iter().filter(|grant| !grant.is_withdrawn) {
+            // A grant without an action is a withdrawal.
+            send_grant(site, outbox, key, grant.start, grant.to.clone(), None, None);
             reached!(GrantWithdrawn);
-            self.grants.withdraw(key, member, outbox.op());
+            self.grants.withdraw(key, &grant.to, outbox.op());
         }
 
         others.is_empty()
@@ -183,6 +184,7 @@ impl Placement {
         if site.config().redundancy.model() != Model::ActivePassive || !site.may_decide(key) {
             return false;
         }
+
         let decision = self.decision(site, key);
         decision.act_of(&site.me.node) == Some(Act::Promote)
             && self.grants.contradicted_by(key, decision.start, &decision.grants).is_empty()
@@ -213,10 +215,12 @@ impl Placement {
                 claim.started_alone_boot = None;
             }
         }
+
         let targets = targets(&wanted, &claims);
         let policy = site.policy(record);
         let grants = decide_wrongly(site.config(), &claims, &wanted, policy)
             .unwrap_or_else(|| decide(&claims, &targets, policy));
+
         let is_displaced = targets != wanted.owners || !wanted.cordoned.is_empty();
         let is_provisional = is_displaced || targets.len() < wanted.copies || site.lacks_mapping(&subject);
         Decision {
@@ -254,12 +258,12 @@ impl Placement {
 
     /// Whether as many copies of a child serve as it has targets.
     pub(crate) fn has_enough_copies(&self, site: &Site, key: &Key) -> bool {
-        let Some((record, subject)) = site.registry.record(key).and_then(|it| Some((it, it.placement_subject(key)?)))
-        else {
-            return false;
-        };
+        let Some(record) = site.registry.record(key) else { return false };
+        let Some(subject) = record.placement_subject(key) else { return false };
+
         let claims = site.claims(record);
-        claims.iter().filter(|claim| claim.is_current_in(RowState::Running)).count()
-            >= targets(&self.target_inputs(site, &subject, &claims), &claims).len()
+        let serving = claims.iter().filter(|claim| claim.is_current_in(RowState::Running)).count();
+        let wanted = self.target_inputs(site, &subject, &claims);
+        serving >= targets(&wanted, &claims).len()
     }
 }

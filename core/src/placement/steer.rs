@@ -107,7 +107,9 @@ impl Placement {
         let key = Key::new(child);
         let not_found = || SteerError::NotFound(child.clone());
         let record = site.registry.record(&key).ok_or_else(not_found)?;
-        let (start, subject) = record.winner().zip(record.placement_subject(&key)).ok_or_else(not_found)?;
+        let start = record.winner().ok_or_else(not_found)?;
+        let subject = record.placement_subject(&key).ok_or_else(not_found)?;
+
         if !site.view.can_own(&to, &subject) {
             return Err(SteerError::NotAMember(to));
         }
@@ -125,9 +127,9 @@ impl Placement {
             return Err(SteerError::Overloaded(open_requests));
         }
 
-        let dot = start.dot;
-        let stage = Stage::Probing(outbox.probe(site.phase));
-        if let Some(former) = self.moves.pending.insert(PendingMove { caller, key, dot, to, stage, deadline }) {
+        let probe = outbox.probe(site.phase);
+        let moving = PendingMove { caller, key, dot: start.dot, to, stage: Stage::Probing(probe), deadline };
+        if let Some(former) = self.moves.pending.insert(moving) {
             step.answer_operator(former.caller, Err(SteerError::Superseded(child.clone())));
         }
 
@@ -141,7 +143,8 @@ impl Placement {
         match moving.nodes_to_pin(step.now, site) {
             Ok(nodes) => nodes.map(|nodes| (moving.key.clone(), nodes)),
             Err(error) => {
-                step.answer_operator(self.moves.pending.remove(dot)?.caller, Err(error));
+                let failed = self.moves.pending.remove(dot)?;
+                step.answer_operator(failed.caller, Err(error));
                 None
             }
         }
@@ -150,9 +153,8 @@ impl Placement {
     /// Answers an operator's move if it has ended.
     pub(crate) fn answer_move(&mut self, step: &mut Step<'_>, registry: &Registry, dot: Dot) {
         let moves = &mut self.moves.pending;
-        if let Some(end) = moves.get_mut(dot).and_then(|moving| moving.outcome(step.now, registry))
-            && let Some(moving) = moves.remove(dot)
-        {
+        let Some(end) = moves.get_mut(dot).and_then(|moving| moving.outcome(step.now, registry)) else { return };
+        if let Some(moving) = moves.remove(dot) {
             step.answer_operator(moving.caller, end);
         }
     }

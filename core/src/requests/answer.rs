@@ -12,6 +12,9 @@ use crate::site::Site;
 use crate::step::Step;
 use crate::time::Time;
 
+/// The step by which the deadline of an expired request's remainder is extended.
+const REMAINDER_EXTENSION: Duration = Duration::from_secs(1);
+
 impl Requests {
     /// Answers the requests that have completed. Stops early to return a rollback that has starts to remove.
     pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, site: &Site) -> Option<RequestNumber> {
@@ -25,14 +28,14 @@ impl Requests {
                 Some(OpenRequest::Start(start)) if start.is_resolved() => {
                     let rollback = start.on_failure == OnFailure::Rollback && start.has_failed();
                     let recorded = start.reply.is_none() || self.is_replicated(site, start.op);
-                    match (rollback, recorded) {
-                        (true, _) => {
-                            if let Some(undo) = self.roll_back(step.now, site, number) {
-                                return Some(undo);
-                            }
+                    if rollback {
+                        if let Some(undo) = self.roll_back(step.now, site, number) {
+                            return Some(undo);
                         }
-                        (false, true) => self.answer_start(step, site.config(), number),
-                        (false, false) => self.await_ack(number),
+                    } else if recorded {
+                        self.answer_start(step, site.config(), number);
+                    } else {
+                        self.await_ack(number);
                     }
                 }
                 Some(OpenRequest::Stop(stop)) if stop.must_look_again() => match site.is_acked_by_all(stop.op) {
@@ -59,9 +62,13 @@ impl Requests {
         if sabotaged!(site.config(), AnswerAlone) {
             return true;
         }
-        if let Some(needed) = site.quorum().votes_needed().filter(|_| site.quorum().is_leased()) {
+
+        if let Some(needed) = site.quorum().votes_needed()
+            && site.quorum().is_leased()
+        {
             let others = site.view_peers();
             let have = others.filter(|peer| peer.acked_op() >= op).count();
+            // This node has the operation too.
             return have + 1 >= needed as usize;
         }
 
@@ -116,7 +123,6 @@ impl Requests {
                     Phase::Leaving => StartError::Leaving,
                     Phase::Ready => StartError::Overloaded(open),
                 };
-
                 (start.reply, Reply::Start(Err(error)))
             }
             Some(OpenRequest::Stop(stop)) => {
@@ -126,7 +132,6 @@ impl Requests {
                     Phase::Leaving => StopError::Leaving,
                     Phase::Ready => StopError::Overloaded(open),
                 };
-
                 (stop.reply, Reply::Stop(Err(error)))
             }
             None => return,
@@ -162,7 +167,7 @@ impl Requests {
         };
 
         self.deadlines.remove(&(*deadline, number));
-        *deadline = now + Duration::from_secs(1);
+        *deadline = now + REMAINDER_EXTENSION;
         self.deadlines.insert((*deadline, number));
         true
     }

@@ -36,7 +36,8 @@ impl Requests {
             // received an error. If that start later fails as well, this node must remove it, since no other node will.
             let rows = site.registry.record(key).map_or(&[][..], Record::rows);
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
-            return self.take_superseded(site, dot) && !is_up;
+            let was_superseded = self.take_superseded(site, dot);
+            return was_superseded && !is_up;
         }
 
         if site.config().redundancy.is_several() {
@@ -51,7 +52,10 @@ impl Requests {
     /// Records that a start has come up or never will. Returns whether it was a start of this node that had been
     /// answered with `Superseded`.
     pub(super) fn take_superseded(&mut self, site: &Site, dot: Dot) -> bool {
-        site.is_own_start(dot) && self.superseded.remove(&dot.counter())
+        if !site.is_own_start(dot) {
+            return false;
+        }
+        self.superseded.remove(&dot.counter())
     }
 
     /// Whether a local request waits for this start.
@@ -70,7 +74,12 @@ impl Requests {
     #[must_use]
     pub(crate) fn recheck_start(&mut self, site: &Site, key: &Key) -> Option<Dot> {
         let dot = site.registry.record(key)?.winner()?.dot;
-        (self.awaits_this_start(site, dot) && self.settle_start(site, key, dot)).then_some(dot)
+        if !self.awaits_this_start(site, dot) {
+            return None;
+        }
+
+        let has_failed = self.settle_start(site, key, dot);
+        has_failed.then_some(dot)
     }
 
     /// Fails the requests whose starts of this child have lost to a concurrent start. Returns whether there were any.
@@ -104,13 +113,8 @@ impl Requests {
 
     /// Resolves a start once each owner's copy is up or has failed. Returns true if none is up.
     fn settle_start(&mut self, site: &Site, key: &Key, dot: Dot) -> bool {
-        let Some(up) = site
-            .registry
-            .record(key)
-            .and_then(|record| self.copies_up(site, record, key, dot))
-        else {
-            return false;
-        };
+        let Some(record) = site.registry.record(key) else { return false };
+        let Some(up) = self.copies_up(site, record, key, dot) else { return false };
 
         if !up.is_empty() {
             self.clear_failures(dot.counter(), &up);
@@ -127,7 +131,10 @@ impl Requests {
     /// The running copies of a start, in owner order. `None` while an owner's copy is still pending, or if no copy has
     /// either come up or failed.
     fn copies_up(&self, site: &Site, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
-        record.winner().filter(|start| start.dot == dot)?;
+        if record.winner()?.dot != dot {
+            return None;
+        }
+
         let owners = site.view.owners(&record.placement_subject(key)?);
         let is_up =
             |row: &&Row| row.state == RowState::Running && row.dot() == dot && site.registry.is_visible(row.host);

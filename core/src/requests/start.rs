@@ -45,7 +45,6 @@ impl Requests {
         if site.phase == Phase::Leaving {
             return Err(StartError::Leaving);
         }
-
         if site.quorum().is_locked() {
             return Err(StartError::Locked(site.config().id.clone()));
         }
@@ -96,11 +95,8 @@ impl Requests {
         site.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
 
         for spec in start.todo.range(from..upto) {
-            if site
-                .registry
-                .record(&Key::new(&spec.id))
-                .is_some_and(|record| record.is_declared())
-            {
+            let key = Key::new(&spec.id);
+            if site.registry.record(&key).is_some_and(Record::is_declared) {
                 start.existing.push(spec.id.clone());
             }
         }
@@ -159,8 +155,8 @@ impl Requests {
         op: u64,
     ) -> Option<Vec<NodeId>> {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return None };
-        self.start_waiters
-            .insert(dot.counter(), (number, start.add_declared(id.clone(), dot, op)));
+        let at = start.add_declared(id.clone(), dot, op);
+        self.start_waiters.insert(dot.counter(), (number, at));
         start.mapping.remove(id)
     }
 
@@ -173,7 +169,9 @@ impl Requests {
     pub(crate) fn finish_start_slice(&mut self, step: &mut Step<'_>, number: RequestNumber) {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return };
         if start.todo.is_empty() {
-            if let Some(id) = start.reply.take_if(|_| !start.awaits_outcome) {
+            if !start.awaits_outcome
+                && let Some(id) = start.reply.take()
+            {
                 step.reply(id, Reply::Start(Ok(StartOutcome::Initiated)));
             }
             self.finish_processing(number);
@@ -208,9 +206,7 @@ fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapp
             .get(&spec.id)
             .ok_or_else(|| StartError::ChildMappingMismatch(spec.id.clone()))?;
         if nodes.len() != copies {
-            let id = spec.id.clone();
-            let nodes = nodes.len();
-            return Err(StartError::ChildReplicationMismatch { id, nodes, copies });
+            return Err(StartError::ChildReplicationMismatch { id: spec.id.clone(), nodes: nodes.len(), copies });
         }
 
         let twice = nodes.iter().enumerate().find(|(at, node)| nodes[..*at].contains(node));

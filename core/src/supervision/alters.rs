@@ -67,7 +67,9 @@ impl Supervisor {
         answer: Option<Arc<ChildSpec>>,
         standby: bool,
     ) {
-        let Some((asked, key)) = self.alters.pending.remove(&sequence).zip(self.key_of(sequence)) else { return };
+        let Some(asked) = self.alters.pending.remove(&sequence) else { return };
+        let Some(key) = self.key_of(sequence) else { return };
+
         let fits = |spec: &Arc<ChildSpec>| {
             spec.id == asked.spec.id && spec.metadata.size() <= limits::METADATA && spec.size() <= limits::SPEC
         };
@@ -75,11 +77,14 @@ impl Supervisor {
         self.restart_began(&key, step.now);
 
         let Some(row) = registry.own_row(&key) else { return };
-        let pid = registry.pid(row);
-        let token = registry.token(row);
-        let role = row.role;
-        step.fx
-            .push(Effect::Start { hub: step.hub.clone(), spec, pid, token, role, standby });
+        step.fx.push(Effect::Start {
+            hub: step.hub.clone(),
+            spec,
+            pid: registry.pid(row),
+            token: registry.token(row),
+            role: row.role,
+            standby,
+        });
     }
 
     /// The longest-waiting instance, if its deadline has passed.

@@ -82,13 +82,13 @@ pub(crate) fn note_moving(step: &mut Step<'_>, site: &Site, key: &Key) {
 
 /// Emits the hooks for the moves of this step, grouped by target node.
 pub(crate) fn announce_moves(step: &mut Step<'_>) {
-    if [&step.stopping_for_move, &step.handed_over, &step.reassigned_starts, &step.moved]
-        .into_iter()
-        .all(Vec::is_empty)
-    {
+    let lists = [&step.stopping_for_move, &step.handed_over, &step.reassigned_starts, &step.moved];
+    if lists.into_iter().all(Vec::is_empty) {
         return;
     }
 
+    // These hooks go where the first move began, ahead of its effects. Each is inserted at the same index, so the
+    // reversed loop leaves them sorted by node.
     let (at, event) = step.move_hook_index;
     for (node, children) in by_node(&mut step.stopping_for_move).into_iter().rev() {
         let event = HookEvent::PreChildrenRedistribution { event, node, children };
@@ -101,7 +101,6 @@ pub(crate) fn announce_moves(step: &mut Step<'_>) {
     for (node, children) in by_node(&mut step.reassigned_starts) {
         step.emit_hook(HookEvent::ChildrenForwarded { node, children });
     }
-
     for (node, children) in by_node(&mut step.moved) {
         step.emit_hook(HookEvent::MigrationCompleted { node, children });
     }

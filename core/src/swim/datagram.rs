@@ -14,7 +14,7 @@ use crate::id::{Boot, NodeId};
 /// The largest datagram that a node sends or accepts, in bytes.
 pub(super) const MAX_DATAGRAM_LEN: usize = 60_000;
 
-const MAX_ADDR_LEN: usize = 256;
+pub(super) const MAX_ADDR_LEN: usize = 256;
 /// The tags of a probe and its answer.
 const PING: u8 = 0;
 const ACK: u8 = 1;

@@ -15,6 +15,20 @@ use super::identity::Id;
 use crate::config::MembershipConfig;
 use crate::id::NodeId;
 
+/// How many members foca asks to probe a member that has not answered a direct probe.
+const INDIRECT_PROBES: usize = 3;
+
+/// How often foca sends each update before it drops the update.
+const MAX_TRANSMISSIONS: u8 = 10;
+
+/// How many members receive each round of periodic gossip.
+const GOSSIP_FANOUT: usize = 3;
+
+const GOSSIP_ROUNDS_PER_PROBE: u32 = 3;
+
+/// The interval of periodic announcements, in suspicion timeouts.
+const SUSPICIONS_PER_ANNOUNCEMENT: u32 = 5;
+
 /// A membership change that foca reports.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Event {
@@ -86,17 +100,23 @@ fn foca_config(config: &MembershipConfig) -> Config {
     Config {
         probe_period: config.probe_period,
         probe_rtt: config.probe_rtt,
-        num_indirect_probes: non_zero(3),
-        max_transmissions: NonZeroU8::new(10).unwrap_or(NonZeroU8::MIN),
+        num_indirect_probes: non_zero(INDIRECT_PROBES),
+        max_transmissions: NonZeroU8::new(MAX_TRANSMISSIONS).unwrap_or(NonZeroU8::MIN),
         suspect_to_down_after: config.suspicion,
         // Down members never expire: `learn_name` evicts them when the table of names is full.
         remove_down_after: None,
         max_packet_size: non_zero(MAX_DATAGRAM_LEN),
         notify_down_members: true,
-        periodic_announce: Some(PeriodicParams { frequency: config.suspicion * 5, num_members: non_zero(1) }),
+        periodic_announce: Some(PeriodicParams {
+            frequency: config.suspicion * SUSPICIONS_PER_ANNOUNCEMENT,
+            num_members: non_zero(1),
+        }),
         // `FailureDetector` dials down members itself, and `beat` announces this node to those with an open link.
         periodic_announce_to_down_members: None,
-        periodic_gossip: Some(PeriodicParams { frequency: config.probe_period / 3, num_members: non_zero(3) }),
+        periodic_gossip: Some(PeriodicParams {
+            frequency: config.probe_period / GOSSIP_ROUNDS_PER_PROBE,
+            num_members: non_zero(GOSSIP_FANOUT),
+        }),
     }
 }
 

@@ -6,6 +6,7 @@ use core::time::Duration;
 use foca::State;
 use smol_str::SmolStr;
 
+use super::datagram::MAX_ADDR_LEN;
 use super::identity::Id;
 use super::{Due, Fact, FailureDetector};
 use crate::driver::{DialFailure, LinkEvent};
@@ -170,11 +171,10 @@ impl FailureDetector {
         if id.boot > Boot::MAX || known.is_some_and(|known| known > Boot::MAX) {
             return Some("a boot is less than 2^62");
         }
-
         if known == Some(Boot::MAX) && self.me.boot < Boot::MAX {
             return Some("a peer knows this name at the highest incarnation");
         }
-        if id.addr.is_empty() || id.addr.len() > 256 || id.addr.chars().any(char::is_control) {
+        if id.addr.is_empty() || id.addr.len() > MAX_ADDR_LEN || id.addr.chars().any(char::is_control) {
             return Some("an address is 1 to 256 bytes without control characters");
         }
         if !self.learn_name(id) {
@@ -261,7 +261,11 @@ impl FailureDetector {
 
     /// Removes the link to `node`, if any, and reports `LinkDown`. Returns the peer's address and the link's age.
     fn drop_link(&mut self, node: &NodeId, facts: &mut Vec<Fact>) -> Option<(Addr, Duration)> {
-        self.names.get(node)?.link.as_ref()?;
+        let is_linked = self.names.get(node).is_some_and(|name| name.link.is_some());
+        if !is_linked {
+            return None;
+        }
+
         for (_, other) in self.names.iter_mut() {
             other.proven_relay.take_if(|relay| relay == node);
         }
@@ -377,7 +381,7 @@ impl FailureDetector {
         // The address may have passed to another node, which is linked already.
         let another = node.as_ref().is_some_and(|node| !here.contains(node));
         let alias = reason == DialFailure::Duplicate && (here.is_empty() || another);
-        if let Some(node) = node.filter(|_| alias) {
+        if alias && let Some(node) = node {
             self.dials.record_alias(addr, &node);
         }
 

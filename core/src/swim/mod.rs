@@ -316,8 +316,8 @@ impl FailureDetector {
         // Datagrams are never forwarded, so the sender must be the link's peer.
         let datagram = Datagram::parse(bytes)
             .ok()
-            .filter(|datagram| datagram.sender.node == from.node.as_str());
-        let Some(datagram) = datagram.filter(|datagram| datagram.sender.boot >= from.boot) else {
+            .filter(|datagram| datagram.sender.node == from.node.as_str() && datagram.sender.boot >= from.boot);
+        let Some(datagram) = datagram else {
             self.refused_datagrams += 1;
             return;
         };
@@ -326,7 +326,7 @@ impl FailureDetector {
             .names
             .get(&from.node)
             .is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
-        if has_left && datagram.sender.generation != u32::MAX {
+        if has_left && !identity::is_farewell(datagram.sender.generation) {
             // The sender is recorded as having left but still runs, so its goodbye was forged. Close the link, so that
             // the next handshake makes it raise its boot.
             return self.hang_up(from, links::REASON_SUPERSEDED, facts);
@@ -341,9 +341,11 @@ impl FailureDetector {
             self.names.record_indirect_ack(id.node, id.boot, &from.node, self.now);
         }
 
-        let answers = datagram.ack_number();
-        if let Some(asked) = answers.and_then(|number| self.names.get_mut(&from.node)?.record_ack(number)) {
-            self.health.record_delay(self.now, self.now.since(asked));
+        if let Some(number) = datagram.ack_number()
+            && let Some(name) = self.names.get_mut(&from.node)
+            && let Some(asked_at) = name.record_ack(number)
+        {
+            self.health.record_delay(self.now, self.now.since(asked_at));
         }
 
         let sifted = self.inspect_updates(&datagram);
@@ -378,6 +380,7 @@ impl FailureDetector {
     pub(crate) fn tick(&mut self, now: Time, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         self.has_ticked = true;
+
         while let Some(due) = self.timers.pop(self.now) {
             match due {
                 Due::Swim(timer) => self.protocol_timer(timer),
@@ -391,6 +394,7 @@ impl FailureDetector {
             }
             self.drain_outbox(facts);
         }
+
         self.report_change(facts);
     }
 
@@ -444,7 +448,7 @@ impl FailureDetector {
         let mut outbox = core::mem::take(&mut self.swim.outbox);
         let mut probed = None;
         for (after, timer) in outbox.timers.drain(..) {
-            let due = match timer {
+            let (delay, due) = match timer {
                 Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                     (after, Due::SuspicionTimeout { id: member_id, incarnation, times: 1 })
                 }
@@ -459,7 +463,7 @@ impl FailureDetector {
                 }
                 _ => (after, Due::Swim(timer)),
             };
-            self.timers.push(self.now + due.0, due.1);
+            self.timers.push(self.now + delay, due);
         }
 
         for at in 0..outbox.events.len() {
@@ -476,6 +480,8 @@ impl FailureDetector {
                 facts.push(Fact::Send { to: to.member(), message: Message::Swim(bytes) });
             }
         }
+
+        // Put the empty lists back, so that their capacity is reused.
         self.swim.outbox = outbox;
     }
 
@@ -542,9 +548,10 @@ impl FailureDetector {
     fn announce_soon(&mut self) {
         // One pending announcement is enough, as it carries the latest identity. An announcement for each change would
         // leave a long backlog after a burst.
-        if !core::mem::replace(&mut self.is_announce_scheduled, true) {
-            self.timers
-                .push(self.now.max(self.announced_at + ANNOUNCE_INTERVAL), Due::Announce);
+        if !self.is_announce_scheduled {
+            self.is_announce_scheduled = true;
+            let at = self.now.max(self.announced_at + ANNOUNCE_INTERVAL);
+            self.timers.push(at, Due::Announce);
         }
     }
 

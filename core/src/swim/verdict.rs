@@ -18,6 +18,15 @@ use crate::time::Time;
 /// How many members are asked to probe a suspect in each round of [`FinalProbes`].
 const INDIRECT_PROBERS: usize = 8;
 
+/// The rounds of [`FinalProbes`] after a suspicion has timed out. Together they last one probe period.
+const ROUNDS_AFTER_SUSPICION: u32 = 4;
+
+/// The rounds of [`FinalProbes`] after a link has fallen silent. Together they last one suspicion timeout.
+const ROUNDS_AFTER_SILENCE: u32 = 8;
+
+/// The rounds after a link was closed. They have the same interval, and so last half a suspicion timeout.
+const ROUNDS_AFTER_CLOSE: u32 = ROUNDS_AFTER_SILENCE / 2;
+
 /// The result of inspecting a datagram before foca applies it.
 #[derive(Debug, Default)]
 pub(super) struct DatagramInspection {
@@ -170,7 +179,8 @@ impl FailureDetector {
     /// down at once.
     pub(super) fn on_suspicion_timeout(&mut self, id: Id, incarnation: u16, times: u32) {
         if times >= self.timeout_factor() {
-            return self.begin_final_probes(id, incarnation, 4, self.config.probe_period / 4);
+            let interval = self.config.probe_period / ROUNDS_AFTER_SUSPICION;
+            return self.begin_final_probes(id, incarnation, ROUNDS_AFTER_SUSPICION, interval);
         }
 
         if self.is_suspect(&id, incarnation) {
@@ -197,23 +207,20 @@ impl FailureDetector {
     /// Suspects a member whose link cannot be reopened, once for each lost link. If the link was closed, half the usual
     /// timeout applies. If it fell silent, the full timeout applies, since the cause may be a brief network outage.
     pub(super) fn suspect(&mut self, node: &NodeId) {
-        let Some(name) = self
-            .names
-            .get_mut(node)
-            .filter(|name| name.up_incarnation.is_some() && !name.is_link_loss_suspected)
-        else {
+        let Some(name) = self.names.get_mut(node) else { return };
+        if name.up_incarnation.is_none() || name.is_link_loss_suspected {
             return;
-        };
+        }
 
         name.is_link_loss_suspected = true;
-        let rounds = if name.fell_silent { 8 } else { 4 };
+        let rounds = if name.fell_silent { ROUNDS_AFTER_SILENCE } else { ROUNDS_AFTER_CLOSE };
         let Some(member) = self.swim.active_member(node) else { return };
         let id = member.id().clone();
-
         let incarnation = member.incarnation();
+
         self.swim.apply(id.clone(), incarnation, State::Suspect);
         self.swim.gossip();
-        self.begin_final_probes(id, incarnation, rounds, self.config.suspicion / 8);
+        self.begin_final_probes(id, incarnation, rounds, self.config.suspicion / ROUNDS_AFTER_SILENCE);
         self.refresh_suspects();
     }
 
@@ -221,16 +228,15 @@ impl FailureDetector {
     fn begin_final_probes(&mut self, id: Id, incarnation: u16, rounds: u32, every: Duration) {
         let Some(name) = self.names.get_mut(&id.node).filter(|name| !name.is_in_final_probes) else { return };
         name.is_in_final_probes = true;
-        self.timers.push(
-            self.now,
-            Due::FinalProbes(FinalProbes {
-                id,
-                swim_incarnation: incarnation,
-                since: self.now,
-                rounds_left: rounds,
-                interval: every,
-            }),
-        );
+
+        let probes = FinalProbes {
+            id,
+            swim_incarnation: incarnation,
+            since: self.now,
+            rounds_left: rounds,
+            interval: every,
+        };
+        self.timers.push(self.now, Due::FinalProbes(probes));
     }
 
     /// Runs one round of the final indirect probes of a suspect, or declares it down if no rounds are left.
@@ -318,13 +324,10 @@ impl FailureDetector {
     /// Declares a member down if its machine has recently refused connections from all other members, not counting
     /// members that are gone too.
     fn count_refusals(&mut self, node: &NodeId) {
-        let Some(name) = self
-            .names
-            .get(node)
-            .filter(|name| name.up_incarnation.is_some() && name.link.is_none())
-        else {
+        let Some(name) = self.names.get(node) else { return };
+        if name.up_incarnation.is_none() || name.link.is_some() {
             return;
-        };
+        }
 
         let recent = |at: &Time| self.now.since(*at) < self.refusal_ttl();
         let gone = |name: &NodeRecord| name.link.is_none() && name.refused_at.as_ref().is_some_and(recent);
@@ -361,7 +364,7 @@ impl FailureDetector {
 /// Whether an update declares a member down whose link to this node is alive.
 fn is_false_death(name: &NodeRecord, update: &RawUpdate<'_>, config: &MembershipConfig, now: Time) -> bool {
     let current = update.id.boot == name.id.boot && update.id.generation >= name.id.generation;
-    let left = update.id.generation == u32::MAX;
+    let left = is_farewell(update.id.generation);
     let lately = config.keepalive * 2;
     // A link on which this node pings may be idle for a long time. It counts as alive unless an expected frame is
     // overdue.

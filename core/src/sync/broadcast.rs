@@ -22,6 +22,9 @@ use crate::sync::{Channel, Synchronizer};
 use crate::time::Time;
 use crate::view::View;
 
+/// The cap on a stream epoch that a peer names: a forged, very high epoch would leave no numbers for later epochs.
+const MAX_ADOPTED_EPOCH: u32 = u32::MAX / 2;
+
 /// The state of this node that its streams describe. Read-only.
 pub(crate) struct StreamedState<'a> {
     pub(crate) origin: StreamOrigin<'a>,
@@ -68,8 +71,8 @@ impl Synchronizer {
         peers: &mut Peers,
         outbox: &mut Outbox,
     ) {
-        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.earliest_broadcast_at(peers, outbox)
-        {
+        let has_news = !outbox.is_empty() || self.has_rows_to_list(peers);
+        if has_news && step.now >= self.earliest_broadcast_at(peers, outbox) {
             self.broadcast_pace.record(step.now);
             self.broadcast(step, own, peers, outbox);
         }
@@ -103,6 +106,7 @@ impl Synchronizer {
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
                 self.log_position += u64::from(gossip);
                 batch.log = self.log_position;
+                // Only the last batch confirms the operations, since it may be lost after the others are acknowledged.
                 let op = if at == last { outbox.op() } else { 0 };
                 spread(step, own, peers, &Arc::new(batch), bytes, op);
             }
@@ -146,10 +150,10 @@ impl Synchronizer {
         if follows_log || !outbox.is_empty() || !peers.is_large_hub(own.config, step.now) {
             return add(outbox);
         }
+
         let Some(channel) = peers.channel_mut(to) else { return };
         let mut only = Outbox::of(own.config);
         add(&mut only);
-
         for (batch, bytes) in only.take() {
             channel.push(step, &Arc::new(Batch { log: self.log_position, ..batch }), bytes, outbox.op());
         }
@@ -187,8 +191,7 @@ impl Synchronizer {
         opening: Outbox,
         op: u64,
     ) {
-        // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
-        self.stream_epoch = self.stream_epoch.max(above.min(u32::MAX / 2)) + 1;
+        self.stream_epoch = self.stream_epoch.max(above.min(MAX_ADOPTED_EPOCH)) + 1;
         self.awaiting_listing.insert(peer.member.node.clone());
 
         let out = peer
@@ -253,11 +256,11 @@ impl Synchronizer {
         let Some(from) = out.listing_from() else { return };
 
         let mut part = Outbox::of(own.config);
-        out.unfit_reports_cursor = out
-            .unfit_reports_cursor
-            .take()
-            .and_then(|from| own.placement.list_unfit(own, from, &mut part));
+        if let Some(cursor) = out.unfit_reports_cursor.take() {
+            out.unfit_reports_cursor = own.placement.list_unfit(own, cursor, &mut part);
+        }
 
+        // The instances follow only after the last report.
         let most = if out.unfit_reports_cursor.is_some() {
             0
         } else {
@@ -297,10 +300,10 @@ impl Synchronizer {
         for (batch, bytes) in batches {
             peer.channel.push(step, &Arc::new(batch), bytes, op);
         }
+
         if let Some(out) = &mut peer.channel.outbound {
             out.set_listing_cursor((!complete).then_some(last));
         }
-
         if complete {
             self.awaiting_listing.remove(&peer.member.node);
         }
