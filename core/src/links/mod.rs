@@ -384,7 +384,7 @@ impl Links {
             });
         };
 
-        for old in replaced {
+        if let Some(old) = replaced {
             self.close_when_written(old.id);
         }
 

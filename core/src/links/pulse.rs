@@ -49,9 +49,13 @@ impl Pulse {
     pub fn answer_pings(&mut self, packets: &mut Vec<Packet>, stall: impl FnOnce() -> Duration) -> bool {
         let is_ping = |packet: &Packet| matches!(packet.0, Message::Ping);
         let answers = packets.iter().any(is_ping) && stall() < MAX_STALL;
-        if answers && core::mem::replace(&mut self.peer_pings, true) {
-            packets.retain(|packet| !is_ping(packet));
+        if answers {
+            if self.peer_pings {
+                packets.retain(|packet| !is_ping(packet));
+            }
+            self.peer_pings = true;
         }
+
         answers
     }
 

@@ -154,8 +154,9 @@ impl Migrations {
     /// history instead and returns false: the history would have a gap if the settings were changed back.
     fn record_view(&mut self, site: &Site, ballot: u64) -> bool {
         if let Some(restored) = site.quorum().restored_ballot()
-            && !core::mem::replace(&mut self.proof.is_ballot_restored, true)
+            && !self.proof.is_ballot_restored
         {
+            self.proof.is_ballot_restored = true;
             self.proof.history.begin_after(restored);
         }
 
@@ -163,12 +164,14 @@ impl Migrations {
             site.config().migration.hands_over() || matches!(site.config().migration, Migration::Custom(_));
         // A leaver that has released its lease still votes, and still reports the children that it has started.
         if !hands_over || (leased_rule(site.quorum()).is_none() && !site.quorum().has_released_lease()) {
-            (self.proof.history, self.proof.recorded_view) = Default::default();
+            self.proof.history = History::default();
+            self.proof.recorded_view = ((0, 0), 0);
             return false;
         }
 
         let view = (site.view.id(), ballot);
-        if core::mem::replace(&mut self.proof.recorded_view, view) != view {
+        if self.proof.recorded_view != view {
+            self.proof.recorded_view = view;
             let members = site.view.members();
             let lacks_names = site.quorum().names().iter().any(|name| !members.contains_key(name));
             let members = members.keys().map(|node| site.process_of(node)).collect();

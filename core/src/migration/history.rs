@@ -75,7 +75,7 @@ impl History {
 
     /// Records that the last view is complete on this node: all members have acknowledged it.
     pub(super) fn complete_last_view(&mut self) {
-        for last in self.views.back_mut() {
+        if let Some(last) = self.views.back_mut() {
             last.completed = true;
         }
     }

@@ -43,8 +43,8 @@ impl Migrations {
     pub(crate) fn keeps_state(&self, site: &Site, key: &Key, sequence: u64) -> bool {
         let ending = self.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
             && !sabotaged!(site.config(), ForgetState);
-        let Some(record) = site.registry.record(key).filter(|_| ending) else { return false };
-        record.own_row().is_some_and(|mine| record.has(mine.dot()))
+        let Some(record) = site.registry.record(key) else { return false };
+        ending && record.own_row().is_some_and(|mine| record.has(mine.dot()))
     }
 
     /// Begins to keep the state of an ended copy.

@@ -63,7 +63,11 @@ impl Migrations {
     /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
     pub(crate) fn awaits_return(&mut self, site: &Site, work: &mut Work, key: &Key) -> bool {
         let outage = &mut self.outage;
-        let Some((node, dot)) = outage.lost_children.get(key).filter(|_| outage.is_ongoing()) else { return false };
+        let Some((node, dot)) = outage.lost_children.get(key) else { return false };
+        if !outage.is_ongoing() {
+            return false;
+        }
+
         let is_unclaimed = |record: &Record| {
             record.winner().is_some_and(|start| start.dot == *dot)
                 && record.rows().iter().all(|row| !site.registry.is_visible(row.host))

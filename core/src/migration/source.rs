@@ -130,7 +130,11 @@ impl Source {
 
     /// Removes the belongings from the snapshot, and returns them.
     pub(super) fn take_belongings(&mut self) -> Option<Belongings> {
-        let mut state = self.state.clone().filter(|_| self.identity.belongings != [0; 3])?;
+        if self.identity.belongings == [0; 3] {
+            return None;
+        }
+
+        let mut state = self.state.clone()?;
         let belongings = Belongings::split_from(&mut state, core::mem::take(&mut self.identity.belongings));
         self.set_snapshot(state);
         Some(belongings)

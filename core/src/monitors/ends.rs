@@ -97,7 +97,11 @@ impl EndReasons {
 
     /// Handles a [`HubMessage::Watch`].
     pub(crate) fn watch_arrived(&mut self, site: &Site, from: &NodeId, boot: Boot, sequences: &[u64]) {
-        for &sequence in sequences.iter().filter(|_| boot == site.presence().pid_boot()) {
+        if boot != site.presence().pid_boot() {
+            return;
+        }
+
+        for &sequence in sequences {
             match self.reason(&site.supervisor, sequence) {
                 None => {
                     let watchers = self.watchers.entry(sequence).or_default();

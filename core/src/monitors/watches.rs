@@ -128,10 +128,17 @@ impl Watches {
             (oldest.or_else(after_past).unwrap_or(WatchMark(0, 0)), VecDeque::new())
         };
 
-        let awaits_start = from == WatchFrom::Start;
-        let (reason, last_resort, absent_since, due) = Default::default();
-        self.open
-            .insert(caller, Watch { key, mark, ends, reason, last_resort, awaits_start, absent_since, due });
+        let watch = Watch {
+            key,
+            mark,
+            ends,
+            reason: None,
+            last_resort: None,
+            awaits_start: from == WatchFrom::Start,
+            absent_since: None,
+            due: None,
+        };
+        self.open.insert(caller, watch);
         self.by_child.insert((id.clone(), caller));
         self.review_at(step.now, caller);
     }
@@ -152,7 +159,7 @@ impl Watches {
         };
 
         for caller in callers(&self.by_child, &key.id) {
-            for watch in self.review_at(now, caller) {
+            if let Some(watch) = self.review_at(now, caller) {
                 watch.ends.push_back(end.clone());
             }
         }
@@ -173,7 +180,7 @@ impl Watches {
         self.past.0.record_reason(pid, reason);
         for caller in callers(&self.asking, pid) {
             self.asking.remove(&(pid.clone(), caller));
-            for watch in self.review_at(now, caller) {
+            if let Some(watch) = self.review_at(now, caller) {
                 watch.reason = Some(reason.clone());
             }
         }
@@ -273,10 +280,10 @@ impl Watches {
         step.fx.push(Effect::Reply { id: caller, reply: Reply::Ended(outcome) });
         self.by_child.remove(&(key.id, caller));
 
-        for due in due {
+        if let Some(due) = due {
             self.due.remove(&(due, caller));
         }
-        for end in ends.pop_front() {
+        if let Some(end) = ends.pop_front() {
             self.asking.remove(&(end.pid, caller));
         }
         invariant!(self.due.len().max(self.asking.len()) <= self.open.len(), "an index outlives its watch");

@@ -151,10 +151,12 @@ impl Incarnations {
     /// Includes a forgotten node name in the next lists of incarnations that are sent, because a member may lack its
     /// latest state.
     pub(super) fn prioritize_forgotten(&mut self, node: &NodeId) {
-        if self.forgotten.contains_key(node)
-            && self.recently_forgotten.insert(node.clone())
-            && self.recently_forgotten.len() > MAX_RECENTLY_FORGOTTEN
-        {
+        if !self.forgotten.contains_key(node) {
+            return;
+        }
+
+        let is_new = self.recently_forgotten.insert(node.clone());
+        if is_new && self.recently_forgotten.len() > MAX_RECENTLY_FORGOTTEN {
             self.recently_forgotten.shift_remove_index(0);
         }
     }

@@ -148,7 +148,9 @@ impl Presence {
 
     /// When a joining node stops waiting for others.
     pub(crate) fn join_deadline(&self, phase: Phase, quorum: &Quorum) -> Option<Time> {
-        if let Some(until) = self.back_off.deadline().filter(|_| phase == Phase::Joining) {
+        if phase == Phase::Joining
+            && let Some(until) = self.back_off.deadline()
+        {
             return Some(until);
         }
 

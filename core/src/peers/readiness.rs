@@ -133,7 +133,11 @@ impl core::hash::Hash for WasReady {
 
 /// Whether the nodes that are up are too few for the quorum, so that this node waits for more to be started.
 fn lacks_members(peers: &Peers, quorum: &Quorum) -> bool {
-    let Some(needed) = quorum.votes_needed().filter(|_| !quorum.awaits_startup()) else { return true };
+    let Some(needed) = quorum.votes_needed() else { return true };
+    if quorum.awaits_startup() {
+        return true;
+    }
+
     let count = |counts: fn(&Peer) -> bool| peers.values().filter(|peer| counts(peer)).count();
     let serving = count(Peer::takes_part);
     let all = count(Peer::is_accepted) + 1;

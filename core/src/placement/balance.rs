@@ -80,7 +80,11 @@ impl Placement {
     /// Extends the child's list of owners to the wanted number of copies: first with nodes that already run it, then
     /// with nodes chosen by their load. `None` if no node could be added.
     pub(super) fn balance(&mut self, site: &Site, key: &Key) -> Option<Vec<NodeId>> {
-        let options = site.balancer_options().filter(|_| site.is_leader())?;
+        let options = site.balancer_options()?;
+        if !site.is_leader() {
+            return None;
+        }
+
         let record = site.registry.record(key)?;
         let subject = record.placement_subject(key)?;
         let mut nodes: Vec<NodeId> = site.view.owners(&subject).into_iter().cloned().collect();

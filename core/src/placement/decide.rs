@@ -240,7 +240,11 @@ impl<'a> Planner<'a> {
     /// Grants the next step in moving the state of `from` to the target.
     fn hand_over(&mut self, from: &Claim<'_>) {
         self.end(self.misplaced(Standby), StopReason::NotNeeded);
-        let Some(&target) = self.targets.first().filter(|_| self.grants.is_empty()) else { return };
+        if !self.grants.is_empty() {
+            return;
+        }
+
+        let Some(&target) = self.targets.first() else { return };
         match self.claim(target).map(|claim| claim.stamp) {
             None => self.grant(target, Act::StandBy { inherits: from.is_current_in(Kept) }),
             Some(Stamp { state: Standby, sequence, .. }) => {

@@ -135,7 +135,9 @@ impl Placement {
 
         self.deferrals.set(sequence, Deferral { limit, since: Some(began) });
         self.deferrals.due.insert((began + limit, sequence));
-        if let Some(node) = site.successor(key).filter(|_| since.is_none()) {
+        if let Some(node) = site.successor(key)
+            && since.is_none()
+        {
             let reason = SmolStr::new_static("the child is busy, and puts its move off");
             step.emit_hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }
@@ -148,7 +150,9 @@ impl Placement {
             let due = &mut self.deferrals.due;
             let Some((until, sequence)) = due.first().copied().filter(|(until, _)| *until <= step.now) else { return };
             due.remove(&(until, sequence));
-            site.supervisor.get(sequence).inspect(|local| step.queue_reconcile(&local.key));
+            if let Some(local) = site.supervisor.get(sequence) {
+                step.queue_reconcile(&local.key);
+            }
         }
     }
 

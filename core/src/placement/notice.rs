@@ -108,7 +108,9 @@ impl Placement {
         if self.notices.delays_move(sequence) {
             self.notices.forget_instance(sequence);
             self.notices.by_instance.insert(sequence, Notice::Done);
-            supervisor.get(sequence).inspect(|local| step.queue_reconcile(&local.key));
+            if let Some(local) = supervisor.get(sequence) {
+                step.queue_reconcile(&local.key);
+            }
         }
     }
 

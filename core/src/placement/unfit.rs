@@ -234,16 +234,16 @@ impl Placement {
         from: Bound<Key>,
         part: &mut Outbox,
     ) -> Option<Bound<Key>> {
-        let slice = self
-            .unfit
-            .own_reports
-            .range((from, Bound::Unbounded))
-            .take(own.config.children_per_slice());
-        let sent = slice.inspect(|(key, report)| report.send(own.registry, own.labels, part, key));
-        sent.enumerate()
-            .last()
-            .filter(|(at, _)| at + 1 == own.config.children_per_slice())
-            .map(|(_, (key, _))| Bound::Excluded(key.clone()))
+        let most = own.config.children_per_slice();
+        let mut next = None;
+        for (at, (key, report)) in self.unfit.own_reports.range((from, Bound::Unbounded)).take(most).enumerate() {
+            report.send(own.registry, own.labels, part, key);
+            if at + 1 == most {
+                next = Some(Bound::Excluded(key.clone()));
+            }
+        }
+
+        next
     }
 
     /// Whether this node has reports that it did not send while it had the labels `before`, and that matter now.
@@ -267,7 +267,10 @@ impl Placement {
         let is_early =
             !site.registry.context().covers(report.dot) && self.unfit.reported_before_start.len() < limits::ROWS;
         let is_current = is_early || site.registry.start(&key, report.dot).is_some();
-        let Some(peer) = site.peers.get(from).filter(|_| is_current) else { return };
+        if !is_current {
+            return;
+        }
+        let Some(peer) = site.peers.get(from) else { return };
 
         if site.winner_of(&key).is_none() {
             self.unfit.reported_before_start.insert(key.clone());
@@ -316,7 +319,11 @@ impl Placement {
         owners: &Owners<'a>,
         claims: &[Claim<'_>],
     ) -> Owners<'a> {
-        let Some(spec) = subject.spec.filter(|_| !self.unfit.is_empty()) else { return Owners::new() };
+        let Some(spec) = subject.spec else { return Owners::new() };
+        if self.unfit.is_empty() {
+            return Owners::new();
+        }
+
         let key = Key::new(&spec.id);
         let is_unfit = |node: &&NodeId| {
             self.unfit_report_of(site, node, &key)

@@ -70,7 +70,7 @@ impl Quorum {
         // An operator's reset also raises the lineage. So a new epoch without a higher lineage comes from a step that
         // shrank the cluster.
         let is_step = known.epoch > before.epoch && known.lineage <= before.lineage && self.admits_by_quorum();
-        if let Some(names) = names.filter(|_| is_step) {
+        if is_step && let Some(names) = names {
             self.follow_shrink_step(step.now, topology, known, names);
         }
 

@@ -203,7 +203,9 @@ impl Quorum {
             known.lineage = saved.lineage;
         }
 
-        if let Some(mark) = self.own_mark.filter(|_| self.abstains()) {
+        if let Some(mark) = self.own_mark
+            && self.abstains()
+        {
             known.ballot = known.ballot.min(mark.ballot);
         }
 

@@ -111,8 +111,12 @@ impl Quorum {
         let needed = self.votes_needed().unwrap_or(u32::MAX);
         let own = self.votes_for(&topology.me);
         self.lease.renew(needed, own, counts);
-        (self.lease.is_held(now) && !core::mem::replace(&mut self.has_held_quorum, true))
-            .then_some(RoundOutcome::FirstLease)
+        if !self.lease.is_held(now) || self.has_held_quorum {
+            return None;
+        }
+
+        self.has_held_quorum = true;
+        Some(RoundOutcome::FirstLease)
     }
 
     fn recover(&mut self, topology: &Topology) -> Option<RoundOutcome> {

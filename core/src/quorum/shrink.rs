@@ -94,6 +94,10 @@ impl Quorum {
     /// remaining removal that the operator ordered at this node.
     pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology) {
         self.prune_removals(topology);
+        if topology.max_protocol < RETIREMENTS_SINCE {
+            return;
+        }
+
         let memory = &self.memory;
         for node in memory.shrink_plan.operator_removals() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
@@ -101,7 +105,7 @@ impl Quorum {
                 .peers
                 .values()
                 .filter(|peer| topology.view.has_member(&peer.member) && peer.protocol() >= RETIREMENTS_SINCE);
-            for peer in members.filter(|_| topology.max_protocol >= RETIREMENTS_SINCE) {
+            for peer in members {
                 step.send_priority(&peer.member, request.clone());
             }
         }
@@ -142,9 +146,10 @@ impl Quorum {
         let memory = &self.memory;
         let size = self.size();
         let ShrinkPlan { names_to_drop: dropped, target_size: goal, last_step } = &memory.shrink_plan;
-        let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
+        if dropped.is_empty() && goal.is_none() {
             return false;
-        };
+        }
+        let Some(epoch) = known.epoch.checked_add(1) else { return false };
 
         let names: BTreeSet<NodeId> = memory
             .names()

@@ -83,7 +83,9 @@ impl Registry {
         if let Some(metadata) = metadata {
             self.merge_metadata(key, dot, &metadata);
         }
-        if let Some(last) = last.filter(|_| starts > MAX_CONCURRENT_STARTS) {
+        if starts > MAX_CONCURRENT_STARTS
+            && let Some(last) = last
+        {
             self.drop_start(key, last);
         }
 

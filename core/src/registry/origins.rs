@@ -332,7 +332,8 @@ mod tests {
 
         registry.origins.free.push(0);
         assert!(!registry.origins.is_consistent());
-        (registry.origins.free, registry.origins.index) = Default::default();
+        registry.origins.free.clear();
+        registry.origins.index.clear();
         assert!(!registry.origins.is_consistent());
     }
 

@@ -201,7 +201,8 @@ impl Registry {
         let is_former = |it: &Host| {
             !it.visible && it.pid_boot == now.pid_boot && it.member.node == now.member.node && it.member != now.member
         };
-        let former = self.record(key)?.rows.iter().find(|row| is_former(self.host(row.host)))?.host;
+        let record = self.record(key)?;
+        let former = record.rows.iter().find(|row| is_former(self.host(row.host)))?.host;
         self.take_row(key, former, None)
     }
 

@@ -62,9 +62,14 @@ impl FinishingInstances {
         let some = self.unannounced.drain(..self.unannounced.len().min(limits::FEW));
         let alive = |sequence| Some(WireGone { id: supervisor.get(sequence)?.key.id.clone(), sequence });
         let instances: Vec<WireGone> = some.filter_map(alive).collect();
-        self.due = self.due.filter(|_| !self.unannounced.is_empty());
+        if self.unannounced.is_empty() {
+            self.due = None;
+        }
 
-        for peer in topology.view_peers().filter(|_| !instances.is_empty()) {
+        if instances.is_empty() {
+            return;
+        }
+        for peer in topology.view_peers() {
             send(step, topology, &peer.member, &instances);
         }
     }

@@ -216,8 +216,11 @@ impl Requests {
 
     /// Records the outcome of a start. Returns whether a request waited for it.
     fn resolve_start(&mut self, site: &Site, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
-        let awaited = site.is_own_start(dot).then(|| self.start_waiters.remove(&dot.counter()));
-        let Some((number, at)) = awaited.flatten() else { return false };
+        if !site.is_own_start(dot) {
+            return false;
+        }
+        let Some((number, at)) = self.start_waiters.remove(&dot.counter()) else { return false };
+
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
             start.resolve(at, outcome());
             if start.is_resolved() {
@@ -240,16 +243,9 @@ impl Requests {
 
     /// The nodes that failed to start their copies of a local start, with the reasons.
     fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
-        let failed = || match self
-            .start_waiters
-            .get(&counter)
-            .and_then(|(number, at)| Some((self.open.get(number)?, at)))?
-        {
-            (OpenRequest::Start(start), at) => start.failed_copies.get(at),
-            (OpenRequest::Stop(_), _) => None,
-        };
-
-        failed().map_or(&[], Vec::as_slice)
+        let Some((number, at)) = self.start_waiters.get(&counter) else { return &[] };
+        let Some(OpenRequest::Start(start)) = self.open.get(number) else { return &[] };
+        start.failed_copies.get(at).map_or(&[], Vec::as_slice)
     }
 
     /// Clears the recorded failures of copies that have since come up.

@@ -182,7 +182,8 @@ impl Requests {
             }
 
             // The slot stays indexed, and records any further instances that end before the request is answered.
-            if !is_claimed(&site.registry, key, &slot.dots) && core::mem::take(&mut slot.pending) {
+            if !is_claimed(&site.registry, key, &slot.dots) && slot.pending {
+                slot.pending = false;
                 stop.pending_count -= 1;
                 if stop.is_resolved() {
                     self.touched.insert(number);

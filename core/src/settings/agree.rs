@@ -56,7 +56,9 @@ impl Settings {
                 theirs.inherit_orders(&self.agreed);
             }
 
-            if let Some(name) = theirs.ordered_setting.clone().filter(|_| obeys && is_next)
+            if obeys
+                && is_next
+                && let Some(name) = theirs.ordered_setting.clone()
                 && let Some(configured) = self.configured.value_of(&name)
             {
                 theirs.add_order(&name, &configured);

@@ -23,7 +23,7 @@ pub(crate) fn describe_exit(reason: &ExitReason) -> SmolStr {
 
 impl Supervisor {
     pub(crate) fn plan_restart(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, dot: Option<Dot>) {
-        for dot in dot {
+        if let Some(dot) = dot {
             self.record_failed_start(key, dot);
         }
 

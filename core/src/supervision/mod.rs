@@ -139,8 +139,9 @@ impl Supervisor {
     pub(crate) fn keep_state(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
         if let Some(local) = self.instances.get_mut(&sequence)
-            && !core::mem::replace(&mut local.is_kept_state, true)
+            && !local.is_kept_state
         {
+            local.is_kept_state = true;
             self.placeholder_count += 1;
         }
     }

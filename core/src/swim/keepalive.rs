@@ -36,7 +36,9 @@ impl FailureDetector {
 
     /// Answers a ping.
     pub(crate) fn answer_ping(&mut self, from: &Member, facts: &mut Vec<Fact>) {
-        if let Some(link) = self.names.link_mut(from).filter(|_| !self.has_left) {
+        if let Some(link) = self.names.link_mut(from)
+            && !self.has_left
+        {
             link.peer_pings = true;
             link.sent_at = self.now;
             facts.push(Fact::Send { to: from.clone(), message: Message::Keepalive });

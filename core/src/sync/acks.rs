@@ -52,7 +52,9 @@ impl OwedAcks {
         if !self.prompt.contains(node) {
             self.prompt.insert(node.clone());
             self.deferred.shift_remove(node);
-            self.due = self.due.filter(|_| !self.deferred.is_empty());
+            if self.deferred.is_empty() {
+                self.due = None;
+            }
         }
     }
 
@@ -108,7 +110,7 @@ impl OwedAcks {
     /// Sends the prompt acknowledgements.
     pub(super) fn send(&mut self, step: &mut Step<'_>, peers: &mut Peers) {
         for node in self.prompt.drain(..) {
-            for channel in peers.channel_mut(&node) {
+            if let Some(channel) = peers.channel_mut(&node) {
                 channel.send_ack(step);
             }
         }

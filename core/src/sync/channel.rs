@@ -112,7 +112,11 @@ impl Channel {
     /// Until when further changes may gather, since they would only queue behind earlier batches. The pause after a
     /// batch is as long as the oldest acknowledgement was overdue at that batch. `None` if the peer keeps up.
     pub(super) fn coalesce_until(&self) -> Option<Time> {
-        let (oldest, newest) = self.outbound().filter(|_| self.is_linked)?.unacked_span()?;
+        if !self.is_linked {
+            return None;
+        }
+
+        let (oldest, newest) = self.outbound()?.unacked_span()?;
         Some(
             newest
                 + newest
@@ -196,7 +200,11 @@ impl Channel {
     }
 
     pub(crate) fn send(&self, step: &mut Step<'_>, batches: impl IntoIterator<Item = (u64, Arc<Batch>)>) {
-        let Some(epoch) = self.outbound().filter(|_| !self.congested).map(Outbound::stream_epoch) else { return };
+        if self.congested {
+            return;
+        }
+
+        let Some(epoch) = self.outbound().map(Outbound::stream_epoch) else { return };
         for (number, batch) in batches {
             step.send(&self.to, HubMessage::Batch { epoch, number, batch });
         }

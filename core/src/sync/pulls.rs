@@ -163,7 +163,8 @@ impl Pulls {
     /// Compares again with the members that this node has just met, once all have marked the view. Before its mark,
     /// a member may have acknowledged a stop of a node that this node never hears from.
     pub(crate) fn recheck_newly_met(&mut self, view: &View) {
-        if self.rechecked_view.replace(view.hash()) != Some(view.hash()) {
+        if self.rechecked_view != Some(view.hash()) {
+            self.rechecked_view = Some(view.hash());
             for peer in self
                 .newly_met
                 .clone()

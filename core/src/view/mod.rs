@@ -573,9 +573,11 @@ impl View {
             _ => self.ring.owner(hash),
         };
         let owning = self.ring.nodes();
-        first
-            .or_else(|| owning.get(usize::try_from(hash.checked_rem(owning.len() as u64)?).ok()?))
-            .or_else(|| self.members.keys().next())
+        let by_remainder = || {
+            let at = hash.checked_rem(owning.len() as u64)?;
+            owning.get(usize::try_from(at).ok()?)
+        };
+        first.or_else(by_remainder).or_else(|| self.members.keys().next())
     }
 
     pub(crate) fn is_home(&self, hash: u64) -> bool {

@@ -22,7 +22,9 @@ pub(super) fn setup(nodes: usize, config: HubConfig) -> impl Display {
         let usual = HubConfig::new(config.id.clone()).fields();
         let changed = config.fields().into_iter().filter(|field| !usual.contains(field));
         let mut settings: Vec<String> = changed.map(|(name, value)| format!("{name} = {value}")).collect();
-        settings.extend(config.first_start.then(|| "first_start".into()));
+        if config.first_start {
+            settings.push("first_start".into());
+        }
 
         let settings = if settings.is_empty() {
             "the default settings".into()

@@ -70,7 +70,8 @@ impl<'a> Draw<'a> {
     pub(super) fn begin_act(&mut self, most: usize) -> bool {
         let begins = !self.is_empty() && self.acts < most;
         self.acts += usize::from(begins);
-        if !begins && !core::mem::replace(&mut self.is_over, true) {
+        if !begins && !self.is_over {
+            self.is_over = true;
             self.note("The acts are over.");
         }
         begins

@@ -57,7 +57,8 @@ fn install_hook() {
         let next = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             let failure = Failure::of(panic);
-            if CAUGHT.try_with(|caught| caught.borrow().is_some()) == Ok(true) {
+            let is_catching = CAUGHT.try_with(|caught| caught.borrow().is_some()).unwrap_or(false);
+            if is_catching {
                 return CAUGHT.set(Some(failure));
             }
 

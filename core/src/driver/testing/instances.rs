@@ -140,7 +140,11 @@ impl Instances {
         let key = (hub.clone(), sequence);
         self.all.get_mut(&key)?.up |= matches!(event, ChildEvent::Started);
         let ends = matches!(event, ChildEvent::Exited { .. } | ChildEvent::StartFailed { .. });
-        let ended = ends.then(|| self.all.remove(&key))??;
+        if !ends {
+            return None;
+        }
+
+        let ended = self.all.remove(&key)?;
         self.children.remove(&(key.0, ended.id.clone()));
         Some(ended)
     }

@@ -60,7 +60,7 @@ impl Draw<'_> {
             1 => bytes.extend(self.raw(8)),
             _ => {
                 let at = self.below(bytes.len().clamp(1, 256));
-                for byte in bytes.get_mut(at) {
+                if let Some(byte) = bytes.get_mut(at) {
                     *byte ^= 1 << (at & 7);
                 }
             }

@@ -277,7 +277,9 @@ impl Outbound {
         invariant!(!self.unacked.is_empty() || self.bytes == 0, "an empty window counts {} bytes", self.bytes);
 
         let Some(op) = acked else { return false };
-        self.full_since = self.full_since.filter(|_| self.is_full());
+        if !self.is_full() {
+            self.full_since = None;
+        }
         self.progress_at = now;
         self.tries = 0;
 
