@@ -13,6 +13,14 @@ pub type HostId = usize;
 /// One second in microseconds, the simulator's unit of time.
 pub(crate) const SECOND: u64 = 1_000_000;
 
+/// One millisecond in microseconds.
+pub(crate) const MILLISECOND: u64 = 1_000;
+
+/// Converts a percentage to millionths, the simulator's unit of probability.
+pub(crate) const fn percent(share: u32) -> u32 {
+    share * 10_000
+}
+
 pub(crate) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }

@@ -11,7 +11,7 @@ use super::strategies::{self, Names, RunFacts, Wanted};
 use super::{Options, Plan, presets};
 use crate::base::names::hub_id;
 use crate::base::random::{Random, Stream};
-use crate::base::{SECOND, micros};
+use crate::base::{SECOND, micros, percent};
 use crate::oracles::bounds::{Bounds, bounds};
 use crate::world::World;
 use crate::world::child::ChildFaults;
@@ -145,7 +145,7 @@ impl Plan {
             state_slow: rate(StateSlow),
             state_big: rate(StateBig),
             slow_states: rate(StateSlow) / 2,
-            state_stale: if self.point.has(StateSlow) { 500_000 } else { 0 },
+            state_stale: if self.point.has(StateSlow) { percent(50) } else { 0 },
             adopt_refused: rate(StateRefused),
             adopt_hangs: rate(StateHangs),
             adopt_slow: rate(StateSlow),

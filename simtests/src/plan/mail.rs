@@ -4,6 +4,7 @@ use process_hub_core::config::limits;
 
 use super::space::{Feature, Point};
 use crate::base::random::{Purpose, Random};
+use crate::base::{MILLISECOND, percent};
 use crate::world::World;
 use crate::world::act::{Act, Decision};
 use crate::world::contract::Faults;
@@ -13,14 +14,14 @@ use crate::world::mail::{Burst, MailSetup};
 const MESSAGE_BUDGET: u64 = 300;
 
 /// The longest time that a child takes for a whole burst, in microseconds. Calls behind the burst keep their deadlines.
-const MAX_BURST_TIME: u64 = 400_000;
+const MAX_BURST_TIME: u64 = 400 * MILLISECOND;
 
 pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
     let reports_room = point.has(Feature::ReportsRoom);
     let has_belongings = point.has(Feature::Belongings);
     // Without reports of room, or beside an older node, one step passes on a whole burst.
     let may_be_large = point.faults() <= Faults::Crashes && reports_room;
-    let most = if may_be_large && random.chance(250_000) {
+    let most = if may_be_large && random.chance(percent(25)) {
         limits::WAITING_MESSAGES + 100
     } else {
         32

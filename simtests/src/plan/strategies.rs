@@ -12,6 +12,7 @@ use process_hub_core::quorum::majority;
 use super::Options;
 use super::space::STRATEGIES;
 use crate::base::custom::{ByParity, CopyPerTwoMembers, ForwardToNext, MoreThanLost, Rendezvous};
+use crate::base::percent;
 use crate::base::random::{Purpose, Random};
 
 /// The maximum number of attempts to draw a combination of strategies that the core accepts.
@@ -90,7 +91,7 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
         }
         "divergence" => hub.partition = Partition::Divergence,
         "static-quorum" => {
-            let startup_confirm = random.chance(800_000);
+            let startup_confirm = random.chance(percent(80));
             hub.partition = Partition::StaticQuorum { quorum_size: majority(nodes), startup_confirm };
         }
         "dynamic-quorum" => {
@@ -99,14 +100,14 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
             hub.partition = Partition::DynamicQuorum { quorum_size, threshold_time };
         }
         "majority-quorum" => {
-            let size = if random.chance(700_000) {
+            let size = if random.chance(percent(70)) {
                 nodes
             } else {
                 random.between(1, nodes.into()) as u32
             };
 
             // A fixed size admits no further members.
-            let track_max_size = size < nodes || random.chance(700_000);
+            let track_max_size = size < nodes || random.chance(percent(70));
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: size, track_max_size };
         }
         "own-rule" => hub.partition = Partition::Custom(Arc::new(MoreThanLost)),

@@ -14,7 +14,7 @@
 //! ```
 
 use super::{Burst, Decisions, Setup};
-use crate::base::{HostId, host_name};
+use crate::base::{HostId, SECOND, host_name};
 use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 use crate::world::quirks::Quirk;
 
@@ -44,7 +44,7 @@ fn children(names: &[&str]) -> Vec<usize> {
 }
 
 /// The timeout of a script's starts and stops, in microseconds.
-const TIMEOUT: u64 = 5_000_000;
+const TIMEOUT: u64 = 5 * SECOND;
 
 impl Script {
     /// Creates a run of `nodes` nodes with default settings. The seed determines delays and similar details.

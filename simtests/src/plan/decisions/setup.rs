@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::names::{address, alias, hub_id};
 use crate::base::random::{Purpose, Random};
-use crate::base::{custom, host_name};
+use crate::base::{SECOND, custom, host_name};
 use crate::oracles::bounds::{Bounds, bounds};
 use crate::plan::drill::Drill;
 use crate::plan::{ALTER_HANDLER_TIMEOUT, node_configs};
@@ -129,7 +129,7 @@ pub struct Setup {
 }
 
 /// The longest duration that a setup may contain, in microseconds: one day.
-const MAX_DURATION: u64 = 86_400_000_000;
+const MAX_DURATION: u64 = 24 * 60 * 60 * SECOND;
 
 fn yes() -> bool {
     true
@@ -144,7 +144,7 @@ impl Setup {
             nodes,
             clocks,
             delay: 500,
-            dial_timeout: 1_000_000,
+            dial_timeout: SECOND,
             prompt: true,
             long_quiet: true,
             ..Self::default()

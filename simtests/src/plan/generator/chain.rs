@@ -4,7 +4,7 @@
 use super::network::links;
 use super::numbering::{self, RENAMINGS};
 use super::{BOOTED_AT, Generator};
-use crate::base::{HostId, SECOND};
+use crate::base::{HostId, SECOND, percent};
 use crate::plan::presets::CHAIN_SETTINGS;
 use crate::plan::space::Feature::{self, Forget, Leave, Move, Restart, Start, Stop};
 use crate::world::act::Act;
@@ -46,7 +46,7 @@ impl Generator {
             let act = self
                 .random
                 .pick(&ACTS)
-                .filter(|act| (may_forget || *act != Forget) && self.random.chance(800_000));
+                .filter(|act| (may_forget || *act != Forget) && self.random.chance(percent(80)));
             Phase { sides: self.draw_sides(), act: act.map(|act| (act, self.any_host())) }
         });
         first.into_iter().chain(phases).collect()
@@ -73,7 +73,7 @@ impl Generator {
             }
 
             let mut settled = now + DETECTION_TIME;
-            if self.has(Feature::Numbered) || self.random.chance(600_000) {
+            if self.has(Feature::Numbered) || self.random.chance(percent(60)) {
                 self.at(settled, Act::Quiet);
             } else {
                 settled = now + self.random.log_between(SECOND / 4, 8 * SECOND);

@@ -3,7 +3,7 @@
 use process_hub_core::Hub;
 
 use super::Generator;
-use crate::base::{HostId, SECOND, micros};
+use crate::base::{HostId, MILLISECOND, SECOND, micros, percent};
 use crate::plan::space::Feature;
 use crate::world::World;
 use crate::world::act::{Act, Operation};
@@ -16,7 +16,7 @@ impl Generator {
 
         // A fault goes unnoticed, lasts about as long as its detection, or outlasts a takeover.
         let span = match self.random.below(3) {
-            0 => self.random.log_between(1_000, SECOND / 2),
+            0 => self.random.log_between(MILLISECOND, SECOND / 2),
             1 => self.random.between(SECOND / 2, 4 * SECOND),
             _ => world.config.bounds.fence.max(4 * SECOND) + self.random.log_between(SECOND / 4, 4 * SECOND),
         };
@@ -25,7 +25,7 @@ impl Generator {
         let acts = self.queue.iter().filter(|(_, (origin, _))| *origin == self.origin);
         let times: Vec<u64> = acts.map(|((at, _), _)| *at).collect();
         if let Some(at) = self.random.pick(&times).filter(|_| self.occurs(Feature::Company)) {
-            let lead = self.random.log_between(10, 20_000);
+            let lead = self.random.log_between(10, 20 * MILLISECOND);
             let child = self.random.below(self.plan.children);
             self.flurry(at.saturating_sub(lead).max(now), host, child);
         }
@@ -42,8 +42,8 @@ impl Generator {
                 }
 
                 for host in self.hosts() {
-                    let down = self.random.log_between(1, 100_000);
-                    let back = self.random.log_between(150_000, 4 * SECOND);
+                    let down = self.random.log_between(1, 100 * MILLISECOND);
+                    let back = self.random.log_between(150 * MILLISECOND, 4 * SECOND);
                     self.crash(now + down, host, false, now + back);
                 }
             }
@@ -61,7 +61,7 @@ impl Generator {
                 self.at(now, Act::Pause { host, span });
             }
             Feature::SlowNode => {
-                let service = self.random.log_between(20, 2_000);
+                let service = self.random.log_between(20, 2 * MILLISECOND);
                 self.at(now, Act::SlowNode { host, service });
                 self.at(until, Act::SlowNode { host, service: 0 });
             }
@@ -97,7 +97,7 @@ impl Generator {
             }
             Feature::Settings => self.change_settings(world, now, host, until),
             Feature::Forget => {
-                let back = until + self.random.log_between(10_000, 8 * SECOND);
+                let back = until + self.random.log_between(10 * MILLISECOND, 8 * SECOND);
                 match self.random.below(5) {
                     0 => {}
                     1 | 2 => self.isolate(now, host, back),
@@ -108,7 +108,7 @@ impl Generator {
             Feature::Reset => self.at(now, Act::ResetSize { host, size: nodes as u32 }),
             Feature::Backup => {
                 self.at(now, Act::BackUp { host });
-                if self.random.chance(700_000) {
+                if self.random.chance(percent(70)) {
                     self.crash(now, host, false, now);
                 }
                 self.at(until, Act::RestoreBackup { host });
@@ -155,8 +155,8 @@ impl Generator {
     fn leave(&mut self, now: u64, host: HostId, until: u64) {
         let deadline = self.random.log_between(SECOND / 8, 12 * SECOND);
         // A process that leaves only the hub then exits without notifying its peers.
-        let hub_only = self.random.chance(300_000);
-        let waits = !hub_only && self.random.chance(400_000);
+        let hub_only = self.random.chance(percent(30));
+        let waits = !hub_only && self.random.chance(percent(40));
         self.at(
             now,
             if waits {
@@ -189,14 +189,14 @@ impl Generator {
             let at = world.hosts[host]
                 .clock
                 .true_time_of(expires)
-                .saturating_sub(self.random.log_between(1, 20_000));
+                .saturating_sub(self.random.log_between(1, 20 * MILLISECOND));
             self.at(at.max(now), Act::Pause { host, span });
         }
 
         if self.has(Feature::Settings) && self.random.coin() {
             // The others shorten the lease while the host still holds its long one.
             let lease = micros(world.config.hub.lease);
-            let soon = now + self.random.log_between(1_000, SECOND);
+            let soon = now + self.random.log_between(MILLISECOND, SECOND);
             for (at, lease) in [(soon, (lease / 3).max(SECOND / 3)), (until + SECOND, lease)] {
                 self.at(at, Act::Set { host: peer, field: "lease".to_owned(), value: format!("{lease}us") });
             }

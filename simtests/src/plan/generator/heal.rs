@@ -5,8 +5,8 @@ use process_hub_core::config::Partition;
 use process_hub_core::quorum::grants;
 
 use super::Generator;
-use crate::base::HostId;
 use crate::base::random::{Random, Stream};
+use crate::base::{HostId, percent};
 use crate::plan::space::Feature;
 use crate::world::World;
 use crate::world::act::Act;
@@ -25,7 +25,7 @@ impl Generator {
         let mut survivors: Vec<_> = (0..hosts).collect();
         if !loses_none && !needs_all {
             survivors.remove(random.below(hosts));
-            survivors.retain(|_| random.chance(850_000));
+            survivors.retain(|_| random.chance(percent(85)));
         }
 
         if let Some((mut part, needed)) = serving_part(world).filter(|_| !loses_none) {

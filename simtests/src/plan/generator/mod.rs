@@ -20,14 +20,14 @@ pub(crate) use settings::other_settings;
 use super::Plan;
 use super::space::{Feature, Group, ROWS};
 use crate::base::random::{Purpose, Random, Stream};
-use crate::base::{HostId, SECOND};
+use crate::base::{HostId, MILLISECOND, SECOND, percent};
 use crate::world::World;
 use crate::world::act::{Act, Decision};
 use crate::world::contract::Faults;
 use crate::world::moment::{Joining, Moment, Recovery};
 
 /// Every node has booted by this time, unless it is late.
-const BOOTED_AT: u64 = 2_100_000;
+const BOOTED_AT: u64 = 2_100 * MILLISECOND;
 
 /// Something to do at a planned time.
 #[derive(Clone, Debug)]
@@ -177,13 +177,13 @@ impl Generator {
     /// The time until the next request or fault. A quarter of the faults follow the last one at once.
     fn gap(&mut self, group: Group) -> u64 {
         let mean = match group {
-            Group::Fault if self.random.chance(250_000) => return self.random.log_between(200, 50_000),
+            Group::Fault if self.random.chance(percent(25)) => return self.random.log_between(200, 50 * MILLISECOND),
             // The partitions of a chain are faults too.
             Group::Fault => self.plan.point.get(Feature::FaultGap) << u8::from(self.has(Feature::Chain)),
             _ => self.plan.point.get(Feature::RequestGap),
         };
 
-        self.random.draw_wait(mean * 1_000)
+        self.random.draw_wait(mean * MILLISECOND)
     }
 
     /// Delays all further acts by `span` microseconds.
@@ -243,7 +243,7 @@ impl Generator {
             Task::Fire(family, host) => self.fault(world, now, family, host),
             Task::Save if self.has(Feature::Disks) => {
                 let host = self.any_host();
-                let wait = self.random.draw_wait(self.plan.point.get(Feature::Disks) * 1_000);
+                let wait = self.random.draw_wait(self.plan.point.get(Feature::Disks) * MILLISECOND);
                 self.at(now, Act::Save { host });
                 self.schedule(now + wait, Task::Save);
             }
@@ -270,7 +270,7 @@ impl Generator {
                 self.random.pick(&[Moment::Commit, Moment::Commit, Moment::Receipt])
             }
             _ if !self.occurs(Feature::Aim) => None,
-            _ if self.random.chance(250_000) => Some(Moment::RareBranch),
+            _ if self.random.chance(percent(25)) => Some(Moment::RareBranch),
             _ => self.random.pick(&Moment::ALL),
         }
     }
@@ -285,7 +285,7 @@ impl Generator {
             // A recovery also moves and merges states.
             let moments = [&Recovery::ALL.map(Moment::Recovery)[..], &[Moment::Receipt; 2]].concat();
             self.arm(Feature::Relapse, moments[random.below(moments.len())]);
-        } else if is_boot && self.has(Feature::Leave) && random.chance(100_000) {
+        } else if is_boot && self.has(Feature::Leave) && random.chance(percent(10)) {
             self.arm(Feature::Leave, Moment::Joining(Joining::ALL[random.below(Joining::ALL.len())]));
         }
     }

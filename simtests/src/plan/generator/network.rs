@@ -1,7 +1,7 @@
 //! Cuts of any shape, and slow links.
 
 use super::{Generator, around_a_timeout};
-use crate::base::{HostId, SECOND};
+use crate::base::{HostId, SECOND, percent};
 use crate::plan::space::Feature;
 use crate::world::World;
 use crate::world::act::Act;
@@ -32,7 +32,7 @@ impl Generator {
 
     /// The side of a partition that each host is on.
     pub(super) fn draw_sides(&mut self) -> Vec<usize> {
-        let sides = if self.random.chance(300_000) { 3 } else { 2 };
+        let sides = if self.random.chance(percent(30)) { 3 } else { 2 };
         self.hosts().map(|_| self.random.below(sides)).collect()
     }
 
@@ -87,7 +87,7 @@ impl Generator {
         let step = longest.min(self.random.between(SECOND / 10, SECOND));
         let steps = longest.div_ceil(step);
         let cut = now + longest + self.random.between(0, 2 * longest);
-        let all = self.random.chance(700_000);
+        let all = self.random.chance(percent(70));
         let ways = self.random.below(3);
         let back = cut + span;
         for other in (0..world.hosts.len()).filter(|other| *other != host && (all || *other == peer)) {

@@ -5,7 +5,7 @@ use process_hub_core::config::Migration;
 use super::Generator;
 use super::network::links;
 use crate::base::random::Random;
-use crate::base::{HostId, SECOND, custom, micros};
+use crate::base::{HostId, MILLISECOND, SECOND, custom, micros, percent};
 use crate::world::World;
 use crate::world::act::Act;
 
@@ -34,7 +34,11 @@ impl Outage {
         match random.below(8) {
             0 | 1 if span <= self.longest_stall => {
                 world.count("timed_stall");
-                let stalled = if random.chance(250_000) { world.running_hosts() } else { vec![host] };
+                let stalled = if random.chance(percent(25)) {
+                    world.running_hosts()
+                } else {
+                    vec![host]
+                };
                 stalled.into_iter().map(|host| (from, Act::Pause { host, span })).collect()
             }
             0..=2 => {
@@ -56,7 +60,7 @@ impl Outage {
     /// Cuts all links. In half of the cases they return one by one.
     pub(crate) fn cut_all_links(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
         let spread = if random.coin() {
-            random.log_between(1_000, (self.until - self.from) / 2)
+            random.log_between(MILLISECOND, (self.until - self.from) / 2)
         } else {
             0
         };
@@ -103,7 +107,7 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
         }
     }
 
-    let timeout = random.pick(&timeouts).map_or(SECOND, micros).clamp(2_000, MAX_OUTAGE);
+    let timeout = random.pick(&timeouts).map_or(SECOND, micros).clamp(2 * MILLISECOND, MAX_OUTAGE);
     let off = random.log_between(timeout / 200, timeout / 4);
     if random.coin() { timeout + off } else { timeout - off }
 }
@@ -112,13 +116,13 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
 /// such duration. Returns `None` if the timeouts tolerate no outage.
 pub(crate) fn draw_tolerated_duration(world: &World, random: &mut Random) -> Option<u64> {
     let most = world.config.bounds.rides_out;
-    (most > 2_000).then(|| most - random.log_between(most / 200, most / 2))
+    (most > 2 * MILLISECOND).then(|| most - random.log_between(most / 200, most / 2))
 }
 
 impl Generator {
     /// Schedules a cut or stall that lasts about as long as a timeout.
     pub(super) fn timed_outage(&mut self, world: &mut World, now: u64, host: HostId) {
-        let short = draw_tolerated_duration(world, &mut self.random).filter(|_| self.random.chance(400_000));
+        let short = draw_tolerated_duration(world, &mut self.random).filter(|_| self.random.chance(percent(40)));
         let until = now + short.unwrap_or_else(|| around_a_timeout(world, &mut self.random));
         // Use at most a third of the bound, because another pause may follow this one.
         let longest_stall = self.plan.pause_bound.map_or(u64::MAX, |bound| bound / 3);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use process_hub_core::config::limits;
 
 use super::Generator;
-use crate::base::{HostId, SECOND};
+use crate::base::{HostId, MILLISECOND, SECOND, percent};
 use crate::plan::space::{Feature, Group};
 use crate::world::act::{Act, Declared, Operation, Restarts};
 use crate::world::contract::MIN_DRAWN_TIMEOUT;
@@ -83,11 +83,11 @@ impl Generator {
             Feature::Metadata => {
                 if self.random.coin() {
                     self.request(at, kind, other, nth);
-                    at += self.random.log_between(1, 50_000);
+                    at += self.random.log_between(1, 50 * MILLISECOND);
                 }
 
                 let key = ["tag", "room", "owner"][self.random.below(3)].to_owned();
-                let value = self.random.chance(750_000).then(|| self.next_number());
+                let value = self.random.chance(percent(75)).then(|| self.next_number());
                 Act::Metadata { host, child, key, value, timeout }
             }
             Feature::Move => {
@@ -117,7 +117,7 @@ impl Generator {
         match self.random.coin() {
             _ if self.is_healthy() => self.random.between(MIN_DRAWN_TIMEOUT, 2 * MIN_DRAWN_TIMEOUT),
             true => longest,
-            false => self.random.log_between(50_000, longest),
+            false => self.random.log_between(50 * MILLISECOND, longest),
         }
     }
 
@@ -137,42 +137,42 @@ impl Generator {
         let mut children: Vec<_> = children.map(|nth| self.declared(nth)).collect();
         self.random.shuffle(&mut children);
 
-        let wait = self.random.chance(800_000);
+        let wait = self.random.chance(percent(80));
         let timeout = self.timeout();
         let mapped = self.plan.mapped;
         let check_existing = !must_stay && self.random.coin();
-        let rollback = !must_stay && self.random.chance(300_000);
+        let rollback = !must_stay && self.random.chance(percent(30));
         self.at(at, Act::Start { host, children, wait, timeout, check_existing, rollback, mapped });
     }
 
     pub(super) fn stop(&mut self, at: u64, host: HostId, children: Range<usize>) {
         let children = children.map(|nth| self.plan.first_child + nth).collect();
-        let wait = self.random.chance(800_000);
+        let wait = self.random.chance(percent(80));
         let timeout = self.timeout();
         self.at(at, Act::Stop { host, children, wait, timeout });
     }
 
     /// Several callers get or start one child, mostly just after its stop.
     fn race(&mut self, mut at: u64, mut host: HostId, nth: usize) {
-        let nth = if self.random.chance(300_000) {
+        let nth = if self.random.chance(percent(30)) {
             nth
         } else {
             self.plan.children + nth % ON_DEMAND
         };
 
-        if self.random.chance(600_000) {
+        if self.random.chance(percent(60)) {
             self.stop(at, host, nth..nth + 1);
-            at += self.random.log_between(1, 300_000);
+            at += self.random.log_between(1, 300 * MILLISECOND);
         }
 
         for _ in 0..self.random.between(2, 6) {
             let declared = self.declared(nth);
-            let other_kind = self.random.chance(100_000);
+            let other_kind = self.random.chance(percent(10));
             let timeout = self.timeout();
             self.at(at, Act::GetOrStart { host, declared, other_kind, timeout });
-            at += self.random.log_between(1, 20_000);
+            at += self.random.log_between(1, 20 * MILLISECOND);
 
-            if self.random.chance(100_000) {
+            if self.random.chance(percent(10)) {
                 self.at(at, Act::Cancel { host, child: declared.child });
             }
             host = self.any_host();

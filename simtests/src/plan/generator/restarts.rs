@@ -1,7 +1,7 @@
 //! Rolling restarts, and upgrades that change a host's wire encoding.
 
 use super::Generator;
-use crate::base::HostId;
+use crate::base::{HostId, MILLISECOND, SECOND, percent};
 use crate::world::act::Act;
 use crate::world::contract::MIN_DRAWN_TIMEOUT;
 
@@ -11,9 +11,9 @@ impl Generator {
     pub(super) fn restart_all(&mut self, now: u64) {
         let order = self.shuffled_hosts();
         if self.random.coin() {
-            let deadline = self.random.between(1_000_000, 15_000_000);
+            let deadline = self.random.between(SECOND, 15 * SECOND);
             let setting = self.random.coin().then(|| self.random.below(5) as u8);
-            self.busy_until = now + order.len() as u64 * 4_000_000;
+            self.busy_until = now + order.len() as u64 * 4 * SECOND;
             return self.at(now, Act::RollOut { order, deadline, setting });
         }
 
@@ -40,14 +40,14 @@ impl Generator {
     /// Restarts a host whose name look-ups fail until `until`. Usually its peers cannot reach it either, as if it had a
     /// new address.
     pub(super) fn restart_without_dns(&mut self, now: u64, host: HostId, until: u64) {
-        let until = until.max(now + self.random.between(1_000_000, 6_000_000));
+        let until = until.max(now + self.random.between(SECOND, 6 * SECOND));
         self.at(now, Act::Crash { host, silent: false });
         self.at(now, Act::LoseNameServer { host, span: until - now });
-        if self.random.chance(700_000) {
+        if self.random.chance(percent(70)) {
             self.isolate(now, host, until);
         }
 
-        let back = now + self.random.log_between(1_000, 500_000);
+        let back = now + self.random.log_between(MILLISECOND, 500 * MILLISECOND);
         self.restart(back, host);
     }
 
@@ -86,11 +86,11 @@ impl Generator {
     fn restart_in_turn(&mut self, now: u64, order: &[HostId], back: impl Fn(HostId) -> Act) -> u64 {
         let mut at = now;
         for host in order.iter().copied() {
-            let deadline = self.random.between(1_000_000, 6_000_000);
+            let deadline = self.random.between(SECOND, 6 * SECOND);
             self.at(at, Act::Leave { host, deadline, hub_only: false });
-            at += deadline + self.random.log_between(1_000, 500_000);
+            at += deadline + self.random.log_between(MILLISECOND, 500 * MILLISECOND);
             self.at(at, back(host));
-            at += self.random.log_between(1_000, 3_000_000);
+            at += self.random.log_between(MILLISECOND, 3 * SECOND);
         }
 
         at

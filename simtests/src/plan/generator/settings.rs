@@ -5,8 +5,8 @@ use std::time::Duration;
 use process_hub_core::config::{Distribution, HubConfig};
 
 use super::{Generator, around_a_timeout};
-use crate::base::HostId;
 use crate::base::random::Random;
+use crate::base::{HostId, SECOND, percent};
 use crate::plan::strategies;
 use crate::plan::strategies::{RunFacts, Wanted};
 use crate::world::World;
@@ -33,18 +33,18 @@ impl Generator {
 
         match way {
             0 if now >= self.busy_until => {
-                let deadline = self.random.between(1_000_000, 15_000_000);
-                self.busy_until = now + order.len() as u64 * 4_000_000;
+                let deadline = self.random.between(SECOND, 15 * SECOND);
+                self.busy_until = now + order.len() as u64 * 4 * SECOND;
                 self.at(now, Act::RollOut { order, deadline, setting: None });
             }
             0..=2 => {
                 let mut at = now;
                 for (field, value) in changes {
                     self.at(at, Act::Set { host, field, value });
-                    at += self.random.log_between(1, 1_000_000);
+                    at += self.random.log_between(1, SECOND);
                 }
 
-                if self.random.chance(300_000) {
+                if self.random.chance(percent(30)) {
                     self.partition_during_change(world, now, host);
                 }
             }
@@ -60,7 +60,7 @@ impl Generator {
         world.count("setting_meets_cut");
         let from = now + self.random.between(0, 2 * self.plan.setup.delay);
         let until = from + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);
-        let share = if self.random.coin() { 0 } else { 500_000 };
+        let share = if self.random.coin() { 0 } else { percent(50) };
         let with: Vec<_> = (0..world.hosts.len())
             .map(|other| other == host || self.random.chance(share))
             .collect();
@@ -72,7 +72,7 @@ impl Generator {
 pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String, String)> {
     let base = &world.config.hub;
     let mut other = base.clone();
-    if !random.chance(250_000) {
+    if !random.chance(percent(25)) {
         let frame = RunFacts::of(base, world.config.nodes.len());
         if strategies::draw(&mut other, random.next_u64(), &Wanted::default(), frame).is_err() {
             return Vec::new();
