@@ -72,7 +72,7 @@ impl Child {
                 self.changes.listed(node, start);
                 starts.listed(node, start, verdict);
                 monitors.listed(node, start);
-                for start in start {
+                if let Some(start) = start {
                     self.saw_start(start);
                 }
             }
@@ -200,7 +200,9 @@ impl Checker {
                 child.starts.check_at_rest(node, listed, part.knows_all, &mut self.verdict);
             }
 
-            if let Some((start, metadata)) = listed.zip(part.metadata(id)).filter(|_| part.knows_all) {
+            if let Some((start, metadata)) = listed.zip(part.metadata(id))
+                && part.knows_all
+            {
                 child.changes.check_at_rest(start, metadata, &mut self.verdict);
             }
 

@@ -98,7 +98,7 @@ impl Instances {
     }
 
     pub(crate) fn frozen(&mut self, instance: &Pid) {
-        for instance in self.running.get_mut(instance) {
+        if let Some(instance) = self.running.get_mut(instance) {
             instance.serving_as = None;
         }
     }

@@ -67,7 +67,8 @@ impl Changes {
 
     pub(crate) fn answered(&mut self, node: &NodeId, request: u64, outcome: Outcome) {
         let Some(listed) = self.nodes.get_mut(node) else { return };
-        if let Some(entries) = listed.open_changes.remove(&request).filter(|_| outcome == Outcome::Succeeded) {
+        let Some(entries) = listed.open_changes.remove(&request) else { return };
+        if outcome == Outcome::Succeeded {
             self.replaced.entry(listed.start).or_default().extend(entries);
         }
     }

@@ -61,8 +61,10 @@ impl Monitors {
 
     pub(crate) fn listed(&mut self, node: &NodeId, start: Option<u64>) {
         let before = self.listed.insert(node.clone(), start).flatten();
-        self.saw_removal
-            .extend((start.is_none() || before.is_some() && before != start).then(|| node.clone()));
+        let is_replaced = before.is_some() && before != start;
+        if start.is_none() || is_replaced {
+            self.saw_removal.insert(node.clone());
+        }
     }
 
     pub(crate) fn observed(&mut self, instance: &Pid, event: &ChildEvent, order: Option<StopReason>) {
@@ -135,7 +137,9 @@ impl Monitors {
             verdict.check(Check::Monitors, may_wait, text);
         }
 
-        if let Some(node) = self.lost_sight.intersection(nodes).next().filter(|_| is_planned(verdict)) {
+        if let Some(node) = self.lost_sight.intersection(nodes).next()
+            && is_planned(verdict)
+        {
             verdict.check(Check::Monitors, false, || {
                 format!("{node} has reported a running child as lost, without a fault")
             });

@@ -64,7 +64,9 @@ impl Starts {
             for node in self.nodes.values_mut() {
                 for stop in node.stops.values_mut() {
                     stop.covered_starts.push(start);
-                    stop.target = stop.target.filter(|_| node.listed.is_some());
+                    if node.listed.is_none() {
+                        stop.target = None;
+                    }
                     new.stops += 1;
                 }
             }
@@ -131,7 +133,7 @@ impl Starts {
             return;
         }
 
-        for start in start {
+        if let Some(start) = start {
             self.requested(start);
         }
 
@@ -177,7 +179,7 @@ impl Starts {
 
     /// The node has no request left.
     pub(crate) fn requests_ended(&mut self, node: &NodeId) {
-        for node in self.nodes.get_mut(node) {
+        if let Some(node) = self.nodes.get_mut(node) {
             node.stops.clear();
         }
     }
@@ -193,7 +195,11 @@ impl Starts {
             verdict.check(Check::Undone, !is_undone, || format!("{node} has undone start {start}, and lists it"));
         }
 
-        for (number, start) in self.starts.iter().filter(|_| knows_all) {
+        if !knows_all {
+            return;
+        }
+
+        for (number, start) in &self.starts {
             if start.is_stopped {
                 let text = || format!("a stop of start {number} has succeeded, and {node} lists that start");
                 verdict.check(Check::Survives, listed != Some(*number), text);

@@ -112,7 +112,10 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     // Lock the directory, so that concurrent processes wait here and then find the new authority. If the system cannot
     // lock directories, continue without the lock.
     let lock = File::open(dir);
-    let _ = lock.as_ref().map(File::lock);
+    if let Ok(directory) = &lock {
+        let _ = directory.lock();
+    }
+
     if has_authority_file(dir) {
         return Ok(false);
     }

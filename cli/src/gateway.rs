@@ -158,7 +158,7 @@ fn reload_on_change(file: Option<WatchedFile>, reload: impl Fn() -> Outcome + Se
 fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
     let paths = [certificate, key].map(|path| file.parent().unwrap_or(file).join(path));
     let watched = paths.each_ref().map(|path| WatchedFile::new(path));
-    for exposed in secret::exposed(&paths[1]) {
+    if let Some(exposed) = secret::exposed(&paths[1]) {
         tracing::warn!("{exposed}");
     }
 
@@ -181,7 +181,10 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
 fn read_chain_and_key([chain, key]: &[PathBuf; 2]) -> Outcome<[String; 2]> {
     let no_chain = |cause: &str| invalid_file_error(chain, format_args!("it holds no certificate: {cause}"));
     let no_key = |cause: &str| invalid_file_error(key, format_args!("it holds no usable private key: {cause}"));
-    Ok([pem_certificates(read(chain)?.as_bytes()).map_err(no_chain)?, pem_key(read(key)?.as_bytes()).map_err(no_key)?])
+
+    let chain_pem = pem_certificates(read(chain)?.as_bytes()).map_err(no_chain)?;
+    let key_pem = pem_key(read(key)?.as_bytes()).map_err(no_key)?;
+    Ok([chain_pem, key_pem])
 }
 
 /// Reads the file and binds its address, so that mistakes show before the node starts.

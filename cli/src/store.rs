@@ -74,7 +74,9 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
     }
 
     values.log(path.display());
-    if let Some(exposed) = secret::exposed(path).filter(|_| secret::may_have_password(&text)) {
+    if let Some(exposed) = secret::exposed(path)
+        && secret::may_have_password(&text)
+    {
         tracing::warn!("{exposed}");
     }
 

@@ -45,14 +45,13 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 
 impl Error {
     fn new(code: &str, text: String) -> Self {
-        let (may_have_taken_effect, is_transient, retry_after, detail) = Default::default();
         Self {
             code: code.to_owned(),
             text,
-            may_have_taken_effect,
-            is_transient,
-            retry_after,
-            detail,
+            may_have_taken_effect: false,
+            is_transient: false,
+            retry_after: Duration::ZERO,
+            detail: None,
         }
     }
 

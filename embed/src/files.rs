@@ -75,7 +75,10 @@ impl Writer {
     /// Advances the writes. Returns the number of a content that has just become durable.
     pub(crate) fn poll(&mut self, now: Time, files: &mut dyn Files) -> Option<u64> {
         let written = self.finish(now, files);
-        if let Some((number, content)) = self.pending.as_ref().filter(|_| self.writing.is_none() && self.due <= now) {
+        if let Some((number, content)) = self.pending.as_ref()
+            && self.writing.is_none()
+            && self.due <= now
+        {
             files.replace(&self.name, content.clone());
             self.writing = Some((*number, Some(now + HANG_THRESHOLD)));
         }

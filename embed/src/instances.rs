@@ -120,22 +120,20 @@ impl<C> Instances<C> {
     /// casts with a warning.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        let (all, ready, busy, unreadable, trace, idle, inputs) = Default::default();
-        let (belongings, watches, room_waits, room_checks) = Default::default();
         Self {
-            all,
+            all: BTreeMap::new(),
             capacity,
-            ready,
-            busy,
-            unreadable,
-            trace,
-            belongings,
-            watches,
-            room_waits,
-            room_checks,
+            ready: VecDeque::new(),
+            busy: Vec::new(),
+            unreadable: BTreeMap::new(),
+            trace: None,
+            belongings: None,
+            watches: Watches::default(),
+            room_waits: BTreeMap::new(),
+            room_checks: BTreeSet::new(),
             refused_watchers: BTreeSet::new(),
-            idle,
-            inputs,
+            idle: IdleTimers::default(),
+            inputs: VecDeque::new(),
         }
     }
 

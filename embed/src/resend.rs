@@ -19,6 +19,7 @@ pub(crate) struct Resends {
     hub: HubId,
     /// Each of these is paused, or is a request that the core limits.
     open: BTreeMap<RequestId, OpenCall>,
+    /// When each pause ends. All pauses are equally long, so the first entry is the earliest.
     paused: VecDeque<(Time, RequestId)>,
 }
 
@@ -32,9 +33,12 @@ struct OpenCall {
 
 impl OpenCall {
     fn request(&self, hub: &HubId, now: Time) -> Request {
-        let to = Target::Child(self.spec.id.clone());
-        let payload = self.payload.clone();
-        Request::Call { hub: hub.clone(), to, payload, timeout: self.time_left(now) }
+        Request::Call {
+            hub: hub.clone(),
+            to: Target::Child(self.spec.id.clone()),
+            payload: self.payload.clone(),
+            timeout: self.time_left(now),
+        }
     }
 
     fn time_left(&self, now: Time) -> Duration {
@@ -57,16 +61,16 @@ impl Resends {
     pub(crate) fn note(&mut self, now: Time, input: &mut Input) {
         match input {
             Input::Cancel { id, .. } => {
-                for call in self.open.get_mut(id) {
+                if let Some(call) = self.open.get_mut(id) {
                     call.is_cancelled = true;
                 }
             }
             Input::Request { id, request } => {
-                let (&Request::GetOrStart { timeout, .. }, Some(call)) = (&*request, self.open.get_mut(id)) else {
-                    return;
-                };
-                call.deadline.get_or_insert(now + timeout);
+                let Request::GetOrStart { timeout, .. } = *request else { return };
+                let Some(call) = self.open.get_mut(id) else { return };
 
+                // Later attempts keep the deadline of the first.
+                call.deadline.get_or_insert(now + timeout);
                 if call.is_cancelled {
                     *request = call.request(&self.hub, now);
                 }
@@ -85,17 +89,16 @@ impl Resends {
     ) -> Option<Effect> {
         let Effect::Reply { id, reply } = effect else { return Some(effect) };
         let Some(call) = self.open.get(&id) else { return Some(Effect::Reply { id, reply }) };
+
         let child = call.spec.id.clone();
-        let timeout = call.time_left(now);
+        let may_resend = !call.is_cancelled && call.time_left(now) > PAUSE && self.paused.len() < limits::OPEN_REQUESTS;
         let reply = match reply {
             Reply::GetOrStart(_) if has_left => Reply::Call(Err(CallError::Gone(child))),
             Reply::GetOrStart(Ok(_)) => {
                 inputs.push_back(Input::Request { id, request: call.request(&self.hub, now) });
                 return None;
             }
-            Reply::Call(Err(CallError::NotFound(_)))
-                if !call.is_cancelled && timeout > PAUSE && self.paused.len() < limits::OPEN_REQUESTS =>
-            {
+            Reply::Call(Err(CallError::NotFound(_))) if may_resend => {
                 self.paused.push_back((now + PAUSE, id));
                 return None;
             }
@@ -110,10 +113,9 @@ impl Resends {
     pub(crate) fn resume(&mut self, now: Time, inputs: &mut VecDeque<Input>) {
         while let Some((_, id)) = self.paused.pop_front_if(|(at, _)| *at <= now) {
             let Some(call) = self.open.get(&id) else { continue };
-            let hub = self.hub.clone();
-            let spec = call.spec.clone();
-            let timeout = call.time_left(now);
-            inputs.push_back(Input::Request { id, request: Request::GetOrStart { hub, spec, timeout } });
+            let request =
+                Request::GetOrStart { hub: self.hub.clone(), spec: call.spec.clone(), timeout: call.time_left(now) };
+            inputs.push_back(Input::Request { id, request });
         }
     }
 

@@ -50,7 +50,9 @@ impl Watches {
         for (id, is_wanted) in changes.0 {
             let name = (key.0.clone(), id);
             let list = &mut self.watchers.entry(key.clone()).or_default().list;
-            list.from_start.extend(is_starting.then(|| name.clone()));
+            if is_starting {
+                list.from_start.insert(name.clone());
+            }
             if is_wanted != list.open.contains_key(&name) {
                 self.replace(key, name, is_wanted.then_some(WatchFrom::Now));
             }

@@ -18,7 +18,9 @@ pub fn run(bytes: &[u8]) {
     }
 
     let (cluster, node) = text.split_once('/').unwrap_or(("c", &text));
-    if let Some(node) = NodeId::new(node).ok().filter(|_| !cluster.is_empty()) {
+    if let Ok(node) = NodeId::new(node)
+        && !cluster.is_empty()
+    {
         check(&Identity { cluster: cluster.into(), node });
     }
 }

@@ -99,7 +99,9 @@ impl Sockets for Wire {
     }
 
     fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize {
-        self.written.extend(bytes.iter().filter(|_| self.link == Some(link)));
+        if self.link == Some(link) {
+            self.written.extend(bytes);
+        }
         bytes.len()
     }
 

@@ -63,7 +63,7 @@ pub fn run(bytes: &[u8]) {
 
     for change in changes.chunks_exact(2) {
         let place = usize::from(change[0]) % spliced.len().max(1);
-        for byte in spliced.get_mut(place) {
+        if let Some(byte) = spliced.get_mut(place) {
             *byte = change[1];
         }
     }

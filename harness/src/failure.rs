@@ -129,21 +129,19 @@ pub struct Failure {
 
 impl Failure {
     pub(crate) fn unreached(seed: u64, message: String) -> Box<Self> {
-        let (place, drawn, events, story, case, page, checks, omitted_lines, is_out_of_time) = Default::default();
-        let promise = Promise::Reached;
         Box::new(Self {
             seed,
-            promise,
+            promise: Promise::Reached,
             message,
-            place,
-            drawn,
-            events,
-            story,
-            case,
-            page,
-            checks,
-            omitted_lines,
-            is_out_of_time,
+            place: None,
+            drawn: 0,
+            events: 0,
+            story: Vec::new(),
+            case: String::new(),
+            page: None,
+            checks: Vec::new(),
+            omitted_lines: BTreeSet::new(),
+            is_out_of_time: false,
         })
     }
 

@@ -310,16 +310,18 @@ impl Faults {
             self.draw_from(&of_store, self.max_faults.div_ceil(2), &plan, size, &mut rng_stream(seed, "store faults"));
 
         // Each has its own stream and comes last, so that it changes neither the other faults nor their numbers.
-        for family in copies.into_iter().filter(|_| self.max_faults > 0) {
-            let (count, mut rng) = if family == Fault::Move {
-                (1, rng_stream(seed, "move"))
-            } else {
-                (2, rng_stream(seed, "backups"))
-            };
+        if self.max_faults > 0 {
+            for family in copies {
+                let (count, mut rng) = if family == Fault::Move {
+                    (1, rng_stream(seed, "move"))
+                } else {
+                    (2, rng_stream(seed, "backups"))
+                };
 
-            for _ in 0..count {
-                let copy = plan.draw_backup_or_move(family, size, &mut rng);
-                plan.store_faults.push(copy);
+                for _ in 0..count {
+                    let copy = plan.draw_backup_or_move(family, size, &mut rng);
+                    plan.store_faults.push(copy);
+                }
             }
         }
 

@@ -1,7 +1,7 @@
 //! Hosts outside the cluster, such as devices and providers, and their faults.
 
 use std::any::Any;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
@@ -78,16 +78,15 @@ impl HostMachine {
         let backend = world.cluster_size + hosts.len() + hosts[..index].iter().filter_map(HostSpec::backend).count();
         let program_machine = if spec.port.is_some() { backend } else { machine };
         let link_gates = (0..world.cluster_size).map(|_| Gate::default()).collect();
-        let (process, relay, fragments, vanish_count) = Default::default();
         let rng = Mutex::new(rng_stream(world.seed, &format!("relay {index}")));
-        let relay_faults = Arc::new(RelayFaults { fragments, vanish_count, rng });
+        let relay_faults = Arc::new(RelayFaults { fragments: Gate::default(), vanish_count: AtomicU64::new(0), rng });
         Self {
             world: world.clone(),
             machine,
             program_machine,
             spec,
-            process,
-            relay,
+            process: Mutex::default(),
+            relay: Mutex::default(),
             relay_faults,
             link_gates,
         }

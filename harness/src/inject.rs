@@ -126,8 +126,10 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
     let obstacle = loop {
         match node.try_leave(remaining()).await {
             Err(LeaveError::LastCopies(last)) if remaining() > reserve => {
-                for last in last.iter().filter(|_| is_first) {
-                    log_fault(&format!("waits to leave: {last}"));
+                if is_first {
+                    for last in last.iter() {
+                        log_fault(&format!("waits to leave: {last}"));
+                    }
                 }
 
                 is_first = false;

@@ -153,8 +153,15 @@ impl Running {
 
 impl Machine {
     pub(crate) fn new(world: Arc<World>, index: usize, software: Software) -> Arc<Self> {
-        let (release, disk, clock, state) = Default::default();
-        Arc::new(Self { world, index, software, release, disk, clock, state })
+        Arc::new(Self {
+            world,
+            index,
+            software,
+            release: Mutex::default(),
+            disk: Disk::default(),
+            clock: Arc::default(),
+            state: Mutex::default(),
+        })
     }
 
     /// The machine's index, from 0.
@@ -259,7 +266,9 @@ impl Machine {
 
     #[expect(clippy::expect_used, reason = "the names and the cookie are valid")]
     async fn start(self: Arc<Self>, process: Process) {
-        let (software, release, name) = (&self.software, *lock(&self.release), name(self.index));
+        let software = &self.software;
+        let release = *lock(&self.release);
+        let name = name(self.index);
         let addr = |machine| format!("{}:{PORT}", ip(machine));
         let mut options = NodeOptions::new(NodeId::new(&name).expect("a name"), addr(self.index));
         options.join = (0..self.world.founders)

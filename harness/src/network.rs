@@ -41,13 +41,12 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(rng: ChaCha8Rng) -> Self {
-        let (cut, cut_below, lossy, loss, resets) = Default::default();
         Self {
-            cut,
-            simulator_cut: cut_below,
-            lossy,
-            base_loss_rate: loss,
-            reset_count: resets,
+            cut: Gate::default(),
+            simulator_cut: Gate::default(),
+            lossy: Gate::default(),
+            base_loss_rate: Mutex::new(0.0),
+            reset_count: AtomicU64::new(0),
             rng: Mutex::new(rng),
         }
     }

@@ -115,15 +115,14 @@ impl Process {
     pub(crate) fn new(world: Arc<World>, machine: usize, incarnation: u64, clock: Arc<Mutex<Clock>>) -> Self {
         let rng = Mutex::new(rng_stream(world.seed, &format!("node {machine} {incarnation}")));
         let origin = lock(&clock).reading(world.now());
-        let (paused, struck, last_failure, killed, tasks) = Default::default();
         Self(Arc::new(State {
             world,
             machine,
-            paused,
-            fault_gate: struck,
-            last_failure_at: last_failure,
-            killed,
-            tasks,
+            paused: Gate::default(),
+            fault_gate: Gate::default(),
+            last_failure_at: Mutex::new(None),
+            killed: AtomicBool::new(false),
+            tasks: Mutex::default(),
             clock,
             reading_at_boot: origin,
             rng,

@@ -141,7 +141,8 @@ impl<T: Transport> ProxiedTransport<T> {
 
     /// Connects to a node, sometimes after a health check in the wrong protocol.
     async fn forward(&self, addr: &Addr) -> Result<Connection<Stream<T::Stream>>, ConnectError> {
-        if self.with_proxies(|proxies| proxies.rng.random_bool(STRAY_REQUEST_RATE)) == Some(true) {
+        let sends_stray = self.with_proxies(|proxies| proxies.rng.random_bool(STRAY_REQUEST_RATE)) == Some(true);
+        if sends_stray {
             let mut stray = self.inner.connect(addr).await?.stream;
             // The node may close the connection at any point.
             let _ = stray.write_all(b"GET /health HTTP/1.0\r\n\r\n").await;

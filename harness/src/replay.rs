@@ -41,18 +41,17 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         most_steps: About::MOST_STEPS,
     });
 
-    let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
     let mut replay = Replay {
         log,
         message: &failure.message,
         shown_children: log.called_children.iter().cloned().collect(),
         recorder,
-        story,
-        line_kinds: sorts,
-        nodes,
-        instances,
-        open_call_texts: calls,
-        in_flight,
+        story: Story::default(),
+        line_kinds: Vec::new(),
+        nodes: BTreeMap::new(),
+        instances: BTreeMap::new(),
+        open_call_texts: BTreeMap::new(),
+        in_flight: BTreeMap::new(),
         t: 0,
         lane: 0,
     };
@@ -215,7 +214,7 @@ impl Replay<'_> {
                 for (number, _) in queue.drain(..at) {
                     self.recorder.lost(self.t, number, "its connection broke");
                 }
-                for (number, _) in queue.pop_front() {
+                if let Some((number, _)) = queue.pop_front() {
                     self.recorder.arriving(number);
                 }
                 return;

@@ -237,7 +237,9 @@ impl Runner {
 
         let began = cluster.began_at();
         lock(&cluster.world.log).coverage = Default::default();
-        if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps_event(DrawnEvent::Outage)) {
+        if let Some((at, choice)) = cluster.plan.outage
+            && cluster.plan.keeps_event(DrawnEvent::Outage)
+        {
             cluster
                 .world
                 .store_faults

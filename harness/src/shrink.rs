@@ -23,7 +23,11 @@ pub(crate) fn shrink(
     for timings in [1, MAX_TIMINGS] {
         let finished = remove_needless(&mut events, |rest| {
             for timing in best.timing..best.timing + timings {
-                budget = budget.checked_sub(1).filter(|_| goes_on(&best))?;
+                if budget == 0 || !goes_on(&best) {
+                    return None;
+                }
+                budget -= 1;
+
                 let case = Case { seed, timing, kept_events: Some(rest.to_vec()) };
                 if fails(&case) {
                     best = case;

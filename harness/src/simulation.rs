@@ -424,9 +424,12 @@ impl Search {
         let unmet = summary.unmet(&self.required);
         let faults = &self.runner.faults;
         let ran = summary.report(*faults != Faults::none());
-        let portless = self.runner.software.hosts.iter().filter(|host| host.port.is_none());
-        for HostSpec { name, .. } in portless.filter(|_| faults.has(Fault::needs_port)) {
-            print(format_args!("warning: {name} has neither vanished nor sent fragments: name it \"{name}:PORT\""));
+
+        if faults.has(Fault::needs_port) {
+            let portless = self.runner.software.hosts.iter().filter(|host| host.port.is_none());
+            for HostSpec { name, .. } in portless {
+                print(format_args!("warning: {name} has neither vanished nor sent fragments: name it \"{name}:PORT\""));
+            }
         }
 
         let Some(unmet) = unmet else { return Ok(ran) };

@@ -342,9 +342,15 @@ mod tests {
             }
             oracle.handovers.insert(source.clone(), [(2, at((1, 2)))].into());
 
-            let (machine, process, since, event_epoch, last_received, is_waiting) = Default::default();
-            oracle.subscribers =
-                vec![Subscriber { source, machine, process, since, event_epoch, last_received, is_waiting }];
+            oracle.subscribers = vec![Subscriber {
+                source,
+                machine: 0,
+                process: WeakProcess::default(),
+                since: 0,
+                event_epoch: None,
+                last_received: BTreeMap::new(),
+                is_waiting: false,
+            }];
 
             let verdict = seen
                 .iter()
@@ -359,15 +365,14 @@ mod tests {
             let id = ChildId::new("a").unwrap();
             let event = Bytes::new();
             let source = (Scope::Kind("kind".to_owned()), id.clone());
-            let (machine, process, since, epoch, seen, is_waiting) = Default::default();
             let subscribers = vec![Subscriber {
                 source,
-                machine,
-                process,
-                since,
-                event_epoch: epoch,
-                last_received: seen,
-                is_waiting,
+                machine: 0,
+                process: WeakProcess::default(),
+                since: 0,
+                event_epoch: None,
+                last_received: BTreeMap::new(),
+                is_waiting: false,
             }];
 
             let mut oracle = Oracle { subscribers, ..Oracle::default() };

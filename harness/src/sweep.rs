@@ -76,12 +76,11 @@ pub(crate) struct Summary {
 
 impl Summary {
     pub(crate) fn new(marks: BTreeSet<&'static str>) -> Self {
-        let (paths, judges) = Default::default();
         Self {
             seeds_run: Ran { seeds: 0, twice: 0 },
-            path_coverage: paths,
+            path_coverage: PathCoverage::default(),
             unreached_marks: marks,
-            exercised_checks: judges,
+            exercised_checks: BTreeSet::new(),
             coverage: Coverage::default(),
             has_tested_children: false,
             printed_at: Instant::now(),

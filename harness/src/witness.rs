@@ -54,7 +54,9 @@ impl Watcher {
     }
 
     fn record(&self, hub: &HubId, record: impl FnOnce(&mut HubHistory)) {
-        if let Some(history) = lock(&self.world.history).hub_history(hub).filter(|_| !self.is_killed()) {
+        if let Some(history) = lock(&self.world.history).hub_history(hub)
+            && !self.is_killed()
+        {
             record(history);
         }
     }

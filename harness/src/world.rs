@@ -73,25 +73,24 @@ impl World {
         let links = (0..size * size)
             .map(|link| Link::new(rng_stream(seed, &format!("link {link}"))))
             .collect();
-        let (aims, answers, subscriptions, rows, shared) = Default::default();
         Arc::new(Self {
             platform,
             seed,
             cluster_size: size,
             founders,
             host_names: hosts,
-            pending_faults: aims,
+            pending_faults: Mutex::default(),
             log,
-            database_rows: rows,
+            database_rows: Mutex::default(),
             #[cfg(feature = "durable")]
             store: crate::durable::Store::new(seed),
             store_faults: StoreFaults::new(size),
             history: Mutex::new(History::new(founders)),
-            strategy_answers: answers,
-            subscriptions,
+            strategy_answers: Mutex::default(),
+            subscriptions: Mutex::default(),
             max_durable_wait: Mutex::default(),
             links,
-            shared,
+            shared: Mutex::default(),
         })
     }
 

@@ -29,7 +29,8 @@ impl Transport for TurmoilTcp {
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<TcpStream>, ConnectError> {
-        Ok(self.establish(TcpStream::connect(split(addr)?).await?).await?)
+        let stream = TcpStream::connect(split(addr)?).await?;
+        Ok(self.establish(stream).await?)
     }
 
     async fn establish(&self, stream: TcpStream) -> io::Result<Connection<TcpStream>> {

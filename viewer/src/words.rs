@@ -21,7 +21,9 @@ fn describe_debug(value: &dyn std::fmt::Debug) -> String {
     let mut rest = debugged.as_str();
     let mut words = String::new();
     let mut closers = Vec::new();
-    while let Some(first) = rest.chars().next().filter(|_| words.len() <= 4 * MAX_DESCRIPTION_CHARS) {
+    while let Some(first) = rest.chars().next()
+        && words.len() <= 4 * MAX_DESCRIPTION_CHARS
+    {
         let (name, after) = rest.split_at(rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len()));
         rest = if first == '"' {
             let (quoted, after) = rest.split_at(quoted_len(rest));

@@ -25,7 +25,8 @@ async fn backlog(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxR
 }
 
 async fn schema(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxSchemaRow> {
-    let (flaw, sql) = durables(&node, &path?.0)?.inbox_repair().await.map_err(failed)?.unzip();
+    let repair = durables(&node, &path?.0)?.inbox_repair().await.map_err(failed)?;
+    let (flaw, sql) = repair.unzip();
     Ok(Json(InboxSchemaRow { flaw: flaw.map(str::to_owned), sql }))
 }
 

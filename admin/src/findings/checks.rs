@@ -1,4 +1,6 @@
 //! The checks of the cluster and its nodes. They do no I/O.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -314,7 +316,9 @@ fn check_process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings
         .members
         .iter()
         .all(|it| it.name == node.health.node || it.state == MemberState::Left);
-    if let Some(addr) = checkup.silent_address.as_ref().filter(|_| is_alone) {
+    if let Some(addr) = checkup.silent_address.as_ref()
+        && is_alone
+    {
         // Finding `silent_address` (warning): while a node is alone, and an address accepts its connections but sends
         //   nothing
         about.add(

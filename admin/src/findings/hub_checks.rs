@@ -1,4 +1,6 @@
 //! The checks of one hub, as one node sees it.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,9 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     let HubReport { row, settings, steering } = hub;
     let effective = |name| settings.as_ref()?.effective.get(name);
     let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
-    if let Some(name) = effective("partition").filter(|_| partition.is_none()) {
+    if let Some(name) = effective("partition")
+        && partition.is_none()
+    {
         let message = format!("the partition strategy `{name}` is not built in, and was not checked");
         // Finding `unchecked_strategy` (note): if the partition strategy is not built in
         about.add(Note, "unchecked_strategy", message, "make sure that only one side of a partition can serve");

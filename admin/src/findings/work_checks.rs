@@ -1,4 +1,6 @@
 //! The checks of a hub's real work on one node: its calls, its store, and the work of durable children.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +37,9 @@ pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
 fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     let down = own.symptoms.iter().find(|symptom| symptom.check == "store_down");
     // An older release reports no symptoms.
-    if let Some(failure) = own.store_failure.as_ref().filter(|_| down.is_none()) {
+    if let Some(failure) = own.store_failure.as_ref()
+        && down.is_none()
+    {
         about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
     }
 

@@ -1,4 +1,6 @@
 //! Tokens, and the permissions that they grant.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -141,7 +143,9 @@ impl Grant {
             .err()
             .or_else(|| selector.slip())
             .or_else(|| selector.open_end());
-        if let Some(problem) = problem.filter(|_| WARNINGS.is_due()) {
+        if let Some(problem) = problem
+            && WARNINGS.is_due()
+        {
             tracing::warn!(principal = &*self.principal, kind, problem, "a grant may cover the wrong children");
         }
 

@@ -1,4 +1,6 @@
 //! Takes a request to its child, and turns the reply into an answer.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::{Arc, Once};
 
@@ -151,7 +153,9 @@ impl Operation {
 
                 let reply = reply.map_err(failed)?;
                 let has_effect = is_call && !D::rolls_back(&reply);
-                if let Some((warning, route)) = bare_error.as_deref().filter(|_| !has_effect) {
+                if let Some((warning, route)) = bare_error.as_deref()
+                    && !has_effect
+                {
                     let remedy = "implement `HttpStatus` for the error; an `Endpoint` also needs `statuses`";
                     warning.call_once(|| {
                         tracing::warn!(kind = D::KIND, route, remedy, "a route sends an error with status 200")

@@ -71,17 +71,16 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway to this hub.
     pub fn new(hub: Hub) -> Self {
-        let (routes, access, origins, limits, probes, stop) = Default::default();
         Self {
             hub,
-            routes,
-            access,
-            origins,
-            limits,
+            routes: Vec::new(),
+            access: Access::default(),
+            origins: Vec::new(),
+            limits: Limits::default(),
             tls: None,
             accepts_plaintext: false,
-            probes,
-            stop,
+            probes: Arc::default(),
+            stop: watch::Sender::default(),
         }
     }
 

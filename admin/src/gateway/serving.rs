@@ -1,4 +1,6 @@
 //! Serves a request: checks its token, its permission and the limits, and only then reads its body.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +170,7 @@ impl Service {
         let visitor = parts.extensions.get::<Arc<OpenConnection>>();
 
         // A revoked token must not keep connections open. One request may lack a token, as a preflight does.
-        for visitor in visitor {
+        if let Some(visitor) = visitor {
             visitor.set_responses_left(if granted.is_ok() { 2 } else { 0 });
         }
 

@@ -1,4 +1,6 @@
 //! Errors of the admin API. Each is sent as JSON, with a code for programs and a hint for people.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::fmt;
 
@@ -114,6 +116,7 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(ErrorBody { error: self.row() })).into_response();
         if self.code == "locked" {
+            // The middleware `explain_locks` adds the cause and the remedy.
             response.extensions_mut().insert(Locked);
         }
 

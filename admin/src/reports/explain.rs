@@ -41,7 +41,8 @@ async fn handover_failed_elsewhere(hub: &Hub, why: &Explanation) -> Option<Obsta
 
 /// This node's answer to [`handover_failed_elsewhere`].
 pub(crate) async fn handover_failed_here(hub: &Hub, id: &[u8]) -> Option<ObstacleRow> {
-    let why = hub.operator().explain(&str::from_utf8(id).ok()?.parse().ok()?).await.ok()?;
+    let id = str::from_utf8(id).ok()?.parse().ok()?;
+    let why = hub.operator().explain(&id).await.ok()?;
     why.obstacles
         .iter()
         .find(|it| matches!(it, Obstacle::HandoverFailed { .. }))

@@ -31,7 +31,8 @@ pub(crate) async fn add(hub: &Hub, why: &Explanation, row: &mut ExplanationRow) 
 
 /// This node's instance of the child `id`.
 pub(crate) async fn local_instance(hub: &Hub, id: &[u8]) -> Option<InstanceCheckup> {
-    let why = hub.operator().explain(&str::from_utf8(id).ok()?.parse().ok()?).await.ok()?;
+    let id = str::from_utf8(id).ok()?.parse().ok()?;
+    let why = hub.operator().explain(&id).await.ok()?;
     let own = why.copies.iter().find(|copy| copy.pid.node == hub.member().node)?;
     Layer::of(hub).instance(own.pid.sequence).await
 }

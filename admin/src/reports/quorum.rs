@@ -1,5 +1,7 @@
 //! Describes a hub's quorum in responses and errors: how many more nodes may fail, and why the hub is locked (has
 //! stopped serving for lack of a quorum).
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
@@ -84,7 +86,11 @@ pub(crate) async fn explain_locks(
     next: Next,
 ) -> Response {
     let response = next.run(request).await;
-    let path = path.ok().filter(|_| response.extensions().get::<Locked>().is_some());
+    if response.extensions().get::<Locked>().is_none() {
+        return response;
+    }
+
+    let path = path.ok();
     let name = path.iter().flatten().find(|(key, _)| *key == "hub");
     let explained = name.and_then(|(_, name)| locked(&hub(&node, name).ok()?));
     explained.map_or(response, IntoResponse::into_response)

@@ -1,4 +1,6 @@
 //! Access control: checks `Host` and `Origin` to reject cross-site requests, and checks the bearer token.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -53,7 +55,11 @@ impl Guard {
     }
 
     fn check_proxy(&self, request: &Request) -> Result<(), ApiError> {
-        let Some(sign) = self.is_local_only.then(|| sign_of_a_proxy(request)).flatten() else { return Ok(()) };
+        if !self.is_local_only {
+            return Ok(());
+        }
+
+        let Some(sign) = sign_of_a_proxy(request) else { return Ok(()) };
         let hint = "start the node with --admin-token-file FILE (in a program: Admin::token), and send that token";
         // Error `proxied` (403): a proxy has reached a node that has no token
         Err(forbidden(

@@ -238,7 +238,8 @@ pub(crate) async fn acquire_slot(
     next: Next,
 ) -> Result<Response, ApiError> {
     let is_public = probe_requests::is_probe(&request) || page::is_requested(&request);
-    if !is_public && connection.acquire_slot().await.is_none() {
+    let is_admitted = is_public || connection.acquire_slot().await.is_some();
+    if !is_admitted {
         let hint = "open fewer at a time, or ask another node; nothing was done";
         let message = "this node's admin API has too many connections, from this address or in all";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, hint));

@@ -268,8 +268,12 @@ impl File {
             _ if is_given && !takes_pairs(arg) => {}
             flag if arg.get_action().takes_values() => {
                 let mut values = values(arg, value)?;
-                for pair in given.get_raw(arg.get_id().as_str()).filter(|_| is_given).into_iter().flatten() {
-                    values.retain(|value| value.split('=').next() != pair.to_string_lossy().split('=').next());
+                if let Some(pairs) = given.get_raw(arg.get_id().as_str())
+                    && is_given
+                {
+                    for pair in pairs {
+                        values.retain(|value| value.split('=').next() != pair.to_string_lossy().split('=').next());
+                    }
                 }
                 return Ok(values.iter().map(|value| format!("--{flag}={value}").into()).collect());
             }

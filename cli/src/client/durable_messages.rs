@@ -17,7 +17,9 @@ pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
     let hub = resolve_hub(args)?;
     let mut query = Some(String::new());
     let mut is_empty = true;
-    while let Some(after) = query.filter(|_| !is_closed()) {
+    while let Some(after) = query
+        && !is_closed()
+    {
         let page: SendersRow = hub.get(&format!("/senders/{}{after}", encode_segment(kind)))?;
         for row in &page.senders {
             is_empty = false;
@@ -95,7 +97,9 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
         Ok(())
     })?;
 
-    if let Some(number) = doubtful.filter(|_| !choice.force) {
+    if let Some(number) = doubtful
+        && !choice.force
+    {
         let risk = if redelivers {
             "a redelivery could apply it twice"
         } else {

@@ -333,9 +333,11 @@ fn parse_json_argument(description: &str, text: &str) -> Outcome<Value> {
 
 fn batch_outcome(status: Status, errors: &[FailureRow], verb: &str) -> Outcome {
     // With `--json`, the errors were already printed as part of the answer.
-    for error in errors.iter().filter(|_| !is_json()) {
-        let place = error.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-        print_error(format_args!("{}{place}: {}", error.id, error.reason));
+    if !is_json() {
+        for error in errors {
+            let place = error.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+            print_error(format_args!("{}{place}: {}", error.id, error.reason));
+        }
     }
 
     match status {

@@ -51,7 +51,8 @@ fn a_backup_spares_the_store_and_a_node_spares_the_backup() {
 #[test]
 fn each_command_replaces_only_a_file_of_its_own_sort() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, flags) = (dir.path(), ["--store", &url(dir.path(), "store.db"), "--set", "first_start=true"]);
+    let dir = dir.path();
+    let flags = ["--store", &url(dir, "store.db"), "--set", "first_start=true"];
     let node = Node::start("n1", &[&flags[..], &["--record", &path(dir, "record")]].concat());
     let node = node.restart(&flags);
     node.ready();

@@ -32,17 +32,15 @@ pub(super) struct Storage {
 
 impl SimFiles {
     pub(super) fn new(seed: u64) -> Self {
-        let (now, files, writes, outcomes, is_bad_until, fails, succeeded_at) = Default::default();
-        let rng = ChaCha8Rng::seed_from_u64(seed);
         Self(Arc::new(Mutex::new(Storage {
-            now,
-            rng,
-            files,
-            writes,
-            outcomes,
-            is_bad_until,
-            fails,
-            succeeded_at,
+            now: Time::ZERO,
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            files: BTreeMap::new(),
+            writes: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            is_bad_until: Time::ZERO,
+            fails: false,
+            succeeded_at: None,
         })))
     }
 
@@ -60,7 +58,9 @@ impl Storage {
         self.now = now;
         for (name, (end, content)) in self.writes.extract_if(.., |_, (end, _)| *end <= now) {
             let succeeds = !self.fails || self.is_bad_until <= end;
-            self.files.extend(succeeds.then(|| (name.clone(), content)));
+            if succeeds {
+                self.files.insert(name.clone(), content);
+            }
             self.outcomes.insert(name, succeeds);
         }
     }

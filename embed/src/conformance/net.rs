@@ -51,14 +51,13 @@ impl End {
 
 impl Net {
     pub(super) fn new(seed: u64) -> Self {
-        let (ends, connections, listens, cut, writable) = Default::default();
         Self {
             rng: ChaCha8Rng::seed_from_u64(seed),
-            ends,
-            connections,
-            listens,
-            isolated_node: cut,
-            writable_at: writable,
+            ends: BTreeMap::new(),
+            connections: 0,
+            listens: [false; NODES],
+            isolated_node: None,
+            writable_at: [None; NODES],
         }
     }
 
@@ -199,7 +198,7 @@ impl Sockets for NodeSockets<'_> {
     }
 
     fn close(&mut self, link: LinkId) {
-        for number in self.find(link) {
+        if let Some(number) = self.find(link) {
             self.remove(number);
         }
     }

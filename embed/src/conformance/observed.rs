@@ -208,7 +208,10 @@ impl<S: Scenario> Children for Observed<'_, S> {
 
     fn mailbox_capacity(&mut self, pair: &Pair<S>) -> Option<usize> {
         let capacity = self.children.mailbox_capacity(&pair.child);
-        capacity.inspect(|_| self.probes.change_premises(|premises| premises.may_fail_messages = true))
+        if capacity.is_some() {
+            self.probes.change_premises(|premises| premises.may_fail_messages = true);
+        }
+        capacity
     }
 
     fn idle_timeout(&mut self, pair: &Pair<S>) -> Option<Duration> {

@@ -64,7 +64,9 @@ pub(super) fn start_of(spec: &ChildSpec) -> u64 {
 /// Splits a state into the instance that saved it, and its operations.
 fn decode(state: &[u8]) -> Result<(Pid, Vec<u64>), BoxError> {
     let mut words = str::from_utf8(state)?.split(' ');
-    Ok((words.next().unwrap_or_default().parse()?, words.map(str::parse).collect::<Result<_, _>>()?))
+    let saved_by = words.next().unwrap_or_default().parse()?;
+    let operations = words.map(str::parse).collect::<Result<_, _>>()?;
+    Ok((saved_by, operations))
 }
 
 impl Probes {
@@ -75,18 +77,16 @@ impl Probes {
         premises.some_hand_over = true;
         premises.all_hand_over = true;
 
-        let checker = Checker::new(premises.checks());
-        let (now, story, broken, stages, busy_until, refuses) = Default::default();
         Self {
-            now,
-            checker,
+            now: Time::ZERO,
+            checker: Checker::new(premises.checks()),
             premises,
             aborted_moves: 0,
-            story,
-            broken,
-            stages,
-            busy_until,
-            failing_method: refuses,
+            story: VecDeque::new(),
+            broken: None,
+            stages: BTreeMap::new(),
+            busy_until: Time::ZERO,
+            failing_method: None,
         }
     }
 
@@ -96,6 +96,7 @@ impl Probes {
         self.checker.keep_only(&self.premises.checks());
     }
 
+    /// Adds a line to the story. The story ends at the first broken rule, so that it keeps the lines that led there.
     pub(super) fn add_line(&mut self, line: impl Display) {
         if self.broken.is_none() {
             self.story.drain(..self.story.len().saturating_sub(MAX_STORY_LINES - 1));
@@ -115,10 +116,13 @@ impl Probes {
         self.add_line(format_args!("{} on {} {action}", probe.id, probe.pid.node));
     }
 
+    /// Fails once if `method` is the `failing_method`.
     fn attempt(&mut self, probe: &Probe, method: &str) -> Result<(), BoxError> {
-        if self.failing_method.take_if(|refused| *refused == method).is_none() {
+        if self.failing_method != Some(method) {
             return Ok(());
         }
+
+        self.failing_method = None;
         self.log_action(probe, format_args!("fails to {method}, by a fault of the test"));
         Err("the test lets this fail".into())
     }
@@ -130,6 +134,7 @@ impl Children for Probes {
     fn start(&mut self, Instance { spec, pid, .. }: &Instance) -> Result<Probe, BoxError> {
         let probe = Probe { id: spec.id.clone(), pid: pid.clone(), operations: Vec::new() };
         self.attempt(&probe, "start")?;
+
         self.log_action(&probe, "starts");
         self.stages.insert(pid.clone(), Stage::Standby(None));
         self.record(&spec.id, Event::Began { instance: pid, start: start_of(spec) });
@@ -137,8 +142,12 @@ impl Children for Probes {
     }
 
     fn serve(&mut self, probe: &mut Probe, Instance { role, token, .. }: &Instance) {
-        let was_frozen = self.stages.insert(probe.pid.clone(), Stage::Serving) == Some(Stage::Frozen);
-        self.aborted_moves += u64::from(was_frozen);
+        let previous = self.stages.insert(probe.pid.clone(), Stage::Serving);
+        let was_frozen = previous == Some(Stage::Frozen);
+        if was_frozen {
+            self.aborted_moves += 1;
+        }
+
         self.log_action(probe, if was_frozen { "serves again: its move is aborted" } else { "serves" });
         self.record(&probe.id, Event::Serves { instance: &probe.pid, role: *role, token });
     }
@@ -151,7 +160,6 @@ impl Children for Probes {
             Some(Stage::Frozen) => Some("after its state was taken: return the mailbox with `ChildEvent::State`"),
             _ => Some("before `Children::serve`: a standby must wait for `Effect::Serve`"),
         };
-
         if let Some(when) = when {
             self.broken
                 .get_or_insert((Rule::NotFrozen, format!("{id} on {} handles a message {when}", pid.node)));
@@ -176,7 +184,8 @@ impl Children for Probes {
     fn load(&mut self, probe: &mut Probe, state: &[u8]) -> Result<(), BoxError> {
         self.attempt(probe, "load")?;
         if !state.is_empty() {
-            probe.operations = decode(state)?.1;
+            let (_, operations) = decode(state)?;
+            probe.operations = operations;
             self.record(&probe.id, Event::Adopted { instance: &probe.pid, state: &probe.operations });
         }
         self.log_action(probe, format_args!("loads a state of {} messages", probe.operations.len()));
@@ -187,6 +196,7 @@ impl Children for Probes {
         let (from, operations) = decode(state)?;
         self.log_action(probe, format_args!("merges a state of {} messages", operations.len()));
         self.record(&probe.id, Event::Merged { instance: &probe.pid, from: &from, state: &operations });
+
         probe.operations.extend(operations);
         probe.operations.sort_unstable();
         probe.operations.dedup();

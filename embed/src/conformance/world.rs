@@ -147,23 +147,20 @@ impl<'a> World<'a> {
 
         let driver = (self.start)(setup, Box::new(files.clone()));
         let driver = driver.map_err(|error| (Rule::Error, format!("{name} cannot start: {error}")))?;
-        let (turns, confirmed, listed, open, was_ready, is_leaving, has_left) = Default::default();
-        let began = now;
-        let wakes_at = Some(now);
-        let runs_from = now;
+
         *process = Some(Process {
             driver,
-            began_at: began,
-            wakes_at,
-            runs_from,
-            turns,
-            confirmed,
-            listed,
-            open,
+            began_at: now,
+            wakes_at: Some(now),
+            runs_from: now,
+            turns: 0,
+            confirmed: 0,
+            listed: [None; CHILDREN],
+            open: BTreeMap::new(),
             monitors: BTreeMap::new(),
-            was_ready,
-            is_leaving,
-            has_left,
+            was_ready: false,
+            is_leaving: false,
+            has_left: false,
         });
         self.net.listens[node] = true;
         Ok(())
@@ -331,7 +328,9 @@ impl<'a> World<'a> {
                 self.probes
                     .record(&self.ids[child], Event::Failed { operation, may_have_been_handled });
 
-                if let Some((_, text)) = self.probes.broken.as_mut().filter(|_| was_sound) {
+                if let Some((_, text)) = self.probes.broken.as_mut()
+                    && was_sound
+                {
                     *text += &format!(" on {node}: {error}");
                 }
                 return;

@@ -51,13 +51,12 @@ impl Tcp {
         let listener = TcpListener::bind(addr)?;
         listener.set_nonblocking(true)?;
 
-        let (streams, dials, names) = Default::default();
         Ok(Self {
             listener,
-            streams,
-            dials,
+            streams: BTreeMap::new(),
+            dials: BTreeMap::new(),
             dial_events: mpsc::channel(),
-            reported_hosts: names,
+            reported_hosts: BTreeSet::new(),
             buffer: vec![0; BUFFER_LEN],
         })
     }

@@ -45,7 +45,8 @@ impl Cluster {
 
     pub(crate) async fn move_store(&self, via: usize) {
         let world = &*self.world;
-        (*lock(&world.max_durable_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
+        *lock(&world.max_durable_wait) = None;
+        *lock(&world.store_faults.moving) = Move::Begun;
 
         // A repeated move finds the children that an earlier one has left in the new store.
         let store = Memory::default();

@@ -134,7 +134,7 @@ impl Store {
     /// Checks the backup, unless it has failed.
     pub(super) fn backup_ended(&self, world: &World, number: u64, backup: Option<&Contents>) {
         let moments = lock(&self.state).backups.remove(&number);
-        for (moments, backup) in moments.zip(backup) {
+        if let Some((moments, backup)) = moments.zip(backup) {
             report(world, moments.check(backup));
         }
     }

@@ -43,8 +43,14 @@ pub(super) struct Snapshot {
 impl Default for Child {
     fn default() -> Self {
         let checker = Checker::new(Check::ALL.iter().copied().filter(|check| !HUB_CHECKS.contains(check)));
-        let (starts, listed_on, begun, snapshots) = Default::default();
-        Self { checker, starts, listed_on, begun, is_removed: false, snapshots }
+        Self {
+            checker,
+            starts: Vec::new(),
+            listed_on: BTreeSet::new(),
+            begun: BTreeSet::new(),
+            is_removed: false,
+            snapshots: Vec::new(),
+        }
     }
 }
 
@@ -55,8 +61,9 @@ impl Child {
             .starts
             .iter()
             .position(|it| it.spec.kind == spec.kind && it.spec.args == spec.args);
-        self.starts
-            .extend(known.is_none().then(|| Start { spec: spec.clone(), declaration_count: 0 }));
+        if known.is_none() {
+            self.starts.push(Start { spec: spec.clone(), declaration_count: 0 });
+        }
         known.map_or(self.starts.len(), |at| at + 1) as u64
     }
 

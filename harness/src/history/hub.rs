@@ -72,22 +72,19 @@ pub(super) fn node(machine: usize) -> NodeId {
 
 impl HubHistory {
     pub(super) fn new(id: HubId, size: usize, judges_children: bool) -> Self {
-        let (requests, instances, ordinary, children, awaited, view_hashes, states) = Default::default();
-        let contract = Contract::new(size);
-        let checker = Checker::new(HUB_CHECKS);
         Self {
             id,
-            contract,
-            requests,
-            instances,
-            ordinary_children: ordinary,
+            contract: Contract::new(size),
+            requests: Requests::default(),
+            instances: BTreeMap::new(),
+            ordinary_children: BTreeSet::new(),
             ownership: Ownership::default(),
-            checker,
-            children,
+            checker: Checker::new(HUB_CHECKS),
+            children: BTreeMap::new(),
             judges_children,
-            callback_pending_since: awaited,
-            view_hashes,
-            state_losses: states,
+            callback_pending_since: BTreeMap::new(),
+            view_hashes: BTreeMap::new(),
+            state_losses: StateLossTracker::default(),
         }
     }
 
@@ -106,8 +103,12 @@ impl HubHistory {
         for hub in hubs {
             for (id, ChildLookup { spec, placements, .. }) in hub.children().lookups() {
                 let node = &hub.member().node;
-                part.lists(node, &id, spec.as_ref().map(|spec| self.child(&id).start_number(spec)), &placements);
-                if spec.is_some_and(|spec| *specs.entry(id.clone()).or_insert_with(|| spec.clone()) != spec) {
+                let start = spec.as_ref().map(|spec| self.child(&id).start_number(spec));
+                part.lists(node, &id, start, &placements);
+
+                let Some(spec) = spec else { continue };
+                let first_listed = specs.entry(id.clone()).or_insert_with(|| spec.clone());
+                if *first_listed != spec {
                     let text = format!("AGREE: child {id}: {first} and {node} list different specs");
                     return Err((Promise::RegistriesAgree, text));
                 }
@@ -138,15 +139,16 @@ impl HubHistory {
         let node = node(machine);
         self.contract.node_ended(machine, has_crashed, world.now());
         self.ownership.unlocked.remove(&machine);
-        self.instances.retain(|key, _| key.0 != machine);
-        self.callback_pending_since.retain(|key, _| key.0 != machine);
+        self.instances.retain(|(owner, _), _| *owner != machine);
+        self.callback_pending_since.retain(|(owner, _), _| *owner != machine);
         self.requests.open.retain(|key, _| key.0 != machine);
-        self.checker.process_ended(&node, has_crashed);
 
+        self.checker.process_ended(&node, has_crashed);
         for child in self.children.values_mut() {
             child.checker.process_ended(&node, has_crashed);
             child.listed_on.remove(&machine);
         }
+
         self.state_losses.node_ended(world, machine, cause);
     }
 
@@ -178,6 +180,8 @@ impl HubHistory {
         let id = &it.spec.id.clone();
         let instance = &it.pid.clone();
         let start = it.start;
+        let (machine, _) = key;
+
         match event {
             ChildEvent::Started => {
                 it.serves = !it.is_standby;
@@ -193,17 +197,16 @@ impl HubHistory {
             }
             ChildEvent::State { state: Ok(bytes), .. } | ChildEvent::TracedState { state: Ok(bytes), .. } => {
                 if !it.serves {
-                    self.state_losses.snapshot_created(key.0, id);
+                    self.state_losses.snapshot_created(machine, id);
                 }
 
-                let token = it.token.clone();
-                let operations = it.operations.iter().copied().collect();
-                self.child(id).snapshots.push(Snapshot {
+                let snapshot = Snapshot {
                     bytes: bytes.clone(),
                     instance: instance.clone(),
-                    token,
-                    operations,
-                });
+                    token: it.token.clone(),
+                    operations: it.operations.iter().copied().collect(),
+                };
+                self.child(id).snapshots.push(snapshot);
             }
             // An injected abort is a planned act, so all checks stay on.
             ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. }
@@ -211,14 +214,14 @@ impl HubHistory {
             ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.record_disturbance(),
             ChildEvent::StateTaken { result } => self.on_snapshot_result(world, key, result.is_ok()),
             ChildEvent::StartFailed { .. } => self.instance_ended(world, key),
-            ChildEvent::Ending { .. } | ChildEvent::Idle => return self.child_finished(world, key.0, id),
+            ChildEvent::Ending { .. } | ChildEvent::Idle => return self.child_finished(world, machine, id),
             ChildEvent::Exited { reason } => {
-                if it.spec.restart != Restart::Permanent && !matches!(reason, ExitReason::Shutdown | ExitReason::Killed)
-                {
-                    self.child_finished(world, key.0, id);
+                let is_stopped = matches!(reason, ExitReason::Shutdown | ExitReason::Killed);
+                if it.spec.restart != Restart::Permanent && !is_stopped {
+                    self.child_finished(world, machine, id);
                 }
                 self.instance_ended(world, key);
-                self.state_losses.exited(world, key.0, id, reason);
+                self.state_losses.exited(world, machine, id, reason);
             }
             _ => return,
         }
@@ -227,9 +230,13 @@ impl HubHistory {
 
     fn on_snapshot_result(&mut self, world: &World, key: InstanceKey, has_accepted: bool) {
         let Some(it) = self.instances.get_mut(&key) else { return };
-        let Some((bytes, why)) = it.pending_snapshots.pop_front().filter(|_| has_accepted) else {
+        let Some((bytes, why)) = it.pending_snapshots.pop_front() else {
             return self.contract.record_disturbance();
         };
+        if !has_accepted {
+            return self.contract.record_disturbance();
+        }
+
         let id = &it.spec.id.clone();
         let instance = &it.pid.clone();
 
@@ -240,6 +247,7 @@ impl HubHistory {
             .and_then(|child| child.find_snapshot(&bytes, &it.merged))
             .cloned();
         let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.instance, it.operations));
+
         let event = if why == StateUse::Handover {
             it.operations.clear();
             Event::Adopted { instance, state }
@@ -247,8 +255,8 @@ impl HubHistory {
             it.merged.push(from.clone());
             Event::Merged { instance, from, state }
         };
-
         it.operations.extend(state);
+
         self.record(world, id, event);
         self.state_losses.snapshot_consumed(id);
     }
@@ -282,8 +290,8 @@ impl HubHistory {
         }
 
         let ready = node.hub(&self.id).filter(|core| core.readiness().is_ok());
-        self.contract
-            .observe_node_hashes(machine, ready.map(|core| (core.view_hash(), core.registry().declared_digest())));
+        let hashes = ready.map(|core| (core.view_hash(), core.registry().declared_digest()));
+        self.contract.observe_node_hashes(machine, hashes);
     }
 
     fn observe_effect(&mut self, world: &World, machine: usize, node: &Node, effect: &Effect) {
@@ -298,7 +306,7 @@ impl HubHistory {
                 }
             }
             Effect::RegistryChanged { hub, id } if *hub == self.id => {
-                drop(self.record_lookup(world, machine, node, id))
+                self.record_lookup(world, machine, node, id);
             }
             Effect::Start { hub, spec, pid, token, role, standby } if *hub == self.id => {
                 // Hook handlers may have altered the instance's own spec.
@@ -328,8 +336,9 @@ impl HubHistory {
                     merged: Vec::new(),
                 };
 
-                self.instances.insert((machine, pid.sequence), it);
-                self.callback_pending_since.insert((machine, pid.sequence), world.now());
+                let key = (machine, pid.sequence);
+                self.instances.insert(key, it);
+                self.callback_pending_since.insert(key, world.now());
             }
             Effect::Serve { hub, sequence, .. }
             | Effect::SetRole { hub, sequence, .. }
@@ -383,6 +392,7 @@ impl HubHistory {
         if resumes {
             world.count(Reached::AbortedMove);
         }
+
         if !matches!(order, Effect::Serve { .. } | Effect::SetRole { .. }) {
             self.callback_pending_since.entry(key).or_insert(world.now());
         }
@@ -422,12 +432,16 @@ impl HubHistory {
         }
 
         let start = spec.as_ref().map(|spec| child.start_number(spec));
-        match &spec {
-            Some(spec) if child.listed_on.insert(machine) && !lock(&world.log).is_shard(spec) => {
+        if let Some(spec) = &spec {
+            let is_newly_listed = child.listed_on.insert(machine);
+            if is_newly_listed && !lock(&world.log).is_shard(spec) {
                 self.ordinary_children.insert(id.clone());
             }
-            None if child.listed_on.remove(&machine) => child.record_possible_removal(),
-            _ => {}
+        } else {
+            let was_listed = child.listed_on.remove(&machine);
+            if was_listed {
+                child.record_possible_removal();
+            }
         }
 
         self.record(world, id, Event::Listed { node: &node.member().node, start });
@@ -456,39 +470,37 @@ impl HubHistory {
 
     /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
     fn detect_false_suspicions(&mut self, machine: usize, of: &Node) {
-        let Some(core) = of.hub(&self.id).filter(|_| self.contract.is_converged()) else { return };
-        if self.view_hashes.insert(machine, core.view_hash()) != Some(core.view_hash())
-            && core.view().len() < self.contract.size()
-        {
+        let Some(core) = of.hub(&self.id) else { return };
+        if !self.contract.is_converged() {
+            return;
+        }
+
+        let previous_hash = self.view_hashes.insert(machine, core.view_hash());
+        if previous_hash != Some(core.view_hash()) && core.view().len() < self.contract.size() {
             self.contract.record_disturbance();
         }
     }
 
     fn detect_slow_callbacks(&mut self, world: &World) {
-        if self
-            .callback_pending_since
-            .values()
-            .min()
-            .is_some_and(|since| *since + SLOW_CALLBACK_THRESHOLD < world.now())
-        {
+        let oldest = self.callback_pending_since.values().min();
+        if oldest.is_some_and(|since| *since + SLOW_CALLBACK_THRESHOLD < world.now()) {
             self.contract.record_disturbance();
         }
     }
 
     pub(crate) fn transcribe(&self, world: &World, key: InstanceKey, verb: &str, bytes: &Bytes) {
+        let Some(Instance { spec, pid, .. }) = self.instances.get(&key) else { return };
+
         // The callers of durable children transcribe their replies themselves.
-        if let Some(Instance { spec, pid, .. }) =
-            self.instances.get(&key).filter(|it| !lock(&world.log).is_shard(&it.spec))
-        {
+        let is_shard = lock(&world.log).is_shard(spec);
+        if !is_shard {
             world.transcribe(format_args!("{} on {} {verb}", spec.id, pid.node), || Content::of_bytes(bytes));
         }
     }
 
     pub(crate) fn results_dropped(&self, world: &World, key: InstanceKey, count: usize) {
-        if let Some(Instance { spec, pid, .. }) = self
-            .instances
-            .get(&key)
-            .filter(|it| self.ordinary_children.contains(&it.spec.id))
+        if let Some(Instance { spec, pid, .. }) = self.instances.get(&key)
+            && self.ordinary_children.contains(&spec.id)
         {
             let results = if count == 1 {
                 "1 result of a task is".to_owned()
@@ -502,9 +514,10 @@ impl HubHistory {
 }
 
 fn report_violation(world: &World, verdict: Result<(), Violation>) {
-    verdict
-        .map_err(broken_promise)
-        .unwrap_or_else(|(promise, text)| world.record_violation(promise, text));
+    if let Err(violation) = verdict {
+        let (promise, text) = broken_promise(violation);
+        world.record_violation(promise, text);
+    }
 }
 
 fn broken_promise(violation: Violation) -> (Promise, String) {

@@ -52,7 +52,9 @@ impl HubHistory {
     }
 
     pub(crate) fn narrate(&self, world: &World, key: InstanceKey, kind: LineKind, act: impl Display) {
-        if let Some(it) = self.instances.get(&key).filter(|_| lock(&world.log).keeps_events) {
+        let Some(it) = self.instances.get(&key) else { return };
+        let keeps_events = lock(&world.log).keeps_events;
+        if keeps_events {
             world.log(key.0, Event::Child(it.spec.clone(), kind, act.to_string()));
         }
     }

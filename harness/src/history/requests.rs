@@ -59,7 +59,11 @@ impl HubHistory {
 
         let child = child.clone();
         let operation = self.requests.last_operation + 1;
-        let Some(trace) = trace_of(operation).filter(|_| self.ordinary_children.contains(&child)) else { return };
+        let Some(trace) = trace_of(operation) else { return };
+        if !self.ordinary_children.contains(&child) {
+            return;
+        }
+
         let has_time = options.timeout >= MIN_PLANNED_TIMEOUT;
         options.trace = Some(trace);
         self.requests.last_operation = operation;

@@ -234,8 +234,9 @@ impl MethodOptions {
             "failed_attempt" => self.role = Some(Role::FailedAttempt),
             "unreadable" => self.role = Some(Role::Unreadable),
             _ => {
-                (self.role, self.asked_type) =
-                    (Some(Role::Answer), Some(option.value()?.parse::<Type>()?.to_token_stream()))
+                let asked_type = option.value()?.parse::<Type>()?;
+                self.role = Some(Role::Answer);
+                self.asked_type = Some(asked_type.to_token_stream());
             }
         }
 

@@ -74,8 +74,11 @@ pub(super) fn extension_trait<'a>(
     handle: &TokenStream,
     methods: impl Iterator<Item = TypedMethod<'a>>,
 ) -> (TokenStream, TokenStream) {
-    let (name, bound, kind, allow) =
-        (kind.item_name(suffix), checks::state_bound(kind), kind.item_name(""), allow_lints(kind));
+    let name = kind.item_name(suffix);
+    let bound = checks::state_bound(kind);
+    let allow = allow_lints(kind);
+    let kind = kind.item_name("");
+
     let item = |TypedMethod { method, takes_key, receiver, arguments, output, body }| {
         let conditions = &method.cfg_attributes;
         let key = key();

@@ -34,7 +34,9 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
         alias(kind, name, ty, &quote_spanned!(ty.span()=> ::process_hub::__private::#check::<#ty>()))
     };
     let mut all = TokenStream::new();
-    all.extend((kind.macro_kind == MacroKind::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
+    if kind.macro_kind == MacroKind::Durable {
+        all.extend(checked(&state(kind), &kind.ty(), "check_state"));
+    }
 
     all.extend(
         shared_reply(kind)
@@ -59,7 +61,9 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
             );
 
             let is_sent = matches!(method.role, Role::Call | Role::Query) && kind.options.reply.is_none();
-            own.extend(is_sent.then(|| checked(&method.checked_alias, &method.reply, "check")));
+            if is_sent {
+                own.push(checked(&method.checked_alias, &method.reply, "check"));
+            }
         }
 
         let conditions = &method.cfg_attributes;

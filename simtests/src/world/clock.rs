@@ -95,7 +95,8 @@ impl HostClock {
 
     /// Counts consecutive steps within a microsecond of each other, to detect busy loops.
     pub(super) fn count_spin(&mut self, now: u64) -> u32 {
-        (self.stepped_at, self.spins) = (now, if now <= self.stepped_at + 1 { self.spins + 1 } else { 0 });
+        self.spins = if now <= self.stepped_at + 1 { self.spins + 1 } else { 0 };
+        self.stepped_at = now;
         self.spins
     }
 

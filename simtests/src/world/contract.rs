@@ -266,7 +266,9 @@ impl World {
         if booted.len() > 1 && booted.iter().all(is_in) && first.view().len() == booted.len() {
             let voters = booted.into_iter().filter(|host| !self.is_forgotten(*host));
             let voters = voters.map(|host| (host, first.config().partition.clone())).collect();
-            (self.contract_state.voters, self.contract_state.quorum) = (voters, self.bounds_of(first.config()).quorum);
+            let quorum = self.bounds_of(first.config()).quorum;
+            self.contract_state.voters = voters;
+            self.contract_state.quorum = quorum;
             self.contract_state.is_whole = true;
             self.contract_state.has_formed = true;
             self.contract_state.expendable_host = None;

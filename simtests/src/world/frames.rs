@@ -154,7 +154,8 @@ impl World {
             .roll_for(QuirkKind::Corrupted, rate, Occasion::Frame, host, from.node.as_str())?;
         self.count("frame_corrupted");
 
-        let (mut bytes, at) = (bytes.to_vec(), roll.below(bytes.len()));
+        let mut bytes = bytes.to_vec();
+        let at = roll.below(bytes.len());
         bytes[at] ^= 1 << roll.below(8);
         match roll.below(4) {
             0 | 1 => bytes.truncate(at + 1),

@@ -74,8 +74,15 @@ pub(crate) struct LiveNode {
 impl LiveNode {
     pub(crate) fn new(hub: Hub, now: Time) -> Self {
         let print = print::of_hub(&hub, now);
-        let (host, instances, removed) = Default::default();
-        Self { hub: Arc::new(hub), host, now, fingerprint: print, sees: 0, instances, removed }
+        Self {
+            hub: Arc::new(hub),
+            host: Arc::default(),
+            now,
+            fingerprint: print,
+            sees: 0,
+            instances: BTreeMap::new(),
+            removed: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn advance(&mut self, hub: Hub, host: Instances, now: Time) {

@@ -24,7 +24,7 @@ use crate::overwrite::{self, FileKind};
 type Take<'a> = &'a mut dyn FnMut(&str, RecordRow) -> Outcome;
 
 /// The last line of a backup is shorter than this.
-const TAIL: u64 = 1 << 20;
+const MAX_ENDING_BYTES: u64 = 1 << 20;
 
 pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     if path == Path::new("-") {
@@ -45,8 +45,8 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     let file = NamedTempFile::with_prefix_in(format!("{name}.partial-"), dir)
         .map_err(|error| unwritable(error).hint("create its directory, or choose one that you may write"))?;
     let (children, pulled) = copy(&resolve_hub(args)?, file.as_file(), &unwritable)?;
-
     file.as_file().sync_all().map_err(unwritable)?;
+
     if let Err(failure) = pulled.require_all::<Failure>() {
         let beside = real.with_added_extension("incomplete");
         overwrite::check(&beside, FileKind::Backup).map_err(|refusal| refusal.with_context(failure.message()))?;
@@ -55,7 +55,9 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
             .with_context(format_args!("an incomplete backup of {children} children is in {}", beside.display())));
     }
 
-    if let Some(loss) = loss(&real, file.path()).filter(|_| !force) {
+    if let Some(loss) = loss(&real, file.path())
+        && !force
+    {
         return Err(Failure::failed(format!("{} is kept: it has children, and {loss}", path.display()))
             .hint("check the hub and the node's store; if they are right, add --force or name another file"));
     }
@@ -63,7 +65,10 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     file.persist(&real).map_err(|error| unwritable(error.error))?;
 
     // Makes the new name durable. Some systems cannot sync a directory.
-    let _ = File::open(dir).and_then(|dir| dir.sync_all());
+    if let Ok(dir) = File::open(dir) {
+        let _ = dir.sync_all();
+    }
+
     report(args, &json!({ "children": children }), format!("{children} children are in {}", path.display()));
     Ok(())
 }
@@ -83,13 +88,13 @@ pub(super) fn loss(earlier: &Path, new: &Path) -> Option<&'static str> {
 /// A file's last line. `None` unless the file ends like an export.
 fn ending(path: &Path) -> Option<Ending> {
     let mut file = File::open(path).ok()?;
+    let start = file.metadata().ok()?.len().saturating_sub(MAX_ENDING_BYTES);
+    file.seek(SeekFrom::Start(start)).ok()?;
     let mut tail = Vec::new();
-    let start = file.metadata().ok()?.len().saturating_sub(TAIL);
-    file.seek(SeekFrom::Start(start))
-        .and_then(|_| file.read_to_end(&mut tail))
-        .ok()?;
+    file.read_to_end(&mut tail).ok()?;
 
-    match serde_json::from_slice(tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?).ok()? {
+    let last_line = tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
+    match serde_json::from_slice(last_line).ok()? {
         Line::End(ending) => Some(ending),
         _ => None,
     }
@@ -101,13 +106,14 @@ fn print(args: &HubArgs) -> Outcome {
         Failure::failed(format!("cannot use the temporary file: {error}"))
             .hint("set TMPDIR to a directory with room for the backup")
     };
+
     let mut file = spool()?;
     let (children, pulled) = copy(&resolve_hub(args)?, &file, &unusable)?;
     pulled
         .require_all::<Failure>()
         .map_err(|failure| failure.with_context("no backup was written; a file would get the other children"))?;
-    file.rewind().map_err(unusable)?;
 
+    file.rewind().map_err(unusable)?;
     for text in BufReader::new(file).lines() {
         line(text.map_err(unusable)?);
         if is_closed() {
@@ -124,6 +130,7 @@ fn copy(hub: &HubClient, file: &File, unwritable: &dyn Fn(io::Error) -> Failure)
     let unwritten = |failure: Failure| failure.with_context("no backup was written");
     let store = none_if_unknown_route::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?;
     let store = store.as_ref();
+
     let copied = match hub.client.stream(&format!("{}/snapshot", hub.path_prefix)) {
         Ok(stream) => write(hub, store, file, unwritable, |take| receive(BufReader::new(stream), take)),
         // Listing the kinds warns of a node that overlooks some.
@@ -153,16 +160,17 @@ fn write(
     unwritable: &dyn Fn(io::Error) -> Failure,
     source: impl FnOnce(Take<'_>) -> Outcome<Pulled>,
 ) -> Outcome<(usize, Pulled)> {
-    file.set_len(0).and_then(|()| file.rewind()).map_err(unwritable)?;
+    // `back_up` may copy more than once, so the file can hold an earlier attempt.
+    file.set_len(0).map_err(unwritable)?;
+    file.rewind().map_err(unwritable)?;
+
     let mut file = BufWriter::new(file);
     let mut progress = Progress::new("copied");
     let mut records = 0;
 
     let mut write = |entry: Line| {
-        serde_json::to_writer(&mut file, &entry)
-            .map_err(io::Error::from)
-            .and_then(|()| writeln!(file))
-            .map_err(unwritable)
+        serde_json::to_writer(&mut file, &entry).map_err(|error| unwritable(error.into()))?;
+        writeln!(file).map_err(unwritable)
     };
 
     write(Line::Begin { durable_export: FORMAT })?;
@@ -191,12 +199,15 @@ pub(super) fn receive(stream: impl BufRead, mut take: Take<'_>) -> Outcome<Pulle
     let broken = |why: &dyn std::fmt::Display| {
         Failure::unreachable(format!("the snapshot broke off: {why}")).hint("check that the node runs, and try again")
     };
+
     let mut pulled = Pulled::default();
     for text in stream.lines() {
         let text = text.map_err(|error| broken(&error))?;
         let Some(data) = text.strip_prefix("data:") else { continue };
         match serde_json::from_str(data).map_err(|error| broken(&error))? {
-            SnapshotEvent::Page { kind, page } => drop(take_page(&mut pulled, &kind, page, &mut take)?),
+            SnapshotEvent::Page { kind, page } => {
+                take_page(&mut pulled, &kind, page, &mut take)?;
+            }
             SnapshotEvent::Error(error) => return Err(Failure::from_node(error)),
             SnapshotEvent::End => return Ok(pulled),
         }

@@ -39,8 +39,9 @@ impl Preview {
             .is_some_and(|ids| ids.binary_search(&self.hasher.hash_one(&row.id)).is_err())
         {
             self.absent += 1;
-            self.examples
-                .extend((self.examples.len() < EXAMPLES).then(|| format!("{kind} `{}`", row.id)));
+            if self.examples.len() < EXAMPLES {
+                self.examples.push(format!("{kind} `{}`", row.id));
+            }
         }
     }
 

@@ -80,8 +80,16 @@ pub(super) struct Importer<'a> {
 impl<'a> Importer<'a> {
     pub(super) fn new(target: Target<'a>, mode: Mode) -> Self {
         let progress = Progress::new(if mode == Mode::Check { "checked" } else { "imported" });
-        let (kind, batch, tally) = Default::default();
-        Self { target, mode, any_kind: false, progress, kind, batch, bytes: 0, tally }
+        Self {
+            target,
+            mode,
+            any_kind: false,
+            progress,
+            kind: String::new(),
+            batch: RecordsRow::default(),
+            bytes: 0,
+            tally: Tally::default(),
+        }
     }
 
     pub(super) fn add(&mut self, kind: &str, row: RecordRow) -> Outcome {

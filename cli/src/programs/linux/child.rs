@@ -89,8 +89,11 @@ impl Child for Program {
         }
 
         // The child of `process-hub run` has no caller to report to, so it backs off until the file exists.
-        if rule.is_none() && ctx.start_cause() == StartCause::New && !await_files(&hub, &id, &name, &program).await {
-            not_before = ctx.now() + backoff::FIRST_DELAY;
+        if rule.is_none() && ctx.start_cause() == StartCause::New {
+            let has_files = await_files(&hub, &id, &name, &program).await;
+            if !has_files {
+                not_before = ctx.now() + backoff::FIRST_DELAY;
+            }
         }
 
         let calls = (program.messages == Messages::Lines).then(Arc::default);

@@ -61,8 +61,17 @@ impl<S: Site> Cluster<S> {
             .iter()
             .map(|flag| flag.replace("{dir}", dir.path().to_str().unwrap()))
             .collect();
-        let (nodes, notes, logs) = Default::default();
-        Self { nodes, site, dir, began: Instant::now(), kept, names, flags, notes, logs }
+        Self {
+            nodes: Vec::new(),
+            site,
+            dir,
+            began: Instant::now(),
+            kept,
+            names,
+            flags,
+            notes: Vec::new(),
+            logs: Vec::new(),
+        }
     }
 
     /// Starts a node with `more` after the cluster's flags, and waits until the node listens.

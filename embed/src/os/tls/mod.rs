@@ -52,8 +52,14 @@ impl<S: Sockets> Tls<S> {
         });
         watcher.map_err(|error| TlsError::File { path, problem: format!("which no thread can watch ({error})") })?;
 
-        let (sessions, failed, unanswered_dials) = Default::default();
-        Ok(Self { sockets, credentials, sessions, failed, check_files, unanswered_dials })
+        Ok(Self {
+            sockets,
+            credentials,
+            sessions: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            check_files,
+            unanswered_dials: 0,
+        })
     }
 
     /// The sockets underneath, for example to wait for their events.
@@ -88,7 +94,7 @@ impl<S: Sockets> Sockets for Tls<S> {
 
         sockets.poll(&mut |event| match event {
             SocketEvent::Received(link, bytes) => {
-                for session in sessions.get_mut(&link) {
+                if let Some(session) = sessions.get_mut(&link) {
                     session.receive(bytes, credentials, report);
                 }
             }
@@ -127,7 +133,7 @@ impl<S: Sockets> Sockets for Tls<S> {
     }
 
     fn close(&mut self, link: LinkId) {
-        for session in self.sessions.remove(&link) {
+        if let Some(session) = self.sessions.remove(&link) {
             session.close(&mut self.sockets);
         }
         self.sockets.close(link);

@@ -67,19 +67,18 @@ fn pins_and_generations_never_fall() {
         let pin = WireAssign { id: child_id(1), dot: WireDot { origin: 0, counter: 1 }, assignment };
         trace.send(0, 1, listing(Vec::new(), vec![pin]));
 
-        let (config, position, sender_position, answer, attributes, memory, known) = Default::default();
         let terms = WireTerms { generation: Some(version), ..WireTerms::default() };
         let hello = Hello {
-            config,
+            config: 0,
             terms,
             phase: Phase::Ready,
             minted: Boot(1),
-            position,
-            told: sender_position,
-            answer,
-            attributes,
-            memory,
-            known,
+            position: None,
+            told: (0, 0),
+            answer: false,
+            attributes: Default::default(),
+            memory: Default::default(),
+            known: None,
         };
 
         trace.send(0, 1, HubMessage::Hello(Box::new(hello)));
