@@ -4,6 +4,8 @@
 //! child gets 404, a hub that is locked 503, and a timeout 504. Every error body is
 //! `{"error":{"code","message","hint"}}`, except for invalid HTTP and oversized request heads, which are rejected
 //! before they reach the router.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! The answers and errors that the routes for durable children share.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::Json;
 use axum::http::StatusCode;

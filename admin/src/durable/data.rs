@@ -1,4 +1,6 @@
 //! Routes for the data of durable children: their rows, calls and deletions of many at once, and erasures.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

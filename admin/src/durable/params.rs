@@ -1,4 +1,6 @@
 //! Resolves the parameters in the path of a route for durable children.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;

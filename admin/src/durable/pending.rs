@@ -1,4 +1,6 @@
 //! Routes that end or retry a pending activity or ask of a durable child, or fire its alarm.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::Router;
 use axum::extract::rejection::PathRejection;

@@ -1,4 +1,6 @@
 //! Routes for the indexes of durable kinds.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;

@@ -1,4 +1,6 @@
 //! Streams a snapshot of a hub's durable children. The snapshot ends with its request, so no client can leave one open.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;

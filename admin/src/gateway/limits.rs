@@ -1,4 +1,6 @@
 //! Counts requests and streams, in all and for each principal. Nothing waits for room.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;

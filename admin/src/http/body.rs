@@ -1,5 +1,7 @@
 //! Extracts JSON request bodies. Rejects oversized bodies before reading or parsing them. Also rejects bodies with
 //! integers that parsing would round.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::Json;
 use axum::body::{Body, Bytes};

@@ -1,4 +1,6 @@
 //! Reads the `Idempotency-Key` header.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::http::HeaderMap;
 use process_hub_durable::{DurableError, Durables};

@@ -1,4 +1,6 @@
 //! Resolves the parameters in a request's path and query: names, ids and timeouts.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

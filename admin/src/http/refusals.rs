@@ -1,4 +1,6 @@
 //! The errors that several routes give, and the translation of the driver's errors into them.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::http::{Method, StatusCode, Uri};
 use driver::{CallError, Hub, ResetError, SteerError};

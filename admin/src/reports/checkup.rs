@@ -1,4 +1,6 @@
 //! A node's report on itself.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Routes that start, stop and call children.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::HashSet;
 use std::time::Duration;

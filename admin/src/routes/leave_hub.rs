@@ -1,5 +1,7 @@
 //! Leaving one hub without force. A leave cannot be undone, and its deadline ends the children that have not moved. So
 //! the operator's deadline applies to a drain, and only an empty node leaves.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! The route that changes a child's metadata.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::Json;
 use axum::extract::rejection::PathRejection;

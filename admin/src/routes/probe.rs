@@ -2,6 +2,8 @@
 //!
 //! The routes work without a token and under any host name, because probes often cannot set either. Such a request
 //! gets only `ok` or the reason why the node is not ready.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,6 @@
 //! Routes with which an operator controls and inspects where children run.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Streams the events that a child publishes, as server-sent events.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::Arc;
 

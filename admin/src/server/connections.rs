@@ -1,4 +1,6 @@
 //! Serves connections, and closes those whose client is idle, slow or gone.
+//!
+//! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use std::io;
 use std::net::SocketAddr;

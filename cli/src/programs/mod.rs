@@ -8,6 +8,8 @@
 //! | `finished` | its record that a program must not run again |
 //! | `linux` | the kind `program`, in the node's process |
 //! | `keeper` | the process between the node and a program, which ends the program if the node cannot |
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "other systems only read and refuse the settings"))]
 pub(crate) mod allowed;

@@ -1,5 +1,7 @@
 //! The node's side of one run of a program: starts a keeper, keeps extending the deadline at which the keeper stops the
 //! program, and waits for the keeper's report.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

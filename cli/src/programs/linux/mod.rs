@@ -1,4 +1,6 @@
 //! The node's side of programs: the kind `program`, and its setup in each hub.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 mod backoff;
 mod calls;
