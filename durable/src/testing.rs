@@ -50,9 +50,16 @@ impl<D: Durable> TestChild<D> {
     pub fn new(id: &str) -> Self {
         or_panic(Typed::<D>(PhantomData).check());
         let address = Address::new(0, or_panic(ChildId::new(id)));
-        let (env, record, rows, events) = Default::default();
-        Self { address, env, record, rows, events, principal: None, kind: PhantomData }
-            .at(UNIX_EPOCH + Duration::from_millis(START_MS))
+        Self {
+            address,
+            env: Arc::default(),
+            record: Record::default(),
+            rows: Arc::default(),
+            events: Vec::new(),
+            principal: None,
+            kind: PhantomData,
+        }
+        .at(UNIX_EPOCH + Duration::from_millis(START_MS))
     }
 
     /// Sets the clock.

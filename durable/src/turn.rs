@@ -39,17 +39,16 @@ pub struct Turn<D> {
 
 impl<D: Durable> Turn<D> {
     pub(crate) fn begin(id: ChildId, env: Env, sender: Option<Receiver>, published: u64, rows: Rows) -> Self {
-        let (principal, orders, failure, is_err_final) = Default::default();
         Self {
             id,
             env,
             sender,
-            principal,
+            principal: None,
             published,
-            orders,
+            orders: Vec::new(),
             rows,
-            failure,
-            is_err_final,
+            failure: None,
+            is_err_final: false,
             kind: PhantomData,
         }
     }

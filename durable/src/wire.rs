@@ -64,35 +64,32 @@ pub(crate) struct Post {
 
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
-        let (wait_ms, spare_ms, is_strict, is_brief, origin, principal, must_exist, batch, post) = Default::default();
         Self {
             id,
             op,
-            wait_ms,
-            spare_ms,
-            is_strict,
-            is_brief,
-            origin,
-            principal,
-            must_exist,
-            batch,
-            post,
+            wait_ms: 0,
+            spare_ms: 0,
+            is_strict: false,
+            is_brief: false,
+            origin: None,
+            principal: None,
+            must_exist: false,
+            batch: None,
+            post: None,
         }
     }
 
     /// The memory that the request takes while it waits, in bytes.
     pub(crate) fn size(&self) -> usize {
+        // A flat amount for all fields that are not counted below.
         const OVERHEAD: usize = 256;
-
-        let more = self
-            .batch
-            .iter()
-            .flat_map(|batch| &batch.more)
-            .map(|(_, message)| ENTRY + message.len());
 
         match &self.op {
             Op::Call { message: bytes, .. } | Op::Query { query: bytes, .. } => {
-                OVERHEAD + bytes.len() + more.sum::<usize>() + self.principal.as_ref().map_or(0, SmolStr::len)
+                let further = self.batch.iter().flat_map(|batch| &batch.more);
+                let further_bytes: usize = further.map(|(_, message)| ENTRY + message.len()).sum();
+                let principal_bytes = self.principal.as_ref().map_or(0, SmolStr::len);
+                OVERHEAD + bytes.len() + further_bytes + principal_bytes
             }
             Op::Settle(attempted) => OVERHEAD + attempted.result.as_ref().map_or_else(|it| it.text.len(), Bytes::len),
             Op::Expedite { work: Scheduled::Alarm(name), .. } => OVERHEAD + name.len(),
@@ -164,8 +161,13 @@ impl Attempted {
 
     /// The result of an attempt that may be stored, but never begins: an interruption without any effect.
     pub(crate) fn unstarted(request: RequestId, attempt: AttemptId) -> Self {
-        let result = Err(ActivityError::unavailable("it has not begun"));
-        Self { request, attempt, result, skips_pause: true, is_interrupted: true }
+        Self {
+            request,
+            attempt,
+            result: Err(ActivityError::unavailable("it has not begun")),
+            skips_pause: true,
+            is_interrupted: true,
+        }
     }
 
     pub(crate) fn is_unstarted(&self) -> bool {

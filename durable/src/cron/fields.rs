@@ -82,7 +82,9 @@ impl Fields {
             {
                 return Some(midnight + second).filter(|reading| *reading < readings.end);
             }
-            (midnight, date) = (midnight + DAY, date.tomorrow().ok()?);
+
+            midnight += DAY;
+            date = date.tomorrow().ok()?;
         }
 
         None

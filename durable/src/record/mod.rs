@@ -286,7 +286,9 @@ impl Record {
             Order::Request(id, pending) => self.add_request(id, *pending),
             Order::Cancel(key) => self.cancel_activity(&key),
             Order::Delete => {
-                (self.state, self.alarms, self.pending) = Default::default();
+                self.state = None;
+                self.alarms = BTreeMap::new();
+                self.pending = BTreeMap::new();
                 self.rows.delete_data(wall_ms, random);
                 if let Some(spilled) = &mut self.spilled {
                     spilled.alarms = 0;

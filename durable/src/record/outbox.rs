@@ -96,17 +96,16 @@ impl Backlog {
 
 impl Sent {
     pub(super) fn new(to: Receiver, message: Bytes) -> Self {
-        let (retry, error, ask) = Default::default();
         Self {
             to,
             message,
             since_ms: 0,
             until_ms: 0,
-            retry,
-            error,
+            retry: Schedule::default(),
+            error: None,
             has_failed: false,
             is_reported: false,
-            ask,
+            ask: None,
         }
     }
 

@@ -94,23 +94,19 @@ pub(crate) enum Stage {
 impl Pending {
     pub(crate) fn new(name: &str, request: Bytes, target: Target, since_ms: u64, until_ms: u64) -> Self {
         let at_ms = if matches!(target, Target::Child(..)) { until_ms } else { since_ms };
-        let name = name.into();
-        let stage = Stage::Waiting;
-        let retry = Schedule { at_ms, attempts: 0 };
-        let (error, perhaps, is_cancelled, runner, abandoned_ms) = Default::default();
         Self {
-            name,
+            name: name.into(),
             request,
             target,
             since_ms,
             until_ms,
-            stage,
-            retry,
-            error,
-            perhaps,
-            is_cancelled,
-            runner,
-            abandoned_ms,
+            stage: Stage::Waiting,
+            retry: Schedule { at_ms, attempts: 0 },
+            error: String::new(),
+            perhaps: false,
+            is_cancelled: false,
+            runner: None,
+            abandoned_ms: 0,
             notice: None,
         }
     }

@@ -150,8 +150,15 @@ fn a_move_releases_only_a_whole_copy_and_reports_a_remaining_mark() {
     for failing in 0.. {
         let old = Ids::of(&["a", "b"]);
         let new = Ids::of(&["b", "leftover"]);
-        let (control, is_released, halves, now) = Default::default();
-        let bench = Bench { old: &old, new: &new, control, is_released, failing, halves, now };
+        let bench = Bench {
+            old: &old,
+            new: &new,
+            control: RefCell::default(),
+            is_released: Cell::new(false),
+            failing,
+            halves: Cell::new(0),
+            now: Cell::new(Duration::ZERO),
+        };
         let moved = move_store(&bench, &bench)
             .now_or_never()
             .unwrap()

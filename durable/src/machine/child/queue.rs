@@ -43,7 +43,6 @@ impl Call {
         let deadline = now + Duration::from_millis(request.wait_ms.into());
         let last_deadline = deadline + Duration::from_millis(request.spare_ms.into());
         let Request { op, batch, post, is_strict, origin, principal, must_exist, .. } = request;
-        let (has_queued, arrived, has_run, applied) = Default::default();
         Self {
             id,
             op,
@@ -56,10 +55,10 @@ impl Call {
             size,
             deadline,
             last_deadline,
-            has_queued,
-            arrived,
-            has_run,
-            applied,
+            has_queued: false,
+            arrived: 0,
+            has_run: false,
+            applied: 0,
         }
     }
 

@@ -127,8 +127,9 @@ pub(super) enum Asked {
 }
 
 fn row(table: &RowTable, write: &RowWrite, key: Bytes) -> Option<Entry> {
-    let (key, select) = (write.head.key.clone(), Select::Keys(vec![key]));
-    table.read(&RowRead { key, select, limit: 1, value_bytes: None }).pop()
+    let select = Select::Keys(vec![key]);
+    let read = RowRead { key: write.head.key.clone(), select, limit: 1, value_bytes: None };
+    table.read(&read).pop()
 }
 
 fn call_key(name: &CallName) -> CallKey {

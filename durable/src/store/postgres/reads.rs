@@ -87,7 +87,8 @@ impl Postgres {
     }
 
     pub(super) async fn load_batch(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
-        let (writes, known) = (self.history().writes, column(reads.iter().map(|read| read.known)));
+        let writes = self.history().writes;
+        let known = column(reads.iter().map(|read| read.known));
         let expects_news = known.contains(&None);
         let answers = if let [Read { key, known: version }] = reads {
             let parameters: [&dyn Parameter; 3] = [&key.space.as_str(), &key.id.as_str(), &version.as_ref().map(bytes)];
