@@ -120,7 +120,9 @@ impl Archive {
         self.require_kind(kind).await?;
 
         // A hub that has just started may not have enabled format 3 yet.
-        if let Some(node) = self.node().filter(|_| !self.terms().may_extend()) {
+        if let Some(node) = self.node()
+            && !self.terms().may_extend()
+        {
             node.keep_control_if_joined().await;
         }
 
@@ -174,8 +176,10 @@ impl Archive {
             has_index |= head.index.is_some();
         }
 
-        let Some(store) = store.filter(|_| has_index) else { return Ok(()) };
-        Ok(self.ask(store.prepare(&space(&self.hub, kind))).await?)
+        if has_index && let Some(store) = store {
+            self.ask(store.prepare(&space(&self.hub, kind))).await?;
+        }
+        Ok(())
     }
 
     /// Imports one part for each of these distinct ids.
@@ -209,12 +213,19 @@ impl Archive {
                 }
             };
 
-            imported.kept.extend(is_last.then(|| id.clone()));
-            imported.differing.extend((!is_same).then(|| id.clone()));
+            if is_last {
+                imported.kept.push(id.clone());
+            }
+            if !is_same {
+                imported.differing.push(id.clone());
+            }
         }
 
         for id in self.write(kind, writes).await? {
-            imported.kept.extend(ending.remove(&id).then(|| id.clone()));
+            let was_ending = ending.remove(&id);
+            if was_ending {
+                imported.kept.push(id.clone());
+            }
             imported.differing.push(id);
         }
         imported.written += ending.len();

@@ -136,7 +136,9 @@ impl Durables {
                 return Ok(Pause { token, kinds, retired, origin: encode_value(&Origin::new(node, control)) });
             }
 
-            if let Some(host) = host.filter(|_| node.layer.now().since(began) > STOPPING) {
+            if let Some(host) = host
+                && node.layer.now().since(began) > STOPPING
+            {
                 node.change_control(|control| control.end_lease(token)).await?;
                 return Err(refusal(format!(
                     "node {host} keeps hosting durable children: check that it uses this store"

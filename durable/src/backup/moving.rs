@@ -60,7 +60,8 @@ impl Archive {
     ) -> Result<Self, DurableError> {
         let Origin { cluster, hub, store: former, mut control } =
             decode_value(origin).map_err(|_| invalid("the node has another release: use that release's program"))?;
-        if store.open(&cluster, StoreId(random.random())).await?.0 == former {
+        let identity = store.open(&cluster, StoreId(random.random())).await?;
+        if identity.0 == former {
             return Err(invalid("the hub uses that store, or a copy of it, already: name an empty one"));
         }
 
@@ -78,16 +79,18 @@ impl Archive {
         let kinds = [kinds, &archive.kinds_with(&present).await?].concat();
         control.add_kinds(&Vec::from_iter(kinds.iter().filter(|kind| *kind != INBOX)));
 
-        for kind in kinds.iter().filter(|_| !present.is_left_by_move(former)) {
-            let mut page = archive.list(kind, None, 1).await?;
-            while let Some(after) = page.next.take_if(|_| page.ids.is_empty()) {
-                page = archive.list(kind, Some(&after), 1).await?;
-            }
+        if !present.is_left_by_move(former) {
+            for kind in &kinds {
+                let mut page = archive.list(kind, None, 1).await?;
+                while let Some(after) = page.next.take_if(|_| page.ids.is_empty()) {
+                    page = archive.list(kind, Some(&after), 1).await?;
+                }
 
-            if let Some(id) = page.ids.pop() {
-                return Err(invalid(format!(
-                    "that store has children already, such as {kind} `{id}`: name an empty one"
-                )));
+                if let Some(id) = page.ids.pop() {
+                    return Err(invalid(format!(
+                        "that store has children already, such as {kind} `{id}`: name an empty one"
+                    )));
+                }
             }
         }
 

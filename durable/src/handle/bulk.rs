@@ -86,7 +86,10 @@ fn row_line(index: &RowIndex, row: &Entry) -> Option<Value> {
     let place: [Field; 2] = if *sort == b'l' {
         let number = u64::from_be_bytes(key.try_into().ok()?);
         let bounds = index.logs.get(name)?;
-        (number >= bounds.first).then(|| [("log", name.into()), ("number", number.into())])?
+        if number < bounds.first {
+            return None;
+        }
+        [("log", name.into()), ("number", number.into())]
     } else {
         let layout = index.layouts.get(format!("map/{name}").as_str());
         [("map", name.into()), ("key", map_key(key, layout.map_or("", |layout| layout.key.as_str())))]

@@ -276,7 +276,9 @@ async fn find_key_rows(
     let mut is_found = false;
     for (from, to) in [("c", "d"), ("n", "o")] {
         let mut rest = head.select(&(from.into(), to.into()));
-        while let Some(select) = rest.take().filter(|_| erases || !is_found) {
+        while let Some(select) = rest.take()
+            && (erases || !is_found)
+        {
             let mut rows = node.read_rows(address, select.clone(), KEY_ROWS).await?.entries;
             rest = Page { entries: Vec::new(), last: rows.last().map(|row| row.key.clone()) }.rest(select);
             rows.retain(|row| erased_row(&row.key[PREFIX..], &row.value).as_ref() != Some(&row.value));

@@ -89,7 +89,10 @@ impl Durables {
         let mut page = SenderPage { next: due.last().filter(|_| due.len() == PAGE).cloned(), ..SenderPage::default() };
         for ids in due.into_iter().map(|Due(_, id)| id).collect::<Vec<_>>().chunks(BATCH) {
             let found = ids.iter().zip(load(node, kind, ids).await?);
-            let infos = found.filter_map(|(id, found)| Some((id.clone(), Record::decode(&found?.1).ok()?.info())));
+            let infos = found.filter_map(|(id, found)| {
+                let record = Record::decode(&found?.1).ok()?;
+                Some((id.clone(), record.info()))
+            });
             page.senders
                 .extend(infos.filter(|(_, info)| info.unsent > 0 || info.parked > 0));
         }

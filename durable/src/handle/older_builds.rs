@@ -41,7 +41,9 @@ impl Durables {
         let Record { mut keys, rows, .. } = record;
         let (node, address) = self.address(kind, id)?;
         let name = CallKey::Named(key.into());
-        if let Some(row) = rows.key(&named_key(key)).filter(|_| keys.find(&name).is_none()) {
+        if let Some(row) = rows.key(&named_key(key))
+            && keys.find(&name).is_none()
+        {
             for entry in node.read_rows(&address, Select::Keys(vec![row]), 1).await?.entries {
                 keys.move_in(&entry.key[PREFIX..], &entry.value).map_err(unreadable)?;
             }

@@ -166,9 +166,9 @@ impl Control {
     pub(crate) fn change_limits(&mut self, activity: &str, change: impl FnOnce(&mut Limits)) {
         let mut limits = self.limits.activities.remove(activity).unwrap_or_default();
         change(&mut limits);
-        self.limits
-            .activities
-            .extend((!is_default(&limits)).then(|| (activity.to_owned(), limits)));
+        if !is_default(&limits) {
+            self.limits.activities.insert(activity.to_owned(), limits);
+        }
         self.limits.revision = self.limits.revision.saturating_add(1);
     }
 

@@ -61,7 +61,7 @@ use driver::layer::Position;
 pub(crate) use health::{Health, PROBE_EVERY, STAND_IN_LEASE};
 pub(crate) use host::{Gauges, Host, Input};
 pub(crate) use paging::{Changes, Page};
-pub(crate) use permits::{Permit, Runners};
+pub(crate) use permits::{Permit, PermitUsage, Runners};
 use smol_str::SmolStr;
 pub(crate) use vacating::Vacating;
 

@@ -55,6 +55,15 @@ pub(crate) struct Runners {
     pub(crate) is_ending: bool,
 }
 
+/// The use of one activity's permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PermitUsage {
+    pub(crate) name: &'static str,
+    pub(crate) taken: usize,
+    /// How many children wait for a permit.
+    pub(crate) queued: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Permits {
     pub(super) runners: Runners,
@@ -65,6 +74,7 @@ pub(super) struct Permits {
     pub(super) under_way: BTreeSet<AttemptId>,
 }
 
+/// The permits of one activity, which all kinds with that activity share.
 #[derive(Debug, Default)]
 struct Pool {
     at_once: usize,
@@ -78,6 +88,7 @@ struct Pool {
     taken: usize,
     /// The waiting children of each kind.
     queues: LiteMap<usize, VecDeque<Waiter>>,
+    /// The children in all `queues`, so that none joins twice.
     queued: BTreeSet<Address>,
 }
 
@@ -90,10 +101,15 @@ struct Waiter {
 }
 
 impl Pool {
-    /// This node's share of the concurrency.
+    /// The shards of the whole cluster whose kinds have the activity.
+    fn all_shards(&self) -> usize {
+        SHARDS * self.kinds.len()
+    }
+
+    /// This node's share of the concurrency. It is rounded up, so that a node with few shards still runs attempts.
     fn share(&self) -> usize {
-        let share = |limit: u32| (u64::from(limit) * self.shards as u64).div_ceil((SHARDS * self.kinds.len()) as u64);
-        self.limits.concurrency.map_or(usize::MAX, |limit| share(limit) as usize)
+        let Some(limit) = self.limits.concurrency else { return usize::MAX };
+        (u64::from(limit) * self.shards as u64).div_ceil(self.all_shards() as u64) as usize
     }
 
     /// Whether an attempt may begin after this many others that wait.
@@ -103,7 +119,7 @@ impl Pool {
     }
 
     fn share_rate(&mut self) {
-        self.throttle.set_rate(self.limits.rate, self.shards, SHARDS * self.kinds.len());
+        self.throttle.set_rate(self.limits.rate, self.shards, self.all_shards());
     }
 
     fn take(&mut self, name: &'static str, has_token: bool) -> Permit {
@@ -111,6 +127,7 @@ impl Pool {
             invariant!(self.admits(0), "rule 100: `{name}` gets a permit beyond {:?}", self.limits);
             self.throttle.reserve();
         }
+
         self.taken += 1;
         invariant!(self.taken <= self.at_once.saturating_add(REFERRALS), "`{name}` has {} permits out", self.taken);
 
@@ -163,12 +180,11 @@ impl Permits {
         } else {
             self.hosted.remove(&(kind, shard))
         };
+        if !has_changed {
+            return;
+        }
 
-        for (_, pool) in self
-            .activities
-            .iter_mut()
-            .filter(|(_, pool)| has_changed && pool.kinds.contains(&kind))
-        {
+        for (_, pool) in self.activities.iter_mut().filter(|(_, pool)| pool.kinds.contains(&kind)) {
             pool.shards = if is_hosted { pool.shards + 1 } else { pool.shards - 1 };
             pool.share_rate();
         }
@@ -188,12 +204,12 @@ impl Permits {
 
     /// Rule 54: takes a permit that no waiting child needs.
     pub(super) fn take(&mut self, name: &'static str) -> Option<Permit> {
-        Some(
-            self.activities
-                .get_mut(name)
-                .filter(|pool| pool.admits(pool.queued.len()))?
-                .take(name, true),
-        )
+        let pool = self.activities.get_mut(name)?;
+        if !pool.admits(pool.queued.len()) {
+            return None;
+        }
+
+        Some(pool.take(name, true))
     }
 
     /// The attempt of this permit begins.
@@ -206,12 +222,16 @@ impl Permits {
     /// Lets a child wait for a permit, unless `most` wait already.
     pub(super) fn queue(&mut self, name: &'static str, child: &Address, joined_ms: u64, ready_ms: u64, most: usize) {
         let Some(pool) = self.activities.get_mut(name) else { return };
-        reached!(PermitQueue, if pool.queued.len() >= most);
-        if pool.queued.len() < most && pool.queued.insert(child.clone()) {
-            pool.queues
-                .entry(child.kind)
-                .or_default()
-                .push_back(Waiter { child: child.clone(), joined_ms, ready_ms });
+        let is_full = pool.queued.len() >= most;
+        reached!(PermitQueue, if is_full);
+        if is_full {
+            return;
+        }
+
+        let is_new = pool.queued.insert(child.clone());
+        if is_new {
+            let waiter = Waiter { child: child.clone(), joined_ms, ready_ms };
+            pool.queues.entry(child.kind).or_default().push_back(waiter);
         }
     }
 
@@ -229,6 +249,7 @@ impl Permits {
         if self.hosted.contains(&(child.kind, child.shard)) && !self.runners.is_ending {
             return pool.admits(0);
         }
+
         let referrals = if self.runners.stopping.contains(&child.kind) { REFERRALS } else { 0 };
         pool.taken < pool.at_once.saturating_add(referrals)
     }
@@ -247,9 +268,13 @@ impl Permits {
     pub(super) fn grant(&mut self, kind: usize, name: &'static str) -> Option<(Address, Permit)> {
         let pool = self.activities.get_mut(name)?;
         let Waiter { child, .. } = pool.queues.get_mut(&kind)?.pop_front()?;
+        // `has_queue` looks only for the key, so no empty queue may stay.
         pool.queues.retain(|_, queue| !queue.is_empty());
         pool.queued.remove(&child);
-        let permit = pool.take(name, self.hosted.contains(&(kind, child.shard)) && !self.runners.is_ending);
+
+        // A referral, or the write of an ending node, begins no attempt and so needs no token.
+        let has_token = self.hosted.contains(&(kind, child.shard)) && !self.runners.is_ending;
+        let permit = pool.take(name, has_token);
         Some((child, permit))
     }
 
@@ -274,6 +299,7 @@ impl Permits {
             .iter_mut()
             .filter(|(_, pool)| is_stopping || pool.limits != Limits::default());
         for queue in held.filter_map(|(_, pool)| pool.queues.get_mut(&kind)) {
+            // The sort is stable, so both groups keep their order of arrival.
             queue
                 .make_contiguous()
                 .sort_by_key(|waiter| hosted.contains(&(kind, waiter.child.shard)));
@@ -284,11 +310,10 @@ impl Permits {
         self.activities.values().any(|pool| pool.queues.contains_key(&kind))
     }
 
-    /// For each activity, how many permits are taken, and how many children wait for one.
-    pub(super) fn usage(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
+    pub(super) fn usage(&self) -> impl Iterator<Item = PermitUsage> {
         self.activities
             .iter()
-            .map(|(name, pool)| (*name, pool.taken, pool.queued.len()))
+            .map(|(&name, pool)| PermitUsage { name, taken: pool.taken, queued: pool.queued.len() })
     }
 }
 

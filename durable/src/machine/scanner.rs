@@ -61,7 +61,11 @@ impl Scanner {
 
     /// When the scanner wants its next page.
     pub(super) fn deadline(&self, now: Now) -> Option<Time> {
-        let next = self.next.filter(|_| !self.is_asking)?;
+        if self.is_asking {
+            return None;
+        }
+
+        let next = self.next?;
         Some(match self.pass.as_ref().and_then(|pass| pass.after.as_ref()) {
             Some(Due(at_ms, _)) if !self.is_outdated => now.reaches(at_ms.saturating_sub(LEAD_MS)),
             _ => next,

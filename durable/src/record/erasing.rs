@@ -19,7 +19,7 @@ impl Caller {
             }
         }
 
-        for failing in self.failing.iter_mut() {
+        if let Some(failing) = &mut self.failing {
             failing.error.clear();
         }
     }

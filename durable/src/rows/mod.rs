@@ -79,20 +79,19 @@ impl Rows {
         logs: BTreeMap<SmolStr, Bounds>,
         layouts: BTreeMap<SmolStr, Layout>,
     ) -> Self {
-        let (changed_layouts, refusal, changed_logs, changes) = Default::default();
         Self {
             source,
             version,
             kind: (D::VERSION, D::READS),
             layouts,
-            changed_layouts,
+            changed_layouts: BTreeSet::new(),
             newer: Mutex::default(),
             originals: Mutex::default(),
             erased: None,
-            refusal,
+            refusal: None,
             logs,
-            changed_logs,
-            changes,
+            changed_logs: BTreeSet::new(),
+            changes: Changes::new(),
             changed_bytes: 0,
         }
     }
@@ -151,7 +150,10 @@ impl Rows {
             found.extend(page.entries.into_iter().map(|entry| (entry.key.clone(), Some(entry))));
         }
 
-        let value = |name: &Bytes| Some(self.changes.get(name).or(found.get(name))?.as_ref()?.value.clone());
+        let value = |name: &Bytes| {
+            let row = self.changes.get(name).or(found.get(name))?;
+            row.as_ref().map(|entry| entry.value.clone())
+        };
         names.iter().map(|name| value(name.as_ref()?)).collect()
     }
 
@@ -160,7 +162,10 @@ impl Rows {
         let mut select = Some(range);
         let mut entries = Vec::<Entry>::new();
         let mut bytes = 0;
-        while let Some(range) = select.filter(|_| entries.len() < limit && bytes < PAGE_BYTES) {
+        while let Some(range) = select
+            && entries.len() < limit
+            && bytes < PAGE_BYTES
+        {
             let wanted = limit - entries.len();
             // Ask for more after a page of removed rows, so that many removals do not cost a read each.
             let page = self.read(range.clone(), wanted.saturating_add(self.changes.len())).await;

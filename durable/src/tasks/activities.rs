@@ -30,10 +30,9 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
     let name = launch.permit.name();
     let note = |mishap, text| node.note(&address, &Note::Request(name.into(), mishap, text));
     let observe = |result: Option<&_>| {
-        let observer = node.state.observer.iter();
         let key = node.state.config.key(&address);
-        for it in observer {
-            it.attempted(&key, name, &launch.key, launch.number, result);
+        if let Some(observer) = &node.state.observer {
+            observer.attempted(&key, name, &launch.key, launch.number, result);
         }
     };
 
@@ -44,8 +43,8 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
             Either::Left((result, _)) => (result, false),
             Either::Right(_) => {
                 note(Mishap::CutShort, format!("its key is `{}`", launch.key));
-                for it in node.state.observer.iter() {
-                    it.interrupted(&node.state.config.key(&address), name);
+                if let Some(observer) = &node.state.observer {
+                    observer.interrupted(&node.state.config.key(&address), name);
                 }
                 (Err(ActivityError::unknown("its node has left before it ended")), true)
             }
@@ -86,7 +85,9 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
 
     let offered = offer_result(node, &address, attempted).await;
     let is_late = node.layer.wall_clock_ms() >= launch.deadline_ms;
-    if let Some(why) = why_dropped(offered, is_late).filter(|_| may_have_effect) {
+    if let Some(why) = why_dropped(offered, is_late)
+        && may_have_effect
+    {
         note(Mishap::ResultDropped, format!("its key is `{}`, and {why}", launch.key));
     }
 

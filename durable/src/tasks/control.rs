@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use driver::core::id::Member;
 use driver::layer::Symptom;
-use driver::{NodeId, Runtime};
+use driver::{HubCheckup, NodeId, Runtime};
 
 use super::{DurableLayer, State, keeper, one_each};
 use crate::machine::{Control, Controller, Input, Mark, Warning};
@@ -24,13 +24,16 @@ pub(super) struct Probing {
     controller: Controller,
     /// The result of preparing the store's rows. `None` if it has none, or has not answered.
     rows: Option<Result<(), StoreError>>,
-    /// The last warning in the log, and the nodes that were last logged as holding the mark back, with their next step.
+    /// The last warning in the log.
     warned: Option<Discriminant<Warning>>,
-    older: (Vec<NodeId>, &'static str),
+    /// The nodes that were last logged as holding the mark back, and the step that the mark awaits from them.
+    older: Vec<NodeId>,
+    awaited_step: &'static str,
     /// Whether this node has its store labels.
     is_offered: bool,
 }
 
+/// The name under which one incarnation of a node writes the control record.
 fn writer(member: &Member) -> String {
     format!("{}#{}", member.node, member.boot.0)
 }
@@ -48,7 +51,14 @@ fn awaited_step(older: &[NodeId], absent: &[NodeId]) -> &'static str {
 impl Probing {
     pub(super) fn new(hub: &driver::Hub) -> Result<Self, String> {
         let controller = Controller::new(hub.id().as_str(), writer(hub.member())).map_err(|error| error.to_string())?;
-        Ok(Self { controller, rows: None, warned: None, older: (Vec::new(), ""), is_offered: false })
+        Ok(Self {
+            controller,
+            rows: None,
+            warned: None,
+            older: Vec::new(),
+            awaited_step: "",
+            is_offered: false,
+        })
     }
 
     pub(super) fn is_offered(&self) -> bool {
@@ -61,24 +71,21 @@ impl Probing {
 
     /// The store from which a finished move has brought the children, if the hub's shards may still belong to it.
     pub(super) fn moved_from(&self) -> Option<StoreId> {
-        self.controller
-            .control()
-            .filter(|control| control.reason().is_none())?
-            .moved_from
-            .map(StoreId)
+        let control = self.controller.control().filter(|control| control.reason().is_none())?;
+        control.moved_from.map(StoreId)
     }
 
     /// Opens the store, and reads the settings under which this node may host children.
     pub(super) async fn probe(&mut self, node: &DurableLayer) -> Result<StoreId, StoreError> {
         let State { storage, config, .. } = &*node.state;
-        let identity = node
-            .ask_store(storage.heads().open(node.layer.cluster(), StoreId(node.layer.random_u64())))
-            .await?;
+        let proposed = StoreId(node.layer.random_u64());
+        let identity = node.ask_store(storage.heads().open(node.layer.cluster(), proposed)).await?;
 
         if storage.has_rows() && self.rows != Some(Ok(())) {
             let needs_rows = config.kinds.iter().any(|kind| kind.needs_rows());
             match storage.prepare(&node.layer, config).await {
                 Err(error) if error.trouble() == StoreTrouble::Unreachable || needs_rows => return Err(error),
+                // Only the first failure is logged, since each probe tries again.
                 Err(error) if self.rows.is_none() => {
                     let hub = node.layer.hub().id();
                     let text = error.to_string();
@@ -111,11 +118,18 @@ impl Probing {
             let Some(stored) = self.controller.control().filter(|it| it.mark() >= Mark::Six) else { return };
             let mut wanted = stored.clone();
             add(&mut wanted);
+            if wanted == *stored {
+                return;
+            }
 
-            if wanted == *stored
-                || self.write_control(node, add).await != Ok(false)
-                || self.read_control(node).await.is_err()
-            {
+            let has_lost = self.write_control(node, add).await == Ok(false);
+            if !has_lost {
+                return;
+            }
+
+            // The next attempt must build on the record that has won.
+            let read = self.read_control(node).await;
+            if read.is_err() {
                 return;
             }
         }
@@ -146,37 +160,19 @@ impl Probing {
     }
 
     /// Writes the control record if that is due, or if other writes have failed: its result shows whether the store
-    /// takes writes at all. Raises the mark once every node that the hub remembers speaks its protocol. Only for a node that has
-    /// joined, and so knows those nodes.
+    /// takes writes at all. Raises the mark once every node that the hub remembers speaks its protocol. Only for a node
+    /// that has joined, and so knows those nodes.
     pub(super) async fn keep_control(&mut self, node: &DurableLayer) {
-        let hub = node.layer.hub().id();
         let Some(stored) = self.controller.control().map(Control::mark) else { return };
-        let checkup = if stored.later().next().is_some() {
-            node.layer.checkup().await
-        } else {
-            None
+        let may_rise = stored.later().next().is_some();
+        let checkup = if may_rise { node.layer.checkup().await } else { None };
+        let mark = match &checkup {
+            Some(checkup) => self.common_mark(node, stored, checkup),
+            None => stored,
         };
-        let mut mark = stored;
-        for (next, checkup) in stored.later().zip(checkup.iter().cycle()) {
-            let older: Vec<_> = checkup.nodes_below(next.protocol()).cloned().collect();
-            if older.is_empty() {
-                mark = next;
-                continue;
-            }
-
-            // An absent node counts as protocol 0.
-            let step = awaited_step(&older, &Vec::from_iter(checkup.nodes_below(1).cloned()));
-            if older != self.older.0 || step != self.older.1 {
-                let protocol = next.protocol();
-                let held_by = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
-                tracing::info!(target: LOG, %hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
-                self.older = (older, step);
-            }
-            break;
-        }
 
         self.warn(node);
-        for control in self.controller.control() {
+        if let Some(control) = self.controller.control() {
             report_old_nodes(node, control);
         }
 
@@ -188,19 +184,50 @@ impl Probing {
                 control.add_kinds(kinds);
             };
             let mut written = self.write_control(node, change).await;
-            if written == Ok(false) {
+            let has_lost = written == Ok(false);
+            if has_lost {
                 written = self.read_control(node).await.map(|()| false);
             }
             node.state.condition.wrote_control(written.map(drop));
         }
     }
 
+    /// The highest mark whose protocol all nodes speak, but at least `stored`. Logs the nodes that hold the next one back.
+    fn common_mark(&mut self, node: &DurableLayer, stored: Mark, checkup: &HubCheckup) -> Mark {
+        let hub = node.layer.hub().id();
+        let mut mark = stored;
+        for next in stored.later() {
+            let older: Vec<_> = checkup.nodes_below(next.protocol()).cloned().collect();
+            if older.is_empty() {
+                mark = next;
+                continue;
+            }
+
+            // An absent node counts as protocol 0.
+            let absent: Vec<_> = checkup.nodes_below(1).cloned().collect();
+            let step = awaited_step(&older, &absent);
+            if older != self.older || step != self.awaited_step {
+                let protocol = next.protocol();
+                let held_by = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
+                tracing::info!(target: LOG, %hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
+                self.older = older;
+                self.awaited_step = step;
+            }
+            break;
+        }
+
+        mark
+    }
+
+    /// Logs the controller's warning, unless the previous call has found one of the same sort.
     fn warn(&mut self, node: &DurableLayer) {
         let hub = node.layer.hub().id();
         let warning = self.controller.warning(node.now());
-        if std::mem::replace(&mut self.warned, warning.as_ref().map(discriminant)) == self.warned {
+        let sort = warning.as_ref().map(discriminant);
+        if sort == self.warned {
             return;
         }
+        self.warned = sort;
 
         match warning {
             Some(Warning::ClockAhead(by)) => tracing::warn!(
@@ -230,11 +257,10 @@ impl Probing {
         let Some((write, control)) = self.controller.write(node.now(), version, change) else {
             return Ok(false);
         };
-        match node
-            .ask_store(async { one_each(node.state.storage.heads().write(&[write]).await, 1) })
-            .await?
-            .pop()
-        {
+
+        let request = async { one_each(node.state.storage.heads().write(&[write]).await, 1) };
+        let written = node.ask_store(request).await?.pop();
+        match written {
             Some(Written::Done) => self.controller.written(node.now(), version, control),
             Some(Written::Unknown(error)) => return Err(error),
             _ => return Ok(false),
@@ -251,7 +277,8 @@ impl Probing {
     ) -> Result<Control, StoreError> {
         for _ in 0..ATTEMPTS {
             self.read_control(node).await?;
-            if self.write_control(node, &change).await? {
+            let has_won = self.write_control(node, &change).await?;
+            if has_won {
                 self.offer(node).await;
                 return Ok(self.controller.control().cloned().unwrap_or_default());
             }
@@ -271,6 +298,7 @@ fn report_old_nodes(node: &DurableLayer, control: &Control) {
         [] => return,
         old => format!("protocol {needed}, but these nodes speak an older one: {}", old.join(", ")),
     };
+
     let message = format!("the store is past the point of no return to older releases: it needs {problem}");
     let remedy = "upgrade or stop those nodes, and remove --max-protocol: an older release refuses sound records";
 

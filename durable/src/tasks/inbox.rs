@@ -198,11 +198,12 @@ impl Relaying {
         }
 
         let failure = lock(&self.relay).judge(node.now(), kind, round, &fates);
-        if let Some(failure) = failure
-            && node.state.storage.change_inbox(&node.layer, &failure).await == Ok(1)
-        {
-            self.report(child, &failure, &fates);
-            return relay::passed(&fates, &failure);
+        if let Some(failure) = failure {
+            let is_stored = node.state.storage.change_inbox(&node.layer, &failure).await == Ok(1);
+            if is_stored {
+                self.report(child, &failure, &fates);
+                return relay::passed(&fates, &failure);
+            }
         }
 
         if !matches!(fates.first(), Some(Fate::Taken)) {

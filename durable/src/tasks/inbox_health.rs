@@ -80,7 +80,9 @@ async fn check_inbox(node: &DurableLayer, last: &mut Surveyed, counts: bool) -> 
         _ => Ok(Vec::new()),
     };
     #[cfg(feature = "metrics")]
-    backlog.iter().for_each(|backlog| measure_inbox(node, backlog));
+    if let Ok(backlog) = &backlog {
+        measure_inbox(node, backlog);
+    }
 
     let failure = inspected.err().or(backlog.as_ref().err().cloned());
     if let Some(error) = StoreError::lasting(failure, &mut last.has_failed) {

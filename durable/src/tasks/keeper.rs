@@ -70,7 +70,10 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
         let health = node.state.condition.health();
         (health.identity(), health.offers(node.layer.now()), health.maintenance)
     };
-    let Some(identity) = identity.filter(|_| offers != *is_offered) else { return };
+    let Some(identity) = identity else { return };
+    if offers == *is_offered {
+        return;
+    }
 
     if !offers {
         end_stand_ins(node).await;
@@ -166,7 +169,9 @@ async fn keep_shards(node: DurableLayer) {
         let refusal = refusal.filter(|_| !has_moved);
         node.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
 
-        if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(node.layer.now()).is_some()) {
+        if let Some(error) = refusal.as_ref()
+            && trouble.happened(node.layer.now()).is_some()
+        {
             tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
         }
 
@@ -185,8 +190,12 @@ async fn keep_shards(node: DurableLayer) {
 /// control record forgets the move, so that it cannot undo an operator's later choice of a store.
 async fn follow_move(node: &DurableLayer) {
     let former = node.state.probing.try_lock().ok().and_then(|probing| probing.moved_from());
-    let Some(former) = former.filter(|_| !node.layer.hub().is_locked()) else { return };
+    let Some(former) = former else { return };
     let hub = node.layer.hub();
+    if hub.is_locked() {
+        return;
+    }
+
     let Survey { missing, foreign, .. } = survey(node);
     let is_former = |spec: Arc<ChildSpec>| spec.requires.iter().any(|it| *it == label(former, spec.kind.as_str()));
 

@@ -17,6 +17,7 @@ use futures_util::future::{Either, select};
 
 use super::keeper::label;
 use super::standing_in::end_stand_ins;
+use super::state::leaves::Intent;
 use super::state::stand_ins::view;
 use super::{DurableLayer, State};
 
@@ -47,11 +48,11 @@ impl Stopping {
         let node = &self.0;
         let began = self.0.layer.now();
         let longest = || {
-            let running: Vec<_> = node.state.host.permits().filter(|(_, taken, _)| *taken > 0).collect();
+            let running: Vec<_> = node.state.host.permits().filter(|usage| usage.taken > 0).collect();
             node.state
                 .config
                 .policies()
-                .filter(|it| running.iter().any(|(name, ..)| *name == it.name))
+                .filter(|it| running.iter().any(|usage| usage.name == it.name))
                 .map(|it| it.timeout)
                 .max()
         };
@@ -111,19 +112,19 @@ pub(super) async fn keep_runners(node: DurableLayer) {
         let own_changes = node.state.leaves.changed();
         review_runners(&node);
 
-        let (is_leaving, ceded) = node.state.leaves.intent();
-        if is_leaving != is_announced
-            && node
-                .layer
-                .offer_labels([LEAVING].into_iter().collect(), is_leaving)
-                .await
-                .is_ok()
-        {
-            is_announced = is_leaving;
+        let Intent { is_leaving, ceded } = node.state.leaves.intent();
+        if is_leaving != is_announced {
+            let offered = node.layer.offer_labels([LEAVING].into_iter().collect(), is_leaving).await;
+            if offered.is_ok() {
+                is_announced = is_leaving;
+            }
         }
 
-        if ceded != withdrawn && cede(&node, &withdrawn, &ceded).await.is_some() {
-            withdrawn = ceded;
+        if ceded != withdrawn {
+            let has_ceded = cede(&node, &withdrawn, &ceded).await.is_some();
+            if has_ceded {
+                withdrawn = ceded;
+            }
         }
 
         node.sleep(REVIEW_PAUSE).await;
@@ -230,11 +231,11 @@ pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
 async fn store_queues(node: &DurableLayer, until: Time) {
     node.state.leaves.set_ending();
     let began = node.layer.now();
-    let has_queue = node.state.host.permits().any(|(_, _, queued)| queued > 0);
+    let has_queue = node.state.host.permits().any(|usage| usage.queued > 0);
     review_runners(node);
 
     while has_queue && node.layer.hub().is_alive() {
-        let children: usize = node.state.host.permits().map(|(_, taken, queued)| taken + queued).sum();
+        let children: usize = node.state.host.permits().map(|usage| usage.taken + usage.queued).sum();
         let until = if node.state.leaves.is_hurried() {
             until.min(began + SETTLE)
         } else {

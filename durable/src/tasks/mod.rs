@@ -237,7 +237,7 @@ impl DurableLayer {
             match effect {
                 Effect::Note(address, note) => self.state.reporter.note(now.time, address, note),
                 Effect::Writing(version, turns) => {
-                    for observer in self.state.observer.iter() {
+                    if let Some(observer) = &self.state.observer {
                         observer.writing(*version, std::mem::take(turns));
                     }
                 }
@@ -299,7 +299,7 @@ impl DurableLayer {
                 };
                 let began = sort.and_then(|_| reporter.metered_now(&self.layer, address.kind));
                 let ran = kinds[address.kind].run(self, &address, job).await;
-                for sort in sort {
+                if let Some(sort) = sort {
                     work.count_callback(&self.layer, &address, sort, began, &ran);
                 }
 

@@ -79,11 +79,13 @@ impl Extension for Setup {
     }
 
     fn stay(self: Arc<Self>, layer: Layer) {
-        DurableLayer::of(layer).iter().for_each(leaving::stay);
+        if let Some(node) = DurableLayer::of(layer) {
+            leaving::stay(&node);
+        }
     }
 
     fn hurry(self: Arc<Self>, layer: Layer) {
-        for node in DurableLayer::of(layer).iter() {
+        if let Some(node) = DurableLayer::of(layer) {
             node.state.leaves.hurry();
         }
     }

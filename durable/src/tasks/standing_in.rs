@@ -131,10 +131,13 @@ pub(super) async fn watch_contact(node: DurableLayer) {
         let calls_wait = node.state.waiters.unanswered() > 0;
         let answers = async { node.state.storage.heads().load(&test).await.is_ok() };
         let is_lost = node.state.condition.is_lost(&node.layer, calls_wait, answers).await;
-        if is_lost != is_announced && node.layer.offer_labels([FAILING].into_iter().collect(), is_lost).await.is_ok() {
-            is_announced = is_lost;
-            if is_lost {
-                tracing::warn!(target: LOG, hub = %hub.id(), "this node has lost its store: nodes that reach it stand in");
+        if is_lost != is_announced {
+            let offered = node.layer.offer_labels([FAILING].into_iter().collect(), is_lost).await;
+            if offered.is_ok() {
+                is_announced = is_lost;
+                if is_lost {
+                    tracing::warn!(target: LOG, hub = %hub.id(), "this node has lost its store: nodes that reach it stand in");
+                }
             }
         }
         node.sleep(WATCH_EVERY).await;

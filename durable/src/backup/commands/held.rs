@@ -64,7 +64,12 @@ impl Held {
     /// Ends the maintenance only if the maintenance is still a lease.
     pub(super) async fn end_lease<E>(&self, session: &impl Session<E>) {
         let is_lease = matches!(session.reason().await, Ok(Some(Maintenance::Backup)));
-        if is_lease && session.end(Some(self.pause.token)).await.is_err() {
+        if !is_lease {
+            return;
+        }
+
+        let ended = session.end(Some(self.pause.token)).await;
+        if ended.is_err() {
             session.warn("the maintenance could not be ended, and ends by itself within a minute");
         }
     }

@@ -78,8 +78,9 @@ impl Tally {
             let child = format!("{kind} `{id}`");
             if child != self.last_differing {
                 self.differing += 1;
-                self.examples
-                    .extend((self.examples.len() < NAMED_DIFFERING).then(|| child.clone()));
+                if self.examples.len() < NAMED_DIFFERING {
+                    self.examples.push(child.clone());
+                }
                 self.last_differing = child;
             }
         }

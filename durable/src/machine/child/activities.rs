@@ -254,7 +254,12 @@ impl Claims {
             let may_begin = !is_behind && *running < step.permits().for_one_child(policy.name, policy.at_once);
             // The record does not keep the end of a back-off, so a retry counts as ready from now.
             let ready_ms = if pending.retry.attempts == 0 { pending.since_ms } else { wall_ms };
-            match may_begin.then(|| self.take_permit(policy.name, ready_ms, step)).flatten() {
+            let permit = if may_begin {
+                self.take_permit(policy.name, ready_ms, step)
+            } else {
+                None
+            };
+            match permit {
                 Some(permit) => {
                     let attempt = pending.begin_attempt(&policy, step);
                     self.written.push(Claim { request, attempt, permit, changes });

@@ -70,10 +70,13 @@ impl Draft {
                 self.layers.remove(entry.key);
             }
 
-            let garbage = self.record.rows.garbage().filter(|_| is_current && last.is_none());
-            return garbage
-                .into_iter()
-                .for_each(|(area, ..)| self.record.change().rows.garbage_removed(area));
+            if is_current
+                && last.is_none()
+                && let Some((area, ..)) = self.record.rows.garbage()
+            {
+                self.record.change().rows.garbage_removed(area);
+            }
+            return;
         }
 
         let stored = page

@@ -192,7 +192,11 @@ impl Draft {
     /// The stored key of the row that may hold a call's key, if the head does not.
     pub(super) fn key_row(&self, key: &CallKey, step: &Step<'_>) -> Option<Bytes> {
         let has_rows = self.record.rows.keys_until_ms > step.expiry_ms();
-        (has_rows && self.record.keys.find(key).is_none()).then(|| self.record.rows.key(&rows::call_key(key)))?
+        if !has_rows || self.record.keys.find(key).is_some() {
+            return None;
+        }
+
+        self.record.rows.key(&rows::call_key(key))
     }
 
     /// Looks up the key of a call that is about to run. Rule 28: it may be in a row. A caller that has a new call moves
@@ -255,7 +259,7 @@ impl Draft {
             .rows
             .key_to_put(&entry.key, step.now.wall_ms, || step.random());
         let expires_ms = entry.expires_ms.map(|at_ms| at_ms.min(LATEST));
-        for at_ms in expires_ms {
+        if let Some(at_ms) = expires_ms {
             self.record.upkeep().rows.clean_by(step.clean_time_ms(at_ms));
         }
         self.layers.put(Entry::new(key, entry.value, expires_ms));
@@ -339,8 +343,12 @@ impl Draft {
         if let Some((before, orders)) = observed {
             let kept_until_ms = step.key_expiry_ms().saturating_sub(step.keys_early_ms());
             let turn = Applied { cause: cause(), before, after: bytes(&self.record), orders, reply, kept_until_ms };
-            step.turns.extend(is_audited.then(|| turn.clone()));
-            self.turns.extend(is_observed.then_some(turn));
+            if is_audited {
+                step.turns.push(turn.clone());
+            }
+            if is_observed {
+                self.turns.push(turn);
+            }
         }
     }
 
@@ -440,7 +448,7 @@ impl Draft {
                 match value {
                     Some(value) => self.put(Entry::new(key, value, None), step),
                     None => {
-                        for key in self.record.rows.key(&key) {
+                        if let Some(key) = self.record.rows.key(&key) {
                             self.layers.remove(key);
                         }
                     }

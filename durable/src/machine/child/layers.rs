@@ -72,7 +72,7 @@ impl Layers {
     /// Closes the open layer for the write with this version, and returns its puts and removals.
     pub(super) fn begin_write(&mut self, version: Option<Version>) -> (Vec<Entry>, Vec<Bytes>) {
         invariant!(self.writing.is_none(), "a child has two writes under way");
-        for reading in self.reading.iter_mut() {
+        if let Some(reading) = &mut self.reading {
             reading.versions.push(version);
         }
 

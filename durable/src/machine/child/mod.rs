@@ -329,9 +329,11 @@ impl Child {
 
     /// Frees the buffers that a burst of calls has left.
     pub(super) fn shrink(&mut self) {
-        (self.queue, self.waiting, self.claims) = Default::default();
+        self.queue = VecDeque::new();
+        self.waiting = Vec::new();
+        self.claims = Claims::default();
         self.deliveries.shrink();
-        for draft in self.draft.iter_mut() {
+        if let Some(draft) = &mut self.draft {
             draft.record.upkeep().outbox.shrink();
         }
 

@@ -224,7 +224,7 @@ impl Child {
     /// Ignores the result of the read under way, since its draft is discarded.
     pub(super) fn abandon_fetch(&mut self) {
         self.fetch.take_if(|fetch| fetch.retry.repeats_at().is_some());
-        for fetch in self.fetch.iter_mut() {
+        if let Some(fetch) = &mut self.fetch {
             fetch.is_outdated = true;
         }
     }
@@ -245,7 +245,7 @@ impl Child {
             // Rule 25: the rows belong to another node's write, so they do not match the draft.
             Ok(_) => {
                 draft.is_stale = true;
-                for running in self.running.iter_mut() {
+                if let Some(running) = &mut self.running {
                     running.is_outdated = true;
                 }
                 self.conflicts += 1;
@@ -253,7 +253,7 @@ impl Child {
             }
         }
 
-        for draft in self.draft.iter_mut() {
+        if let Some(draft) = &mut self.draft {
             draft.layers.end_read();
         }
     }

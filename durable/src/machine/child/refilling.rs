@@ -143,7 +143,11 @@ impl Child {
     /// The read that the held turn or the next call waits for.
     pub(super) fn items_for_turn(&self, step: &Step<'_>) -> Option<Wanted> {
         let draft = self.draft.as_ref().filter(|draft| draft.record.spilled.is_some())?;
-        let cancelled = || Some((draft.record.select(self.held()?.unread.last()?)?, step.sizes().page));
+        let cancelled = || {
+            let unread = self.held()?.unread.last()?;
+            let select = draft.record.select(unread)?;
+            Some((select, step.sizes().page))
+        };
         draft.unknown(self.awaited(draft), step).or_else(cancelled)
     }
 
@@ -216,11 +220,11 @@ impl Child {
 
     /// Drops a draft whose queues cannot be read. That is as safe as a crash, and the next scan finds the child again.
     pub(super) fn give_draft_up(&mut self) {
-        for draft in self.draft.iter_mut() {
+        if let Some(draft) = &mut self.draft {
             draft.is_stale = true;
         }
 
-        for running in self.running.iter_mut() {
+        if let Some(running) = &mut self.running {
             running.is_outdated = true;
         }
         self.wake.take_if(|wake| !matches!(wake, Wake::Firing(_)));
@@ -245,7 +249,11 @@ impl Draft {
             Op::Expedite { work: Scheduled::Alarm(name), .. } => vec![alarm_name(name)],
             Op::Unpark { number, .. } => {
                 let outbox = &self.record.outbox;
-                let in_row = || decode_value(&self.layers.get(&self.parked_row(*number)?)??.value).ok();
+                let in_row = || {
+                    let key = self.parked_row(*number)?;
+                    let row = self.layers.get(&key)??;
+                    decode_value(&row.value).ok()
+                };
                 let sent = outbox
                     .messages
                     .get(number)
@@ -363,7 +371,11 @@ impl Draft {
             let ahead = items.filter(|(place, item)| place < unread && waits(item));
             let (count, bytes) = ahead.fold((0, 0), |(count, bytes), (_, item)| (count + 1, bytes + item.size()));
             let has_room = count == 0 || !step.is_over_budget && count <= sizes.window / 2 && bytes <= sizes.rows / 2;
-            has_room.then(|| Some((self.rest_of(agenda)?, sizes.window - count))).flatten()
+            if !has_room {
+                return None;
+            }
+
+            Some((self.rest_of(agenda)?, sizes.window - count))
         })
     }
 
@@ -473,7 +485,7 @@ impl Draft {
             let agendas = &mut self.record.upkeep().spilled.get_or_insert_default().agendas;
             match last.and_then(|key| agenda.after(&key[PREFIX..])) {
                 Some(place) => {
-                    for unread in agendas.get_mut(&agenda) {
+                    if let Some(unread) = agendas.get_mut(&agenda) {
                         *unread = place.clone();
                     }
                 }
@@ -504,7 +516,7 @@ impl Draft {
             self.window.lanes.insert(to.clone(), lane.clone());
         }
 
-        for item in item.iter() {
+        if let Some(item) = &item {
             self.record.upkeep().move_in(item.clone());
         }
         self.window.rows.insert(name, item);

@@ -29,7 +29,10 @@ impl Child {
     /// Begins to deliver the stored messages for each receiver whose retry time has come.
     pub(super) fn deliver(&mut self, step: &mut Step<'_>) {
         let must_look = self.deliveries.take_look(step.now.time) && step.is_hosted;
-        let Some(draft) = self.draft.as_mut().filter(|_| must_look) else { return };
+        if !must_look {
+            return;
+        }
+        let Some(draft) = self.draft.as_mut() else { return };
 
         draft.window.is_filled = false;
         if draft.record.outbox.messages.is_empty() {
@@ -245,9 +248,11 @@ impl Draft {
 
     /// Returns false if the record's format cannot hold a parked message. The message then keeps blocking later ones.
     fn park(&mut self, number: u64, error: String, has_failed: bool, step: &mut Step<'_>) -> bool {
-        let Some(sent) = self.record.outbox.messages.get(&number).filter(|_| self.may_extend(step)) else {
+        let Some(sent) = self.record.outbox.messages.get(&number) else { return false };
+        if !self.may_extend(step) {
             return false;
-        };
+        }
+
         step.note(Note::Parked(sent.to.clone(), error.clone()));
 
         // A full record needs parking most, so the message is parked even if its error does not fit.

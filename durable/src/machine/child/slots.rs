@@ -108,7 +108,9 @@ impl Deliveries {
             true => (true, queue[0].1.retry.at_ms),
         });
 
-        if let Some(at) = queues.iter().position(is_retry).filter(|_| !has_retry) {
+        if let Some(at) = queues.iter().position(is_retry)
+            && !has_retry
+        {
             queues[..=at].rotate_right(1);
         }
     }

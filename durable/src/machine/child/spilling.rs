@@ -118,7 +118,8 @@ impl Draft {
         if is_whole && is_short && self.window.lanes.values().all(|lane| lane.more.is_none()) {
             reached!(Unspilled);
             self.store_items(Vec::new(), step);
-            (self.record.upkeep().spilled, self.window) = Default::default();
+            self.record.upkeep().spilled = None;
+            self.window = Window::default();
             return None;
         }
 
@@ -210,7 +211,7 @@ impl Draft {
 
         // A put replaces the removal of the same row.
         for name in old.into_iter().flat_map(Item::names).chain(old_key) {
-            for key in self.record.rows.key(&name) {
+            if let Some(key) = self.record.rows.key(&name) {
                 self.layers.remove(key);
             }
         }
@@ -265,8 +266,11 @@ impl Draft {
                 let Item::Lane(_, lane) = item else { continue };
                 for number in &lane.numbers {
                     let is_waiting = Some(*number) > last;
-                    let sent = self.record.outbox.messages.get(number);
-                    let Some(sent) = sent.filter(|_| !is_waiting || message_bytes < sizes.rows) else { break };
+                    let Some(sent) = self.record.outbox.messages.get(number) else { break };
+                    if is_waiting && message_bytes >= sizes.rows {
+                        break;
+                    }
+
                     let ask = sent.ask.and_then(|id| self.record.pending.get(&id));
                     message_bytes += usize::from(is_waiting) * (sent.size() + ask.map_or(0, Pending::size));
                     kept.extend(sent.ask.map(request_name).into_iter().chain([message_name(*number)]));

@@ -228,7 +228,8 @@ impl Child {
         self.deliveries.look_again();
 
         let due = draft.first_due(step);
-        if let Some(look_ms) = step.last_look_ms().filter(|_| due.is_none())
+        if let Some(look_ms) = step.last_look_ms()
+            && due.is_none()
             && draft.record.pending.values().any(|pending| pending.awaits_next_host(step))
         {
             reached!(NextHost);
@@ -292,7 +293,10 @@ impl Child {
     pub(super) fn task_ran(&mut self, ran: Ran, took: Duration, is_outdated: bool, step: &mut Step<'_>) {
         let Some(Wake::Firing(task)) = self.wake.take() else { return };
         self.has_new_due = true;
-        let Some(draft) = self.draft.as_mut().filter(|_| !is_outdated) else { return };
+        if is_outdated {
+            return;
+        }
+        let Some(draft) = self.draft.as_mut() else { return };
 
         let turn = match ran {
             Ran::Done { state, orders, .. } => Ok(Turn { state, orders }),

@@ -30,7 +30,7 @@ use self::stripe::{Stripe, Urgency};
 use self::usage::Usage;
 use super::child::{Call, Event};
 use super::permits::Permits;
-use super::{Address, CallId, Config, Delivery, Effect, Lookup, Now, Permit, Ran, Runners, Settings};
+use super::{Address, CallId, Config, Delivery, Effect, Lookup, Now, Permit, PermitUsage, Ran, Runners, Settings};
 use crate::locks::{Guard, lock};
 use crate::record::{AttemptId, Backlog};
 use crate::store::{Due, Loaded, RowPage, StoreError, Written};
@@ -291,7 +291,7 @@ impl Host {
 
     /// How many attempts run here, or have results that are not stored yet.
     pub(crate) fn running_attempts(&self) -> usize {
-        self.permits().map(|(_, taken, _)| taken).sum()
+        self.permits().map(|usage| usage.taken).sum()
     }
 
     pub(crate) fn has_runners(&self, runners: &Runners) -> bool {
@@ -313,7 +313,7 @@ impl Host {
     }
 
     /// For each activity, how many permits are taken, and how many children wait for one.
-    pub(crate) fn permits(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
+    pub(crate) fn permits(&self) -> impl Iterator<Item = PermitUsage> {
         let usage: Vec<_> = lock(&self.permits).usage().collect();
         usage.into_iter()
     }

@@ -17,10 +17,12 @@ impl<T: Copy + Ord> Queue<T> {
     pub(super) fn set(&mut self, address: &Address, place: &mut Option<T>, time: Option<T>) {
         let before = std::mem::replace(place, time);
         if before != time {
-            for before in before {
+            if let Some(before) = before {
                 self.0.remove(&(before, address.clone()));
             }
-            self.0.extend(time.map(|time| (time, address.clone())));
+            if let Some(time) = time {
+                self.0.insert((time, address.clone()));
+            }
         }
     }
 
@@ -84,7 +86,9 @@ impl Timers {
     }
 
     pub(super) fn pop_if(&mut self, is_due: impl FnOnce(u64) -> bool) -> Option<Address> {
-        self.queue.pop_if(is_due).inspect(|address| _ = self.times.remove(address))
+        let address = self.queue.pop_if(is_due)?;
+        self.times.remove(&address);
+        Some(address)
     }
 }
 

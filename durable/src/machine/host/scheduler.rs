@@ -173,9 +173,9 @@ impl Scheduler {
             }
         }
 
-        self.deadline(host, cx.now)
-            .filter(|at| *at < signals.tick_at())
-            .inspect(|at| signals.plan_tick(Some(*at)))
+        let at = self.deadline(host, cx.now).filter(|at| *at < signals.tick_at())?;
+        signals.plan_tick(Some(at));
+        Some(at)
     }
 
     pub(super) fn deadline(&self, host: &Host, now: Now) -> Option<Time> {

@@ -218,7 +218,7 @@ impl Stripe {
     /// Ticks the first child that needs it by now.
     pub(super) fn tick(&mut self, is_over_budget: bool, cx: &mut Context<'_>) {
         let Some(address) = self.ticks.pop_if(|at| at <= cx.now.time) else { return };
-        for child in self.child(&address) {
+        if let Some(child) = self.child(&address) {
             child.ticks_at = None;
         }
         self.pass(&address, Event::Tick, is_over_budget, cx);

@@ -9,7 +9,11 @@ use crate::requests::ActivityError;
 impl World {
     /// Shows a node the members, as `tasks::leaving` does.
     pub(super) fn show_runners(&mut self, boot: Boot) {
-        let Some(node) = self.nodes.get(&boot).filter(|_| self.setting.has_requests) else { return };
+        if !self.setting.has_requests {
+            return;
+        }
+
+        let Some(node) = self.nodes.get(&boot) else { return };
         let cut_off = self
             .weather
             .cut_off

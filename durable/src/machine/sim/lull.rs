@@ -9,6 +9,7 @@
 use super::SECOND;
 use super::callbacks::TURN_TIMEOUT;
 use super::world::{EPOCH_MS, World, stands_in};
+use crate::machine::PermitUsage;
 use crate::record::millis;
 
 /// A lull is longer than a request to the store, and than the pause before its repeat.
@@ -53,7 +54,7 @@ impl World {
     fn check_leaks(&self, lull: u64) {
         for (boot, node) in &self.nodes {
             check!("leak", node.memory.unanswered.is_empty(), "node {boot} holds {:?}", node.memory.unanswered);
-            for (name, taken, queued) in node.host.permits() {
+            for PermitUsage { name, taken, queued } in node.host.permits() {
                 let running = node.running.get(name).copied().unwrap_or(0);
                 let is_fair = queued == 0 || node.paces[name].may_queue(name, taken, lull);
                 check!(

@@ -5,6 +5,7 @@
 use super::activities::{POLICIES, policy};
 use super::world::{Boot, GROUPS, World};
 use super::{HOUR, SECOND};
+use crate::machine::PermitUsage;
 use crate::record::Scheduled;
 use crate::record::rows::{Name, PREFIX};
 use crate::requests::{Limits, Rate};
@@ -78,7 +79,7 @@ impl World {
     pub(super) fn review_paces(&mut self, boot: Boot) {
         let groups = self.holders.iter().filter(|holders| holders.contains(&boot)).count() as u64;
         let Some(node) = self.nodes.get_mut(&boot) else { return };
-        for (name, taken, _) in node.host.permits() {
+        for PermitUsage { name, taken, .. } in node.host.permits() {
             let limits = node.host.settings().overrides(name);
             let pace = node.paces.entry(name).or_default();
             if (pace.limits, pace.groups) != (limits, groups) {

@@ -444,7 +444,8 @@ impl World {
     fn bad_weather(&mut self, span: u64) {
         let span = span + 15 * SECOND;
         self.ledger.disturbed(self.now + span + MINUTE);
-        (self.weather.store_faults, self.weather.network_faults) = (self.pick(&[0, 3, 20]), self.pick(&[0, 0, 10]));
+        self.weather.store_faults = self.pick(&[0, 3, 20]);
+        self.weather.network_faults = self.pick(&[0, 0, 10]);
         self.reindex();
 
         let faults = self.draw(0..=4);
@@ -586,7 +587,7 @@ impl World {
         }
 
         let mut permits = self.nodes.values().flat_map(|node| node.host.permits());
-        check!("leak", permits.all(|(_, taken, queued)| taken + queued == 0), "permits are taken or awaited");
+        check!("leak", permits.all(|usage| usage.taken + usage.queued == 0), "permits are taken or awaited");
         drop(permits);
         self.restart(30 * DAY);
 
@@ -594,7 +595,7 @@ impl World {
         self.pass(120 * DAY);
         for address in self.setting.children.clone() {
             let key = self.setting.config.key(&address);
-            for rows in self.store.rows.get(&key) {
+            if let Some(rows) = self.store.rows.get(&key) {
                 self.ledger.check_rows(&address, rows);
             }
 

@@ -187,7 +187,6 @@ impl World {
             }
         }
 
-        let (memory, running, paces, is_stopping, is_ending) = Default::default();
         let boot = self.unique();
         let host = Host::new(config, self.random.random());
         let controller = Controller::new("hub", boot.to_string()).unwrap();
@@ -201,11 +200,11 @@ impl World {
                 tick_at: None,
                 numbers,
                 deliveries: 0,
-                memory,
-                running,
-                paces,
-                is_stopping,
-                is_ending,
+                memory: Memory::default(),
+                running: BTreeMap::new(),
+                paces: BTreeMap::new(),
+                is_stopping: false,
+                is_ending: false,
             },
         );
 
@@ -295,8 +294,10 @@ impl World {
         self.review_paces(boot);
         self.show_runners(boot);
 
-        for group in (0..GROUPS.len()).filter(|_| must_stop) {
-            self.place(group, self.holders[group].iter().copied().filter(|holder| *holder != boot).collect());
+        if must_stop {
+            for group in 0..GROUPS.len() {
+                self.place(group, self.holders[group].iter().copied().filter(|holder| *holder != boot).collect());
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Barrier;
 
 use super::*;
+use crate::machine::PermitUsage;
 
 fn striped(change: impl FnOnce(&mut Config)) -> Bench {
     Bench::new(|config| {
@@ -128,7 +129,7 @@ fn all_stripes_share_the_permits_of_an_activity() {
             .extend(run_to_end(&bench.host, bench.now, input, &Loaded::Found(STORED, record.encode(true))));
     }
     assert_eq!(bench.take().iter().filter(|effect| effect.starts_with("attempt")).count(), 2);
-    assert_eq!(bench.host.permits().collect::<Vec<_>>(), [("pay", 2, 38)]);
+    assert_eq!(bench.host.permits().collect::<Vec<_>>(), [PermitUsage { name: "pay", taken: 2, queued: 38 }]);
 }
 
 #[test]

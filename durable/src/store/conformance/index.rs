@@ -109,10 +109,12 @@ pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
             };
 
             equal("writes with an index are conditional", written, expected)?;
-            for _ in (0..8).filter(|_| round >= 0) {
-                let search = draw_search(rng);
-                let read = search.read(space.0.clone(), 2).map_err(Violation)?;
-                equal(&format!("the result of {search:?}"), clients[1].search(&read).await?, model.search(&read))?;
+            if round >= 0 {
+                for _ in 0..8 {
+                    let search = draw_search(rng);
+                    let read = search.read(space.0.clone(), 2).map_err(Violation)?;
+                    equal(&format!("the result of {search:?}"), clients[1].search(&read).await?, model.search(&read))?;
+                }
             }
         }
     }

@@ -133,8 +133,12 @@ async fn connect_to(
 ) -> Result<Connection, Failure> {
     let mut config = settings.config.clone();
     config.host(&host.name).port(host.port);
-    address.map(|address| config.hostaddr(address));
-    host.password.as_ref().map(|password| config.password(password));
+    if let Some(address) = address {
+        config.hostaddr(address);
+    }
+    if let Some(password) = &host.password {
+        config.password(password);
+    }
 
     let (mode, fallback) = if host.is_socket() { (SslMode::Disable, None) } else { settings.modes };
     let mut connected = config.ssl_mode(mode).connect(settings.tls.clone()).await;

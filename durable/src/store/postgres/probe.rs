@@ -54,7 +54,9 @@ impl Postgres {
             .known
             .open(&pool.name(), cluster, found)
             .inspect_err(|_| pool.idle().clear())?;
-        if let Some(grant) = self.get::<Option<&str>>(&self.query_one(MISSING).await?, 0)? {
+
+        let missing = self.query_one(MISSING).await?;
+        if let Some(grant) = self.get::<Option<&str>>(&missing, 0)? {
             return Err(self.unfit(format!("this user lacks privileges; an administrator must run: {grant}")));
         }
 

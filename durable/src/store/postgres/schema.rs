@@ -108,9 +108,11 @@ impl Postgres {
         // In one transaction if possible, so that no sender sees half of an inbox.
         if let Err(failure) = self.apply(&script(&before)).await {
             obstacle = Some(failure).filter(|it| it.code != Some(SqlState::INSUFFICIENT_PRIVILEGE));
-            for repair in before.iter().filter(|_| !lacks_tables) {
-                // The next inspection shows the result: a refused `GRANT` or `REVOKE` may only warn.
-                let _ = self.apply(&repair.sql).await;
+            if !lacks_tables {
+                for repair in &before {
+                    // The next inspection shows the result: a refused `GRANT` or `REVOKE` may only warn.
+                    let _ = self.apply(&repair.sql).await;
+                }
             }
         }
 

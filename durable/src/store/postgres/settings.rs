@@ -279,9 +279,15 @@ fn hosts(options: &mut Unused) -> Result<Vec<Host>, StoreError> {
 
 fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
     let mut config = Config::new();
-    options.text("user").map(|user| config.user(user));
-    options.text("dbname").map(|database| config.dbname(database));
-    options.text("options").map(|options| config.options(options));
+    if let Some(user) = options.text("user") {
+        config.user(user);
+    }
+    if let Some(database) = options.text("dbname") {
+        config.dbname(database);
+    }
+    if let Some(options) = options.text("options") {
+        config.options(options);
+    }
 
     let fallback = options.text("fallback_application_name");
     config.application_name(
@@ -305,12 +311,16 @@ fn driver_config(options: &mut Unused) -> Result<Config, StoreError> {
     let mut positive = |name| options.positive(name).map(|number| number.filter(|number| *number > 0));
     let seconds = |number: u32| Duration::from_secs(number.into());
     config.keepalives_idle(positive("keepalives_idle")?.map_or(SILENCE, seconds));
-    positive("keepalives_interval")?.map(|interval| config.keepalives_interval(seconds(interval)));
+    if let Some(interval) = positive("keepalives_interval")? {
+        config.keepalives_interval(seconds(interval));
+    }
 
     // `keepalives_retries` is the driver's name for it.
-    positive("keepalives_count")?
-        .or(positive("keepalives_retries")?)
-        .map(|count| config.keepalives_retries(count));
+    let count = positive("keepalives_count")?.or(positive("keepalives_retries")?);
+    if let Some(count) = count {
+        config.keepalives_retries(count);
+    }
+
     config.tcp_user_timeout(
         options
             .positive("tcp_user_timeout")?

@@ -161,7 +161,11 @@ pub(super) fn parse_marker(name: &str) -> Option<(ChildId, Marker)> {
     let (due_ms, rest) = name.split_once('/')?;
     let mut parts = rest.split('.');
     let id = child_id(parts.next()?)?;
-    let mut next = || Some(Version(HEXLOWER.decode(parts.next()?.as_bytes()).ok()?.try_into().ok()?));
+
+    let mut next = || {
+        let bytes = HEXLOWER.decode(parts.next()?.as_bytes()).ok()?;
+        Some(Version(bytes.try_into().ok()?))
+    };
     let expected = Some(next()?).filter(|expected| *expected != NONE);
     let version = next()?;
     Some((id, Marker { due_ms: due_ms.parse().ok()?, expected, version }))

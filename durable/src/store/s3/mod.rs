@@ -179,7 +179,9 @@ impl S3 {
             old_marker.filter(|old| old.due_ms == due_ms).unwrap_or(new)
         });
 
-        if let Some(marker) = marker.filter(|_| marker != old_marker) {
+        if marker != old_marker
+            && let Some(marker) = marker
+        {
             self.bucket.put_empty(&layout::marker(key, &marker)).await?;
         }
 
@@ -197,7 +199,9 @@ impl S3 {
             self.remember(tag, header);
         }
 
-        if let Some(old) = old_marker.filter(|_| marker != old_marker) {
+        if let Some(old) = old_marker
+            && marker != old_marker
+        {
             self.bucket.discard(&layout::marker(key, &old)).await;
         }
 
@@ -340,7 +344,9 @@ impl StateStore for S3 {
         let mut count = 0;
         while page.ids.len() < listing.limit && count < NAMES {
             let Some((id, matches)) = examined.try_next().await? else { return Ok(ListPage { next: None, ..page }) };
-            page.ids.extend(matches.then(|| id.clone()));
+            if matches {
+                page.ids.push(id.clone());
+            }
             page.next = Some(id);
             count += 1;
         }

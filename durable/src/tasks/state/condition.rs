@@ -99,8 +99,11 @@ impl Condition {
         };
         let is_in_doubt = !probe_fails && lock(&self.contact).is_in_doubt(calls_wait);
         let tested = is_in_doubt.then(|| layer.now());
-        if is_in_doubt && matches!(layer.guard(SILENCE, test).await, Ok(true)) {
-            self.answered();
+        if is_in_doubt {
+            let has_answered = matches!(layer.guard(SILENCE, test).await, Ok(true));
+            if has_answered {
+                self.answered();
+            }
         }
 
         lock(&self.contact).is_lost(layer.now(), tested, probe_fails)

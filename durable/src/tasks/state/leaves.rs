@@ -36,6 +36,14 @@ struct State {
     is_ending: bool,
 }
 
+/// The state that this node's labels must show to the other nodes.
+pub(crate) struct Intent {
+    pub(crate) is_leaving: bool,
+    /// The kinds whose shards belong on other nodes.
+    pub(crate) ceded: BTreeSet<usize>,
+}
+
+/// Identifies one incarnation of a node, so that a restarted node does not count as the runner of its earlier attempts.
 fn runner(MemberInfo { member, .. }: &MemberInfo) -> RunnerId {
     stable_hash(format!("{}#{}", member.node, member.boot.0).as_bytes())
 }
@@ -49,7 +57,9 @@ impl Leaves {
     pub(crate) fn stay(&self) {
         let mut state = lock(&self.state);
         state.leaves -= 1;
-        state.is_ending &= state.leaves > 0;
+        if state.leaves == 0 {
+            state.is_ending = false;
+        }
     }
 
     pub(crate) fn interrupt(&self) {
@@ -65,10 +75,9 @@ impl Leaves {
         lock(&self.state).is_hurried
     }
 
-    /// Whether this node leaves, and the kinds that the node cedes.
-    pub(crate) fn intent(&self) -> (bool, BTreeSet<usize>) {
+    pub(crate) fn intent(&self) -> Intent {
         let state = lock(&self.state);
-        (state.leaves > 0, state.ceded.clone())
+        Intent { is_leaving: state.leaves > 0, ceded: state.ceded.clone() }
     }
 
     pub(crate) fn changed(&self) -> impl Future<Output = ()> {
@@ -93,6 +102,7 @@ impl Leaves {
     /// Waits for a condition that only a leave or a drain changes.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         loop {
+            // Before the check, so that a change right after the check still ends the wait.
             let change = self.changes.notified();
             if holds() {
                 return;
@@ -129,28 +139,32 @@ impl Leaves {
 
         let now = layer.now();
         let before = std::mem::take(&mut state.movable);
-        for kind in config
-            .kinds_with_activities()
-            .filter(|kind| (is_leaving || is_draining) && has_taker(*kind))
-        {
-            let shards = host.hosted_shards(kind);
-            state
-                .movable
-                .insert(kind, Vacating::after(before.get(&kind).copied(), now, shards));
+        if is_leaving || is_draining {
+            for kind in config.kinds_with_activities().filter(|kind| has_taker(*kind)) {
+                let shards = host.hosted_shards(kind);
+                let vacating = Vacating::after(before.get(&kind).copied(), now, shards);
+                state.movable.insert(kind, vacating);
+            }
         }
+
+        state.ceded = if is_leaving {
+            state.movable.keys().copied().collect()
+        } else {
+            BTreeSet::new()
+        };
+
+        let stopping = if is_leaving {
+            config.kinds_with_activities().collect()
+        } else {
+            // Rule 90: once a kind's shards have stopped moving, their attempts go on here, since a drain has no end.
+            let moving = state.movable.iter().filter(|(_, it)| !it.has_stalled(now));
+            moving.map(|(kind, _)| *kind).collect()
+        };
 
         let me = members.iter().find(|it| it.member.node == hub.member().node).map(runner);
         let alive = members
             .iter()
             .filter(|it| matches!(it.state, MemberState::Up | MemberState::Suspect));
-        let (stopping, ceded) = if is_leaving {
-            (config.kinds_with_activities().collect(), state.movable.keys().copied().collect())
-        } else {
-            // Rule 90: a drain has no end, so the attempts of shards that stay go on here.
-            let moving = state.movable.iter().filter(|(_, it)| !it.has_stalled(now));
-            (moving.map(|(kind, _)| *kind).collect(), BTreeSet::new())
-        };
-
         let runners = Runners {
             me,
             alive: alive.map(runner).chain(me).collect(),
@@ -158,7 +172,6 @@ impl Leaves {
             is_ending: state.is_ending,
         };
 
-        state.ceded = ceded;
         if !host.has_runners(&runners) {
             input(Input::Runners(runners));
             drop(state);

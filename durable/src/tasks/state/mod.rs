@@ -2,7 +2,7 @@
 //! signatures name. The tasks in the parent module carry one part's results to another.
 
 mod condition;
-mod leaves;
+pub(super) mod leaves;
 mod rare;
 mod report;
 pub(super) mod routes;

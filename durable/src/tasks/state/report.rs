@@ -230,7 +230,7 @@ impl Reporter {
                     Mishap::RunnerLost => (None, "the node of an attempt counts as dead, so the activity runs again"),
                 };
 
-                for count in count {
+                if let Some(count) = count {
                     meters.count(count);
                 }
 
@@ -267,8 +267,9 @@ impl Reporter {
 
     /// Reports the result of a load, a read of rows, or a scan for alarms.
     pub(crate) fn read(&self, now: Time, error: Option<&StoreError>) {
-        error.inspect(|error| self.store_failed(now, "reads", error));
-        if let Some((error, times)) = error.and_then(|error| Some((error, self.times(Problem::Read, now)?))) {
+        let Some(error) = error else { return };
+        self.store_failed(now, "reads", error);
+        if let Some(times) = self.times(Problem::Read, now) {
             tracing::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
         }
     }

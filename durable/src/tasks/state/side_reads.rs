@@ -67,7 +67,7 @@ impl SideReads {
         loop {
             let (reads, answers): (Vec<_>, Vec<_>) = {
                 let mut queue = lock(&self.queue);
-                for queue in queue.iter_mut() {
+                if let Some(queue) = queue.as_mut() {
                     queue.retain(|(_, answer)| !answer.is_closed());
                 }
                 queue.take_if(|queue| queue.is_empty());

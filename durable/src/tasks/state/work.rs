@@ -10,7 +10,7 @@ use driver::layer::{Layer, Meter, Traffic, Vitals};
 use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Address, Config, Host, Now, Ran};
+use crate::machine::{Address, Config, Host, Now, PermitUsage, Ran};
 use crate::record::millis;
 
 /// Work that has not run lately is listed once it has waited this long.
@@ -111,7 +111,7 @@ impl WorkMeters {
 
             let mut traffic = recent.remove(name);
             let is_paused = activity.is_some_and(|it| host.settings().overrides(it).is_paused);
-            for traffic in traffic.iter_mut() {
+            if let Some(traffic) = &mut traffic {
                 traffic.busiest.clear();
             }
 
@@ -142,7 +142,7 @@ impl WorkMeters {
     }
 
     pub(crate) fn measure_permits(&self, layer: &Layer, now: Now, host: &Host) {
-        for (name, taken, queued) in host.permits() {
+        for PermitUsage { name, taken, queued } in host.permits() {
             let labels = layer.metric_labels(&[("activity", name)]);
             // Manual: By `activity`: the use of `AT_ONCE`
             gauge!("process_hub_durable_attempts_running", labels.iter()).set(taken as f64);

@@ -27,7 +27,7 @@ impl Audit {
             }
 
             self.next.learn(&item);
-            for (_, record, _) in self.writing.iter_mut() {
+            if let Some((_, record, _)) = &mut self.writing {
                 record.move_in(item.clone());
             }
             stored.move_in(item.clone());

@@ -105,7 +105,7 @@ impl Audit {
                 let call = begun.ended.flatten().and_then(|id| self.calls.get_mut(&id));
                 let has_outcome =
                     matches!(ran, Ran::Done { .. } | Ran::Failed(_) | Ran::Rejected(_)) && !self.is_outdated;
-                for it in call.filter(|it| has_outcome && it.name.is_some()) {
+                if let Some(it) = call.filter(|it| has_outcome && it.name.is_some()) {
                     it.needs = (self.sent + 1, 1);
                 }
             }
@@ -486,7 +486,7 @@ impl Audit {
             .filter(|attempt| record.spilled.is_some() && !is_seen(*attempt));
         self.unstarted = unseen.chain(begun.attempts).collect();
 
-        for versions in self.versions.iter_mut() {
+        if let Some(versions) = &mut self.versions {
             versions.push(row.as_ref().map(|_| *version));
         }
 

@@ -425,11 +425,8 @@ impl Comparison<'_> {
         for (id, new) in &self.after.pending {
             let old = self.before.pending.get(id);
             self.check_runner(old, new);
-            for old in old {
+            if let Some(old) = old {
                 self.check_request(*id, old, new, unstarted);
-            }
-
-            for old in old {
                 self.check_notice(*id, old, new, unstarted);
             }
 
@@ -472,7 +469,9 @@ impl Comparison<'_> {
             .map(|it| it.number)
             .or((is_wanted && has_failed).then_some(old.retry.attempts));
         let is_superseded = matches!(new.stage, Stage::Ended(Ok(_))) || changes.failed.contains(&id);
-        if let Some(number) = owed.filter(|_| !is_superseded) {
+        if let Some(number) = owed
+            && !is_superseded
+        {
             let is_kept = new.notice.is_some_and(|notice| notice.number == number);
             rule!(99, is_kept != changes.noticed.contains(&(id, number)), "{new:?} loses or repeats attempt {number}");
         }

@@ -154,7 +154,9 @@ impl Ledger {
             }
 
             // The text of an attempt's error is the attempt's id.
-            if let Some(failed) = after.error.parse().ok().filter(|_| after.error != before.error) {
+            if let Ok(failed) = after.error.parse()
+                && after.error != before.error
+            {
                 check!("truth", before.stage == Stage::Running(failed), "{before:?} counts the failure of {failed}");
             }
 
