@@ -1,5 +1,7 @@
 //! The inbox in backups and moves, where it counts as one more kind. Each message is one record under its number: `PHI`,
 //! the format's number in one byte, the message encoded like format 3 of a record, and the same hash as a record has.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 use driver::ChildId;

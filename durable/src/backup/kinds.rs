@@ -1,4 +1,6 @@
 //! Finds the kinds that a hub's store has, and retires a kind.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! A backup that pauses nothing.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::{Archive, Maintenance, RecordPage};
 use crate::error::DurableError;

@@ -1,4 +1,6 @@
 //! The work behind the admin API's routes for many states, rows or calls. Each result is one line of JSON for an operator.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

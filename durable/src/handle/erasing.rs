@@ -1,4 +1,6 @@
 //! Erases the children under a prefix. This node reads the store to find their data, and each child's host removes it.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 use driver::ChildId;

@@ -1,4 +1,6 @@
 //! Searches the index of a kind, and brings it up to date. Both go to the store, and wake no child.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
 //! Subscriptions to durable children. The hub carries the events. This module reads from the store how many events a
 //! child has published (its position), so that the hub can detect missed ones, and reads those if they are stored.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

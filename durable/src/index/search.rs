@@ -1,4 +1,6 @@
 //! Turns a search into one range of the index, and the store's answer into a page.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};

@@ -1,4 +1,6 @@
 //! The limits and settings under which a host works.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

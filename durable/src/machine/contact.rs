@@ -1,6 +1,8 @@
 //! Decides whether this node has lost contact with its store, so that other nodes should stand in for it (rule 47).
 //!
 //! A slow store is no reason: a second node would add conflicts to an overload. So any answer counts as contact.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

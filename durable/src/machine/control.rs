@@ -1,5 +1,7 @@
 //! The hub's control record: the facts on which all nodes of a store must agree, also in a partition. It is an ordinary
 //! record outside every kind, so any store can hold it. Each probe of the store reads it.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Decides from probes of the store whether it works, and whether this node offers to host shards (rule 20).
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

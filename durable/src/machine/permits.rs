@@ -4,6 +4,8 @@
 //! shares add up to the whole without any message, as long as each shard has one server.
 //!
 //! A waiting child may sleep. Its record is due again after a while, so the queue can be bounded, or lost in a crash.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;

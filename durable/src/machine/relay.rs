@@ -2,6 +2,8 @@
 //!
 //! Each node polls for the children that have messages, and gives those that it hosts a *round*: it reads their first
 //! messages, and passes these on together. Rule 104: no position outlasts a round, so a late commit is never skipped.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,8 @@
 //!
 //! Every node decides from its own view of the hub. Nodes with equal views agree. If they differ, a call is refused and
 //! repeated, or two nodes serve a child, which the store makes safe.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

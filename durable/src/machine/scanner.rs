@@ -1,5 +1,7 @@
 //! Decides when to scan the store for records of one kind that have work due, such as an alarm. A *pass* reads them
 //! page by page, from the oldest.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

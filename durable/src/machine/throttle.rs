@@ -2,6 +2,8 @@
 //!
 //! An attempt begins only after a load and a write. So its permit *reserves* a token, which the attempt spends when it
 //! begins. Reserved tokens count as part of the bucket, or a slow store could pile up any number of attempts.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //!
 //! A node that could host the kind does not prove that every shard moves. A custom distribution may name no other owner,
 //! and a move may wait behind the handovers of other children. So the node watches its shards instead of predicting.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! Equal messages must have equal digests. A hash map or hash set is encoded in a different order each time, and a set
 //! is encoded like a list. So the digest ignores the order within maps and lists. Digests are stored: it must never
 //! change.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::fmt;
 

@@ -2,6 +2,8 @@
 //!
 //! Rule 111: named keys go, since users choose their names. Callers and senders keep their numbers without any reply, so
 //! that a late repeat of a call or message neither revives the child nor takes effect twice.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 

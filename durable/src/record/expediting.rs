@@ -1,4 +1,6 @@
 //! An operator's way to make scheduled work due now.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;

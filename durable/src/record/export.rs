@@ -2,6 +2,8 @@
 //! format's number in one byte, a [`Part`] encoded like format 3 of a record, and the same hash as a record has.
 //!
 //! Format 2 *seals* either form: `PHP`, the number 2, the hash of `KIND/ID` in eight bytes, and the record or part.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 use driver::core::hashing::stable_hash;

@@ -2,6 +2,8 @@
 //!
 //! A child with few rows takes one write. Otherwise its head is marked as importing until the last write. That head
 //! holds the place in the export that the rows have reached, so no part can be left out.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! The notice of a failed attempt. It reaches the child's code like a result, but its activity stays pending.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,8 @@
 //!
 //! A message is *unsent* while the child tries to deliver it. One that cannot be delivered is *parked*: later messages
 //! pass it, the child's code is notified, and it then moves to a row until an operator redelivers or drops it.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! A child's pending requests: its activities and asks, from the turn that makes one to the turn that handles its result.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 use driver::ChildId;

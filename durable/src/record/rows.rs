@@ -14,6 +14,8 @@
 //! Both areas also hold the [queues that have spilled](super::spill).
 //!
 //! A higher generation makes all rows of an area garbage at once. A deletion renews the data, and an import both areas.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The versions of one map or log: which its rows get, and how an older row is converted.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};

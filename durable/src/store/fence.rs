@@ -2,6 +2,8 @@
 //! [`Profile::has_fence`](super::Profile::has_fence).
 //!
 //! Rule 81: the fence is the due time of the hub's control record, so one write sets or ends both the mark and the fence.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use driver::ChildId;
 use smol_str::SmolStr;

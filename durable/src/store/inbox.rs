@@ -1,4 +1,6 @@
 //! The inbox: the messages that applications have sent in their own transactions, until their children take them.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 

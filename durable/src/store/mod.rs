@@ -8,6 +8,8 @@
 //! | [`Memory`] | | tests |
 //!
 //! A store must keep every write that it has acknowledged. [`conformance::run`] tests an implementation.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 mod any;
 pub mod conformance;

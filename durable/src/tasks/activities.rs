@@ -1,4 +1,6 @@
 //! Runs the attempts of activities, and takes their results to the children.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::pin::pin;
 use std::time::Duration;

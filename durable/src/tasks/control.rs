@@ -1,4 +1,7 @@
 //! Probes the store: opens it, prepares its rows, and keeps the host's settings in step with the control record.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;

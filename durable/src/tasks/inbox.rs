@@ -1,4 +1,6 @@
 //! Drives the [`Relay`]: polls the inbox, and passes its messages to this node's children.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

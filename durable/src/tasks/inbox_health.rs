@@ -1,4 +1,7 @@
 //! The inbox's metrics, and the findings about its backlog, its schema and its failures.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
+//! Each `Manual` comment goes into a row of `docs/reference/metrics.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //! store, and one declares the shards that are missing.
 //!
 //! A shard requires the label `store:IDENTITY:KIND`. So it runs only on nodes that know its kind and reach its store.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

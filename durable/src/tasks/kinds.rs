@@ -1,4 +1,6 @@
 //! The registered kinds, type-erased, and the code that runs a user's callbacks on an encoded state.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //!
 //! A leaving node stays a member until its results are stored. Meanwhile it *cedes* each kind with activities that a
 //! staying node can host: it drops the kind's store label, so that the shards move and their attempts begin there.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeSet;
 use std::fmt;

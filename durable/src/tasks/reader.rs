@@ -1,4 +1,6 @@
 //! Connects a running callback to its child's rows, and drops the callback if a read cannot be answered.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;

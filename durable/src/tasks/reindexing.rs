@@ -1,4 +1,7 @@
 //! Reindexes a kind once all nodes that host it have the same version of its index, and reports the progress.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! A shard: the ordinary child through which the hub places durable children and routes their calls.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;

@@ -1,5 +1,7 @@
 //! Drives the rosters: shows them the hub, and makes this node's host, calls and subscriptions follow their choices.
 //! Also announces when this node has lost its store.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

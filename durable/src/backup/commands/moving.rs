@@ -1,4 +1,6 @@
 //! Marks the old store as moved, copies the children, compares the copy, and releases the new store.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::marker::PhantomData;
 use std::time::Duration;

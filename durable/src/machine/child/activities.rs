@@ -1,5 +1,7 @@
 //! Takes a child's activities from attempt to attempt. An attempt gets a permit, is written with its deadline, and then
 //! runs without the child, which may sleep or move. Its result returns like a call, to whichever node has the child then.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! The asker's side of an ask. An ask travels as the last message of a delivery. The receiver stores the reply under the
 //! message's key, as for a call, and returns it with the receipt. So a child that many others ask needs no outbox.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! Runs a child's calls and queries in order, each once its key is known to be new.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 

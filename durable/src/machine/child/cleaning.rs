@@ -1,5 +1,7 @@
 //! Removes the rows that are no longer needed: trimmed entries of logs, earlier generations, ended events, and
 //! expired rows. Each step is an ordinary write, which removes a page of them.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! A child's record in memory: the stored record, with the changes that are not confirmed yet.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! One step of an erasure: a deletion that also drops the messages in the head, and erases the keys in the head and in
 //! the rows that the step names. Rule 110: each step is an ordinary turn, so the child is consistent between steps.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 

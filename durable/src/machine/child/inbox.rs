@@ -1,4 +1,6 @@
 //! Takes messages from the inbox. Each arrives as a call, and leaves the inbox in the write that has its effects.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::queue::Needs;
 use super::{Call, Child, Step};

@@ -1,4 +1,6 @@
 //! A child's rows in memory. A read looks in the open layer, the write under way, the cache, and then the store.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 

@@ -25,6 +25,8 @@
 //! | `cleaning` | removes the rows that are no longer needed |
 //! | `erasing` | erases messages, keys and replies for an operator |
 //! | `audit` | checks the rules at each step, in tests and simulations |
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 mod activities;
 mod asking;

@@ -1,4 +1,6 @@
 //! Passes failed attempts to the child's code. An activity with a notice stands still, so it never has two.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 

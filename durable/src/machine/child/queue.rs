@@ -1,4 +1,6 @@
 //! The calls that wait for a child: before they run, and until the store has confirmed their answers.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

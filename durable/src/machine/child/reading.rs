@@ -1,4 +1,6 @@
 //! Reads a child's rows: for its callback, for the keys of its queued calls, for its spilled queues, and for a clean-up.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! The receiver's side of a delivery. Its messages run one after the other, like calls, and stop at the first that does
 //! not take effect.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //!
 //! Rule 97: no turn takes effect before memory knows each item that it changes. So the counts in the head stay exact, and
 //! a turn meets the same items as if the head held them all.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! Messages whose handler returns an `Err`. Rule 32: such a message is parked at once, or dropped and counted.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use bytes::Bytes;
 

@@ -1,6 +1,8 @@
 //! Decides whether a record has room for a turn, and explains a record that is full.
 //!
 //! Queues that can spill take no room, and only their length is limited. The others need the reserves of [`Claimant`].
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::Step;
 use super::draft::{Draft, Turn};

@@ -1,5 +1,7 @@
 //! The sender's side of messages between children: delivers them in batches, retries them, and parks those that cannot
 //! be delivered.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

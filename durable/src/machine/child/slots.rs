@@ -2,6 +2,8 @@
 //!
 //! A delivery takes one of a few *slots*, until it is answered or has been silent for a moment. Silent deliveries have a
 //! much higher limit, of which retries get half.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

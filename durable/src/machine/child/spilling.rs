@@ -3,6 +3,8 @@
 //!
 //! The window has the first items of each agenda, all running attempts, the messages under way, and the items that the
 //! next turn needs. `refilling` reads them.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! A child's requests for its head: loading the record, checking that the in-memory copy (the draft) is current, and
 //! writing it.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! The work that a child does without a caller. A wake-up fires an alarm, hands over a result, reports a parked message,
 //! takes a step of a clean-up, or only writes the record: that resends its messages, and removes a tombstone.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 //! | `permits` | the limits of activities | by the scheduler, and by children with activities |
 //!
 //! A thread takes locks in the order scheduler, one stripe, permits. On one thread a host is deterministic.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 mod queue;
 mod scheduler;

@@ -1,4 +1,6 @@
 //! Queues of children, ordered by time. Each child is in a queue at most once.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

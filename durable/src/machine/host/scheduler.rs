@@ -1,5 +1,7 @@
 //! The decisions for a whole node: which children wake and sleep, which calls the budget refuses, when to scan, and
 //! which requests leave for the store. They rest on the news of all stripes.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

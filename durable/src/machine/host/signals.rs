@@ -2,6 +2,8 @@
 //!
 //! Rule 121: a stripe first marks its news, and then reads the flags. The scheduler first raises a flag, and then looks
 //! for marks. All accesses have one order, so at least one of the two sees the other's write.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};

@@ -1,5 +1,7 @@
 //! The awake children of some shards, behind one lock. A stripe decides nothing for the node. It keeps the results of
 //! its children's steps as *news*, until the scheduler collects them.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

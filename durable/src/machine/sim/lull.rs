@@ -5,6 +5,8 @@
 //! |---|---|
 //! | `late` | no stored head is overdue |
 //! | `leak` | no node holds a call or a spare permit, and idle children fall asleep and free all their memory |
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::SECOND;
 use super::callbacks::TURN_TIMEOUT;

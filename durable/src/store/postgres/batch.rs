@@ -1,4 +1,6 @@
 //! The statement for a batch of writes, and its parameters. Each parameter is an array.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::connection::Parameter;
 use super::{bytes, column, signed};

@@ -1,4 +1,6 @@
 //! The inbox in a PostgreSQL table, which the function `process_hub_send` of `inbox.sql` fills.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,6 @@
 //! Compares the inbox's objects with `inbox.sql`, and mends those that this user may.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use driver::layer::Symptom;
 use tokio_postgres::error::SqlState;

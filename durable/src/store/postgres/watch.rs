@@ -1,4 +1,6 @@
 //! The periodic checks of the server: for settings that can lose acknowledged writes, and for bloat.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::{Duration, Instant};
 

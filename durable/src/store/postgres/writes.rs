@@ -1,4 +1,6 @@
 //! Conditional writes of records, with the changes to their rows. A batch is one statement.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{MutexGuard, PoisonError};

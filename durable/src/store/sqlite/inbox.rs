@@ -1,4 +1,6 @@
 //! The inbox in an SQLite table, which the view `process_hub_send` of `inbox.sql` fills.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use rusqlite::{Connection, OptionalExtension, Params, Row, params};
 

@@ -1,4 +1,6 @@
 //! The progress of this node's leaves and of its drain, and the kinds that the node gives away meanwhile.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

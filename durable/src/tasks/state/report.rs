@@ -1,4 +1,7 @@
 //! The log lines, metrics and symptoms of the durable layer.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
+//! Each `Manual` comment goes into a row of `docs/reference/metrics.md`: see `cli/tests/guide/reference.rs`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

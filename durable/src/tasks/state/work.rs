@@ -1,4 +1,6 @@
 //! Counts the turns, alarms and attempts that run on this node, for the admin API and the metrics.
+//!
+//! Each `Manual` comment goes into a row of `docs/reference/metrics.md`: see `cli/tests/guide/reference.rs`.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! The audit's account of spilled queues. It adds each item that the child has read or written to the heads that it
 //! compares, so that the other rules hold for these items as for those in a head.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::Audit;
 use crate::machine::Mark;

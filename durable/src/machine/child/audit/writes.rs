@@ -1,4 +1,6 @@
 //! Compares the head before and after a write with the turns, receipts and results in between.
+//!
+//! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
