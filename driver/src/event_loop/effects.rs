@@ -12,11 +12,10 @@ use process_hub_core::links::Pushed;
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::Steered;
 use process_hub_core::{Lane, LoadSample, NotReady, Phase, StopReason, Time};
-
 use smol_str::SmolStr;
 
 use crate::error::OpenHubError;
-use crate::event_loop::children::unfit;
+use crate::event_loop::children::{NewInstance, unfit};
 use crate::event_loop::{Caller, Driver};
 use crate::events::HubEvent;
 use crate::instance::mailbox::{AcceptState, Envelope};
@@ -130,7 +129,9 @@ impl Driver {
     fn start_instance(&mut self, hub: HubId, spec: Arc<ChildSpec>, pid: Pid, token: Token, role: Role, standby: bool) {
         let cause = self.start_cause(&hub, &spec.id, standby);
         let awaits = self.awaited_node(&hub, &spec, cause);
-        if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, (cause, awaits)) {
+        let new = NewInstance { spec, pid: &pid, token, role, standby, cause, awaits };
+
+        if let Err(reason) = self.children.start(&hub, new) {
             self.follow_ups.push_back(Input::Child {
                 hub,
                 sequence: pid.sequence,
@@ -153,19 +154,23 @@ impl Driver {
             self.count_unplaced(now, &hub, &id);
         }
 
-        if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence))
+        if let Some(core) = self.node.hub(&hub)
+            && let Some(counter) = self.children.token_counter(&hub, sequence)
             && !self.is_stateless(&hub, &id)
         {
             let loses_state =
                 why == StopReason::Moved && self.children.moves_without_its_state(core.config(), sequence);
             self.journal.record_stop(core, &id, why, counter, loses_state);
         }
+
         self.children.stop(&hub, id, sequence, why, now, deadline);
     }
 
     fn deliver(&mut self, hub: HubId, id: &ChildId, sequence: u64, envelope: Envelope) {
         if sequence == Pid::SERVICES {
-            if let Some((hub, call)) = self.children.hub(&hub).zip(envelope.call) {
+            if let Some(hub) = self.children.hub(&hub)
+                && let Some(call) = envelope.call
+            {
                 Layer::of(hub).service_called(id, call, envelope.payload, envelope.trace);
             }
         } else if let Err(call) = self.children.deliver(&hub, id, sequence, envelope) {
@@ -194,11 +199,8 @@ impl Driver {
 
         let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
         match self.node.hub(hub) {
-            core if has_no_state => {
-                for core in core {
-                    self.journal.skip_stateless_loss(core);
-                }
-            }
+            Some(core) if has_no_state => self.journal.skip_stateless_loss(core),
+            None if has_no_state => {}
             Some(core) => self.journal.record_hook(now, core, event),
             None => self.journal.record_uncounted_loss(hub, event),
         }
@@ -206,12 +208,9 @@ impl Driver {
 
     /// Whether a child belongs to an extension. It may run twice, and has no state to lose.
     fn is_stateless(&self, hub: &HubId, id: &ChildId) -> bool {
-        let hub = self
-            .children
-            .hub(hub)
-            .map(|hub| hub.shared())
-            .filter(|hub| !hub.stateless_kinds.is_empty());
-        hub.is_some_and(|hub| hub.view.declared(id).is_some_and(|(spec, _)| hub.is_stateless(&spec)))
+        let Some(hub) = self.children.hub(hub) else { return false };
+        let hub = hub.shared();
+        !hub.stateless_kinds.is_empty() && hub.view.declared(id).is_some_and(|(spec, _)| hub.is_stateless(&spec))
     }
 
     /// If a step has many effects, loads the changed children's entries in the read view into the CPU cache before they
@@ -233,7 +232,8 @@ impl Driver {
 
     /// Copies a child's registry entry into the read view, the copy of the registry that handles read.
     fn mirror_child(&mut self, now: Time, id: &HubId, child: &ChildId) {
-        let (Some(hub), Some(core)) = (self.children.close_route_to(id, child), self.node.hub(id)) else { return };
+        let Some(hub) = self.children.close_route_to(id, child) else { return };
+        let Some(core) = self.node.hub(id) else { return };
         hub.shared().remote.close_route(child);
 
         let view = &hub.shared().view;
@@ -241,7 +241,7 @@ impl Driver {
             view.set_locked(true);
         }
 
-        let (lookup, found) = core.lookup_running(child).unzip();
+        let (lookup, is_running) = core.lookup_running(child).unzip();
         if lookup.is_none() {
             self.journal.forget_child(id, child);
         }
@@ -251,7 +251,7 @@ impl Driver {
         self.declared_specs.mirror(core, view, child, spec);
 
         let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
-        let RowChange { came_from, new_spec } = view.apply(child, lookup, found == Some(true));
+        let RowChange { came_from, new_spec } = view.apply(child, lookup, is_running.unwrap_or(false));
         if let Some(from) = came_from {
             self.journal.record_move_in(now, id, from);
         }
@@ -311,6 +311,7 @@ impl Driver {
 
             #[cfg(feature = "streams")]
             hub.shared().streams.registry_changed(None);
+
             hub.shared().phase.send_if_modified(|phase| {
                 let changed = *phase != Some(core.phase());
                 *phase = Some(core.phase());
@@ -329,8 +330,8 @@ impl Driver {
             if let Some(hub) = self.children.hub(&core.config().id) {
                 // Programs wait for `Locked`, also with a store that saves only the children.
                 let as_lock = |why| if why == NotReady::NoDisk { NotReady::Locked } else { why };
-                hub.shared()
-                    .publish_readiness(self.trials.readiness(self.maintained_at, core, hub).map_err(as_lock));
+                let readiness = self.trials.readiness(self.maintained_at, core, hub).map_err(as_lock);
+                hub.shared().publish_readiness(readiness);
                 hub.shared().routes.serve_until(serves_until(core));
             }
         }
@@ -401,9 +402,8 @@ impl Driver {
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
                 // Publish the lock state here: a hub that has no quorum yet is locked (runs no children) from its first
                 // step, and no change of members reports that.
-                hub.shared()
-                    .view
-                    .set_locked(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
+                let is_locked = self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked);
+                hub.shared().view.set_locked(is_locked);
                 self.mirror_quorum(hub.id());
                 self.publish_readiness();
                 drop(answer.send(Ok(())));
@@ -432,8 +432,8 @@ fn mirror_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) 
     let protocol = core.protocol();
     if view.protocols().values().min() != Some(&protocol) {
         let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());
-        let held_by =
-            Some(older.map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty());
+        let names = older.map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(" ");
+        let held_by = (!names.is_empty()).then_some(names);
         tracing::info!(target: LOG, %hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
     }
     view.set_protocols(protocols);
@@ -441,9 +441,11 @@ fn mirror_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) 
 
 /// Until when the core would deliver messages if it received no further input.
 fn serves_until(core: &process_hub_core::Hub) -> Time {
-    match (core.is_locked(), core.config().partition.is_leased()) {
-        (true, _) => Time::ZERO,
-        (false, true) => core.leased_until().unwrap_or(Time::ZERO),
-        (false, false) => Time(u64::MAX),
+    if core.is_locked() {
+        Time::ZERO
+    } else if core.config().partition.is_leased() {
+        core.leased_until().unwrap_or(Time::ZERO)
+    } else {
+        Time(u64::MAX)
     }
 }

@@ -52,7 +52,7 @@ impl Driver {
         let AwaitedHandlers { holds_starts, limits } = AwaitedHandlers::of(hub);
         let id = hub.id();
         if limits != known.limits {
-            for hooks in self.children.hooks(id) {
+            if let Some(hooks) = self.children.hooks(id) {
                 hooks.set_limits(limits);
             }
             let starts = limits.for_starts();

@@ -125,7 +125,9 @@ impl Inbox {
     /// Waits for an input, or until the time `wake`. `now` may be slightly out of date.
     pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> WakeReason {
         let due = wake.is_some_and(|at| at <= now);
-        if let Some(wake) = wake.filter(|_| !due) {
+        if let Some(wake) = wake
+            && !due
+        {
             self.alarm.set(runtime, wake);
         }
 

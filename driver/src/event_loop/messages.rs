@@ -14,10 +14,10 @@ impl Driver {
         &mut self,
         now: Time,
         mut request: Request,
-        admission: Option<MailboxCheck>,
+        mailbox_check: Option<MailboxCheck>,
         answer: oneshot::Sender<Reply>,
     ) {
-        if let Some(MailboxCheck { sender, refused }) = admission
+        if let Some(MailboxCheck { sender, refused }) = mailbox_check
             && let Some(outcome) = self.children.intercept_self_send(&self.node, &mut request, sender)
         {
             return match outcome {
@@ -31,6 +31,8 @@ impl Driver {
 
     pub(super) fn monitor(&mut self, now: Time, hub: HubId, id: ChildId, pid: Pid) -> Result<AwaitedEnd, MonitorError> {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
+
+        // `Self::request` assigns this id next.
         let request = RequestId(self.next_request);
         let (answer, reply) = oneshot::channel();
         self.request(now, Request::Monitor { hub, id, pid }, Caller::Handle(answer));
@@ -45,9 +47,12 @@ impl Driver {
         from: WatchFrom,
     ) -> Result<OpenedWatch, MonitorError> {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
+
+        // `Self::request` assigns this id next.
         let request = RequestId(self.next_request);
         let (answer, reply) = oneshot::channel();
         self.request(now, Request::Watch { hub, id, from }, Caller::Handle(answer));
+
         let mark = self.node.hub(handle.id()).and_then(|hub| hub.watch_mark(request));
         Ok(OpenedWatch { mark, end: AwaitedEnd::new(handle, request, reply)? })
     }

@@ -51,8 +51,8 @@ use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::OpenHubError;
-use crate::event_loop::children::Children;
 use crate::event_loop::children::start_cause::UnseenChildren;
+use crate::event_loop::children::{Abandoned, Children};
 use crate::event_loop::disk::persisting::Persister;
 use crate::event_loop::disk::restoring::Restores;
 use crate::event_loop::disk::saving::Saver;
@@ -178,8 +178,8 @@ impl Driver {
         node: Node,
         shared: Arc<NodeShared>,
         dialler: Box<dyn Dial>,
-        stop: ListenGuard,
-        accepted: mpsc::UnboundedReceiver<Opened>,
+        listen_guard: ListenGuard,
+        accepted_links: mpsc::UnboundedReceiver<Opened>,
     ) -> Self {
         Self {
             node,
@@ -191,8 +191,8 @@ impl Driver {
             #[cfg(feature = "metrics")]
             meter: Meter::new(),
             dialler,
-            listen_guard: Some(stop),
-            accepted_links: accepted,
+            listen_guard: Some(listen_guard),
+            accepted_links,
             shared,
             callers: IdMap::default(),
             next_request: 0,
@@ -230,6 +230,8 @@ impl Driver {
             let recall = self.shortcuts.recall_at;
             let review = self.trials.next_review(self.maintained_at);
             let due = [self.next_timeout(), ends, recall, saves, writes, review].into_iter().flatten();
+
+            // A restore continues in every turn, so the loop does not sleep until all restores have ended.
             let wake = if self.restores.is_empty() {
                 due.fold(self.journal.next_check_at(), Time::min)
             } else {
@@ -286,12 +288,11 @@ impl Driver {
         if let Some(saver) = &mut self.saver {
             saver.save_due_parts(&self.node, &self.shared.runtime);
         }
-
         if let Some(persister) = &mut self.persister {
             persister.retry_due(now);
         }
-        self.maintained_at = self.recent_time();
 
+        self.maintained_at = self.recent_time();
         if self.caches.take_due_chores(self.maintained_at) {
             self.do_chores(self.maintained_at);
         }
@@ -358,11 +359,8 @@ impl Driver {
     fn confirm_writes(&mut self, written: Vec<WriteResult>) {
         for result in written {
             let now = self.now();
-            if let Some(confirmation) = self
-                .persister
-                .as_mut()
-                .and_then(|persister| persister.write_finished(now, result))
-            {
+            let Some(persister) = &mut self.persister else { continue };
+            if let Some(confirmation) = persister.write_finished(now, result) {
                 self.handle(now, confirmation);
             }
         }
@@ -371,6 +369,7 @@ impl Driver {
     /// Handles all inputs that the inbox has received.
     async fn handle_inbox(&mut self, inbox: &mut Inbox) {
         self.confirm_writes(take(&mut inbox.write_results));
+
         let mut events = take(&mut inbox.session_events);
         let mut reports = take(&mut inbox.reports);
         let mut commands = take(&mut inbox.commands);
@@ -444,8 +443,10 @@ impl Driver {
     fn tick(&mut self, now: Time) {
         self.cancel_dropped(now);
         self.children.start_due_takeovers(now);
+
         for _ in 0..limits::PASS {
-            let Some((hub, sequence, event, unhandled)) = self.children.kill_overdue(&self.node, now) else { break };
+            let Some(abandoned) = self.children.kill_overdue(&self.node, now) else { break };
+            let Abandoned { hub, sequence, event, unhandled } = abandoned;
             self.return_unhandled(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
         }
@@ -469,9 +470,11 @@ impl Driver {
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
             }
-            Command::Message { request, ticket, hold, mailbox_check: admission, answer } => {
+            Command::Message { request, ticket, hold, mailbox_check, answer } => {
+                // Only this task opens routes, and does so after a step's effects. A ticket that outlived the step
+                // would keep this message from opening one.
                 drop(ticket);
-                self.send_to_child(now, request, admission, answer);
+                self.send_to_child(now, request, mailbox_check, answer);
                 drop(hold);
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
@@ -503,6 +506,7 @@ impl Driver {
         }
 
         self.settings_monitor.requested(&request);
+
         let id = RequestId(self.next_request);
         self.next_request += 1;
         self.callers.insert(id, caller);
@@ -526,8 +530,8 @@ impl Driver {
         options.move_after_failures = hub.shared().health.limits();
         options.reports_room = true;
         options.startup_nodes = hub.shared().startup_nodes;
-
         let request = Request::OpenHub(hub.config().clone().into(), options);
+
         // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no
         // addresses to join would wrongly appear ready.
         let (opened, mut outcome) = oneshot::channel();
@@ -559,16 +563,15 @@ impl Driver {
         self.accepted_links.close();
         while self.accepted_links.try_recv().is_ok() {}
 
-        let mut listening = true;
         let until = self.now() + FLUSH_TIMEOUT;
         if let Some(saver) = self.saver.take() {
             saver.finish(&self.node, &self.shared.runtime, until).await;
         }
-
         if let Some(persister) = self.persister.take() {
             persister.finish(&mut inbox, &self.shared.runtime, until).await;
         }
 
+        let mut listening = true;
         while (listening || !self.links.all_ended()) && self.now() < until {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
             for event in inbox.session_events.drain(..) {

@@ -31,7 +31,9 @@ impl Movable {
             state.newest_task += 1;
             (state.newest_task, state.waker.take())
         };
-        replaced.into_iter().for_each(Waker::wake);
+        if let Some(waker) = replaced {
+            waker.wake();
+        }
 
         runtime.spawn(poll_fn(move |cx| {
             let Some(mut state) = self.0.lock().ok().filter(|state| state.newest_task == task) else {

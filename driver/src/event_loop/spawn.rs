@@ -121,10 +121,9 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let late_driver = Arc::downgrade(&driver);
     let accepts = async move {
         let rescue = || {
-            late_driver
-                .upgrade()
-                .into_iter()
-                .for_each(|driver| driver.spawn(&links.runtime))
+            if let Some(driver) = late_driver.upgrade() {
+                driver.spawn(&links.runtime);
+            }
         };
 
         let guard = links

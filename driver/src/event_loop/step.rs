@@ -80,7 +80,7 @@ impl Driver {
     }
 
     pub(super) fn step(&mut self, now: Time, mut input: Input) {
-        for witness in self.shared.witness.iter() {
+        if let Some(witness) = &self.shared.witness {
             witness.label(&mut input);
         }
 
@@ -105,19 +105,19 @@ impl Driver {
     /// Steps the core in view of the counters, the flight recorder and a simulation's witness.
     fn step_core(&mut self, now: Time, input: Input, effects: &mut Effects) {
         self.shared.stats.inputs.increment();
-        for recorder in self.recorder.iter_mut() {
+        if let Some(recorder) = &mut self.recorder {
             recorder.input(now, &input);
         }
-        for witness in self.shared.witness.iter() {
+        if let Some(witness) = &self.shared.witness {
             witness.input(&input);
         }
 
         self.node.step(now, input, effects);
-        for witness in self.shared.witness.iter() {
+
+        if let Some(witness) = &self.shared.witness {
             witness.effects(&self.node, effects);
         }
-
-        for recorder in self.recorder.iter_mut() {
+        if let Some(recorder) = &mut self.recorder {
             recorder.effects(effects);
         }
         self.shared.stats.effects.add(effects.len() as u64);

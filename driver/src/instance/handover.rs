@@ -40,10 +40,11 @@ pub(super) async fn prepare<C: Child>(
     let prepared = match guarded_until(mailbox, &mut until, serving::detach(ctx)).await {
         Ok(Some(())) => {
             // The deadline does not cut these handlers short, because the instance may yet resume.
-            if ctx.background.is_some()
-                && let Some(ended) = Box::pin(serving::drain(child, ctx, mailbox, freeze.until)).await
-            {
-                return ended;
+            if ctx.background.is_some() {
+                let ended = Box::pin(serving::drain(child, ctx, mailbox, freeze.until)).await;
+                if let Some(ended) = ended {
+                    return ended;
+                }
             }
 
             let snapshot = async {
@@ -63,17 +64,18 @@ pub(super) async fn prepare<C: Child>(
         unfinished => unfinished.map(|_| None),
     };
 
-    let (state, cut) = split_result(prepared);
-    if matches!(cut, Some(Interruption::Killed { .. })) {
-        return outcome(ctx, cut);
+    let (state, interruption) = split_result(prepared);
+    if matches!(interruption, Some(Interruption::Killed { .. })) {
+        return outcome(ctx, interruption);
     }
 
     // If the child has no state to hand over, report an empty state.
     let state = state.map(|state| state.flatten().map_or_else(Bytes::new, State::into_bytes));
+
     // `queued` is a placeholder, which `Children::apply_event` replaces with the mailbox's messages. The task cannot
     // take them here, because the loop may deliver more until it reads this report.
     report(ctx, ChildEvent::State { attempt: freeze.attempt, state, queued: Vec::new() });
-    outcome(ctx, cut)
+    outcome(ctx, interruption)
 }
 
 /// Passes another copy's state to [`Child::accept_handover`] or [`Child::merge`], and reports the result.
@@ -89,7 +91,7 @@ pub(super) async fn accept_state<C: Child>(
     }
 
     let until = ctx.hub().runtime().sleep_until(until);
-    let (result, cut) = match why {
+    let (result, interruption) = match why {
         StateUse::Handover => {
             if !has_begin_serving::<C>() {
                 mailbox.take_snapshot();
@@ -97,7 +99,7 @@ pub(super) async fn accept_state<C: Child>(
 
             let state = State::received(state);
             let adopted = adopt(child, ctx, state.clone(), belongings.as_deref());
-            let (result, cut) = split_result(guarded_until(mailbox, until, adopted).await);
+            let (result, interruption) = split_result(guarded_until(mailbox, until, adopted).await);
             let trial = match &result {
                 Ok(Some(())) if !state.bytes().is_empty() || belongings.is_some_and(|it| !it.timers.is_empty()) => {
                     Trial::Decoded
@@ -109,7 +111,7 @@ pub(super) async fn accept_state<C: Child>(
             ctx.hub()
                 .shared()
                 .report(ctx.sequence(), Report::StateTried(ctx.id().clone(), trial));
-            (result, cut)
+            (result, interruption)
         }
         StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),
         StateUse::Merge { .. } => {
@@ -120,13 +122,13 @@ pub(super) async fn accept_state<C: Child>(
         }
     };
 
-    if matches!(cut, Some(Interruption::Killed { .. })) {
-        return outcome(ctx, cut);
+    if matches!(interruption, Some(Interruption::Killed { .. })) {
+        return outcome(ctx, interruption);
     }
 
     report(ctx, ChildEvent::StateTaken { result: result.map(drop) });
     yield_now().await;
-    outcome(ctx, cut)
+    outcome(ctx, interruption)
 }
 
 /// Gives a successor its predecessor's state and belongings.
@@ -138,10 +140,16 @@ pub(super) async fn adopt<C: Child>(
 ) -> Result<(), ChildError> {
     if !state.bytes().is_empty() {
         #[cfg(feature = "streams")]
-        belongings.map_or(Ok(()), |belongings| state.note_decoding(ctx.unpack_events(&belongings.events)))?;
+        if let Some(belongings) = belongings {
+            state.note_decoding(ctx.unpack_events(&belongings.events))?;
+        }
         child.accept_handover(state.clone(), ctx).await?;
     }
-    belongings.map_or(Ok(()), |belongings| state.note_decoding(belongings::unpack(ctx, belongings)))
+
+    if let Some(belongings) = belongings {
+        state.note_decoding(belongings::unpack(ctx, belongings))?;
+    }
+    Ok(())
 }
 
 /// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.

@@ -35,6 +35,13 @@ use crate::instance::progress::{Blocking, CallbackProgress};
 /// share a thread.
 const CASTS_BEFORE_YIELD: u8 = 32;
 
+/// The least capacity that a kind can choose, as [`Child::MAILBOX_CAPACITY`](crate::Child::MAILBOX_CAPACITY) promises.
+const MIN_CAPACITY: u32 = 2;
+
+/// An empty queue keeps a buffer of up to this many slots. That is the first allocation of a `VecDeque`, so a child
+/// that receives one message at a time does not allocate for each.
+const MAX_IDLE_SLOTS: usize = 4;
+
 /// How far direct casts and the core's backlog fill a mailbox. The rest is left for messages that cannot wait.
 pub(crate) fn cast_capacity(capacity: usize) -> usize {
     (capacity / 2).max(1)
@@ -56,6 +63,13 @@ pub(crate) struct Envelope {
     pub(crate) trace: Option<Trace>,
     /// The shortcut that has delivered the call, and may take its reply.
     pub(crate) shortcut: Option<Arc<SharedShortcut>>,
+}
+
+/// How many messages are queued in a mailbox, and how many fit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usage {
+    pub(crate) queued: usize,
+    pub(crate) capacity: usize,
 }
 
 /// The next action for an instance's task.
@@ -96,11 +110,12 @@ pub(crate) struct AcceptState {
 impl AcceptState {
     /// `None` for a merge, or if there is nothing to lose.
     pub(crate) fn snapshot(&self) -> Option<Snapshot> {
-        (self.why == StateUse::Handover && (!self.state.is_empty() || self.belongings.is_some())).then(|| Snapshot {
-            state: self.state.clone(),
-            belongings: self.belongings.clone(),
-            retries: 0,
-        })
+        let is_empty = self.state.is_empty() && self.belongings.is_none();
+        if self.why != StateUse::Handover || is_empty {
+            return None;
+        }
+
+        Some(Snapshot { state: self.state.clone(), belongings: self.belongings.clone(), retries: 0 })
     }
 }
 
@@ -140,6 +155,7 @@ struct State {
     current_call: Option<Arc<dyn AnyCall>>,
     /// Whether this mailbox is on the list of the watchdog, which periodically looks for unanswered direct calls.
     is_watched: bool,
+    /// The direct casts since a sender last yielded.
     casts: u8,
     /// The capacity that the kind has chosen.
     capacity: Option<NonZeroU32>,
@@ -220,12 +236,12 @@ impl Mailbox {
     pub(crate) fn set_calls_slow(&self) {
         let mut state = self.state();
         state.is_watched = false;
-        for call in state.current_call.iter() {
+        if let Some(call) = &state.current_call {
             call.set_slow();
         }
 
-        for letter in &state.queue {
-            if let MailboxEntry::Call(call, _) = letter {
+        for entry in &state.queue {
+            if let MailboxEntry::Call(call, _) = entry {
                 call.set_slow();
             }
         }
@@ -239,11 +255,13 @@ impl Mailbox {
         let queue = std::mem::take(&mut state.queue);
         drop(state);
 
-        for letter in current_call.map(|call| MailboxEntry::Call(call, None)).into_iter().chain(queue) {
-            if let MailboxEntry::Call(call, _) = &letter {
+        // Outside the lock, because dropping a message runs user code.
+        let current_call = current_call.map(|call| MailboxEntry::Call(call, None));
+        for entry in current_call.into_iter().chain(queue) {
+            if let MailboxEntry::Call(call, _) = &entry {
                 call.abort();
             }
-            let _ = catch_panic(|| drop(letter));
+            let _ = catch_panic(|| drop(entry));
         }
     }
 
@@ -342,15 +360,14 @@ impl Mailbox {
     }
 
     /// How many messages are queued, and how many fit.
-    pub(crate) fn usage(&self, capacity: usize) -> (usize, usize) {
-        let state = self.state();
-        (state.queue.len(), state.capacity(capacity))
+    pub(crate) fn usage(&self, capacity: usize) -> Usage {
+        self.state().usage(capacity)
     }
 
     /// The room that `free` finds in the [usage](Self::usage). Without room, the task reports its next message.
-    pub(crate) fn room_or_watch(&self, capacity: usize, free: impl FnOnce((usize, usize)) -> usize) -> usize {
+    pub(crate) fn room_or_watch(&self, capacity: usize, free: impl FnOnce(Usage) -> usize) -> usize {
         let state = self.state();
-        let free = free((state.queue.len(), state.capacity(capacity)));
+        let free = free(state.usage(capacity));
         self.is_room_awaited.store(free == 0, Ordering::Relaxed);
         free
     }
@@ -362,19 +379,19 @@ impl Mailbox {
     }
 
     pub(super) fn set_capacity(&self, capacity: u32) {
-        self.state().capacity = NonZeroU32::new(capacity.max(2));
+        self.state().capacity = NonZeroU32::new(capacity.max(MIN_CAPACITY));
     }
 
     /// Counts a period of the idle timer.
     pub(super) fn count_idle_tick(&self, is_busy: bool) {
         // Without the lock, this count could overwrite the reset of `set_role`.
         let _state = self.state();
-        let looks = if is_busy {
+        let ticks = if is_busy {
             0
         } else {
             self.idle_ticks.load(Ordering::Relaxed).saturating_add(1)
         };
-        self.idle_ticks.store(looks, Ordering::Relaxed);
+        self.idle_ticks.store(ticks, Ordering::Relaxed);
     }
 
     /// Whether the kind's idle time has passed since the last message, and no message waits.
@@ -393,13 +410,16 @@ impl Mailbox {
             MailboxEntry::Encoded(Envelope { payload, call, trace, .. }) => {
                 Some(QueuedMessage::new(call, payload, trace))
             }
-            MailboxEntry::Call(call, _) => catch_panic(move || call.abort()).ok().and(None),
+            MailboxEntry::Call(call, _) => {
+                let _ = catch_panic(move || call.abort());
+                None
+            }
             MailboxEntry::Cast(cast, trace) => {
-                let payload = catch_panic(|| cast.encode()).ok().and_then(Result::ok);
-                if payload.is_none() {
+                let Ok(Ok(payload)) = catch_panic(|| cast.encode()) else {
                     lose();
-                }
-                Some(QueuedMessage::new(None, payload?, trace))
+                    return None;
+                };
+                Some(QueuedMessage::new(None, payload, trace))
             }
         });
 
@@ -426,18 +446,20 @@ impl Mailbox {
             return Poll::Ready(next);
         }
 
+        // All commands are read, so free their box unless it keeps a snapshot.
         state.commands.take_if(|commands| commands.snapshot.is_none());
-        if serving && let Some(letter) = state.queue.pop_front() {
+
+        if serving && let Some(entry) = state.queue.pop_front() {
             self.idle_ticks.store(0, Ordering::Relaxed);
-            if let MailboxEntry::Call(call, _) = &letter {
+            if let MailboxEntry::Call(call, _) = &entry {
                 state.current_call = Some(call.clone());
             }
 
             // Free the buffer, so that an idle child uses little memory.
-            if state.queue.is_empty() && state.queue.capacity() > 4 {
+            if state.queue.is_empty() && state.queue.capacity() > MAX_IDLE_SLOTS {
                 state.queue = VecDeque::new();
             }
-            return Poll::Ready(NextAction::Message(letter));
+            return Poll::Ready(NextAction::Message(entry));
         }
 
         state.waits_for = if serving { WaitsFor::Message } else { WaitsFor::Command };
@@ -483,6 +505,10 @@ impl State {
         self.capacity.map_or(of_node, |capacity| capacity.get() as usize)
     }
 
+    fn usage(&self, of_node: usize) -> Usage {
+        Usage { queued: self.queue.len(), capacity: self.capacity(of_node) }
+    }
+
     /// The task's waker, if it waits for this kind of event.
     fn take_waker(&mut self, event: WaitsFor) -> Option<Waker> {
         self.waker.take_if(|_| event >= self.waits_for)
@@ -525,8 +551,8 @@ fn register(state: &mut State, cx: &Context<'_>) {
     }
 }
 
-fn wake(mut state: MutexGuard<'_, State>, news: WaitsFor) {
-    let waker = state.take_waker(news);
+fn wake(mut state: MutexGuard<'_, State>, event: WaitsFor) {
+    let waker = state.take_waker(event);
     drop(state);
     if let Some(waker) = waker {
         waker.wake();

@@ -157,9 +157,9 @@ fn run_after_start<C: Child>(
                 // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
                 // and creates timer messages.
                 let mut serving = pin!(here.serve());
-                poll_fn(|cx| {
-                    catch_panic(|| serving.as_mut().poll(cx))
-                        .map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
+                poll_fn(|cx| match catch_panic(|| serving.as_mut().poll(cx)) {
+                    Ok(polled) => polled.map(Ok),
+                    Err(text) => Poll::Ready(Err(text)),
                 })
                 .await
             };
@@ -185,6 +185,7 @@ struct LiveInstance<C: Child> {
     last_was_message: bool,
     // Callbacks since the task last waited or yielded.
     callbacks_since_yield: u8,
+    // Whether the task returns to the runtime before its next action: see `Outcome::Reported`.
     should_park: bool,
     running: Option<Callback>,
 }
@@ -254,8 +255,9 @@ fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
     drop_guarded(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
 
-    let panicked = drop_guarded(&hub, child).or(drop_guarded(&hub, ctx));
-    let reason = match (panicked, reason) {
+    let child_panic = drop_guarded(&hub, child);
+    let context_panic = drop_guarded(&hub, ctx);
+    let reason = match (child_panic.or(context_panic), reason) {
         // A panic in `drop` does not turn a requested stop or a kill into a failure.
         (_, reason @ (ExitReason::Shutdown | ExitReason::Killed)) | (None, reason) => reason,
         (Some(text), _) => ExitReason::Error(text),
@@ -274,8 +276,8 @@ fn report_end(hub: &Hub, sequence: u64, tasks: Option<impl Future<Output = ()> +
 }
 
 /// Drops a value that may run user code in its `drop`. Returns the panic's text if that panics.
-fn drop_guarded<T>(hub: &Hub, its: T) -> Option<SmolStr> {
-    let panicked = catch_panic(move || drop(its)).err();
+fn drop_guarded<T>(hub: &Hub, value: T) -> Option<SmolStr> {
+    let panicked = catch_panic(move || drop(value)).err();
     if panicked.is_some() {
         hub.shared().node.stats.children_panicked.increment();
     }
@@ -362,31 +364,26 @@ impl<C: Child> LiveInstance<C> {
     /// messages nor events are handled, except that events still run while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self {
-            ctx,
-            mailbox,
-            is_serving: serving,
-            last_was_message,
-            callbacks_since_yield: turn,
-            should_park,
-            ..
+            ctx, mailbox, is_serving, last_was_message, callbacks_since_yield, should_park, ..
         } = self;
 
         if std::mem::take(should_park) {
-            *turn = 0;
+            *callbacks_since_yield = 0;
             mailbox.park(cx);
             return Poll::Pending;
         }
 
-        if *serving && *last_was_message && ctx.background.is_some() {
-            if let Poll::Ready(order) = mailbox.poll_next(false, cx) {
-                return Poll::Ready(Todo::Inbox(order));
+        if *is_serving && *last_was_message && ctx.background.is_some() {
+            // Poll as if the instance did not serve, so that only a command goes ahead of the event.
+            if let Poll::Ready(command) = mailbox.poll_next(false, cx) {
+                return Poll::Ready(Todo::Inbox(command));
             }
             if let Poll::Ready(event) = ctx.poll_event(cx) {
                 return Poll::Ready(Todo::Background(event));
             }
         }
 
-        if let Poll::Ready(next) = mailbox.poll_next(*serving, cx) {
+        if let Poll::Ready(next) = mailbox.poll_next(*is_serving, cx) {
             return Poll::Ready(Todo::Inbox(next));
         }
 
@@ -394,35 +391,32 @@ impl<C: Child> LiveInstance<C> {
             if let Some(freeze) = background.due_handover(cx) {
                 return Poll::Ready(Todo::Prepare(freeze));
             }
-            if (*serving || background.handover.is_some())
+            if (*is_serving || background.handover.is_some())
                 && let Poll::Ready(event) = ctx.poll_event(cx)
             {
                 return Poll::Ready(Todo::Background(event));
             }
         }
 
-        *turn = 0;
+        *callbacks_since_yield = 0;
         Poll::Pending
     }
 
     /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
-        let Self { child, ctx, mailbox, is_serving: serving, .. } = self;
+        let Self { child, ctx, mailbox, is_serving, .. } = self;
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
-                let interruption = mailbox
-                    .blocking
-                    .timed(|| catch_panic(|| run(child, ctx)))
-                    .err()
-                    .map(Interruption::Panicked);
+                let result = mailbox.blocking.timed(|| catch_panic(|| run(child, ctx)));
+                let interruption = result.err().map(Interruption::Panicked);
                 Box::pin(ready(outcome(ctx, interruption)))
             }
             Todo::Background(Event::WatchEnded(end)) => Box::pin(watches::report(child, ctx, mailbox, end)),
             Todo::Background(Event::Panicked(text)) => {
                 Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
             }
-            Todo::Inbox(NextAction::Message(letter)) => match unpack_message(ctx, letter) {
+            Todo::Inbox(NextAction::Message(entry)) => match unpack_message(ctx, entry) {
                 Some((message, caller)) => Box::pin(handle_message(child, ctx, mailbox, message, caller)),
                 None => Box::pin(async {
                     yield_now().await;
@@ -437,7 +431,7 @@ impl<C: Child> LiveInstance<C> {
                 })
             }
             Todo::Inbox(NextAction::Freeze(freeze)) => {
-                *serving = false;
+                *is_serving = false;
                 match handover::wait_for_replies(ctx, freeze) {
                     Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
                     None => Box::pin(ready(Outcome::Done)),
@@ -446,7 +440,7 @@ impl<C: Child> LiveInstance<C> {
             Todo::Prepare(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
             Todo::Inbox(NextAction::AcceptState(take)) => Box::pin(handover::accept_state(child, ctx, mailbox, take)),
             Todo::Inbox(NextAction::Serve(token)) => {
-                *serving = true;
+                *is_serving = true;
                 ctx.set_token(token);
                 if let Some(background) = &mut ctx.background {
                     background.handover = None;
@@ -509,14 +503,17 @@ enum Todo<C: Child> {
 }
 
 /// Extracts the message and its caller, if any, from a mailbox entry. Returns `None` if there is nothing to handle.
-fn unpack_message<C: Child>(ctx: &Context<C>, letter: MailboxEntry) -> Option<(C::Message, Option<Caller<C>>)> {
+fn unpack_message<C: Child>(ctx: &Context<C>, entry: MailboxEntry) -> Option<(C::Message, Option<Caller<C>>)> {
     // The downcasts cannot fail: the child's type was checked when the sender looked up this mailbox.
-    match letter {
+    match entry {
         MailboxEntry::Call(call, _) => {
             let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
             Some((call.take()?, Some(Caller::Direct(call))))
         }
-        MailboxEntry::Cast(cast, _) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
+        MailboxEntry::Cast(cast, _) => {
+            let cast = (cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?;
+            Some((cast.0, None))
+        }
         MailboxEntry::Encoded(envelope) => match codec::decode(&envelope.payload) {
             Ok(message) => {
                 let Envelope { payload, call, shortcut, .. } = envelope;
@@ -571,7 +568,7 @@ async fn handle_message<C: Child>(
             // Count the panic in the node's statistics before the caller learns of it.
             let outcome = outcome(ctx, Some(Interruption::Panicked(text.clone())));
             ctx.report_ending(ExitReason::Error(text.clone()));
-            for caller in caller {
+            if let Some(caller) = caller {
                 caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone()));
             }
             outcome
@@ -617,7 +614,8 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
                 .map_or(Poll::Pending, |callback| callback.poll(cx))
         };
 
-        match current::CurrentInstance::of(mailbox).during(|| mailbox.blocking.timed(|| catch_panic(step))) {
+        let timed_step = || mailbox.blocking.timed(|| catch_panic(step));
+        match current::CurrentInstance::of(mailbox).during(timed_step) {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Interruption::Killed { panicked: false })),
             Err(text) => Poll::Ready(Err(Interruption::Panicked(text))),

@@ -210,7 +210,7 @@ pub(super) fn report_dropped_results<C: Child>(ctx: &mut Context<C>) {
     if count > 0 {
         let hub = ctx.hub();
         tracing::debug!(hub = %hub.id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
-        for witness in hub.shared().node.witness.iter() {
+        if let Some(witness) = &hub.shared().node.witness {
             witness.results_dropped(hub.id(), ctx.sequence(), count);
         }
     }

@@ -78,8 +78,14 @@ impl Wake for SourceWaker {
 
 impl<E> Default for Sources<E> {
     fn default() -> Self {
-        let (open, inserted, next_turn, woken, attached_tasks, has_detached) = Default::default();
-        Self { open, inserted, next_turn, woken, attached_tasks, has_detached }
+        Self {
+            open: BTreeMap::new(),
+            inserted: 0,
+            next_turn: 0,
+            woken: Arc::default(),
+            attached_tasks: TaskCounter::default(),
+            has_detached: false,
+        }
     }
 }
 
@@ -115,7 +121,7 @@ impl<E> Sources<E> {
                 #[cfg(feature = "streams")]
                 Source::Subscription(stream) => (stream.as_mut().poll_next(cx), true),
                 Source::Task(task) => {
-                    for task in task.unspawned.take() {
+                    if let Some(task) = task.unspawned.take() {
                         runtime.spawn(task);
                     }
                     (Pin::new(&mut task.result).poll(cx).map(Result::ok), false)

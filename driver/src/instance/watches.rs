@@ -80,7 +80,7 @@ impl<C: Child> Context<C> {
             };
             let reason = match opened {
                 Ok(watch) => {
-                    for known in watch.mark {
+                    if let Some(known) = watch.mark {
                         _ = mark.set(known);
                     }
                     watch.await

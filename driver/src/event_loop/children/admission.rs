@@ -7,7 +7,7 @@ use process_hub_core::request::Target;
 use super::Children;
 use crate::error::CallError;
 use crate::instance::current::CurrentInstance;
-use crate::instance::mailbox::Envelope;
+use crate::instance::mailbox::{Envelope, Usage};
 
 impl Children {
     /// Returns the outcome of a message that must not reach the core. `sender` awaits that outcome in a callback.
@@ -62,7 +62,7 @@ impl Children {
         }
 
         // Only the sender itself could make room.
-        let (queued, capacity) = instance.mailbox.usage(capacity);
+        let Usage { queued, capacity } = instance.mailbox.usage(capacity);
         (is_receiver && std::mem::take(&mut options.waits_for_room) && queued >= capacity).then_some(Err(refusal))
     }
 }

@@ -35,7 +35,8 @@ impl BlockedInstances {
 
     /// Records that an instance's task has ended, and logs that if it was blocked.
     pub(super) fn ended(&mut self, hub: &Hub, sequence: u64) {
-        if let Some(id) = self.0.remove(&sequence).filter(|_| self.0.len() < MAX_LOGGED) {
+        let Some(id) = self.0.remove(&sequence) else { return };
+        if self.0.len() < MAX_LOGGED {
             tracing::info!(target: LOG, hub = %hub.id(), %id, sequence, "a blocked child has ended");
         }
     }

@@ -73,7 +73,11 @@ impl Children {
 
     /// Whether an instance that moves now has a state that the hub has not asked for.
     pub(crate) fn moves_without_its_state(&self, config: &HubConfig, sequence: u64) -> bool {
-        let Some(local) = self.hubs.get(&config.id).filter(|_| omits_handover(config)) else { return false };
+        let Some(local) = self.hubs.get(&config.id) else { return false };
+        if !omits_handover(config) {
+            return false;
+        }
+
         let instance = local
             .instances
             .get(&sequence)
@@ -85,7 +89,9 @@ impl Children {
 
     /// Notes a loss for `doctor`. The casts that a stopped child leaves are no fault.
     pub(crate) fn note_dropped(&mut self, hub: &HubId, id: ChildId, cause: DropCause) {
-        if let Some(local) = self.hubs.get_mut(hub).filter(|_| cause != DropCause::Ended) {
+        if let Some(local) = self.hubs.get_mut(hub)
+            && cause != DropCause::Ended
+        {
             local.inspection.dropped.insert(cause, id);
         }
     }

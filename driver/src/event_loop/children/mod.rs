@@ -99,6 +99,29 @@ struct StopDeadlines {
     abandon_at: Time,
 }
 
+/// The arguments of [`Children::start`].
+pub(crate) struct NewInstance<'a> {
+    pub(crate) spec: Arc<ChildSpec>,
+    pub(crate) pid: &'a Pid,
+    pub(crate) token: Token,
+    pub(crate) role: Role,
+    /// A standby handles no messages until [`Children::serve`] is called.
+    pub(crate) standby: bool,
+    pub(crate) cause: StartCause,
+    /// A lost node that may still return, and the longest delay of the start.
+    pub(crate) awaits: Option<(NodeId, Duration)>,
+}
+
+/// An instance that has survived its kill, and counts as ended although its task still runs.
+pub(crate) struct Abandoned {
+    pub(crate) hub: HubId,
+    pub(crate) sequence: u64,
+    /// The end to report to the core.
+    pub(crate) event: ChildEvent,
+    /// The messages that were left in the mailbox.
+    pub(crate) unhandled: Vec<QueuedMessage>,
+}
+
 /// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
 /// instance may need. Dropping takes longer than this only if a callback blocks its thread.
 const KILL_MARGIN: Duration = Duration::from_millis(50);
@@ -175,12 +198,18 @@ impl Children {
     }
 
     pub(crate) fn open(&mut self, hub: Hub) {
-        let hooks = Dispatcher::open(hub.clone());
-        let (instances, routed, room_waits, blocked, takeovers, inspection) = Default::default();
-        self.hubs.insert(
-            hub.id().clone(),
-            HubInstances { hub, hooks, instances, routed, room_waits, blocked, takeovers, inspection },
-        );
+        let id = hub.id().clone();
+        let local = HubInstances {
+            hooks: Dispatcher::open(hub.clone()),
+            hub,
+            instances: IdMap::default(),
+            routed: IdMap::default(),
+            room_waits: IdMap::default(),
+            blocked: BlockedInstances::default(),
+            takeovers: Takeovers::default(),
+            inspection: inspection::Inspection::default(),
+        };
+        self.hubs.insert(id, local);
     }
 
     pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
@@ -224,17 +253,9 @@ impl Children {
         self.hubs.get_mut(id).map(|local| &mut local.hooks)
     }
 
-    /// Starts an instance. A `standby` handles no messages until [`Self::serve`] is called. `awaits` delays the start
-    /// while a lost node may still return. Returns the reason if the instance cannot be started.
-    pub(crate) fn start(
-        &mut self,
-        id: &HubId,
-        spec: Arc<ChildSpec>,
-        pid: &Pid,
-        (token, role): (Token, Role),
-        standby: bool,
-        (cause, awaits): (StartCause, Option<(NodeId, Duration)>),
-    ) -> Result<(), SmolStr> {
+    /// Starts an instance. Returns the reason if the instance cannot be started.
+    pub(crate) fn start(&mut self, id: &HubId, new: NewInstance<'_>) -> Result<(), SmolStr> {
+        let NewInstance { spec, pid, token, role, standby, cause, awaits } = new;
         let Some(local) = self.hubs.get_mut(id) else {
             return Err(format_smolstr!("this node is not in hub `{id}`"));
         };
@@ -260,7 +281,7 @@ impl Children {
             Some((node, delay)) => local.takeovers.delay_start(job, node, delay),
             None => Some(job),
         };
-        for job in job {
+        if let Some(job) = job {
             spawn(&mut self.wakeups, &local.hub, job);
         }
 
@@ -277,21 +298,26 @@ impl Children {
         now: Time,
         within: Duration,
     ) {
-        if let Some(job) = self.hubs.get_mut(hub).and_then(|local| local.takeovers.remove(sequence)) {
-            return job
-                .hub
+        // A delayed takeover has no task yet that could report its end.
+        let delayed = self.hubs.get_mut(hub).and_then(|local| local.takeovers.remove(sequence));
+        if let Some(job) = delayed {
+            job.hub
                 .shared()
                 .report(sequence, ChildEvent::StartFailed { reason: KILLED_EARLY });
+            return;
         }
 
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
         if instance.stop_deadlines.is_none() {
-            let next = now + (within - KILL_MARGIN.min(within / 4));
-            instance.stop_deadlines = Some(StopDeadlines { next_at: next, abandon_at: now + within });
+            // Even a short deadline leaves three quarters of its time for the child's `stop`.
+            let margin = KILL_MARGIN.min(within / 4);
+            let kill_at = now + (within - margin);
+            instance.stop_deadlines = Some(StopDeadlines { next_at: kill_at, abandon_at: now + within });
+
             let waker = instance.mailbox.stop(why);
             self.wakeups.wake(waker);
-            self.deadlines.insert((next, hub.clone(), sequence), id);
+            self.deadlines.insert((kill_at, hub.clone(), sequence), id);
         }
     }
 
@@ -330,7 +356,7 @@ impl Children {
     /// Hands an instance the state of another copy.
     pub(crate) fn deliver_state(&mut self, hub: &HubId, sequence: u64, take: AcceptState) {
         if let Some(instance) = self.instance(hub, sequence) {
-            for snapshot in take.snapshot() {
+            if let Some(snapshot) = take.snapshot() {
                 instance.mailbox.keep_snapshot(snapshot);
             }
             instance.mailbox.accept_state(take);
@@ -359,51 +385,72 @@ impl Children {
         let Some(local) = self.hubs.get_mut(hub) else { return Err(envelope.call) };
         let capacity = local.hub.shared().node.mailbox_capacity;
         let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
+
         let pushed = match local.room_waits.get_mut(&sequence) {
             None => instance.mailbox.push(envelope, capacity),
             Some(wait) if wait.reserves_rest(instance.mailbox.usage(capacity)) => Err(envelope),
-            Some(wait) => instance.mailbox.push(envelope, capacity).inspect(|_| wait.overtakers += 1),
+            Some(wait) => {
+                let pushed = instance.mailbox.push(envelope, capacity);
+                if pushed.is_ok() {
+                    wait.overtakers += 1;
+                }
+                pushed
+            }
         };
 
-        let waker = pushed.map_err(|refused| {
-            local.hub.shared().node.stats.mailbox_full.increment();
-            local.inspection.full_mailboxes.insert(instance.kind_index, id.clone());
-            refused.call
-        })?;
-        self.wakeups.delivered(waker, capacity);
-        Ok(())
+        match pushed {
+            Ok(waker) => {
+                self.wakeups.delivered(waker, capacity);
+                Ok(())
+            }
+            Err(refused) => {
+                local.hub.shared().node.stats.mailbox_full.increment();
+                local.inspection.full_mailboxes.insert(instance.kind_index, id.clone());
+                Err(refused.call)
+            }
+        }
     }
 
     /// Opens a direct route to an instance that has none and serves as the active copy. Call it only after the driver
     /// has applied all effects, so that the messages that were queued in the core are already in the mailbox.
-    pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) -> Option<()> {
-        let local = self.hubs.get_mut(&core.config().id)?;
+    pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) {
+        let Some(local) = self.hubs.get_mut(&core.config().id) else { return };
         let shared = local.hub.shared();
         if !shared.allows_direct || local.routed.contains_key(&sequence) {
-            return None;
+            return;
         }
 
-        let instance = local
-            .instances
-            .get(&sequence)
-            .filter(|it| it.frozen_attempt.is_none() && it.stop_deadlines.is_none())?;
-        let id = core.child_of(sequence).filter(|id| !core.keeps_messages_for(id))?;
+        let Some(instance) = local.instances.get(&sequence) else { return };
+        if instance.frozen_attempt.is_some() || instance.stop_deadlines.is_some() {
+            return;
+        }
+
+        // A direct message would overtake the messages that the core keeps.
+        let Some(id) = core.child_of(sequence) else { return };
+        if core.keeps_messages_for(id) {
+            return;
+        }
 
         // The core keeps nothing, so an earlier wait for room has ended.
         local.room_waits.remove(&sequence);
 
-        let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
-        core.registry()
-            .lookup(id)?
+        let Some(lookup) = core.registry().lookup(id) else { return };
+        let is_this_instance = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
+        let is_active = lookup
             .placements
             .iter()
-            .find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
+            .any(|copy| is_this_instance(&copy.pid) && copy.role == Role::Active);
+        if !is_active {
+            return;
+        }
 
-        let child = shared.kinds.child_type(instance.kind_index)?;
-        shared
+        let Some(child) = shared.kinds.child_type(instance.kind_index) else { return };
+        let has_opened = shared
             .routes
-            .open(id, (child, instance.kind_index), sequence, &instance.mailbox)
-            .then(|| drop(local.routed.insert(sequence, id.clone())))
+            .open(id, (child, instance.kind_index), sequence, &instance.mailbox);
+        if has_opened {
+            local.routed.insert(sequence, id.clone());
+        }
     }
 
     /// Closes the direct route to a child whose registry entry has changed, so that the core decides where its next
@@ -464,7 +511,10 @@ impl Children {
             // A message may have arrived since the report. Once the route is closed, only the core can deliver another.
             ChildEvent::Idle => {
                 local.close_route(sequence);
-                return local.instances.get(&sequence)?.mailbox.is_idle().then(Vec::new);
+                let is_idle = local.instances.get(&sequence)?.mailbox.is_idle();
+                if !is_idle {
+                    return None;
+                }
             }
             // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
             // messages itself.
@@ -495,13 +545,9 @@ impl Children {
         self.deadlines.first_key_value().map(|((at, ..), _)| *at)
     }
 
-    /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
-    /// returns the event to pass to the core, with the messages that the instance has left.
-    pub(crate) fn kill_overdue(
-        &mut self,
-        node: &Node,
-        now: Time,
-    ) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
+    /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons and
+    /// returns it.
+    pub(crate) fn kill_overdue(&mut self, node: &Node, now: Time) -> Option<Abandoned> {
         while self.next_stop_deadline()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
@@ -509,9 +555,9 @@ impl Children {
             instance.mailbox.kill();
 
             if ending.next_at < ending.abandon_at {
-                let last = ending.abandon_at;
-                ending.next_at = last;
-                self.deadlines.insert((last, hub, sequence), id);
+                let abandon_at = ending.abandon_at;
+                ending.next_at = abandon_at;
+                self.deadlines.insert((abandon_at, hub, sequence), id);
                 continue;
             }
 
@@ -528,7 +574,7 @@ impl Children {
             }
 
             let unhandled = self.remove(node, &hub, sequence);
-            return Some((hub, sequence, event, unhandled));
+            return Some(Abandoned { hub, sequence, event, unhandled });
         }
 
         None
@@ -574,8 +620,8 @@ impl Children {
         if instance.has_started {
             local.hub.shared().node.stats.children_ended.increment();
         }
-        if let Some(StopDeadlines { next_at: next, .. }) = instance.stop_deadlines {
-            self.deadlines.remove(&(next, hub.clone(), sequence));
+        if let Some(StopDeadlines { next_at, .. }) = instance.stop_deadlines {
+            self.deadlines.remove(&(next_at, hub.clone(), sequence));
         }
 
         unhandled

@@ -4,7 +4,7 @@ use process_hub_core::driver::{ChildEvent, Input};
 use process_hub_core::id::HubId;
 
 use super::Children;
-use crate::instance::mailbox::cast_capacity;
+use crate::instance::mailbox::{Usage, cast_capacity};
 
 /// The core's wait for room in one mailbox. The direct route is closed meanwhile, so the driver sees every delivery.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) struct RoomWait {
 
 impl RoomWait {
     /// How many of the core's messages may enter now.
-    pub(super) fn free(&self, (queued, capacity): (usize, usize)) -> usize {
+    pub(super) fn free(&self, Usage { queued, capacity }: Usage) -> usize {
         let share = if self.is_half { cast_capacity(capacity) } else { capacity };
         share
             .saturating_sub(queued.saturating_sub(self.overtakers))
@@ -25,8 +25,8 @@ impl RoomWait {
     }
 
     /// Whether another message would take the last place, which is due to the core's messages.
-    pub(super) fn reserves_rest(&self, usage @ (queued, capacity): (usize, usize)) -> bool {
-        queued + 1 == capacity && self.free(usage) > 0
+    pub(super) fn reserves_rest(&self, usage: Usage) -> bool {
+        usage.queued + 1 == usage.capacity && self.free(usage) > 0
     }
 }
 
@@ -48,9 +48,9 @@ impl Children {
     pub(crate) fn next_room(&mut self) -> Option<Input> {
         while let Some((hub, sequence)) = self.room_checks.pop_front() {
             let Some(local) = self.hubs.get_mut(&hub) else { continue };
-            let Some((wait, instance)) = local.room_waits.get(&sequence).zip(local.instances.get(&sequence)) else {
-                continue;
-            };
+            let Some(wait) = local.room_waits.get(&sequence) else { continue };
+            let Some(instance) = local.instances.get(&sequence) else { continue };
+
             let free = instance
                 .mailbox
                 .room_or_watch(local.hub.shared().node.mailbox_capacity, |usage| wait.free(usage));

@@ -46,16 +46,26 @@ impl Driver {
     /// The lost node whose return a new instance should wait for, and the longest wait, counted from the loss. `None`
     /// if the instance starts at once.
     pub(crate) fn awaited_node(&self, hub: &HubId, spec: &ChildSpec, cause: StartCause) -> Option<(NodeId, Duration)> {
-        let shared = self.children.hub(hub).filter(|_| cause == StartCause::TakenOver)?.shared();
+        if cause != StartCause::TakenOver {
+            return None;
+        }
+
+        let shared = self.children.hub(hub)?.shared();
         let delay = *shared.takeover_delays.get(spec.kind.as_str())?;
         let core = self.node.hub(hub)?;
+
         // Do not wait if this instance is to become the active copy while other copies run. Under active-passive
         // replication only the copy on the child's first-ranked node is promoted, so the other copies would stay
         // passive during the wait.
         let leads = core.config().redundancy.model() == Model::ActivePassive
             && core.owner(&spec.id) == Some(&self.shared.member.node)
             && shared.view.pid(&spec.id).is_some();
-        Some((shared.view.predecessor(&spec.id).filter(|_| !leads)?.node, delay))
+        let predecessor = shared.view.predecessor(&spec.id)?;
+        if leads {
+            return None;
+        }
+
+        Some((predecessor.node, delay))
     }
 }
 

@@ -30,7 +30,11 @@ impl Driver {
     /// Begins to restore a newly opened hub. Passes the first part at once, which makes the hub wait for the remaining
     /// parts.
     pub(crate) fn begin_restore(&mut self, now: Time, hub: &HubId) {
-        let Some(saver) = self.saver.as_ref().filter(|_| self.node.hub(hub).is_some()) else { return };
+        let Some(saver) = &self.saver else { return };
+        if self.node.hub(hub).is_none() {
+            return;
+        }
+
         let parts = saver.load(hub);
         if parts.last().is_some_and(|part| !part.is_last()) {
             self.restore_failed(hub.clone(), &"its last parts are missing");

@@ -293,7 +293,9 @@ impl HubSaveState {
         };
         match store.0.save(part) {
             Ok(()) => {
-                self.stalled_since = self.stalled_since.filter(|_| !makes_headway);
+                if makes_headway {
+                    self.stalled_since = None;
+                }
                 PartOfferResult::Taken
             }
             Err(part) => {

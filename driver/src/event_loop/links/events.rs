@@ -10,8 +10,8 @@ use crate::session::{Dialled, Opened, SessionEvent};
 const LOG: &str = "process_hub::driver::link_events";
 
 impl Driver {
-    pub(crate) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
-        match news {
+    pub(crate) fn handle_session_event(&mut self, now: Time, event: SessionEvent) {
+        match event {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
             SessionEvent::Messages { link, from, messages, handled, room } => {
                 // Frames may still arrive from a link that was replaced or closed. Drop them.
@@ -61,7 +61,8 @@ impl Driver {
     }
 
     fn handle_urgent_messages(&mut self) {
-        for from in self.shared.urgent.take().into_iter().flatten() {
+        let Some(senders) = self.shared.urgent.take() else { return };
+        for from in senders {
             let Some((link, messages)) = self.links.take_urgent(&from) else { continue };
             for message in messages {
                 if self.links.is_open(link, &from) {
@@ -85,17 +86,7 @@ impl Driver {
     }
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
-        let Opened {
-            link,
-            member,
-            addr,
-            known_boot: known,
-            version,
-            dialled,
-            outbox,
-            urgent,
-            keep_reply: keep,
-        } = opened;
+        let Opened { link, member, addr, known_boot, version, dialled, outbox, urgent, keep_reply } = opened;
 
         // Drop the new link if a lookup of a host name led to a member that already has a link. The member will not
         // keep it either, because the accepting end follows the decision of the dialling end (see the core's
@@ -104,9 +95,13 @@ impl Driver {
             // Also drop the link if another process with the member's name has connected meanwhile. The rejected
             // process learns the reason in the handshake of its next dial.
             || self.shared.is_name_taken(&member, &addr);
+
         let dialled = dialled.map(|dialled| dialled.requested);
-        let kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), outbox, urgent);
-        if !kept || keep.send(true).is_err() {
+        let is_kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), outbox, urgent);
+
+        // The link's task runs the link only after this reply, and ends if the sender is dropped.
+        let will_run = is_kept && keep_reply.send(true).is_ok();
+        if !will_run {
             self.links.link_down(link, &member);
             if let Some(addr) = dialled {
                 let node = Some(member.node);
@@ -120,7 +115,7 @@ impl Driver {
 
         // The first frame confirms to the peer that this node keeps the link.
         self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
-        self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known }));
+        self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known: known_boot }));
     }
 
     /// Logs and counts a closed link, and reports it to the core after the current step.

@@ -48,8 +48,10 @@ impl Links {
         outbox: Arc<Outbox>,
         urgent: Arc<Urgent>,
     ) -> bool {
-        let offered = self.open.offer(id, member, dialled, Queues { outbox, urgent, unflushed: 0 });
-        offered.map(|replaced| self.close(replaced)).is_ok()
+        let queues = Queues { outbox, urgent, unflushed: 0 };
+        let Ok(replaced) = self.open.offer(id, member, dialled, queues) else { return false };
+        self.close(replaced);
+        true
     }
 
     /// Whether there is a link to `member`, or to a later incarnation of it.
@@ -108,11 +110,11 @@ impl Links {
 
     /// Writes the newly queued messages of all links. If many links have some, wakes their writer tasks instead.
     pub(crate) fn flush(&mut self) {
-        let here = self.unflushed.len() <= MAX_INLINE_FLUSHES;
+        let is_inline = self.unflushed.len() <= MAX_INLINE_FLUSHES;
         for member in self.unflushed.drain(..) {
             if let Some(OpenLink { data: link, .. }) = self.open.to(&member) {
                 link.unflushed = 0;
-                if here { link.outbox.flush_inline() } else { link.outbox.flush() }
+                if is_inline { link.outbox.flush_inline() } else { link.outbox.flush() }
             }
         }
     }

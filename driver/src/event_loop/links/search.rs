@@ -27,7 +27,9 @@ impl Driver {
 
     pub(crate) fn search_event(&mut self, now: Time, event: SearchEvent) {
         self.handle(now, Input::Search(event));
-        if let Some(addr) = self.node.name_taken().filter(|_| !self.stopping) {
+        if let Some(addr) = self.node.name_taken()
+            && !self.stopping
+        {
             let failure = NodeFailure::NameTaken { node: self.shared.member.node.clone(), addr: addr.clone() };
             tracing::error!(target: LOG, "{failure}");
             let _ = self.shared.failure.set(failure);

@@ -41,15 +41,14 @@ impl Shortcuts {
         let traffic = message.traffic();
         let (Traffic::ToChild { hub, .. } | Traffic::ToNode { hub }) = traffic else { return };
         let key = (hub.clone(), to.node.clone());
-        let is_open = self
-            .open
-            .get(&key)
-            .inspect(|(_, shortcut)| shortcut.lock().overtake())
-            .is_some();
+        let open = self.open.get(&key);
+        if let Some((_, shortcut)) = open {
+            shortcut.lock().overtake();
+        }
 
         if let Traffic::ToChild { id, reply: true, .. } = traffic {
             self.called_children.push((hub.clone(), id.clone()));
-        } else if !is_open {
+        } else if open.is_none() {
             return;
         }
         self.due.insert(key);

@@ -73,8 +73,11 @@ impl Driver {
                 *peers = Peers::Left;
             }
 
-            if let Some(disk) = disk.filter(|_| was_last != (*peers == Peers::Left)) {
-                disk.set_last(id, (!was_last).then(|| Vec::from_iter(seeds()).join("\n")));
+            let is_last = *peers == Peers::Left;
+            if let Some(disk) = disk
+                && is_last != was_last
+            {
+                disk.set_last(id, is_last.then(|| Vec::from_iter(seeds()).join("\n")));
             }
 
             let missing = Vec::from_iter(
