@@ -31,13 +31,9 @@ impl Layer {
     /// Sets the handler of this node's service `name`. Each call runs it in a new task. The hub owns the handler, so the
     /// handler must not hold the hub.
     pub fn serve(&self, name: &'static str, handler: impl Fn(Layer, Bytes, Responder<Bytes>) + Send + Sync + 'static) {
-        self.hub()
-            .shared()
-            .services
-            .0
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(name, Arc::new(handler));
+        let services = &self.hub().shared().services;
+        let mut handlers = services.0.write().unwrap_or_else(PoisonError::into_inner);
+        handlers.insert(name, Arc::new(handler));
     }
 
     /// Calls a service of a node, which may be this one. The call is handled at most once, even if the hub is locked.
@@ -53,9 +49,8 @@ impl Layer {
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
         let name = ChildId::new(name).map_err(|error| CodecError::Encode(error.to_string()))?;
-        self.hub()
-            .call_service(Target::Pid(name, Pid::services(node.clone())), payload, timeout)
-            .await
+        let to = Target::Pid(name, Pid::services(node.clone()));
+        self.hub().call_service(to, payload, timeout).await
     }
 
     pub(crate) fn service_called(&self, name: &ChildId, call: CallKey, payload: Bytes, trace: Option<Trace>) {

@@ -94,7 +94,7 @@ impl State {
     }
 
     pub(crate) fn note_decoding<T>(&self, result: Result<T, ChildError>) -> Result<T, ChildError> {
-        for flag in self.is_undecodable.iter() {
+        if let Some(flag) = &self.is_undecodable {
             flag.store(result.is_err(), Ordering::Relaxed);
         }
         result

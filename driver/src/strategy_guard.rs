@@ -83,7 +83,7 @@ impl<S: ?Sized> Guarded<S> {
         let answer = catch_unwind(AssertUnwindSafe(|| ask(&self.strategy))).ok();
         if answer.is_none() {
             tracing::error!(strategy = self.name, what = question.method, "a strategy panicked: its fallback is used");
-            for witness in self.witness.iter() {
+            if let Some(witness) = &self.witness {
                 witness.strategy_panicked(question);
             }
         }

@@ -183,7 +183,8 @@ async fn only_changes_are_saved_each_second() {
 async fn failed_saves_are_retried() {
     let disk = Disk::default();
     let (_node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
-    (disk.0.lock().unwrap().refuses, disk.0.lock().unwrap().loses) = (20, 2);
+    disk.0.lock().unwrap().refuses = 20;
+    disk.0.lock().unwrap().loses = 2;
 
     // Large enough that the save has several parts.
     let large = |n| {

@@ -60,7 +60,8 @@ impl SavedStateStore for Disk {
         } else if disk.is_full {
             write.finish(Err(io::ErrorKind::StorageFull.into()));
         } else {
-            (disk.state, disk.writes) = (Some(write.state().clone()), disk.writes + 1);
+            disk.state = Some(write.state().clone());
+            disk.writes += 1;
             write.finish(Ok(()));
         }
     }

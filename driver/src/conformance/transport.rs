@@ -17,11 +17,14 @@ pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, [(host, addr), (
     let net = &Network { host, dialler, addr, timer: suite.timer.clone() };
     // All other tests listen and connect.
     let rule = "a connection to a listener's `local_addr` must open, and deliver flushed bytes";
-    if !suite.check_duty("connect", rule, async { net.pair().await.map(drop) }).await
-        || !suite
-            .check_duty("listen_again", "a dropped listener must free its address", net.listen_again())
-            .await
-    {
+    let connects = suite.check_duty("connect", rule, async { net.pair().await.map(drop) }).await;
+    if !connects {
+        return;
+    }
+
+    let rule = "a dropped listener must free its address";
+    let listens_again = suite.check_duty("listen_again", rule, net.listen_again()).await;
+    if !listens_again {
         return;
     }
 

@@ -143,8 +143,12 @@ impl Routes {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let route = routes.find(hash, |route| route.id == *id)?;
-        (route.sequence == sequence && now < self.usable_until() && accepts_kind(route.kind))
-            .then(|| route.mailbox.push(envelope, capacity).ok())?
+        let is_usable = route.sequence == sequence && now < self.usable_until() && accepts_kind(route.kind);
+        if !is_usable {
+            return None;
+        }
+
+        route.mailbox.push(envelope, capacity).ok()
     }
 
     fn shard(&self, id: &ChildId) -> (u64, &Shard) {

@@ -61,13 +61,12 @@ pub(crate) struct SharedShortcut {
 
 impl Remote {
     pub(crate) fn new(seed: u64) -> Self {
-        let (has_routes, shortcuts, reports) = Default::default();
         Self {
             seed,
             shards: (0..SHARDS).map(|_| Shard::default()).collect(),
-            has_routes,
-            shortcuts,
-            reply_tickets: reports,
+            has_routes: AtomicBool::new(false),
+            shortcuts: RwLock::default(),
+            reply_tickets: Arc::default(),
         }
     }
 

@@ -54,7 +54,7 @@ pub struct HubBuilder {
 
 impl HubBuilder {
     pub(crate) fn new(node: Arc<NodeShared>, mut config: HubConfig) -> Self {
-        for witness in node.witness.iter() {
+        if let Some(witness) = &node.witness {
             witness.configure(&mut config);
         }
 
@@ -307,8 +307,10 @@ impl HubBuilder {
                 .await
                 .unwrap_or_else(|closed| Err(closed.into()));
             let is_open = opened.is_ok();
-            for extension in extensions.into_iter().filter(|_| is_open) {
-                extension.start(Layer::of(&task_hub)).await;
+            for extension in extensions {
+                if is_open {
+                    extension.start(Layer::of(&task_hub)).await;
+                }
             }
 
             let _ = opened_tx.send(opened);

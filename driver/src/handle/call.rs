@@ -30,8 +30,13 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of a call's attempt on an open route.
 enum DirectAttempt<C: Child> {
-    /// With the position of the child's kind, and the mailbox if the watchdog must learn of it.
-    Queued(Arc<Call<C>>, u32, Option<Arc<Mailbox>>),
+    Queued {
+        call: Arc<Call<C>>,
+        /// The position of the child's kind.
+        kind: u32,
+        /// The mailbox, if the watchdog must learn of it.
+        unwatched: Option<Arc<Mailbox>>,
+    },
     Full(Arc<Call<C>>),
     ToItself,
 }
@@ -46,8 +51,13 @@ pub(crate) fn from_here(mut options: SendOptions, kind: Option<&str>) -> SendOpt
 impl Hub {
     /// Calls a child with an encoded message.
     pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
-        let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
+        let declared = if cfg!(feature = "metrics") {
+            self.0.view.declared(to.id())
+        } else {
+            None
+        };
         let kind = declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str());
+
         let now = self.runtime().now();
         let id = to.id().clone();
         let result = self.send(to, payload, from_here(SendOptions::call(timeout), None), None).await;
@@ -111,10 +121,10 @@ impl Hub {
     /// Fails if this node knows the child as another kind. An encoded message names only its method, which another
     /// kind may have too.
     pub(super) fn expect_kind(&self, id: &ChildId, kind: &str) -> Result<(), CallError> {
-        self.0
-            .view
-            .other_kind(id, kind)
-            .map_or(Ok(()), |found| Err(CallError::OtherKind { id: id.clone(), found }))
+        match self.0.view.other_kind(id, kind) {
+            Some(found) => Err(CallError::OtherKind { id: id.clone(), found }),
+            None => Ok(()),
+        }
     }
 
     /// Casts an encoded message, through the driver.
@@ -151,15 +161,19 @@ impl Hub {
                 return DirectAttempt::ToItself;
             }
 
-            let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
+            // The watchdog would find a call with so short a timeout too late, so its caller sets a timer at once.
+            let is_slow = timeout <= watchdog::PERIOD;
+            let call = Arc::new(Call::<C>::new(message, is_slow));
             match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
-                Some(unwatched) => DirectAttempt::Queued(call, kind, unwatched.then(|| mailbox.clone())),
+                Some(is_unwatched) => {
+                    DirectAttempt::Queued { call, kind, unwatched: is_unwatched.then(|| mailbox.clone()) }
+                }
                 None => DirectAttempt::Full(call),
             }
         });
 
         let outcome = match sent {
-            Ok(DirectAttempt::Queued(call, kind, unwatched)) => {
+            Ok(DirectAttempt::Queued { call, kind, unwatched }) => {
                 if let Some(mailbox) = unwatched {
                     self.0.watchdog.watch(mailbox, self.runtime(), now);
                 }
@@ -257,7 +271,12 @@ impl Hub {
         ticket: Option<Ticket>,
     ) -> Result<Bytes, CallError> {
         let kind = options.kind.clone();
-        let reply = match options.is_call.then(|| self.0.call_remote(&to, &payload, &options)).flatten() {
+        let direct = if options.is_call {
+            self.0.call_remote(&to, &payload, &options)
+        } else {
+            None
+        };
+        let reply = match direct {
             Some(reply) => {
                 drop(ticket);
                 reply.await.map_err(|_| Closed)?
@@ -272,7 +291,9 @@ impl Hub {
         };
 
         // For the core, a child of another kind is not found.
-        if let (Err(Refusal::NotFound(id)), Some(kind)) = (&result, kind) {
+        if let Err(Refusal::NotFound(id)) = &result
+            && let Some(kind) = kind
+        {
             self.expect_kind(id, kind.as_str())?;
         }
 
@@ -289,15 +310,23 @@ impl Hub {
         let hold = self.0.remote.hold_calls(to.id());
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
-        let (refused, refusal) = CurrentInstance::get().map(|_| oneshot::channel()).unzip();
-        let mailbox_check = CurrentInstance::get()
-            .zip(refused)
-            .map(|(sender, refused)| MailboxCheck { sender, refused });
+
+        let (mailbox_check, refusal) = match CurrentInstance::get() {
+            Some(sender) => {
+                let (refused, refusal) = oneshot::channel();
+                (Some(MailboxCheck { sender, refused }), Some(refusal))
+            }
+            None => (None, None),
+        };
         let request = Request::Send { hub: self.id().clone(), to, payload, options };
         permit.send(Command::Message { request, ticket, hold, mailbox_check, answer });
 
         let reply = await_answer(self.commands(), reply).await;
-        reply.map_err(|closed| refusal.and_then(|mut refusal| refusal.try_recv().ok()).unwrap_or(closed.into()))
+        reply.map_err(|closed| {
+            // The driver also drops `answer` when it refuses a message that an instance sends to itself.
+            let refusal = refusal.and_then(|mut refusal| refusal.try_recv().ok());
+            refusal.unwrap_or(closed.into())
+        })
     }
 
     /// Calls a service of a node.

@@ -74,7 +74,8 @@ impl<C: Child> ChildRef<C> {
     /// Write `ChildRef::with_backpressure(child)`. A method would hide a kind's own call of this name.
     #[must_use]
     pub fn with_backpressure(mut child: Self) -> Self {
-        Arc::make_mut(child.resend.get_or_insert_default()).waits_for_room = true;
+        let resend = Arc::make_mut(child.resend.get_or_insert_default());
+        resend.waits_for_room = true;
         child
     }
 

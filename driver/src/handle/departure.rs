@@ -59,7 +59,8 @@ pub(super) async fn depart(
 
         // Programs take `NotReady::Leaving` as final, so a leave that may yet be refused does not report it.
         let is_forced = !matches!(request(deadline), Request::TryLeave { .. });
-        if is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await {
+        let must_wait = is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await;
+        if must_wait {
             for hub in hubs.iter() {
                 hub.shared().update_readiness(|obstacles| obstacles.forced_leaves += 1);
             }

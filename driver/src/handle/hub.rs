@@ -31,7 +31,9 @@ impl Hub {
         let id = child.id.clone();
         let mut result = self.start_children([child]).await?;
         // One running copy counts as success, even if other copies have failed.
-        if let Some(pid) = result.pid().filter(|_| !result.rollback) {
+        if let Some(pid) = result.pid()
+            && !result.rollback
+        {
             return Ok(Ok(pid.clone()));
         }
 

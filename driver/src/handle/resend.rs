@@ -63,7 +63,8 @@ impl PendingSend<'_> {
             options.is_call = self.is_call;
             options.waits_for_room = self.resend.waits_for_room || !self.is_call;
 
-            let sent = match (!self.is_call).then(|| hub.node_for_offer(&to)).flatten() {
+            let offer_to = if self.is_call { None } else { hub.node_for_offer(&to) };
+            let sent = match offer_to {
                 None => hub.send(to, payload, options, ticket).await,
                 Some(node) => {
                     drop(ticket);

@@ -156,6 +156,7 @@ impl StartChildren {
         if let Err(refusal) = self.check().await {
             return Ok(Pending::new(async { Err(refusal) }));
         }
+
         let (hub, request) = self.request();
         submit_durably(hub, request, save_wait, outcome).await
     }
@@ -203,7 +204,9 @@ impl StartChildren {
         }
 
         loop {
-            if !(hub.is_locked() && hub.is_alive()) {
+            // A hub that has ended may stay locked. Ask it anyway, so that the wait ends with its error.
+            let awaits_quorum = hub.is_locked() && hub.is_alive();
+            if !awaits_quorum {
                 match ask(hub.commands(), self.clone().request().1).await? {
                     Reply::Start(Err(Refusal::Locked(_) | Refusal::Overloaded(_))) => {}
                     reply => return Ok(reply),

@@ -155,9 +155,9 @@ impl Dispatcher {
     pub(crate) fn before_move(&mut self, event: HookEvent, sequences: Vec<u64>) {
         let hub = self.queue.hub.clone();
         let allow = move || {
-            sequences
-                .into_iter()
-                .for_each(|sequence| hub.shared().report(sequence, ChildEvent::MayMove))
+            for sequence in sequences {
+                hub.shared().report(sequence, ChildEvent::MayMove);
+            }
         };
         self.run_after_handlers(event, self.has_pending_jobs(), allow);
     }

@@ -143,9 +143,11 @@ pub(crate) async fn run_handlers(hub: &Hub, kind: HookKind, event: &AnyEvent, is
     for handler in handlers.iter() {
         if let Callback::Notify(_, act) = &handler.callback
             && is_meant(handler)
-            && let Err(why) = run(hub, handler.timeout, || act(hub.clone(), event)).await
         {
-            report(hub, kind, handler, why);
+            let result = run(hub, handler.timeout, || act(hub.clone(), event)).await;
+            if let Err(why) = result {
+                report(hub, kind, handler, why);
+            }
         }
     }
     discard(handlers);

@@ -107,6 +107,7 @@ impl Kinds {
             .ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.format_known()))
     }
 
+    /// The index of a kind in the order of names, for [`Kinds::at`]. An unknown kind gets the index after the last.
     pub(crate) fn position(&self, kind: &Kind) -> u32 {
         self.0.keys().take_while(|known| *known != kind).count() as u32
     }

@@ -97,7 +97,8 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
             // to leave.
             Ok(Ok(again)) => {
                 // Children that still wait for a target get their `stop`.
-                if has_begun(node) && node.last_copies().await.unwrap_or_default().is_empty() {
+                let may_stop = has_begun(node) && node.last_copies().await.unwrap_or_default().is_empty();
+                if may_stop {
                     return stop_at_once(node, again).await;
                 }
 
@@ -180,7 +181,7 @@ impl Leave<'_> {
 
             self.wind_down_guards.clear();
             if std::mem::take(&mut self.is_announced) {
-                for probes in self.options.readiness_probes.iter() {
+                if let Some(probes) = &self.options.readiness_probes {
                     probes.stay();
                 }
                 (self.options.on_change)(false);

@@ -192,7 +192,8 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             let _ = self.events.try_send(SessionEvent::Urgent);
         }
 
-        if !kept.await.unwrap_or(false) {
+        let is_kept = kept.await.unwrap_or(false);
+        if !is_kept {
             return;
         }
 

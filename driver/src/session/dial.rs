@@ -99,7 +99,8 @@ const UNREACHABLE_TEXT: &str = "no connection can be opened to this address";
 pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
     loop {
         let pause = links.runtime.sleep_until(links.now() + links.search_period());
-        if unless(links.events.closed(), pause).await.is_err() {
+        let has_node_ended = unless(links.events.closed(), pause).await.is_err();
+        if has_node_ended {
             return;
         }
 
@@ -125,21 +126,22 @@ async fn dial_all<R: Runtime, T: Transport>(
 ) -> Result<(), NoLinkReason> {
     if found == [addr.clone()] {
         let (stream, proved) = open(links, addr, addr).await?;
-        links
-            .offer_and_run(stream, proved, Some(Dialled { requested: addr.clone(), reached: addr.clone() }))
-            .await;
+        let dialled = Dialled { requested: addr.clone(), reached: addr.clone() };
+        links.offer_and_run(stream, proved, Some(dialled)).await;
         return Ok(());
     }
 
     let (strangers, failure) = choose_addresses(links, addr, found);
     let (sender, mut outcomes) = mpsc::unbounded_channel();
     for at in strangers {
-        links.runtime.spawn(
-            dial_one(links.clone(), Dialled { requested: addr.clone(), reached: at }, sender.clone()).in_current_span(),
-        );
+        let dialled = Dialled { requested: addr.clone(), reached: at };
+        links
+            .runtime
+            .spawn(dial_one(links.clone(), dialled, sender.clone()).in_current_span());
     }
-
     drop(sender);
+
+    // One new link makes the dial a success. Otherwise the last reason in the order of `NoLinkReason` wins.
     let mut result = Err(failure);
     while let Some(outcome) = outcomes.recv().await {
         result = result.or_else(|earlier: NoLinkReason| outcome.map_err(|reason| earlier.max(reason)));
@@ -154,12 +156,12 @@ fn choose_addresses<R: Runtime, T: Transport>(
     addr: &Addr,
     found: Vec<Addr>,
 ) -> (Vec<Addr>, NoLinkReason) {
-    let mut failure = match found.is_empty() {
-        true => NoLinkReason::Unreachable,
-        false => NoLinkReason::Myself,
+    let mut failure = if found.is_empty() {
+        NoLinkReason::Unreachable
+    } else {
+        NoLinkReason::Myself
     };
     let mut strangers = Vec::new();
-
     for at in found {
         match links.addresses.listener(&at) {
             Some(Listener::Myself) => {}
@@ -175,6 +177,7 @@ fn choose_addresses<R: Runtime, T: Transport>(
         tracing::info!(%addr, "{ONLY_SELF_TEXT}");
     }
 
+    // Begin at a random address, so that later look-ups reach the others even if the first ones never answer.
     if strangers.len() > MAX_DIALS {
         let first = links.runtime.random_u64() % strangers.len() as u64;
         strangers.rotate_left(usize::try_from(first).unwrap_or_default());
@@ -233,7 +236,8 @@ async fn connect<R: Runtime, T: Transport>(
         std::future::pending::<()>().await;
     };
 
-    Err(match unless(watch, connection).await.unwrap_or(None) {
+    let connected = unless(watch, connection).await.unwrap_or(None);
+    let failure = match connected {
         Some(Ok(connection)) => return Ok(connection),
         Some(Err(ConnectError::Refused)) => {
             links.report(SearchEvent::Refused { at: at.clone() }).await;
@@ -249,7 +253,9 @@ async fn connect<R: Runtime, T: Transport>(
             links.report_silent(named, at, UNSECURED_TEXT).await
         }
         Some(Err(ConnectError::Other(error))) => links.log_unreachable(named, &error),
-    })
+    };
+
+    Err(failure)
 }
 
 /// Connects to `at`, one of the addresses that `addr` resolves to, and runs the handshake.
@@ -266,8 +272,8 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     };
     let connection = connect(links, &named, at).await?;
 
-    // A certificate is an answer too.
     let mut stream = connection.stream;
+    // A certificate is an answer too.
     let mut has_answered = connection.channel.certified.is_some();
     let proof = handshake::initiate(
         runtime,
@@ -280,13 +286,14 @@ pub(super) async fn open<R: Runtime, T: Transport>(
 
     let outcome = {
         let mut proof = pin!(proof);
-        match (within(runtime, limits.hello_timeout, proof.as_mut()).await, links.handshake_extension()) {
-            (None, extension) if !extension.is_zero() => {
-                // The search would be over before the extension ends.
-                links.report(SearchEvent::Silent { at: at.clone() }).await;
-                within(runtime, extension, proof).await
-            }
-            (outcome, _) => outcome,
+        let outcome = within(runtime, limits.hello_timeout, proof.as_mut()).await;
+        let extension = links.handshake_extension();
+        if outcome.is_none() && !extension.is_zero() {
+            // The search would be over before the extension ends.
+            links.report(SearchEvent::Silent { at: at.clone() }).await;
+            within(runtime, extension, proof).await
+        } else {
+            outcome
         }
     };
 
@@ -426,12 +433,12 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
         let seed = name.clone();
         let is_resolved = found.as_ref().is_ok_and(|found| !found.is_empty());
-        self.report(if is_resolved {
+        let event = if is_resolved {
             SearchEvent::Resolved { seed }
         } else {
             SearchEvent::LookUpFailed { seed }
-        })
-        .await;
+        };
+        self.report(event).await;
     }
 
     /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.

@@ -59,6 +59,8 @@ impl<R: Runtime> Link<R> {
     {
         let (reader, writer) = tokio::io::split(stream);
         let this = Arc::new(self);
+
+        // Each half learns through a channel that the other half has ended.
         let (reading, read) = oneshot::channel();
         let (writing, written) = oneshot::channel();
         let writer = Writer::new(Box::pin(this.clone().write(writer, read, writing)));
@@ -74,8 +76,8 @@ impl<R: Runtime> Link<R> {
         this.outbox.abort();
         drop(reading);
 
-        let news = SessionEvent::Down { link: this.id, member: this.member.clone(), why };
-        let _ = this.events.send(news).await;
+        let event = SessionEvent::Down { link: this.id, member: this.member.clone(), why };
+        let _ = this.events.send(event).await;
     }
 
     /// Reads until the stream ends or a frame is invalid. Returns the reason.
@@ -85,7 +87,8 @@ impl<R: Runtime> Link<R> {
         loop {
             match self.decode(&mut frames) {
                 Ok((messages, bytes)) => {
-                    if !self.forward_to_driver(messages, bytes, &mut shortcuts).await {
+                    let is_driver_alive = self.forward_to_driver(messages, bytes, &mut shortcuts).await;
+                    if !is_driver_alive {
                         return SmolStr::new_static("the node has ended");
                     }
                 }
@@ -95,14 +98,22 @@ impl<R: Runtime> Link<R> {
                 }
             }
 
+            // Read the rest of a large frame straight into its buffer, which saves the copy from `chunk`.
             let direct = match frames.rest_of_frame(MAX_CHUNK_BYTES) {
                 Some(mut rest) => Some(stream.read_buf(&mut rest).await),
                 None => None,
             };
             let read = match direct {
                 Some(read) => read,
-                None => stream.read(&mut chunk).await.inspect(|count| frames.push(&chunk[..*count])),
+                None => {
+                    let read = stream.read(&mut chunk).await;
+                    if let Ok(count) = read {
+                        frames.push(&chunk[..count]);
+                    }
+                    read
+                }
             };
+
             match read {
                 Ok(0) => return SmolStr::new_static("closed there"),
                 Ok(count) => {
@@ -127,16 +138,18 @@ impl<R: Runtime> Link<R> {
         bytes: usize,
         shortcuts: &mut shortcuts::Receiver<'_>,
     ) -> bool {
-        if self
+        let must_answer = self
             .urgent
             .pulse()
-            .answer_pings(&mut messages, || self.node.stall_guard.stall(self.runtime.now()))
-        {
+            .answer_pings(&mut messages, || self.node.stall_guard.stall(self.runtime.now()));
+        if must_answer {
             self.outbox.push(Lane::Probe, Packet::KEEPALIVE);
             self.outbox.flush();
         }
 
-        if self.urgent.extract_urgent(&mut messages) && self.node.urgent.add(&self.member) {
+        let has_urgent = self.urgent.extract_urgent(&mut messages);
+        let must_wake_driver = has_urgent && self.node.urgent.add(&self.member);
+        if must_wake_driver {
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.events.try_send(SessionEvent::Urgent);
         }
@@ -156,8 +169,8 @@ impl<R: Runtime> Link<R> {
         }
 
         let Some(room) = room else { return false };
-        let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled, room };
-        let Err(refused) = self.events.try_send(news) else { return true };
+        let event = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled, room };
+        let Err(refused) = self.events.try_send(event) else { return true };
         self.events.send(refused.into_inner()).await.is_ok()
     }
 
@@ -167,8 +180,10 @@ impl<R: Runtime> Link<R> {
         let mut bytes = 0;
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
             bytes += payload.len();
-            messages.push(Packet::decode_shared(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
+            let message = Packet::decode_shared(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?;
+            messages.push(message);
         }
+
         self.node.stats.frames_received.add(messages.len() as u64);
         Ok((messages, bytes))
     }
@@ -217,22 +232,20 @@ impl<R: Runtime> Link<R> {
                         write_all(&self.runtime, self.write_timeout, stream, &payload).await?;
                         written = at;
                     }
-
                     write_all(&self.runtime, self.write_timeout, stream, &buffer[written..]).await?;
+
                     if let Some(began) = began {
                         let now = self.runtime.now();
-                        slow_until = if now.since(began) >= SLOW_WRITE_THRESHOLD {
-                            now + SLOW_MODE_DURATION
-                        } else {
-                            slow_until
-                        };
+                        if now.since(began) >= SLOW_WRITE_THRESHOLD {
+                            slow_until = now + SLOW_MODE_DURATION;
+                        }
                         self.outbox.allow_parts((now < slow_until).then_some(self.version));
                     }
 
                     self.node.stats.bytes_sent.add(len as u64);
                     if drained {
-                        let news = SessionEvent::Drained { link: self.id, member: self.member.clone() };
-                        let _ = self.events.send(news).await;
+                        let event = SessionEvent::Drained { link: self.id, member: self.member.clone() };
+                        let _ = self.events.send(event).await;
                     }
                 }
             }

@@ -92,7 +92,8 @@ impl Outbox {
         let few = state.queue.bytes() <= MAX_INLINE_BYTES;
         drop(state);
 
-        match (waker, self.writer.get().filter(|_| few).and_then(Weak::upgrade)) {
+        let inline_writer = if few { self.writer.get().and_then(Weak::upgrade) } else { None };
+        match (waker, inline_writer) {
             (Some(waker), Some(writer)) => writer.poll_inline(waker),
             (Some(waker), None) => waker.wake(),
             (None, _) => {}
@@ -102,7 +103,7 @@ impl Outbox {
     /// Writes in place of a writer that was woken and has not finished. Its task may wait behind a blocking callback.
     pub(super) fn help_writer(&self) {
         let is_woken = self.state().waker.is_none();
-        if let Some(writer) = self.writer.get().filter(|_| is_woken).and_then(Weak::upgrade) {
+        if is_woken && let Some(writer) = self.writer.get().and_then(Weak::upgrade) {
             writer.stand_in();
         }
     }

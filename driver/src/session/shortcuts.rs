@@ -79,7 +79,11 @@ impl<'a> Receiver<'a> {
             }
         }
 
-        let (sender, handled) = messages.iter().any(blocks_later_messages).then(oneshot::channel::<()>)?;
+        if !messages.iter().any(blocks_later_messages) {
+            return None;
+        }
+
+        let (sender, handled) = oneshot::channel::<()>();
         self.handled = Some(handled);
         Some(sender)
     }

@@ -28,7 +28,8 @@ pub(crate) async fn survey<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>) {
 
         let usual = if links.is_ready() { links.search_period() } else { PAUSE_UNREADY };
         let pause = links.survey().pause(usual, links.runtime.random_u64());
-        if within(&links.runtime, pause, links.survey_wakeup.notified()).await.is_some() {
+        let is_woken = within(&links.runtime, pause, links.survey_wakeup.notified()).await.is_some();
+        if is_woken {
             continue;
         }
 

@@ -42,7 +42,7 @@ impl Writer {
 
     /// Polls the future in place of the writer's task, if that task has begun.
     pub(crate) fn stand_in(&self) {
-        for task in self.task.get() {
+        if let Some(task) = self.task.get() {
             self.poll_inline(task.clone());
         }
     }

@@ -63,7 +63,8 @@ pub(crate) struct MailboxCheck {
 
 /// Sends a request and waits for its reply. Once the request is sent, dropping the future does not cancel it.
 pub(crate) async fn ask(commands: &mpsc::Sender<Command>, request: Request) -> Result<Reply, Closed> {
-    await_answer(commands, submit(commands, request).await?).await
+    let reply = submit(commands, request).await?;
+    await_answer(commands, reply).await
 }
 
 /// Waits for a command's answer, or for the node to end. Waiting only for the answer could hang: a command that is sent

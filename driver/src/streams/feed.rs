@@ -75,7 +75,12 @@ impl Feed {
         let mut next = Some(self.locate());
         let mut outputs = Vec::new();
         let mut checking = None;
-        while let Some(input) = next.filter(|_| self.retain_if_read()) {
+        while let Some(input) = next {
+            let has_readers = self.retain_if_read();
+            if !has_readers {
+                break;
+            }
+
             let now = self.hub.runtime().now();
             follower.step(now, input, &mut outputs);
             for output in outputs.drain(..) {

@@ -70,7 +70,9 @@ impl Inbox {
 
         self.bytes += size(&item);
         self.unread.push_back(item);
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 
     fn poll_next(&mut self, waker: &Waker) -> Poll<Item> {

@@ -81,13 +81,12 @@ impl Traffic {
 
 impl Meter {
     pub(super) fn new(is_on: bool) -> Self {
-        let (period, sample_shift, history) = Default::default();
         Self {
             is_on: is_on.into(),
-            period,
-            sample_shift,
+            period: AtomicU64::new(0),
+            sample_shift: AtomicU32::new(0),
             buckets: [const { AtomicU32::new(0) }; BUCKETS],
-            history,
+            history: Mutex::default(),
         }
     }
 

@@ -99,7 +99,11 @@ impl InstanceFollower {
     /// started and ended between two reads of the registry.
     fn locate(&mut self, now: Time, pid: Option<Pid>, is_awaited: bool) {
         // In a cold move, the source learns of its successor late. That successor may have come and gone unseen.
-        if let Some(source) = self.source.as_mut().filter(|_| pid.is_none() && self.is_awaited && !is_awaited) {
+        if let Some(source) = &mut self.source
+            && pid.is_none()
+            && self.is_awaited
+            && !is_awaited
+        {
             source.fetch_at = now;
         }
 

@@ -96,7 +96,7 @@ impl Follower for StoredFollower {
                 let has_advanced = advance(position, batch, outputs);
                 if has_advanced {
                     self.fetch_at = now;
-                    for (_, until) in self.awaited_position.iter_mut() {
+                    if let Some((_, until)) = &mut self.awaited_position {
                         *until = now + GAP_GRACE;
                     }
                 }
@@ -126,8 +126,11 @@ impl Follower for StoredFollower {
 
         if self.fetch_at <= now {
             self.fetch_at = now + REFETCH_PERIOD;
-            let from = self.host.as_ref().filter(|_| self.position.is_some());
-            outputs.extend(from.map(|host| Output::Fetch(host.node.clone(), self.topic.clone(), self.position)));
+            if let Some(host) = &self.host
+                && self.position.is_some()
+            {
+                outputs.push(Output::Fetch(host.node.clone(), self.topic.clone(), self.position));
+            }
         }
     }
 

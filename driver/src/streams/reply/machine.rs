@@ -117,10 +117,12 @@ impl Receiver {
             self.end.get_or_insert(Err(StreamError::Timeout));
         }
 
-        (self.end.is_none() && self.pull_at <= now).then(|| {
-            self.pull_at = now + REFETCH_PERIOD;
-            Body::Pull { next: self.next_part, has_room: self.has_room }
-        })
+        if self.end.is_some() || now < self.pull_at {
+            return None;
+        }
+
+        self.pull_at = now + REFETCH_PERIOD;
+        Some(Body::Pull { next: self.next_part, has_room: self.has_room })
     }
 
     pub(super) fn deadline(&self) -> Time {

@@ -62,7 +62,7 @@ async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<R
     let mut machine = Receiver::new(now());
     let mut room = None;
     loop {
-        for pull in machine.tick(now()) {
+        if let Some(pull) = machine.tick(now()) {
             port.send(from, pull);
         }
         if let Some(end) = machine.end.take() {

@@ -69,7 +69,7 @@ impl SendTask {
             match woken.await {
                 Some(WakeReason::Mail(Mail::Datagram(from, body))) => {
                     let answer = self.machine.receive(hub.runtime().now(), &from, &body);
-                    for answer in answer {
+                    if let Some(answer) = answer {
                         self.port.send(&from, answer);
                     }
                 }
