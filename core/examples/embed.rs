@@ -75,7 +75,8 @@ impl Server {
     }
 
     fn frame(&mut self) -> Outcome<()> {
-        for effect in self.node.pump(Time::ZERO + self.began.elapsed(), &mut self.tcp, &mut Rooms)? {
+        let now = Time::ZERO + self.began.elapsed();
+        for effect in self.node.pump(now, &mut self.tcp, &mut Rooms)? {
             if let Effect::Reply { id, reply } = effect {
                 self.replies.insert(id, reply);
             }
@@ -90,14 +91,18 @@ impl Server {
 }
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// About 60 frames a second.
+const FRAME: Duration = Duration::from_millis(16);
 
 /// Runs frames on all servers until `done` returns true.
 fn until(servers: &mut [Server], done: impl Fn(&[Server]) -> bool) -> Outcome<()> {
     let began = Instant::now();
     while !done(servers) {
         assert!(began.elapsed() < TIMEOUT, "the cluster is stuck");
-        servers.iter_mut().try_for_each(Server::frame)?;
-        std::thread::sleep(Duration::from_millis(16));
+        for server in servers.iter_mut() {
+            server.frame()?;
+        }
+        std::thread::sleep(FRAME);
     }
 
     Ok(())
@@ -111,11 +116,13 @@ fn reply(servers: &mut [Server], id: RequestId) -> Outcome<Reply> {
 
 /// Starts these servers on free ports, and waits until they are ready.
 fn start(names: &[&str], data: &Path) -> Outcome<Vec<Server>> {
+    // Bind all sockets first, because each server needs the addresses of the others.
     let sockets = names.iter().map(|_| Tcp::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let join = sockets
         .iter()
         .map(|tcp| Ok(tcp.local_addr()?.to_string().into()))
         .collect::<Outcome<Vec<_>>>()?;
+
     let servers = names.iter().zip(sockets).map(|(name, tcp)| Server::new(name, tcp, &join, data));
     let mut servers = servers.collect::<Outcome<Vec<_>>>()?;
     until(&mut servers, |servers| servers.iter().all(|server| server.node.readiness().is_ok()))?;
@@ -144,10 +151,10 @@ fn play(data: &Path) -> Outcome<()> {
         .map(|n| ChildId::new(format!("room{n}")))
         .collect::<Result<Vec<_>, _>>()?;
     let mut servers = start(&["n1", "n2", "n3"], data)?;
+
     let kind = Kind::new("room")?;
-    let started = servers[0]
-        .node
-        .start(rooms.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), [])));
+    let specs = rooms.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), []));
+    let started = servers[0].node.start(specs);
     assert!(matches!(reply(&mut servers, started)?, Reply::Start(Ok(_))));
     assert_eq!(enter(&mut servers, &rooms)?, 6);
 
@@ -160,14 +167,19 @@ fn play(data: &Path) -> Outcome<()> {
     // Dropping a server closes its sockets, as a crash would.
     until(&mut servers, |servers| servers.iter().all(|server| server.node.is_saved()))?;
     drop(servers);
-    assert_eq!(enter(&mut start(&["n1", "n2"], data)?, &rooms)?, 6);
+    let mut servers = start(&["n1", "n2"], data)?;
+    assert_eq!(enter(&mut servers, &rooms)?, 6);
     Ok(())
 }
 
 fn main() -> Outcome<()> {
     let data = std::env::temp_dir().join(format!("game-{}", std::process::id()));
     let outcome = play(&data);
-    outcome.and(std::fs::remove_dir_all(data).map_err(Into::into))
+
+    // Remove the directory after a failure too, but report the game's error first.
+    let removed = std::fs::remove_dir_all(data);
+    outcome?;
+    Ok(removed?)
 }
 
 #[test]

@@ -80,6 +80,7 @@ pub(crate) async fn run(address: Option<String>) -> Result<(), Box<dyn Error>> {
         Some(address) => front(address).await?,
         None => back().await?,
     }
+
     // Exports the last spans.
     Ok(provider.shutdown()?)
 }
@@ -104,8 +105,12 @@ async fn back() -> Result<(), Box<dyn Error>> {
     let node = Node::builder("back").labels(["back"]).start().await?;
     let hub = node
         .hub(HubConfig::new("shop".parse()?))
-        .state_store(Sqlite::open(dir.path().join("shop.db")));
-    let hub = hub.child::<Checkout>().durable::<Sales>().start().await?;
+        .state_store(Sqlite::open(dir.path().join("shop.db")))
+        .child::<Checkout>()
+        .durable::<Sales>()
+        .start()
+        .await?;
+
     let till = ChildSpec::of::<Checkout>("till", ())?.requires(["back"]);
     hub.start_child(till).await?.map_err(|failure| failure.reason.to_string())?;
 

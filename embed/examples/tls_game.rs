@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 
 const FRAME: Duration = Duration::from_millis(16);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The loop calls this many counters in turn.
+const COUNTERS: u32 = 12;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -61,28 +63,36 @@ impl Children for Counters {
 
 fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).init();
+
     let args: Vec<String> = std::env::args().collect();
     let [_, name, dir, addr, join @ ..] = &args[..] else {
         return Err("usage: tls_game NAME DIR ADDRESS JOIN...".into());
     };
+
     let mut config = NodeConfig::new(NodeId::new(name)?, addr);
     config.join = join.iter().map(Into::into).collect();
+
     let mut hub = HubConfig::new(HubId::new("demo")?);
     hub.set("migration", "hot:handover")?;
     hub.set("partition", "majority:3")?;
-    let setup = Setup::new(config, hub, Cookie::new(fs::read_to_string(format!("{dir}/cookie"))?.trim())?)?;
+
+    let secret = fs::read_to_string(format!("{dir}/cookie"))?;
+    let setup = Setup::new(config, hub, Cookie::new(secret.trim())?)?;
     let mut tls = Tls::new(Tcp::bind(addr)?, TlsFiles::in_dir(dir), &setup).map_err(|error| error.to_string())?;
     let mut node = Embedded::new(setup, Dir::open(format!("{dir}/data"))?)?;
 
+    // The thread gets a clone, so that the channel stays open and `recv_timeout` still paces the frames of the leave.
     let (sender, input_closed) = mpsc::sync_channel(1);
     let of_thread = sender.clone();
     thread::spawn(move || of_thread.send(io::copy(&mut io::stdin(), &mut io::sink())));
+
     let began = Instant::now();
     let mut counter = 0;
     let mut is_waiting = false;
     let mut should_leave = false;
     while !node.has_left() {
-        for effect in node.pump(Time::ZERO + began.elapsed(), &mut tls, &mut Counters)? {
+        let now = Time::ZERO + began.elapsed();
+        for effect in node.pump(now, &mut tls, &mut Counters)? {
             let Effect::Reply { reply, .. } = effect else { continue };
             match reply {
                 Reply::Call(Ok(reply)) => println!("c{counter} {}", decode::<Count>(&reply)?.value),
@@ -96,13 +106,17 @@ fn main() -> Result<(), BoxError> {
             node.leave(TIMEOUT);
             is_waiting = true;
         } else if !is_waiting && node.readiness().is_ok() {
-            counter = (counter + 1) % 12;
+            counter = (counter + 1) % COUNTERS;
             is_waiting = true;
-            let spec =
-                ChildSpec::new(ChildId::new(format!("c{counter}"))?, Kind::new("counter")?, encode_args(&Some(0))?);
+
+            let id = ChildId::new(format!("c{counter}"))?;
+            let spec = ChildSpec::new(id, Kind::new("counter")?, encode_args(&Some(0))?);
             node.call_or_start(spec, encode(&Message::Add(1))?, TIMEOUT);
         }
-        should_leave |= input_closed.recv_timeout(FRAME).is_ok();
+
+        let has_input_closed = input_closed.recv_timeout(FRAME).is_ok();
+        should_leave |= has_input_closed;
     }
+
     Ok(())
 }

@@ -50,9 +50,16 @@ const USAGE: &str = "usage: random TARGET FROM..TO [SECONDS]    runs these rando
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let report = run(&args);
-    println!("{}", report.as_ref().unwrap_or_else(|failure| failure));
-    ExitCode::from(u8::from(report.is_err()))
+    match run(&args) {
+        Ok(report) => {
+            println!("{report}");
+            ExitCode::SUCCESS
+        }
+        Err(failure) => {
+            println!("{failure}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 fn run(args: &[String]) -> Result<String, String> {
@@ -69,9 +76,11 @@ fn run(args: &[String]) -> Result<String, String> {
         Some(failure) => Err(format!("{name} fails on input {input}. Shrunk:\n{failure:#}")),
         None => Ok(()),
     };
+
     let Some(numbers) = range(inputs) else {
         let bytes = std::fs::read(inputs).map_err(|error| format!("cannot read {inputs:?}: {error}\n{USAGE}"))?;
-        return check(inputs, &bytes).map(|()| format!("{name}: {inputs} passes"));
+        check(inputs, &bytes)?;
+        return Ok(format!("{name}: {inputs} passes"));
     };
 
     let began = Instant::now();

@@ -43,8 +43,14 @@ mod simulated {
     use process_hub_madsim::{Cluster, Simulation};
     use serde::{Deserialize, Serialize};
 
-    /// A shopping cart. Sorting is expensive, so it sorts new items in batches of three. With `FORGETS`, a handover
-    /// omits the unsorted items.
+    const BATCH: usize = 3;
+    const ITEMS: u64 = 60;
+    const MAX_PAUSE_MS: u64 = 60;
+    /// The customer's pauses add up to about this time, so the drain usually begins while the carts are being filled.
+    const LATEST_DRAIN_MS: u64 = 2_000;
+
+    /// A shopping cart. Sorting is expensive, so it sorts new items in batches. With `FORGETS`, a handover omits the
+    /// unsorted items.
     #[derive(Default)]
     pub(crate) struct Cart<const FORGETS: bool> {
         sorted: BTreeSet<u64>,
@@ -71,7 +77,7 @@ mod simulated {
             match message {
                 Ask::Put(item) => {
                     self.new.push(item);
-                    if self.new.len() == 3 {
+                    if self.new.len() == BATCH {
                         self.sorted.extend(self.new.drain(..));
                     }
                     BTreeSet::new()
@@ -110,39 +116,33 @@ mod simulated {
 
         let operator = cluster.hub(thread_rng().gen_range(0..3));
         let drained = madsim::task::spawn(async move {
-            sleep(Duration::from_millis(thread_rng().gen_range(0..2_000))).await;
+            sleep(Duration::from_millis(thread_rng().gen_range(0..LATEST_DRAIN_MS))).await;
             operator.operator().drain(Duration::from_secs(30)).await
         });
 
         let mut taken = BTreeSet::new();
-        for item in 0..60 {
+        for item in 0..ITEMS {
             let cart = &names[thread_rng().gen_range(0..names.len())];
-            if cluster
+            let is_acknowledged = cluster
                 .hub(0)
                 .child(cart)
                 .typed::<Cart<FORGETS>>()
                 .call(Ask::Put(item))
                 .await
-                .is_ok()
-            {
+                .is_ok();
+            if is_acknowledged {
                 taken.insert(item);
             }
-            sleep(Duration::from_millis(thread_rng().gen_range(0..60))).await;
+            sleep(Duration::from_millis(thread_rng().gen_range(0..MAX_PAUSE_MS))).await;
         }
         drained.await.unwrap().unwrap();
 
         let mut held = BTreeSet::new();
         for cart in &names {
-            held.extend(
-                cluster
-                    .hub(0)
-                    .child(cart)
-                    .typed::<Cart<FORGETS>>()
-                    .call(Ask::Show)
-                    .await
-                    .unwrap(),
-            );
+            let items = cluster.hub(0).child(cart).typed::<Cart<FORGETS>>().call(Ask::Show).await;
+            held.extend(items.unwrap());
         }
+
         let lost: Vec<_> = taken.difference(&held).collect();
         assert!(lost.is_empty(), "a cart has taken {lost:?}, and does not hold them any more");
     }

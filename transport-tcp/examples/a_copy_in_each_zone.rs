@@ -54,6 +54,7 @@ impl Distribute for EachInAnotherZone {
         let mut ranked: Vec<&Candidate> = members.iter().collect();
         ranked.sort_by_key(|member| stable_hash(format!("{}@{}", child.id, member.node).as_bytes()));
 
+        // The best node of each zone comes first. The other nodes get copies only if there are too few zones.
         let mut zones = BTreeSet::new();
         let (first, rest): (Vec<_>, Vec<_>) = ranked.into_iter().partition(|member| zones.insert(Self::zone(member)));
         first
@@ -68,7 +69,11 @@ impl Distribute for EachInAnotherZone {
 /// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
-    while !holds(hub) && events.next().await.is_some() {}
+    while !holds(hub) {
+        if events.next().await.is_none() {
+            break;
+        }
+    }
 }
 
 #[tokio::main]
@@ -98,7 +103,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let specs = (1..=6)
         .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
         .collect::<Result<Vec<_>, _>>()?;
-    for (id, pids) in hubs[0].start_children(specs).await?.started {
+    let result = hubs[0].start_children(specs).await?;
+    for (id, pids) in result.started {
+        // In this example, a node's name begins with its zone.
         let zones: BTreeSet<&str> = pids.iter().map(|pid| &pid.node.as_str()[..1]).collect();
         println!("{id} runs in zones {zones:?}");
         assert_eq!(zones.len(), 3, "{pids:?}");

@@ -41,10 +41,11 @@ fn config() -> Result<HubConfig, Box<dyn std::error::Error>> {
 async fn settled(hub: &Hub, id: &ChildId) -> Result<NodeId, Box<dyn std::error::Error>> {
     let mut events = hub.events();
     loop {
-        if let Some(pid) = hub.child(id).pid()
-            && hub.operator().explain(id).await?.owners.first() == Some(&pid.node)
-        {
-            return Ok(pid.node);
+        if let Some(pid) = hub.child(id).pid() {
+            let explanation = hub.operator().explain(id).await?;
+            if explanation.owners.first() == Some(&pid.node) {
+                return Ok(pid.node);
+            }
         }
         events.next().await;
     }
@@ -54,12 +55,14 @@ async fn settled(hub: &Hub, id: &ChildId) -> Result<NodeId, Box<dyn std::error::
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let first = Node::builder("first").start().await?;
     let here = first.hub(config()?).child::<Counter>().start().await?;
+
     let ids = |kind: &str| {
         (1..=10)
             .map(|n| ChildId::new(format!("{kind}-{n}")))
             .collect::<Result<Vec<_>, _>>()
     };
     let ids = [ids("ledger")?, ids("cache")?].concat();
+
     let specs = ids
         .iter()
         .map(|id| ChildSpec::of::<Counter>(id.as_str(), None))
@@ -72,14 +75,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let second = Node::builder("second").join([first.listens_at().as_str()]).start().await?;
     let there = second.hub(config()?).child::<Counter>().start().await?;
     let mut members = there.events();
-    while there.members().len() < 2 && members.next().await.is_some() {}
+    while there.members().len() < 2 {
+        if members.next().await.is_none() {
+            break;
+        }
+    }
+
     for id in &ids {
         let host = settled(&there, id).await?;
         let value = there.child(id).typed::<Counter>().call(CounterMessage::Get).await?.value;
         println!("{id} on {host} holds {value}");
+
         let moved_without = host.as_str() == "second" && id.as_str().starts_with("cache-");
         assert_eq!(value, if moved_without { 0 } else { 7 });
     }
+
     second.shutdown().await;
     first.shutdown().await;
     Ok(())

@@ -12,6 +12,7 @@ use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
 /// Chooses owners by node name. The choice depends only on the arguments, so all nodes agree.
+#[derive(Clone, Copy)]
 enum ByName {
     First,
     Last,
@@ -45,17 +46,21 @@ fn config(name: &str, distribution: ByName) -> Result<HubConfig, Box<dyn std::er
 /// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
-    while !holds(hub) && events.next().await.is_some() {}
+    while !holds(hub) {
+        if events.next().await.is_none() {
+            break;
+        }
+    }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let anna = Node::builder("anna").start().await?;
     let zoe = Node::builder("zoe").join([anna.listens_at().as_str()]).start().await?;
-    for (name, first) in [("first", true), ("last", false)] {
-        let by_name = || if first { ByName::First } else { ByName::Last };
-        let here = anna.hub(config(name, by_name())?).child::<Counter>().start().await?;
-        let there = zoe.hub(config(name, by_name())?).child::<Counter>().start().await?;
+
+    for (name, by_name, expected) in [("first", ByName::First, "anna"), ("last", ByName::Last, "zoe")] {
+        let here = anna.hub(config(name, by_name)?).child::<Counter>().start().await?;
+        let there = zoe.hub(config(name, by_name)?).child::<Counter>().start().await?;
         until(&here, |hub| hub.members().len() == 2).await;
         until(&there, |hub| hub.members().len() == 2).await;
 
@@ -66,8 +71,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         for (id, pids) in &started.started {
             println!("{name}: {id} runs on {}", pids[0].node);
         }
-
-        let expected = if first { "anna" } else { "zoe" };
         assert!(started.nodes().all(|node| node.as_str() == expected));
     }
 
@@ -77,6 +80,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         until(&hub, |hub| hub.children().local().running().len() == 5).await;
     }
     println!("all ten run on {}", anna.member().node);
+
     anna.shutdown().await;
     Ok(())
 }

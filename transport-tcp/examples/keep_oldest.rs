@@ -44,7 +44,11 @@ fn config() -> Result<HubConfig, Box<dyn std::error::Error>> {
 /// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
-    while !holds(hub) && events.next().await.is_some() {}
+    while !holds(hub) {
+        if events.next().await.is_none() {
+            break;
+        }
+    }
 }
 
 #[tokio::main]
@@ -53,10 +57,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Boot numbers come from the clock, so this pause makes the second node younger.
     tokio::time::sleep(Duration::from_millis(20)).await;
     let young = Node::builder("young").join([old.listens_at().as_str()]).start().await?;
+
     let here = old.hub(config()?).child::<Counter>().start().await?;
     let there = young.hub(config()?).child::<Counter>().start().await?;
     until(&there, |hub| hub.members().len() == 2).await;
     until(&here, |hub| hub.members().len() == 2).await;
+
     let specs = (1..=5)
         .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
         .collect::<Result<Vec<_>, _>>()?;
@@ -67,6 +73,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     until(&there, Hub::is_locked).await;
     println!("the younger node is locked");
     assert!(there.start_child(ChildSpec::of::<Counter>("c6", None)?).await.is_err());
+
     young.shutdown().await;
     Ok(())
 }

@@ -39,6 +39,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let recorder = PrometheusBuilder::new()
         .set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?
         .install_recorder()?;
+
     let upkeep = recorder.clone();
     tokio::spawn(async move {
         loop {
@@ -50,11 +51,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
     let hub = node.hub(HubConfig::new("shop".parse()?)).child::<Till>().start().await?;
+
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let admin = Admin::new(node.clone()).metrics(move || recorder.render());
     let probes = admin.probes();
     admin.serve(listener)?;
+
     hub.get_or_start::<Till>("front", ()).await?.call(250).await?;
 
     if std::env::args().any(|arg| arg == "--serve") {
@@ -69,13 +72,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .await?;
     scraper.read_to_string(&mut page).await?;
+
     for name in ["shop_cents_total", "process_hub_declared_children"] {
-        println!(
-            "{}",
-            page.lines()
-                .find(|line| line.starts_with(name))
-                .ok_or(format!("{name} is missing"))?
-        );
+        let line = page
+            .lines()
+            .find(|line| line.starts_with(name))
+            .ok_or(format!("{name} is missing"))?;
+        println!("{line}");
     }
+
     Ok(())
 }

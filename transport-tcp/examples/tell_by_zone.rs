@@ -14,6 +14,11 @@ use process_hub::{Hub, SpecExt};
 use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
+/// The name and the zone of each node.
+const NODES: [(&str, &str); 6] =
+    [("a1", "east"), ("a2", "east"), ("a3", "east"), ("b1", "west"), ("b2", "west"), ("b3", "west")];
+const CHILDREN: usize = 60;
+
 /// Sends a change to all nodes of the local zone, and to one node of each other zone. Zones come from `zone=` labels.
 struct ByZone;
 
@@ -33,10 +38,13 @@ impl Synchronize for ByZone {
             zones.entry(zone(member)).or_default().push(member);
         }
 
-        let chosen = zones.into_iter().flat_map(|(name, members)| match name == zone(teller) {
-            true => members,
-            // Pick one node to forward the change within its zone. Rotate the choice to share the load.
-            false => vec![members[change as usize % members.len()]],
+        let chosen = zones.into_iter().flat_map(|(name, members)| {
+            if name == zone(teller) {
+                members
+            } else {
+                // Pick one node to forward the change within its zone. Rotate the choice to share the load.
+                vec![members[change as usize % members.len()]]
+            }
         });
         chosen.map(|member| member.node.clone()).collect()
     }
@@ -45,7 +53,11 @@ impl Synchronize for ByZone {
 /// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
-    while !holds(hub) && events.next().await.is_some() {}
+    while !holds(hub) {
+        if events.next().await.is_none() {
+            break;
+        }
+    }
 }
 
 #[tokio::main]
@@ -53,8 +65,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut nodes = Vec::new();
     let mut hubs = Vec::new();
     let mut first: Option<String> = None;
-    for (name, zone) in [("a1", "east"), ("a2", "east"), ("a3", "east"), ("b1", "west"), ("b2", "west"), ("b3", "west")]
-    {
+    for (name, zone) in NODES {
         let node = Node::builder(name)
             .labels([format!("zone={zone}")])
             .join(first.clone())
@@ -69,20 +80,20 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 
     for hub in &hubs {
-        until(hub, |hub| hub.members().len() == 6).await;
+        until(hub, |hub| hub.members().len() == NODES.len()).await;
     }
 
-    let specs = (1..=60)
+    let specs = (1..=CHILDREN)
         .map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None))
         .collect::<Result<Vec<_>, _>>()?;
     hubs[0].start_children(specs).await?;
 
     for hub in &hubs {
         until(hub, |hub| {
-            hub.children().count() == 60 && hub.children().copies_by_node().values().sum::<usize>() == 60
+            hub.children().count() == CHILDREN && hub.children().copies_by_node().values().sum::<usize>() == CHILDREN
         })
         .await;
-        println!("{} knows where all 60 run", hub.member().node);
+        println!("{} knows where all {CHILDREN} run", hub.member().node);
     }
 
     for node in nodes {

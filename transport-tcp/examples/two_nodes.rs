@@ -38,7 +38,11 @@ impl Child for Counter {
 /// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
-    while !holds(hub) && events.next().await.is_some() {}
+    while !holds(hub) {
+        if events.next().await.is_none() {
+            break;
+        }
+    }
 }
 
 #[tokio::main]
@@ -46,6 +50,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Both nodes run in one process here. Without a cookie (the cluster's secret), they can only use loopback.
     let n1 = Node::builder("n1").start().await?;
     let n2 = Node::builder("n2").join([n1.listens_at().as_str()]).start().await?;
+
     let here = n1
         .hub(HubConfig::new(HubId::new("counters")?))
         .child::<Counter>()
@@ -75,6 +80,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     n2.try_leave(Duration::from_secs(5)).await?;
     until(&here, |hub| hub.children().local().running().len() == 10).await;
     println!("all ten run on {}", n1.member().node);
+
     n1.shutdown().await;
     Ok(())
 }

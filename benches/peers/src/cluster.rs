@@ -26,7 +26,10 @@ impl Cluster {
     fn start(size: usize) -> Result<Self> {
         let mut first = Process::spawn(&["node", "n1"])?;
         let mut cluster = Self { seed: first.line()?, nodes: vec![first] };
-        (1..size).try_for_each(|_| cluster.add())?;
+        for _ in 1..size {
+            cluster.add()?;
+        }
+
         ask(&mut cluster.nodes, &format!("members {size}"))?;
         Ok(cluster)
     }
@@ -68,7 +71,9 @@ impl Cluster {
 impl Drop for Cluster {
     /// Ends all nodes at once, so that none spends time on taking over the children of another.
     fn drop(&mut self) {
-        self.nodes.iter_mut().for_each(Process::close);
+        for node in &mut self.nodes {
+            node.close();
+        }
     }
 }
 

@@ -32,9 +32,14 @@ fn main() -> ExitCode {
         ["measure", measurement @ ..] => measure(measurement),
         options => turns::run(options),
     };
-    result
-        .inspect_err(|error| eprintln!("{error}"))
-        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Runs one measurement, or one of the processes that a measurement starts.

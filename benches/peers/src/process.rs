@@ -71,7 +71,10 @@ impl Drop for Process {
 
 /// Sends a command to all processes, and returns their answers.
 pub fn ask(processes: &mut [Process], command: &str) -> Result<Vec<f64>> {
-    processes.iter_mut().try_for_each(|process| process.send(command))?;
+    for process in processes.iter_mut() {
+        process.send(command)?;
+    }
+
     processes.iter_mut().map(|process| Ok(process.line()?.parse()?)).collect()
 }
 

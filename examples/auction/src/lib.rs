@@ -12,6 +12,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A lot stays open for at least this long after each bid.
 pub const EXTENSION: Duration = Duration::from_secs(10);
 const CREDIT_CHECK: Duration = Duration::from_millis(20);
+const BIDS_IN_A_ROW: usize = 5;
 
 pub fn config() -> Result<HubConfig, BoxError> {
     Ok(HubConfig {
@@ -55,6 +56,7 @@ impl Lot {
     #[call]
     async fn bid(&mut self, bid: Bid, ctx: &mut Context<Self>) {
         ctx.sleep(CREDIT_CHECK).await;
+
         if ctx.time_left("close") < Some(EXTENSION) {
             self.due = Self::close_in(EXTENSION, ctx);
         }
@@ -106,25 +108,27 @@ impl Agent {
     }
 
     fn read(&mut self, update: Update<News>, ctx: &mut Context<Self>) {
+        // The agent begins to bid with its first update, which shows that its subscription has begun.
         if self.diary.news.is_empty() {
             ctx.set_timer("raise", self.pause, AgentMessage::Raise);
         }
 
-        self.diary.news.push(if let Update::Event(_, news) = update {
-            Some(News::clone(&news))
-        } else {
-            None
-        });
+        let news = match update {
+            Update::Event(_, news) => Some(News::clone(&news)),
+            Update::Gap => None,
+        };
+        self.diary.news.push(news);
     }
 
-    /// Bids five times in a row. Each cast returns once the bid is in the lot's mailbox.
+    /// Bids several times in a row. Each cast returns once the bid is in the lot's mailbox.
     #[call]
     async fn raise(&mut self, ctx: &mut Context<Self>) -> Result<(), ChildError> {
         ctx.set_timer("raise", self.pause, AgentMessage::Raise);
+
         let lot = ChildRef::with_backpressure(self.lot.open(ctx.hub())?);
-        for _ in 0..5 {
-            lot.cast(LotMessage::Bid(Bid { agent: ctx.id().clone(), amount: self.diary.offered + 1 }))
-                .await?;
+        for _ in 0..BIDS_IN_A_ROW {
+            let bid = Bid { agent: ctx.id().clone(), amount: self.diary.offered + 1 };
+            lot.cast(LotMessage::Bid(bid)).await?;
             self.diary.offered += 1;
         }
 

@@ -6,9 +6,16 @@ use auction::{Agent, AgentCalls, BoxError, Lot};
 use process_hub::Hub;
 use process_hub::tcp::{Node, Signals};
 
+/// The lot's first deadline. The agents bid for longer, so their late bids extend the deadline.
+const LOT_SPAN: Duration = Duration::from_secs(20);
+const BIDDING_SPAN: Duration = Duration::from_secs(30);
+/// An agent's pause between two rounds of bids.
+const PAUSE: Duration = Duration::from_millis(300);
+
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+
     let args: Vec<String> = std::env::args().collect();
     let [_, name, listen, join @ ..] = &args[..] else {
         return Err("usage: [SELL=LOT] auction NAME OWN_ADDRESS PEER_ADDRESS...".into());
@@ -17,11 +24,12 @@ async fn main() -> Result<(), BoxError> {
     let signals = Signals::new();
     let node = Node::builder(name).listen(listen).join(join).start().await?;
     let hub = auction::open(&node).await?;
+
     if let Ok(lot) = std::env::var("SELL") {
-        tokio::spawn(async {
-            sell(hub, lot)
-                .await
-                .inspect_err(|error| eprintln!("the sale has failed: {error}"))
+        tokio::spawn(async move {
+            if let Err(error) = sell(hub, lot).await {
+                eprintln!("the sale has failed: {error}");
+            }
         });
     }
 
@@ -31,12 +39,12 @@ async fn main() -> Result<(), BoxError> {
 /// Lets the agents bid for half a minute, and prints what each has seen.
 async fn sell(hub: Hub, lot: String) -> Result<(), BoxError> {
     hub.ready().await?;
-    let sold = hub
-        .watch(hub.get_or_start::<Lot>(&lot, Duration::from_secs(20)).await?.id())
-        .await?;
-    let hire = |name| hub.get_or_start::<Agent>(format!("{lot}-{name}"), (lot.clone(), Duration::from_millis(300)));
+    let on_sale = hub.get_or_start::<Lot>(&lot, LOT_SPAN).await?;
+    let sold = hub.watch(on_sale.id()).await?;
+
+    let hire = |name| hub.get_or_start::<Agent>(format!("{lot}-{name}"), (lot.clone(), PAUSE));
     let agents = [hire("a").await?, hire("b").await?];
-    tokio::time::sleep(Duration::from_secs(30)).await;
+    tokio::time::sleep(BIDDING_SPAN).await;
 
     for agent in &agents {
         agent.withdraw().await?;

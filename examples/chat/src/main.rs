@@ -21,42 +21,56 @@ use tokio::net::TcpListener;
 
 use crate::room::{Line, Room};
 
+const NODES: [u16; 3] = [1, 2, 3];
+const DEFAULT_BASE_PORT: u16 = 8_000;
+/// A base port below this limit leaves room for the ports of all nodes.
+const BASE_PORT_LIMIT: u16 = 65_000;
+/// The distance from the port of a node's page to its port for other nodes.
+const CLUSTER_OFFSET: u16 = 10;
+/// The largest message from a browser, in bytes.
 const MAX_MESSAGE: usize = 2_048;
 
 #[tokio::main]
 async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_env_filter("warn").init();
-    let base: u16 = std::env::var("CHAT_PORT")
-        .map_or(Ok(8_000), |port| port.parse())
-        .context("CHAT_PORT is no port")?;
+
+    let base: u16 = match std::env::var("CHAT_PORT") {
+        Ok(port) => port.parse().context("CHAT_PORT is no port")?,
+        Err(_) => DEFAULT_BASE_PORT,
+    };
     let only = std::env::args().nth(1);
-    let nodes: Vec<_> = (1..=3)
+    let nodes: Vec<_> = NODES
+        .into_iter()
         .filter(|node| only.as_ref().is_none_or(|only| *only == node.to_string()))
         .collect();
-    anyhow::ensure!(!nodes.is_empty() && base < 65_000, "usage: [CHAT_PORT=8000] chat [1|2|3]");
+    anyhow::ensure!(!nodes.is_empty() && base < BASE_PORT_LIMIT, "usage: [CHAT_PORT=8000] chat [1|2|3]");
 
-    futures_util::future::try_join_all(nodes.into_iter().map(|number| run(base, number)))
-        .await
-        .map(drop)
+    let runs = nodes.into_iter().map(|number| run(base, number));
+    futures_util::future::try_join_all(runs).await?;
+    Ok(())
 }
 
 async fn run(base: u16, number: u16) -> Result<()> {
     let address = |offset: u16| format!("127.0.0.1:{}", base + offset);
     let node = Node::builder(format!("n{number}"))
-        .listen(address(10 + number))
-        .join([11, 12, 13].map(address));
-    let node = node.start().await?;
+        .listen(address(CLUSTER_OFFSET + number))
+        .join(NODES.map(|peer| address(CLUSTER_OFFSET + peer)))
+        .start()
+        .await?;
     let hub = node
         .hub(HubConfig::new("chat".parse()?))
         .state_store(Sqlite::open("chat.db"))
-        .durable::<Room>();
-    let page =
-        include_str!("../page/index.html").replace("{ports}", &json!([base + 1, base + 2, base + 3]).to_string());
+        .durable::<Room>()
+        .start()
+        .await?;
+
+    let ports = NODES.map(|peer| base + peer);
+    let page = include_str!("../page/index.html").replace("{ports}", &json!(ports).to_string());
     let app = Router::new()
         .route("/", get(Html(page)))
         .route("/chat.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("../page/chat.js"))))
         .route("/rooms/{room}", get(connect))
-        .with_state(hub.start().await?);
+        .with_state(hub);
 
     let listener = TcpListener::bind(address(number))
         .await
@@ -89,13 +103,18 @@ async fn connect(
 /// Sends the browser the lines that it lacks and then the room's events, and forwards its lines to the room.
 async fn talk(hub: Hub, room: ChildId, after: Option<u64>, mut socket: WebSocket) -> Result<()> {
     let room = hub.durable_ref::<Room>(room)?;
+
+    // Subscribe first, so that no line falls between the query and the events.
     let mut updates = room.subscribe().await?;
     let mut shown = catch_up(&room, after, &mut socket).await?;
+
     loop {
         tokio::select! {
             update = updates.next() => match update.context("the node has left")? {
                 Update::Event(_, news) => {
-                    shown = news.lines.last().map_or(shown, |(number, _)| shown.max(*number));
+                    if let Some((last, _)) = news.lines.last() {
+                        shown = shown.max(*last);
+                    }
                     send(&mut socket, json!(*news)).await?;
                 }
                 Update::Gap => shown = catch_up(&room, Some(shown), &mut socket).await?,

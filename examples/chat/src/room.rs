@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 const LINES: Log<Line> = Log::new("lines");
 /// How many lines a query returns.
 const PAGE: usize = 100;
+/// A room closes after this long without a line.
 const QUIET_LIMIT: Duration = Duration::from_secs(3_600);
+/// A room closes this long after the line `/close`, unless another line follows.
 const LAST_ORDERS: Duration = Duration::from_secs(5);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -46,13 +48,16 @@ impl Durable for Room {
     type Reply = Option<News>;
 
     async fn handle(&mut self, line: Line, ctx: &mut Turn<Self>) -> Option<News> {
-        if !self.closed {
-            self.lines.retain(|old| ctx.log(LINES).append(old).is_err());
-            let number = ctx.log(LINES).append(&line).ok()?;
-            ctx.set_alarm("close", if line.text == "/close" { LAST_ORDERS } else { QUIET_LIMIT });
-            ctx.publish(&News { lines: vec![(number, line)], closed: false }).ok()?;
+        if self.closed {
+            return None;
         }
 
+        // An old line leaves the state only if the log has accepted the line.
+        self.lines.retain(|old| ctx.log(LINES).append(old).is_err());
+        let number = ctx.log(LINES).append(&line).ok()?;
+
+        ctx.set_alarm("close", if line.text == "/close" { LAST_ORDERS } else { QUIET_LIMIT });
+        ctx.publish(&News { lines: vec![(number, line)], closed: false }).ok()?;
         None
     }
 
@@ -63,11 +68,13 @@ impl Durable for Room {
 
     async fn query_rows(self, after: Option<u64>, rows: &Rows) -> Option<News> {
         let mut news = self.query(after)?;
+
         let log = rows.log(LINES);
-        news.lines.extend(match after {
+        let logged = match after {
             Some(after) => log.range(after.saturating_add(1).., PAGE).await,
             None => log.last(PAGE).await,
-        });
+        };
+        news.lines.extend(logged);
         Some(news)
     }
 

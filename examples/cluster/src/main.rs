@@ -14,6 +14,10 @@ use process_hub_tcp::Node;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 const COUNTERS: usize = 300;
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The scale of the bars that show each node's share.
+const COUNTERS_PER_MARK: usize = 3;
 
 /// A child that adds up the numbers that it receives, and replies with the sum.
 struct Counter(u32);
@@ -55,6 +59,7 @@ async fn main() -> Outcome {
 /// Starts a node on a free port, and the hub that runs the counters.
 async fn start_node(name: &str, join: Option<String>) -> Outcome<(NodeHandle, Hub)> {
     let node = Node::builder(name).join(join).start().await?;
+
     let mut config = HubConfig::new(HubId::new("counters")?);
     config.migration = Migration::hot_swap().with_handover();
     let hub = node.hub(config).child::<Counter>().start().await?;
@@ -83,10 +88,8 @@ async fn demonstrate() -> Outcome {
     let mut n2 = spawn("n2")?;
     let n3 = spawn("n3")?;
     for number in 0..COUNTERS {
-        hub.get_or_start::<Counter>(format!("counter-{number}"), ())
-            .await?
-            .call(7)
-            .await?;
+        let counter = hub.get_or_start::<Counter>(format!("counter-{number}"), ()).await?;
+        counter.call(7).await?;
     }
     let three = settled(&hub, 3).await?;
     check(count_sevens(&hub).await? == COUNTERS, "each counter was called by its name, and holds 7")?;
@@ -128,25 +131,30 @@ async fn demonstrate() -> Outcome {
 /// Waits until all counters run on `nodes` nodes and have stopped moving. Prints each node's share, and returns each
 /// counter's node.
 async fn settled(hub: &Hub, nodes: usize) -> Outcome<BTreeMap<ChildId, String>> {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while hub.children().copies_by_node().len() != nodes || !all_run_on_their_owners(hub).await? {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    while !is_settled(hub, nodes).await? {
         if Instant::now() > deadline {
             let shares = hub.children().copies_by_node();
-            return Err(format!("the counters did not settle on {nodes} nodes within 120 s: {shares:?}").into());
+            let seconds = SETTLE_TIMEOUT.as_secs();
+            return Err(format!("the counters did not settle on {nodes} nodes within {seconds} s: {shares:?}").into());
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     for (node, count) in hub.children().copies_by_node() {
-        println!("  {node} {count:>4} {}", "#".repeat(count / 3));
+        println!("  {node} {count:>4} {}", "#".repeat(count / COUNTERS_PER_MARK));
     }
 
     let node_of = |id: ChildId| Some((id.clone(), hub.child(&id).pid()?.node.to_string()));
     Ok(hub.children().lookups().into_keys().filter_map(node_of).collect())
 }
 
-/// Whether each counter runs once, on the node that the hub has chosen for it.
-async fn all_run_on_their_owners(hub: &Hub) -> Outcome<bool> {
+/// Whether `nodes` nodes have counters, and each counter runs once, on the node that the hub has chosen for it.
+async fn is_settled(hub: &Hub, nodes: usize) -> Outcome<bool> {
+    if hub.children().copies_by_node().len() != nodes {
+        return Ok(false);
+    }
+
     for id in hub.children().lookups().into_keys() {
         let why = hub.operator().explain(&id).await?;
         let node = hub.child(&id).pid().map(|pid| pid.node);
@@ -163,8 +171,12 @@ async fn count_sevens(hub: &Hub) -> Outcome<usize> {
     let mut sevens = 0;
     for number in 0..COUNTERS {
         let counter = hub.child_ref::<Counter>(format!("counter-{number}"))?;
-        sevens += usize::from(counter.call(0).await? == 7);
+        let sum = counter.call(0).await?;
+        if sum == 7 {
+            sevens += 1;
+        }
     }
+
     Ok(sevens)
 }
 

@@ -25,14 +25,23 @@ pub struct Service {
 /// Opens the service on a node, for the devices `dev0`, `dev1`… at the address `site`.
 pub async fn open(node: &NodeHandle, site: &str, devices: usize) -> Result<Service, BoxError> {
     let specs: Result<Vec<_>, _> = (0..devices).map(|n| ChildSpec::of::<Poller>(format!("dev{n}"), ())).collect();
-    let pollers = node.hub(config("pollers", "migration", "hot:handover")?).child::<Poller>();
-    let pollers = pollers.resource(Feed::at(site)).static_children(specs?).start().await?;
+    let pollers = node
+        .hub(config("pollers", "migration", "hot:handover")?)
+        .child::<Poller>()
+        .resource(Feed::at(site))
+        .static_children(specs?)
+        .start()
+        .await?;
 
     let spec = ChildSpec::of::<Watchdog>("watchdog", site.to_owned())?;
     let watchdogs = node
         .hub(config("watchdogs", "redundancy", "replication:2:active-passive")?)
-        .child::<Watchdog>();
-    let watchdogs = watchdogs.resource(pollers.clone()).static_children([spec]).start().await?;
+        .child::<Watchdog>()
+        .resource(pollers.clone())
+        .static_children([spec])
+        .start()
+        .await?;
+
     Ok(Service { pollers, watchdogs })
 }
 

@@ -9,10 +9,12 @@ const DEVICES: usize = 12;
 #[tokio::main]
 async fn main() -> Result<(), pollers::BoxError> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+
     let args: Vec<String> = std::env::args().collect();
     let [_, name, site, listen, join @ ..] = &args[..] else {
         return Err("usage: pollers NAME SITE_ADDRESS OWN_ADDRESS PEER_ADDRESS...".into());
     };
+
     let signals = Signals::new();
     let node = Node::builder(name).listen(listen).join(join).start().await?;
     let service = pollers::open(&node, site, DEVICES).await?;

@@ -63,6 +63,7 @@ impl Site {
 
     async fn push(&self, device: &str, mut connection: Connection) -> io::Result<()> {
         let port = self.ports.lock().unwrap().entry(device.to_owned()).or_default().clone();
+
         // The previous connection's task needs one turn to see a close that has arrived.
         let Ok(_held) = timeout(Duration::from_millis(1), port.lock()).await else {
             self.stats.lock().unwrap().refused += 1;
@@ -76,6 +77,7 @@ impl Site {
             receive(&mut connection).await?;
             self.stats.lock().unwrap().acknowledged.insert(device.to_owned(), number);
 
+            // The client is silent until the next reading, so any input within the period ends the connection.
             if let Ok(closed) = timeout(self.period, connection.receive()).await {
                 return closed.map(drop);
             }
@@ -84,9 +86,11 @@ impl Site {
 
     fn report(&self, token: &str, count: &str) -> &'static str {
         let report = &mut self.stats.lock().unwrap().report;
-        if token < report.0.as_str() {
+        let (last_token, _) = &*report;
+        if token < last_token.as_str() {
             return "fenced";
         }
+
         *report = (token.to_owned(), count.parse().unwrap_or_default());
         "ok"
     }

@@ -9,6 +9,9 @@ use process_hub::prelude::*;
 use super::feed::{self, TIMEOUT};
 use super::poller::{Poller, PollerMessage, PollerReply};
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub struct Watchdog {
     site: String,
     pollers: Arc<Hub>,
@@ -17,7 +20,7 @@ pub struct Watchdog {
 #[process_hub::child(kind = "watchdog")]
 impl Watchdog {
     fn start(site: String, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        ctx.interval(Duration::from_secs(2), || WatchdogMessage::Check);
+        ctx.interval(CHECK_INTERVAL, || WatchdogMessage::Check);
         Ok(Self { site, pollers: ctx.resource()? })
     }
 
@@ -27,7 +30,7 @@ impl Watchdog {
             return;
         }
 
-        let pollers = self.pollers.children().group::<Poller>().with_timeout(Duration::from_secs(1));
+        let pollers = self.pollers.children().group::<Poller>().with_timeout(ANSWER_TIMEOUT);
         let answers = pollers.call(PollerMessage::Totals).await;
         for (device, error) in answers.errors() {
             tracing::warn!(%device, error = error.to_string(), "a poller does not answer");
@@ -35,16 +38,14 @@ impl Watchdog {
 
         let count = answers
             .replies()
-            .map(|(_, it)| if let PollerReply::Totals(it) = it { it.count } else { 0 })
+            .map(|(_, reply)| if let PollerReply::Totals(totals) = reply { totals.count } else { 0 })
             .sum();
         process_hub::mark("counted, not yet reported");
 
-        if let Err(error) = ctx
-            .clock()
-            .timeout(TIMEOUT, feed::report(&self.site, ctx.token(), count))
-            .await
-            .flatten()
-        {
+        // The token lets the site reject this report if another watchdog has taken over meanwhile.
+        let report = feed::report(&self.site, ctx.token(), count);
+        let reported = ctx.clock().timeout(TIMEOUT, report).await.flatten();
+        if let Err(error) = reported {
             tracing::warn!(error = error.to_string(), "the report has failed");
         }
     }

@@ -20,16 +20,20 @@ use crate::store::Store;
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().init();
+
     let args: Vec<String> = std::env::args().collect();
     let [_, name, database, http, admin, listen, join @ ..] = &args[..] else {
         bail!("usage: sessions NAME DATABASE HTTP_ADDRESS ADMIN_ADDRESS CLUSTER_ADDRESS [PEER_ADDRESS...]");
     };
+
     let store = Store::open(database).with_context(|| format!("cannot open {database}"))?;
     let node = Node::builder(name).listen(listen).join(join).start().await?;
+
     // A handover spends at most half of this timeout on `Session::REPLY_GRACE`.
     let migration = "hot:handover:state_query_timeout=10s".parse()?;
     let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
     let hub = node.hub(config).resource(store).child::<Session>().start().await?;
+
     let mut signals = Signals::new();
     let leave = leave_on_signal(&node);
     Admin::new(node.clone()).serve(bind(admin).await?)?;
@@ -40,9 +44,11 @@ async fn main() -> anyhow::Result<()> {
         .route("/sessions/{id}/lines", post(|hub, id, text| ask(hub, id, Post(text))))
         .route("/sessions/{id}/invitations", post(|hub, id, guest| ask(hub, id, Invite(guest))))
         .with_state(hub);
-    let terminated = async move { _ = signals.next().await };
+
     // Finish the open HTTP requests before the node leaves the cluster, because they need the node.
-    axum::serve(bind(http).await?, app).with_graceful_shutdown(terminated).await?;
+    let terminated = async move { _ = signals.next().await };
+    let listener = bind(http).await?;
+    axum::serve(listener, app).with_graceful_shutdown(terminated).await?;
     Ok(leave.await?)
 }
 
@@ -57,9 +63,11 @@ async fn ask<M: MessageFor<Session>>(
     Path(id): Path<process_hub::ChildId>,
     message: M,
 ) -> Result<Json<M::Reply>, (StatusCode, String)> {
-    let reply = async { anyhow::Ok(hub.get_or_start::<Session>(id, ()).await?.ask(message).await?) };
-    reply
-        .await
-        .map(Json)
-        .map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    let session = hub.get_or_start::<Session>(id, ()).await.map_err(unavailable)?;
+    let reply = session.ask(message).await.map_err(unavailable)?;
+    Ok(Json(reply))
+}
+
+fn unavailable(error: impl std::fmt::Display) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }

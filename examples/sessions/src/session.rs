@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::Store;
 
+const HOUR: Duration = Duration::from_secs(3_600);
+
 pub struct Session {
     store: Arc<Store>,
     status: Status,
@@ -45,7 +47,8 @@ impl Session {
         let store = self.store.clone();
         let id = ctx.id().clone();
         let number = self.status.last;
-        ctx.spawn(async move { store.insert(id, number, text).await }, move |_, stored, _| match stored {
+        let insert = async move { store.insert(id, number, text).await };
+        ctx.spawn(insert, move |_, stored, _| match stored {
             Ok(_) => reply.send(number),
             Err(error) => reply.fail(error),
         });
@@ -55,7 +58,11 @@ impl Session {
     async fn invite(&mut self, Invite(guest): Invite, reply: Responder<u32>, ctx: &mut Context<Self>) {
         let hub = ctx.hub().clone();
         let line = Post(format!("{} invites you", ctx.id()));
-        let post = async move { Ok(hub.get_or_start::<Session>(guest, ()).await?.ask(line).await?) };
+        let post = async move {
+            let session = hub.get_or_start::<Session>(guest, ()).await?;
+            Ok(session.ask(line).await?)
+        };
+
         ctx.spawn(post, |_, posted: Result<u32, ChildError>, _| match posted {
             Ok(number) => reply.send(number),
             Err(error) => reply.fail(error),
@@ -86,7 +93,7 @@ impl Child for Session {
 
         let store = ctx.resource::<Store>()?;
         let last = store.last_number(ctx.id().clone()).await?;
-        ctx.run_every(Duration::from_secs(3_600), |session, _| session.status.recent = 0);
+        ctx.run_every(HOUR, |session, _| session.status.recent = 0);
         Ok(Session { store, status: Status { last, recent: 0 } })
     }
 

@@ -32,13 +32,16 @@ async fn main() -> Result<()> {
         .with_env_filter("warn")
         .with_writer(std::io::stderr)
         .init();
+
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let [port, store, origin] = arguments.as_slice() else { anyhow::bail!("give PORT STORE ORIGIN") };
+
     let tokens = Tokens::default();
     let token = std::env::var("TICKER_TOKEN").context("set TICKER_TOKEN")?;
     tokens.insert(token, Grant::new("reader").allow(Ticker::KIND, "", Verb::ALL))?;
 
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
+
     let mut config = HubConfig::new("news".parse()?);
     config.first_start = true;
     let hub = node
@@ -47,9 +50,11 @@ async fn main() -> Result<()> {
         .durable::<Ticker>()
         .start()
         .await?;
+
     let gateway = Gateway::new(hub).expose(Exposed::<Ticker>::public().events());
     let listener = TcpListener::bind(("127.0.0.1", port.parse::<u16>()?)).await?;
     let server = gateway.tokens(tokens).origins([origin]).serve(listener)?;
+
     leave_on_signal(&node).await?;
     server.stop().await;
     Ok(())

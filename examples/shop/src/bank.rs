@@ -20,17 +20,23 @@ impl Bank {
     /// Charges a card, unless the key is known. Returns whether a charge stands under that key.
     pub fn take(&self, key: &str, card: &str, cents: i64) -> bool {
         let Accounts { charges, cards } = &mut *self.accounts();
-        let charge = || {
+        if card == DECLINED {
+            return false;
+        }
+
+        // Only a new key moves money. A known key keeps its charge, or its refund.
+        let charge = charges.entry(key.to_owned()).or_insert_with(|| {
             *cards.entry(card.to_owned()).or_default() += cents;
             Some((card.to_owned(), cents))
-        };
-        card != DECLINED && charges.entry(key.to_owned()).or_insert_with(charge).is_some()
+        });
+        charge.is_some()
     }
 
     /// Refunds the charge under a key, also one that arrives later.
     pub fn give_back(&self, key: &str) {
         let Accounts { charges, cards } = &mut *self.accounts();
-        if let Some((card, cents)) = charges.insert(key.to_owned(), None).flatten() {
+        let standing = charges.insert(key.to_owned(), None).flatten();
+        if let Some((card, cents)) = standing {
             *cards.entry(card).or_default() -= cents;
         }
     }

@@ -17,6 +17,9 @@ use shop::kinds::{self, Item, Ledger, Order, Payments};
 use shop::provider;
 use tokio::net::TcpListener;
 
+/// The pretend provider answers within this time.
+const PROVIDER_DELAY: Duration = Duration::from_secs(3);
+
 /// Runs one node of the shop. Its gateway takes the token in SHOP_TOKEN, or else a random one.
 #[derive(Parser)]
 struct Options {
@@ -56,6 +59,7 @@ async fn main() -> Result<()> {
         .with_env_filter(log)
         .with_writer(std::io::stderr)
         .init();
+
     let options = Options::parse();
     let listener = TcpListener::bind(("127.0.0.1", options.port))
         .await
@@ -64,33 +68,37 @@ async fn main() -> Result<()> {
 
     let mut config = HubConfig::new("shop".parse()?);
     config.first_start = options.join.is_empty();
-    let node = Node::builder(options.name).listen(options.listen).join(options.join);
-    let node = options
-        .max_protocol
-        .into_iter()
-        .fold(node, |node, version| node.max_protocol(version));
-    let node = options
-        .advertise
-        .into_iter()
-        .fold(node, |node, address| node.advertise(address))
-        .start()
-        .await?;
-    let payments: Payments = Arc::new(provider::Client::new(options.provider.unwrap_or(format!("{url}/provider")))?);
+
+    let mut node = Node::builder(options.name).listen(options.listen).join(options.join);
+    if let Some(version) = options.max_protocol {
+        node = node.max_protocol(version);
+    }
+    if let Some(address) = options.advertise {
+        node = node.advertise(address);
+    }
+    let node = node.start().await?;
+
+    let provider_url = options.provider.unwrap_or(format!("{url}/provider"));
+    let payments: Payments = Arc::new(provider::Client::new(provider_url)?);
     let hub = kinds::register(node.hub(config))
         .state_store(AnyStore::from_url(&options.store)?)
         .resource(payments);
 
     let random = format!("{:016x}{:016x}", getrandom::u64()?, getrandom::u64()?);
     let token = std::env::var("SHOP_TOKEN").unwrap_or(random);
-    let app = gateway(hub.start().await?, &token)?
+
+    let hub = hub.start().await?;
+    let app = gateway(hub, &token)?
         .router()?
         .route("/", get(Html(include_str!("../page/index.html"))))
         .route("/shop.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("../page/shop.js"))))
-        .nest("/provider", provider::server(Arc::default(), Duration::from_secs(3)));
+        .nest("/provider", provider::server(Arc::default(), PROVIDER_DELAY));
     println!("The shop is open: {url}/#{token}");
+
     let operators = TcpListener::bind(("127.0.0.1", options.admin_port.unwrap_or(0))).await?;
     println!("The operator's page takes the same token: http://{}", operators.local_addr()?);
     let _admin = Admin::new(node.clone()).token(&token).serve(operators)?;
+
     tokio::select! {
         served = axum::serve(listener, app) => Ok(served?),
         left = leave_on_signal(&node) => Ok(left?),
@@ -100,13 +108,11 @@ async fn main() -> Result<()> {
 /// Outsiders reach only the methods marked `public`, so none can forge the result of a charge.
 fn gateway(hub: Hub, token: &str) -> Result<Gateway> {
     let tokens = Tokens::default();
-    let kinds = [Order::KIND, Item::KIND, Ledger::KIND];
-    tokens.insert(
-        token,
-        kinds
-            .iter()
-            .fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)),
-    )?;
+    let clerk = Grant::new("clerk")
+        .allow(Order::KIND, "", Verb::ALL)
+        .allow(Item::KIND, "", Verb::ALL)
+        .allow(Ledger::KIND, "", Verb::ALL);
+    tokens.insert(token, clerk)?;
 
     // The clerk is the only principal, so it may take all of the gateway.
     let mut limits = Limits::default();

@@ -14,18 +14,27 @@ use reqwest::RequestBuilder;
 use crate::bank::Bank;
 use crate::kinds::{Charge, Provider};
 
+const LOSES_ONE_IN: u32 = 5;
+const SLOW_CARD_DELAY: Duration = Duration::from_secs(20);
+
 /// The provider's server. It answers within `delay`, and loses one answer in five. For the card `slow` it takes 20 s,
 /// and for `stuck` it takes the money and never answers.
 pub fn server(bank: Arc<Bank>, delay: Duration) -> Router {
     let answer = move |status| async move {
+        // One draw decides both: its top byte is the share of `delay`, and its remainder may lose the answer.
         let luck = getrandom::u32().unwrap_or(1);
         tokio::time::sleep(delay * (luck >> 24) / 256).await;
-        if luck.is_multiple_of(5) { StatusCode::BAD_GATEWAY } else { status }
+        if luck.is_multiple_of(LOSES_ONE_IN) {
+            StatusCode::BAD_GATEWAY
+        } else {
+            status
+        }
     };
+
     let charge = move |bank: State<Arc<Bank>>, key: Path<String>, charge: Json<Charge>| async move {
         let is_accepted = bank.take(&key, &charge.card, charge.cents);
         match charge.card.split(' ').next() {
-            Some("slow") => tokio::time::sleep(Duration::from_secs(20)).await,
+            Some("slow") => tokio::time::sleep(SLOW_CARD_DELAY).await,
             Some("stuck") => std::future::pending().await,
             _ => {}
         }
@@ -37,6 +46,7 @@ pub fn server(bank: Arc<Bank>, delay: Duration) -> Router {
         bank.give_back(&key);
         answer(StatusCode::OK)
     };
+
     Router::new()
         .route("/charges/{key}", put(charge).delete(refund))
         .with_state(bank)
@@ -53,6 +63,7 @@ impl Client {
         // This fails only if the process has chosen its cryptography already.
         #[allow(deprecated, reason = "the provider with post-quantum key exchange takes long to build")]
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+
         Ok(Self { http: reqwest::Client::builder().no_proxy().build()?, url })
     }
 }

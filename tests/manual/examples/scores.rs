@@ -23,8 +23,10 @@ impl Game {
 async fn command(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
     let (name, points) = line.split_once(' ').ok_or("type a name and points, such as `chess 5`")?;
     let points = points.trim().parse()?;
+
     let game = hub.get_or_start::<Game>(name, ()).await?;
     let score = game.add(points).await?;
+
     let place = game.pid().map(|pid| format!(" on {}", pid.node)).unwrap_or_default();
     Ok(format!("{name} has {score}{place}"))
 }
@@ -35,6 +37,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let name = args.next().unwrap_or("n1".to_owned());
     let port = args.next().unwrap_or("0".to_owned());
+
     let node = Node::builder(&name)
         .listen(format!("127.0.0.1:{port}"))
         .join(args)
@@ -51,11 +54,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // Reading standard input blocks, so it gets a thread.
     let (send, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
-        stdin()
-            .lines()
-            .map_while(Result::ok)
-            .try_for_each(|line| send.blocking_send(line))
+        for line in stdin().lines().map_while(Result::ok) {
+            if send.blocking_send(line).is_err() {
+                break;
+            }
+        }
     });
+
     while let Some(line) = lines.recv().await {
         let answer = command(&hub, &line).await.unwrap_or_else(|error| format!("error: {error}"));
         println!("{answer}");

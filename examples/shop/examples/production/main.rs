@@ -17,10 +17,8 @@ fn variable(name: &str) -> Result<String> {
 }
 
 fn file(path: &str) -> Result<String> {
-    Ok(std::fs::read_to_string(path)
-        .with_context(|| format!("cannot read {path}"))?
-        .trim()
-        .to_owned())
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
+    Ok(text.trim().to_owned())
 }
 
 #[tokio::main]
@@ -31,6 +29,8 @@ async fn main() -> Result<()> {
     let recorder = PrometheusBuilder::new()
         .set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?
         .install_recorder()?;
+
+    // Without regular upkeep, samples pile up between scrapes.
     let upkeep = recorder.clone();
     tokio::spawn(async move {
         loop {
@@ -52,10 +52,13 @@ async fn main() -> Result<()> {
         node = node.cookie(cookie.trim());
     }
     let node = node.tls(TlsFiles::in_dir(&name)).data_dir("data").start().await?;
+
     let hub = node
         .hub(HubConfig::new("shop".parse()?))
-        .state_store(AnyStore::from_url(&file("store")?)?);
-    let hub = hub.durable::<Item>().start().await?;
+        .state_store(AnyStore::from_url(&file("store")?)?)
+        .durable::<Item>()
+        .start()
+        .await?;
 
     // Listen only now: a node without hubs counts as ready.
     let operators = TcpListener::bind(variable("ADMIN")?).await.context("cannot listen at ADMIN")?;
@@ -63,6 +66,7 @@ async fn main() -> Result<()> {
         .await
         .context("cannot listen at GATEWAY")?;
     println!("admin={} gateway={}", operators.local_addr()?, clients.local_addr()?);
+
     let admin = Admin::new(node.clone())
         .token(file("token")?)
         .metrics(move || recorder.render());
@@ -71,6 +75,7 @@ async fn main() -> Result<()> {
 
     let tokens = Tokens::default();
     tokens.insert(file("gateway-token")?, Grant::new("web").allow(Item::KIND, "", Verb::ALL))?;
+
     let items = Exposed::<Item>::public();
     let tls = Tls::new(file("gateway.pem")?.as_bytes(), file("gateway.key")?.as_bytes())?;
     let gateway = Gateway::new(hub)

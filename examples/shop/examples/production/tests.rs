@@ -125,7 +125,6 @@ impl<'a> Service<'a> {
             .args(["--nocapture", "the_service_leaves"])
             .current_dir(dir)
             .env(IS_SERVICE, "1");
-
         command
             .env("NAME", "n1")
             .env("CLUSTER", CLUSTER)
@@ -195,7 +194,8 @@ impl<'a> Service<'a> {
 impl Drop for Service<'_> {
     /// The test runner shows the log only after a failure.
     fn drop(&mut self) {
-        let _ = (self.process.kill(), self.process.wait());
+        let _ = self.process.kill();
+        let _ = self.process.wait();
         eprintln!("{}", fs::read_to_string(self.dir.join("log")).unwrap_or_default());
     }
 }

@@ -44,7 +44,8 @@ impl Item {
     #[call]
     async fn release(&mut self, ctx: &mut Turn<Self>) -> Result<Self, ChildError> {
         let order = sender(ctx);
-        self.stock = self.stock.saturating_add(ctx.map(TAKEN).get(&order).await.unwrap_or(0).into());
+        let taken = ctx.map(TAKEN).get(&order).await.unwrap_or(0);
+        self.stock = self.stock.saturating_add(taken.into());
         ctx.map(TAKEN).remove(&order)?;
         Ok(*self)
     }

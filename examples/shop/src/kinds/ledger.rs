@@ -36,7 +36,10 @@ impl Ledger {
         self.today = Books { entries: self.today.entries + 1, cents: self.today.cents + cents };
 
         let order = sender(ctx);
-        if ctx.log(ENTRIES).append(&(order, cents))? == 1 {
+        let number = ctx.log(ENTRIES).append(&(order, cents))?;
+
+        // The first entry sets the alarm. From then on, each report sets the next one.
+        if number == 1 {
             ctx.set_alarm_cron("report", NIGHTLY)?;
         }
 

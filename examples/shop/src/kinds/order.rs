@@ -11,6 +11,7 @@ use super::{Charge, Item, Ledger, Payments, Refund, Stock};
 
 /// How long an order may take until it is paid.
 pub const DEADLINE: Duration = Duration::from_secs(30);
+const MAX_CARD_BYTES: usize = 64;
 const NOT_PLACED: &str = "place the order first, with a count and a valid card";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -64,12 +65,13 @@ impl Order {
         if self.status != Status::New {
             return Err(ChildError::new("this order exists: choose another id"));
         }
-        if basket.count == 0 || basket.card.len() > 64 {
+        if basket.count == 0 || basket.card.len() > MAX_CARD_BYTES {
             return Err(ChildError::new(NOT_PLACED));
         }
 
         ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
         ctx.set_alarm("deadline", DEADLINE);
+
         self.status = Status::Reserving;
         self.basket = basket;
         self.publish(ctx)
@@ -96,7 +98,9 @@ impl Order {
         if let (Status::Reserving, Ok(Ok(item))) = (self.status, item) {
             self.status = Status::Paying;
             self.cents = i64::from(item.cents) * i64::from(self.basket.count);
-            self.payment = Some(ctx.run(Charge { card: self.basket.card.clone(), cents: self.cents })?);
+
+            let charge = Charge { card: self.basket.card.clone(), cents: self.cents };
+            self.payment = Some(ctx.run(charge)?);
         } else {
             self.release(Reason::SoldOut, ctx)?;
         }
@@ -111,9 +115,10 @@ impl Order {
             ctx.send::<Ledger>(Ledger::ID, self.cents)?;
             self.status = Status::Paid;
         } else {
-            // The charge has failed, or comes too late.
-            self.payment
-                .take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
+            // The charge has failed, or comes too late. Only a charge that has certainly failed needs no refund.
+            if result.is_err_and(|failure| !failure.may_have_taken_effect()) {
+                self.payment = None;
+            }
             self.release(Reason::Declined, ctx)?;
             self.refund(ctx)?;
         }
@@ -124,7 +129,9 @@ impl Order {
     /// If the provider rejects the refund, the order stays open for a person to look at.
     #[result]
     fn refunded(&mut self, _: Refund, result: Result<(), Failure>, ctx: &mut Turn<Self>) -> Reply {
-        self.payment.take_if(|_| result.is_ok());
+        if result.is_ok() {
+            self.payment = None;
+        }
         self.publish(ctx)
     }
 
@@ -147,7 +154,7 @@ impl Order {
 
     /// Whether the order still waits for its stock, its payment or its refund.
     pub fn is_open(&self) -> bool {
-        self.status == Status::Reserving || self.status != Status::Paid && self.payment.is_some()
+        self.status == Status::Reserving || (self.status != Status::Paid && self.payment.is_some())
     }
 
     fn publish(&self, ctx: &mut Turn<Self>) -> Reply {
@@ -157,21 +164,24 @@ impl Order {
 
     /// Gives the stock back, and stops the charge. If the reservation is still under way, the release arrives after it.
     fn release(&mut self, reason: Reason, ctx: &mut Turn<Self>) -> Result<(), DurableError> {
-        if !matches!(self.status, Status::Released(_)) {
-            ctx.send::<Item>(&self.basket.item, Stock::Release)?;
-            ctx.cancel_alarm("deadline");
-            for key in self.payment.iter() {
-                ctx.cancel(key);
-            }
-            self.status = Status::Released(reason);
+        if matches!(self.status, Status::Released(_)) {
+            return Ok(());
         }
 
+        ctx.send::<Item>(&self.basket.item, Stock::Release)?;
+        ctx.cancel_alarm("deadline");
+        if let Some(key) = &self.payment {
+            ctx.cancel(key);
+        }
+
+        self.status = Status::Released(reason);
         Ok(())
     }
 
     fn refund(&self, ctx: &mut Turn<Self>) -> Result<(), DurableError> {
-        self.payment
-            .clone()
-            .map_or(Ok(()), |charge| ctx.run(Refund { charge }).map(drop))
+        if let Some(charge) = self.payment.clone() {
+            ctx.run(Refund { charge })?;
+        }
+        Ok(())
     }
 }

@@ -118,9 +118,11 @@ fn free_port() -> u16 {
 
 async fn proxy(listener: TcpListener, to: String, is_cut: watch::Receiver<bool>) {
     while let Ok((mut near, _)) = listener.accept().await {
-        let (Ok(mut far), mut is_cut) = (TcpStream::connect(&to).await, is_cut.clone()) else { continue };
-        let _ = (near.set_nodelay(true), far.set_nodelay(true));
+        let Ok(mut far) = TcpStream::connect(&to).await else { continue };
+        let _ = near.set_nodelay(true);
+        let _ = far.set_nodelay(true);
 
+        let mut is_cut = is_cut.clone();
         tokio::spawn(async move {
             tokio::select! {
                 _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
@@ -145,11 +147,13 @@ impl Shop {
         let provider = |bank| shop::provider::server(bank, Duration::from_millis(200));
         let (shop, mut processes) = Self::prepare(nodes, std::env::var("SHOP_STORE").ok(), provider).await;
         let mut peers = Vec::new();
-        for process in processes.iter_mut().filter(|_| nodes > 1) {
-            let (listener, address) = listen().await;
-            tokio::spawn(proxy(listener, process.listen.clone(), shop.is_cut.subscribe()));
-            process.flags.push(format!("--advertise={address}"));
-            peers.push(format!("--join={address}"));
+        if nodes > 1 {
+            for process in processes.iter_mut() {
+                let (listener, address) = listen().await;
+                tokio::spawn(proxy(listener, process.listen.clone(), shop.is_cut.subscribe()));
+                process.flags.push(format!("--advertise={address}"));
+                peers.push(format!("--join={address}"));
+            }
         }
 
         for process in &mut processes {

@@ -16,20 +16,30 @@ async fn open(node: &process_hub::NodeHandle, store: Sqlite) -> Result<Hub, Box<
 async fn buy(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
     let (show, buyer) = line.split_once(' ').ok_or("type a show and a name, such as `hamlet ann`")?;
     let reply = hub.durable_ref::<Show>(show)?.buy_once(buyer, buyer.into()).await?;
-    Ok(reply.map_or_else(|refusal| refusal.to_string(), |seat| format!("{buyer} has seat {seat}")))
+    match reply {
+        Ok(seat) => Ok(format!("{buyer} has seat {seat}")),
+        Err(refusal) => Ok(refusal.to_string()),
+    }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
-    let (name, address) = args.next().zip(args.next()).ok_or("usage: tickets NAME ADDRESS [OTHER_ADDRESS...]")?;
+    let usage = "usage: tickets NAME ADDRESS [OTHER_ADDRESS...]";
+    let name = args.next().ok_or(usage)?;
+    let address = args.next().ok_or(usage)?;
+
     let node = Node::builder(&name).listen(address).join(args).start().await?;
     let hub = open(&node, Sqlite::open("tickets.db")).await?;
     println!("{name} is ready");
 
     // Reading blocks only this thread: the node runs on the workers of tokio.
     for line in std::io::stdin().lines() {
-        println!("{}", buy(&hub, &line?).await.unwrap_or_else(|error| format!("error: {error}")));
+        match buy(&hub, &line?).await {
+            Ok(answer) => println!("{answer}"),
+            Err(error) => println!("error: {error}"),
+        }
     }
+
     Ok(())
 }

@@ -91,8 +91,9 @@ impl Order {
             ctx.send::<Ledger>(Ledger::ID, self.cents)?;
             self.status = Status::Paid;
         } else {
-            self.payment
-                .take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
+            if result.is_err_and(|failure| !failure.may_have_taken_effect()) {
+                self.payment = None;
+            }
             self.release(Reason::Declined, ctx)?;
             self.refund(ctx)?;
         }
@@ -102,7 +103,9 @@ impl Order {
 
     #[result]
     fn refunded(&mut self, _: Refund, result: Result<(), Failure>, ctx: &mut Turn<Self>) -> Reply {
-        self.payment.take_if(|_| result.is_ok());
+        if result.is_ok() {
+            self.payment = None;
+        }
         self.publish(ctx)
     }
 
@@ -137,7 +140,7 @@ impl Order {
         if !matches!(self.status, Status::Released(_)) {
             ctx.send::<Item>(&self.basket.item, Stock::Release)?;
             ctx.cancel_alarm("deadline");
-            for key in self.payment.iter() {
+            if let Some(key) = &self.payment {
                 ctx.cancel(key);
             }
             self.status = Status::Released(reason);
@@ -147,8 +150,9 @@ impl Order {
     }
 
     fn refund(&self, ctx: &mut Turn<Self>) -> Result<(), DurableError> {
-        self.payment
-            .clone()
-            .map_or(Ok(()), |charge| ctx.run(Refund { charge }).map(drop))
+        if let Some(charge) = self.payment.clone() {
+            ctx.run(Refund { charge })?;
+        }
+        Ok(())
     }
 }
