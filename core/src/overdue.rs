@@ -281,7 +281,7 @@ impl EffectTracker {
             }
             Effect::BeforeMove { hub, instances, .. } => {
                 let due = now + limits(hub).moves;
-                for (_, sequence) in instances.iter() {
+                for (_, sequence) in instances {
                     self.begin_wait((Awaited::BeforeMove, of(hub, *sequence)), due, PendingEvidence::None);
                 }
                 return;

@@ -303,7 +303,7 @@ impl Layer {
 
     /// Lets no leave wait for the work of the hub's extensions any longer. Call this only to force a leave.
     pub fn hurry_leave(&self) {
-        for extension in self.0.shared().extensions.iter() {
+        for extension in &self.0.shared().extensions {
             extension.clone().hurry(self.clone());
         }
     }

@@ -161,7 +161,7 @@ async fn pairs_that_have_formed_apart_merge() {
     sleep(Duration::from_secs(60)).await;
     assert!(nodes.iter().all(|((_, hub), _)| hub.members().len() == 2));
 
-    for (_, side) in nodes.iter() {
+    for (_, side) in &nodes {
         side.balance(&["c", "a", "d", "b"]);
     }
     sleep(Duration::from_secs(90)).await;

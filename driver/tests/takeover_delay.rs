@@ -38,7 +38,7 @@ impl Cluster {
     async fn new(settings: &[(&str, &str)]) -> Self {
         let network = Network::slow(Duration::from_millis(2));
         let mut config = config();
-        for (option, value) in settings.iter() {
+        for (option, value) in settings {
             config.set(option, value).unwrap();
         }
 

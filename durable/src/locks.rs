@@ -43,7 +43,7 @@ impl Drop for Stopwatch {
             HOLDS.with_borrow_mut(|holds| {
                 if let Some((count, time)) = holds.as_mut().map(|holds| holds.entry(key).or_default()) {
                     *count += 1;
-                    *time = *time + took;
+                    *time += took;
                 }
             });
         }

@@ -106,7 +106,7 @@ impl Durable for Clerk {
                 return Err(ChildError::new("changed my mind"));
             }
             Step::Cancel => {
-                for key in self.keys.iter() {
+                for key in &self.keys {
                     ctx.cancel(key);
                 }
             }

@@ -243,7 +243,7 @@ impl<C> Instances<C> {
 
     /// Lets the serving instances handle at most `most` messages in all. They take turns, one message each.
     pub fn run(&mut self, children: &mut impl Children<Child = C>, most: usize) {
-        for key in core::mem::take(&mut self.refused_watchers).iter() {
+        for key in &core::mem::take(&mut self.refused_watchers) {
             self.report_watches(children, key);
         }
         self.ready.extend(self.busy.drain(..));

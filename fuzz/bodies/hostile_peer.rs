@@ -152,7 +152,7 @@ impl Cluster {
                 .collect();
 
             let mut host = Host::new(node, seed);
-            for node in HONEST.iter() {
+            for node in &HONEST {
                 host.newest.trust(&name(node));
             }
             host.ask(Request::open_hub(HubConfig { first_start: true, ..config.clone() }));

@@ -43,7 +43,7 @@ pub fn run(bytes: &[u8]) {
     let history = History::draw(&mut draw);
     // `plain` applies the changes in order. `mixed` applies them shuffled, some of them twice.
     let mut plain = Replica::new("r1");
-    for change in history.changes.iter() {
+    for change in &history.changes {
         plain.apply(0, std::slice::from_ref(change));
     }
     history.check(&plain);

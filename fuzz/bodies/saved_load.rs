@@ -37,7 +37,7 @@ pub fn run(bytes: &[u8]) {
     }
 
     let mut writer = SavedWriter::begin(Vec::new(), "c").expect("room in memory");
-    for part in parts.iter() {
+    for part in &parts {
         writer.part(part).expect("a parsed part can be written");
     }
 

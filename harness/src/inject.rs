@@ -127,7 +127,7 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
         match node.try_leave(remaining()).await {
             Err(LeaveError::LastCopies(last)) if remaining() > reserve => {
                 if is_first {
-                    for last in last.iter() {
+                    for last in &last {
                         log_fault(&format!("waits to leave: {last}"));
                     }
                 }
@@ -196,7 +196,7 @@ impl Injection<'_> {
                     .collect();
 
                 cluster.world.record_fault(ClusterFault::Disturbance);
-                for link in links.iter() {
+                for link in &links {
                     link.reset();
                 }
 
@@ -299,7 +299,7 @@ impl Injection<'_> {
 
     async fn cut(&self, text: String, links: &[(usize, usize)]) {
         self.hold_for_duration(text, |on| {
-            for (from, to) in links.iter() {
+            for (from, to) in links {
                 self.cluster.set_cut(self.cause, *from, *to, on);
             }
         })

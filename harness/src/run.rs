@@ -172,7 +172,7 @@ impl Runner {
 
     async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Fingerprint, Payload> {
         if !world.platform.lose_packets(self.packet_loss_rate) {
-            for link in world.links().iter() {
+            for link in world.links() {
                 *lock(&link.base_loss_rate) = self.packet_loss_rate;
             }
         }
@@ -214,11 +214,11 @@ impl Runner {
         *lock(&world.pending_faults) = Default::default();
 
         // Kill all machines, or their tasks would leak memory.
-        for machine in cluster.machines.iter() {
+        for machine in &cluster.machines {
             _ = machine.kill();
         }
 
-        for host in cluster.hosts.iter() {
+        for host in &cluster.hosts {
             host.kill();
         }
         world.sleep(Duration::from_millis(2)).await;

@@ -94,7 +94,7 @@ impl Summary {
         self.unreached_marks.retain(|mark| !log.reached_marks.contains(mark));
         self.coverage.merge(log.coverage);
 
-        for mark in log.reached_marks.iter() {
+        for mark in &log.reached_marks {
             self.coverage.add(Reached::Mark(mark), 1);
         }
         self.has_tested_children |= log.has_tested_children;

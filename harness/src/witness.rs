@@ -64,7 +64,7 @@ impl Watcher {
 
 impl Witness for Watcher {
     fn configure(&self, config: &mut HubConfig) {
-        for machine in self.in_set_up().iter() {
+        for machine in &self.in_set_up() {
             machine.configure_hub(config, self.release);
         }
     }

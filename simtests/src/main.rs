@@ -315,7 +315,7 @@ fn main() -> ExitCode {
                 Load::measure(usize::from(*nodes), usize::from(*children), partition, Duration::from_micros(*micros));
             println!("{}", load.table());
 
-            for violation in load.violations().iter() {
+            for violation in &load.violations() {
                 println!("VIOLATION {violation}");
             }
             return print_verdict(load.violations().len() as u64, false);
@@ -514,7 +514,7 @@ fn run_seed(
 
     if let Some(violation) = report.violations.first().filter(|_| !json) {
         println!("what led to it:");
-        for line in story(options, violation).iter() {
+        for line in &story(options, violation) {
             println!("  {line}");
         }
         println!("repeat: {}", repeat(options));
@@ -554,7 +554,7 @@ fn print_report(report: &Report) {
 
     println!("checked: {}", pairs(&report.checked));
     println!("happened: {}", pairs(&report.faults));
-    for violation in report.violations.iter() {
+    for violation in &report.violations {
         println!("VIOLATION {violation}");
     }
 }

@@ -62,7 +62,7 @@ fn guide_snippets_match_this_file() {
     assert_eq!(blocks.len(), 3);
     assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());
 
-    for block in blocks[1..].iter() {
+    for block in &blocks[1..] {
         assert!(code.contains(&bare(block)), "{block}");
     }
 }

@@ -24,11 +24,11 @@ const MIN_CALLS_PER_FAILURE: u64 = 10;
 pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     symptoms(all, own, about);
     calls(own, about);
-    for work in own.work.iter() {
+    for work in &own.work {
         failing_work(own, work, about);
     }
 
-    for work in own.work.iter() {
+    for work in &own.work {
         waiting_activities(work, about);
     }
     durable_children(all, own, about);

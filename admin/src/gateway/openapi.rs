@@ -128,7 +128,7 @@ fn responses(success: Value, signature: Option<&Signature>, components: &mut Com
         let description =
             "The child's own error, with the code `rejected` and a `detail`. Other codes have no `detail`.";
         let rejected = content(description, &error_response(Some(signature.error.add_to(components))));
-        for status in statuses.iter() {
+        for status in statuses {
             responses[status.to_string()] = rejected.clone();
         }
     }

@@ -271,7 +271,7 @@ impl Service {
                 _ => failed(error),
             })?;
 
-        for hit in page.hits.iter_mut() {
+        for hit in &mut page.hits {
             hit.values.retain(|name, _| names.contains(name));
         }
 

@@ -135,7 +135,7 @@ impl Lobby {
         );
 
         let mut crowds = HashMap::<_, usize>::new();
-        for connection in strangers.iter() {
+        for connection in &strangers {
             *crowds.entry(Peer::network(connection.from.ip())).or_default() += 1;
         }
 

@@ -69,7 +69,7 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
 /// Logs the warnings about the file, and about its flags that can have no effect. Those are no errors, since several
 /// nodes may share one file.
 pub(crate) fn log_warnings(args: &NodeArgs) {
-    for warning in args.file.warnings.iter() {
+    for warning in &args.file.warnings {
         tracing::warn!("{warning}");
     }
 

@@ -179,7 +179,7 @@ fn show(child: &DurableId) -> Outcome {
         line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
     }
 
-    for count in row.unlisted_alarms.iter() {
+    for count in &row.unlisted_alarms {
         line(format_args!("alarm     and {count} later ones"));
     }
 
@@ -192,15 +192,15 @@ fn show(child: &DurableId) -> Outcome {
         let cancelled = if *cancelled { ", cancelled" } else { "" };
         line(format_args!("{request}: {stage}{cancelled}; requested {age} s ago; attempts: {attempts}"));
 
-        for error in error.iter() {
+        for error in error {
             line(format_args!("  error: {error}"));
         }
-        for id in id.iter() {
+        for id in id {
             line(format_args!("  id: {id}"));
         }
     }
 
-    for count in row.unlisted_pending.iter() {
+    for count in &row.unlisted_pending {
         line(format_args!("request   and {count} more"));
     }
 
@@ -211,7 +211,7 @@ fn show(child: &DurableId) -> Outcome {
         }
     }
 
-    for it in row.events.iter() {
+    for it in &row.events {
         line(format_args!("event     {} {}", it.number, it.event));
     }
 

@@ -44,7 +44,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
 
         let Some(last) = chosen.last() else { break };
         after = last.number;
-        found = found + chosen.len();
+        found += chosen.len();
 
         let body = NumbersBody { numbers: chosen.iter().map(|it| it.number).collect() };
         match (args.retry, args.drop) {
@@ -71,7 +71,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
 fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     // An older node lacks this route.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
-    for flaw in flaw.iter() {
+    for flaw in &flaw {
         warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy"));
     }
 
@@ -105,7 +105,7 @@ fn print(row: &InboxMessage, is_json: bool) -> Outcome {
     let message = message.replace(['\n', '\r'], " ");
     line(format_args!("{number} to {id} ({fate}, sent {} ago): {message}", age(row.sent_ms)));
 
-    for error in row.error.iter() {
+    for error in &row.error {
         line(format_args!("  attempt {attempts} has failed: {error}"));
     }
 

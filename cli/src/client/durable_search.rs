@@ -99,8 +99,8 @@ pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
             }
         }
 
-        written = written + step.written;
-        failed = failed + step.failed.len();
+        written += step.written;
+        failed += step.failed.len();
         next = step.next.map(|after| json!({"after": after}));
     }
 

@@ -69,7 +69,7 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
         table::print(&rows);
     }
 
-    for (node, it) in why.instances.iter() {
+    for (node, it) in &why.instances {
         line(format_args!("on {node}, {}", describe_instance(it)));
     }
     for node in &why.unchecked {

@@ -129,7 +129,7 @@ fn move_under_load(
         longest = longest.max(tally.longest_call);
     }
 
-    for line in wrong.iter() {
+    for line in &wrong {
         story.print(line);
     }
 

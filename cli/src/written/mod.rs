@@ -122,7 +122,7 @@ impl ValueResolver {
 
     /// Writes the warnings to a node's log.
     pub(crate) fn log(&self, name: impl Display) {
-        for warning in self.warnings(name).iter() {
+        for warning in &self.warnings(name) {
             tracing::warn!("{warning}");
         }
     }

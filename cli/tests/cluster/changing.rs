@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     fn run_all(&mut self, name: &'static str, commands: &[&str]) {
-        for command in commands.iter() {
+        for command in commands {
             self.run(name, command);
         }
     }

@@ -113,10 +113,10 @@ fn records_that_come_late_are_found() {
         assert_eq!(with_state(node, "up"), [node.name.as_str()]);
     };
 
-    for (_, node) in nodes.iter() {
+    for (_, node) in &nodes {
         alone(node);
     }
-    for (hosts, _) in nodes.iter() {
+    for (hosts, _) in &nodes {
         hosts.name(&[1, 2, 3]);
     }
     meet(&nodes.iter().map(|(_, node)| node).collect::<Vec<_>>());

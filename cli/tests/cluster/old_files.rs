@@ -206,7 +206,7 @@ fn data_files_match_the_newest_fixture() {
         } else {
             let saved = SavedFile::read(&bytes).unwrap();
             let mut writer = SavedWriter::begin(&mut written, &saved.cluster).unwrap();
-            for part in saved.parts.iter() {
+            for part in &saved.parts {
                 writer.part(part).unwrap();
             }
         }

@@ -64,7 +64,7 @@ fn assert_locked(node: &Node, count: usize) {
 
 /// Asserts that `nodes` serve all `count` children and mark no response as stale.
 fn serves_all(nodes: &[&Node], count: usize) {
-    for node in nodes.iter() {
+    for node in nodes {
         serves(node);
     }
 

@@ -120,7 +120,7 @@ fn a_cluster_that_was_switched_off_comes_back() {
     // A child started just before the shutdown must be saved too.
     start_counters(&nodes[1], "late", 1);
     agreed(&nodes.each_ref(), 31);
-    for node in nodes.iter() {
+    for node in &nodes {
         node.signal(Signal::TERM);
     }
 
@@ -170,7 +170,7 @@ fn unusable_data_directory_is_rejected() {
         let printed = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{printed}");
 
-        for word in words.iter() {
+        for word in words {
             assert!(printed.contains(word), "{word:?} is not in {printed}");
         }
     };

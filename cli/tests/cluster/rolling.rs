@@ -110,7 +110,7 @@ fn shared_manifest_restarts_no_running_child() {
     agreed(&[&n1, &n2], 40);
 
     let ids: Vec<String> = (1..=40).map(|n| format!("m{n}")).collect();
-    for id in ids.iter() {
+    for id in &ids {
         assert_eq!(add(&n1, id, 7), 7);
     }
 
@@ -121,7 +121,7 @@ fn shared_manifest_restarts_no_running_child() {
     });
     agreed(&[&n1, &n2], 40);
 
-    for id in ids.iter() {
+    for id in &ids {
         assert_eq!(add(&n2, id, 1), 8, "{id} was restarted");
     }
 }

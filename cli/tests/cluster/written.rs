@@ -24,10 +24,10 @@ fn within(dir: &Path, command: &mut Command) {
 
 fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    for inner in ["home", "etc/beside"].iter() {
+    for inner in &["home", "etc/beside"] {
         fs::create_dir_all(dir.path().join(inner)).unwrap();
     }
-    for (name, text) in files.iter() {
+    for (name, text) in files {
         fs::write(dir.path().join(name), text).unwrap();
     }
 
@@ -173,7 +173,7 @@ fn an_unknown_level_or_kind_does_not_stop_a_node() {
 #[test]
 fn data_under_an_unexpanded_path_stays_in_use() {
     let dir = directory(&[("config", "data_dir = '~/data'\nstore = 'sqlite:${STAGE}.db'"), ("${STAGE}.db", "")]);
-    for inner in ["~/data", "~/record"].iter() {
+    for inner in &["~/data", "~/record"] {
         fs::create_dir_all(dir.path().join(inner)).unwrap();
     }
 

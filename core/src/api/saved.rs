@@ -57,7 +57,7 @@ const VOUCHING_MARK: u64 = 0x766f_7563;
 impl Saving {
     /// Marks all parts as naming no node of an old build.
     pub(crate) fn vouch(&mut self) {
-        for context in self.contexts.iter_mut() {
+        for context in &mut self.contexts {
             context.lives = (VOUCHING_MARK << 32) | (context.lives >> 32);
         }
     }

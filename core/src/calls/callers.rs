@@ -196,7 +196,7 @@ impl Callers {
             .previous_boot
             .filter(|(boot, _)| *boot >= first_boot)
             .map_or(0, |(_, highest)| highest);
-        for (number, outcome) in outcomes.iter_mut() {
+        for (number, outcome) in &mut outcomes {
             if *number > former && recent.record_if_new(*number) {
                 *outcome = CallOutcome::Missed;
                 recent.store_outcome(now, *number, CallOutcome::Missed);

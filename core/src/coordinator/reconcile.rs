@@ -306,7 +306,7 @@ impl Hub {
         if let Some(key) = resume {
             self.work.requeue_pass(pass, key);
         }
-        for (key, row) in rows.iter() {
+        for (key, row) in &rows {
             self.row_swept(step, key, row);
         }
 

@@ -170,7 +170,7 @@ impl Hub {
 
         let most = self.site.config().children_per_slice();
         let (removed, to) = self.site.registry.removed_by_peer(first, last, &theirs, &listed, most);
-        for (key, dot) in removed.iter() {
+        for (key, dot) in &removed {
             self.warn_if_closed_unseen(&theirs, key, *dot);
         }
 

@@ -56,7 +56,7 @@ impl Leads {
         match event {
             LinkEvent::Up { addr, dialled, .. } => {
                 self.clear_address(addr);
-                for at in dialled.iter() {
+                for at in dialled {
                     self.end_silence(at);
                 }
             }

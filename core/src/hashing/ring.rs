@@ -261,7 +261,7 @@ impl Ring {
         let mut points = Vec::with_capacity(STRATA * self.points_per_stratum);
         for stratum in 0..STRATA as u64 {
             let start = points.len();
-            for maker in makers.iter() {
+            for maker in makers {
                 points.extend(maker.points(stratum));
             }
             points[start..].sort_unstable();

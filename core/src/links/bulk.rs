@@ -91,8 +91,8 @@ impl BulkQueue {
                 return into.extend(part);
             }
             let Some(Entry { weight, message, .. }) = self.regular.pop_front() else { return };
-            taken = taken + weight;
-            self.bytes = self.bytes - weight;
+            taken += weight;
+            self.bytes -= weight;
 
             if let Some(id) = callee(&message)
                 && let Some(count) = self.regular_calls.get_mut(id)
@@ -189,7 +189,7 @@ mod tests {
         let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
         bulk.take(ROOM, Some(version), &mut messages);
-        for child in ["large", "a"].iter() {
+        for child in &["large", "a"] {
             call(&mut bulk, child, 64);
         }
 

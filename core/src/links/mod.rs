@@ -275,7 +275,7 @@ impl Links {
         }
 
         let mut ended = Vec::new();
-        for (link, stream) in self.streams.iter_mut() {
+        for (link, stream) in &mut self.streams {
             if let (true, Stage::Open { peer, .. }) = (stream.write(now, |bytes| socket(*link, bytes)), &stream.stage) {
                 let drained = Input::Link(LinkEvent::Drained { member: peer.member.clone() });
                 self.events.push_back(Event::OnLink(*link, peer.member.clone(), drained));

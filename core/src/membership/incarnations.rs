@@ -37,7 +37,7 @@ impl Membership {
     /// registries with this node, so they learn of it before their next periodic sync.
     pub(crate) fn announce_forgotten(&mut self, update: &mut Update<'_, '_>) {
         if self.presence.take_newly_forgotten() {
-            for node in self.topology.peers.names(Peer::is_accepted).iter() {
+            for node in &self.topology.peers.names(Peer::is_accepted) {
                 self.send_hello(update, node, false);
             }
         }

@@ -50,7 +50,7 @@ impl Membership {
             !members.contains_key(*node) && self.topology.peers.get(*node).is_some_and(Peer::takes_part)
         };
         let displaced: Vec<NodeId> = self.topology.view.members().keys().filter(is_displaced).cloned().collect();
-        for node in displaced.iter() {
+        for node in &displaced {
             self.report_end_of_acks(update, node);
         }
 
@@ -69,7 +69,7 @@ impl Membership {
 
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
         // their rows would stay in the registry for ever.
-        for node in displaced.iter() {
+        for node in &displaced {
             self.reset_peer(update, node);
         }
 
@@ -102,7 +102,7 @@ impl Membership {
         let admitted = |peer: &Peer| {
             peer.channel.has_dropped_batches() && self.quorum.has_room_for(&self.topology, &peer.member.node, 0)
         };
-        for node in self.topology.peers.names(admitted).iter() {
+        for node in &self.topology.peers.names(admitted) {
             self.send_hello(update, node, false);
         }
     }

@@ -192,7 +192,7 @@ fn snapshot_concurrency_follows_recent_sizes() {
         [(vec![], 4), (vec![2 << 20], 2), (vec![9 << 20], 1), (vec![0], 9), (small_again, 1), (smaller, 2)]
     {
         let mut moves = Migrations::default();
-        for size in sizes.iter() {
+        for size in &sizes {
             moves.record_snapshot_size(*size);
         }
 
@@ -388,7 +388,7 @@ fn each_budget_has_a_fifo_queue() {
     let mut moves = Migrations::default();
     assert!(moves.is_empty());
 
-    for id in ["c", "a", "c", "b"].iter() {
+    for id in &["c", "a", "c", "b"] {
         moves.enqueue(MoveBudget::Start, &key(id));
     }
 

@@ -329,7 +329,7 @@ mod tests {
             [("a", incarnation(1, 1)), ("a", incarnation(3, 2)), ("a", incarnation(3, 3)), ("b", incarnation(5, 5))];
         let of = |order: &[usize]| {
             let mut incarnations = Incarnations::default();
-            for at in order.iter() {
+            for at in order {
                 incarnations.record(&node(to_wire[*at].0), to_wire[*at].1);
             }
             incarnations

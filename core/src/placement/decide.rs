@@ -194,7 +194,7 @@ impl<'a> Planner<'a> {
         } else {
             Act::End(StopReason::Superseded)
         };
-        for claim in surplus.iter() {
+        for claim in surplus {
             self.grant(claim.node, act.clone());
         }
 
@@ -262,7 +262,7 @@ impl<'a> Planner<'a> {
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
             self.end_surplus(&[one]);
         } else if self.policy.merges_surplus_state {
-            for claim in kept.iter() {
+            for claim in kept {
                 self.grant(claim.node, Act::Merge(one.node.clone(), one.stamp.sequence));
             }
         } else {

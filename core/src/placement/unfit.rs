@@ -456,7 +456,7 @@ impl Placement {
 
     /// Drops the reports whose starts will never arrive.
     pub(crate) fn prune_early_reports(&mut self, site: &Site) {
-        for key in core::mem::take(&mut self.unfit.reported_before_start).iter() {
+        for key in &core::mem::take(&mut self.unfit.reported_before_start) {
             self.child_undeclared(site, key);
         }
     }

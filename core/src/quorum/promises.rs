@@ -120,7 +120,7 @@ impl Quorum {
         self.memory.begin_quorum_epoch(last.known.epoch, last.known.size);
         self.memory.merge(last.known);
         self.memory.merge_names(last.known.epoch, &last.names, self.max_merged_names());
-        for member in last.newcomers.iter() {
+        for member in &last.newcomers {
             self.memory.record_promised_place(member, 0);
         }
 
@@ -141,7 +141,7 @@ impl Quorum {
             }
         }
 
-        for node in last.forgotten.iter() {
+        for node in &last.forgotten {
             self.plan_removal(node, true, 1);
         }
 

@@ -62,10 +62,10 @@ impl Registry {
         fresh.metadata_digests = Default::default();
 
         for (key, record) in self.records.iter() {
-            for start in record.starts().iter() {
+            for start in record.starts() {
                 fresh.update_digests(key, start.dot, true);
             }
-            for start in record.starts().iter() {
+            for start in record.starts() {
                 fresh.update_metadata_digests(key, start.dot, true);
             }
         }

@@ -50,7 +50,7 @@ fn size_filter((mut bytes, mut keys): (usize, usize)) -> impl FnMut(&VersionedKe
         let fits = keys > 0 && entry.size() <= bytes;
         if fits {
             keys -= 1;
-            bytes = bytes - entry.size();
+            bytes -= entry.size();
         }
         fits
     }

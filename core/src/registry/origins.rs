@@ -256,14 +256,14 @@ impl Registry {
             .map(|(key, start)| (key.clone(), start.dot))
             .collect();
 
-        for (key, dot) in live.iter() {
+        for (key, dot) in &live {
             self.update_digests(key, *dot, false);
             self.update_metadata_digests(key, *dot, false);
         }
         self.origins.slots[usize::from(at)].member = new.clone();
         self.origins.index.insert(new.clone(), at);
 
-        for (key, dot) in live.iter() {
+        for (key, dot) in &live {
             self.update_digests(key, *dot, true);
             self.update_metadata_digests(key, *dot, true);
             self.reposition_start(key, *dot);

@@ -314,7 +314,7 @@ proptest! {
         let mut forward = World::new();
         let mut mixed = World::new();
 
-        for change in changes.iter() {
+        for change in &changes {
             forward.apply(0, change);
         }
         for change in shuffled.iter().chain(&changes) {

@@ -83,11 +83,12 @@ impl Settings {
         node: &NodeId,
         terms: PeerSettings,
     ) {
-        let peers = peers;
         let lost = quorum.lost_members();
         let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
         self.fixed_settings_peers.retain(|name| name != node && is_known(name));
-        self.fixed_settings_peers.extend(terms.is_fixed.then(|| node.clone()));
+        if terms.is_fixed {
+            self.fixed_settings_peers.insert(node.clone());
+        }
 
         if let Some(peer) = peers.get_mut(node) {
             peer.settings = Some(terms);

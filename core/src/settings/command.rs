@@ -49,7 +49,7 @@ impl Settings {
         {
             let mut next = self.next_generation(quorum, &config);
             next.ordered_setting = Some(name.into());
-            for configured in self.configured_values(&topology.peers, name).iter() {
+            for configured in &self.configured_values(&topology.peers, name) {
                 next.add_order(name, configured);
             }
             return Ok(self.write_generation(next, config));

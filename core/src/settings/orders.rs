@@ -99,7 +99,7 @@ impl SavedSettings {
     pub(super) fn to_agreement(&self) -> Agreement {
         let shared = SharedValues::from_fields(self.shared.iter().cloned()).unwrap_or_default();
         let mut agreed = Agreement::new(self.generation, shared);
-        for (name, configured) in self.orders.iter() {
+        for (name, configured) in &self.orders {
             agreed.add_order(name, configured);
         }
         agreed

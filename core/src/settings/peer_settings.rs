@@ -76,7 +76,7 @@ impl Settings {
             ..Agreement::new(terms.generation.unwrap_or(0), effective.clone())
         };
 
-        for (name, configured) in terms.orders.iter() {
+        for (name, configured) in &terms.orders {
             agreed.add_order(name, configured);
         }
 

@@ -287,7 +287,7 @@ impl FailureDetector {
             }
         } else {
             self.dials.stop_dialling(&addr, self.now, &mut self.timers);
-            for alias in self.dials.aliases_of(node).iter() {
+            for alias in &self.dials.aliases_of(node) {
                 self.dials.stop_dialling(alias, self.now, &mut self.timers);
             }
         }
@@ -366,12 +366,12 @@ impl FailureDetector {
             }
             DialFailure::Myself => return self.dials.record_own_address(addr, &mut self.timers),
             DialFailure::Refused => {
-                for node in here.iter() {
+                for node in &here {
                     self.on_dial_refused(node, facts);
                 }
             }
             DialFailure::Unreachable => {
-                for node in here.iter() {
+                for node in &here {
                     self.suspect(node);
                 }
             }

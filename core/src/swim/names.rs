@@ -283,7 +283,7 @@ impl NodeTable {
                 link.waiting_since = link.waiting_since.map(|since| since + span);
             }
 
-            for (_, sent) in name.unanswered_probes.iter_mut() {
+            for (_, sent) in &mut name.unanswered_probes {
                 *sent += span;
             }
         }

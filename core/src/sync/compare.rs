@@ -193,7 +193,7 @@ impl Synchronizer {
 
     /// Repeats the requests whose answers are overdue.
     pub(crate) fn repeat_pulls(&mut self, step: &mut Step<'_>, membership: &Membership, registry: &Registry) {
-        for peer in self.pulls.retry_overdue(step.now).iter() {
+        for peer in &self.pulls.retry_overdue(step.now) {
             self.send_next_request(step, membership, registry, peer);
         }
     }

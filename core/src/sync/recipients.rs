@@ -98,7 +98,7 @@ mod tests {
                 for (sender, mut reached) in senders {
                     let open = members.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
                     let chosen = choose(open, &members[sender].0, salt, 3);
-                    for (_, at) in chosen.iter() {
+                    for (_, at) in &chosen {
                         reached.add(*at);
                     }
 

@@ -248,7 +248,7 @@ fn announce_owners(
         step.emit_hook(leave(member.clone()));
     }
 
-    for member in joined.iter() {
+    for member in joined {
         step.emit_hook(join(member.clone()));
     }
     for member in departed.iter().filter(|member| !is_back(member)) {

@@ -59,7 +59,7 @@ fn moves_survive_interruption_at_each_step() {
 
                     broken_off[usize::from(strategy)] += every;
                     pair.next(event);
-                    for next in order.iter() {
+                    for next in *order {
                         pair.next(*next);
                     }
                     pair.rest();

@@ -229,7 +229,7 @@ fn no_take_back_beside_a_serving_copy() {
             Some((from, to, body)) => moving.input(to.node.as_str(), HubInput::Message { from, body }),
             None => {
                 moving.world.now += Duration::from_millis(1);
-                for member in both.iter() {
+                for member in &both {
                     moving.input(member.node.as_str(), HubInput::Tick);
                 }
             }

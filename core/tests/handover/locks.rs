@@ -348,7 +348,7 @@ fn unprovable_states_are_reported() {
         world.max_protocol = max_protocol;
         world.states = Some(BTreeMap::new());
 
-        for name in ALL.iter() {
+        for name in &ALL {
             world.join(name, 1, *name == "n1");
         }
         world.run_for(15_000);

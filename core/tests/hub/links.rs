@@ -69,7 +69,7 @@ impl Net {
     fn close(&mut self, end: &End) {
         let Some(other) = self.streams.remove(end) else { return };
         self.streams.remove(&other);
-        for process in self.processes.get_mut(&other.0) {
+        if let Some(process) = self.processes.get_mut(&other.0) {
             process.links.closed(other.1);
         }
     }
@@ -77,7 +77,7 @@ impl Net {
     fn run_for(&mut self, millis: u64) {
         for _ in 0..millis {
             self.now += Duration::from_millis(1);
-            for addr in self.processes.keys().cloned().collect::<Vec<_>>().iter() {
+            for addr in &self.processes.keys().cloned().collect::<Vec<_>>() {
                 self.turn(addr);
             }
         }

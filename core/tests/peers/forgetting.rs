@@ -114,7 +114,7 @@ fn more_names_than_a_message_holds_come_and_go() {
     let sync = u64::try_from(world.config.synchronization.sync_interval().as_millis()).unwrap();
     for round in 0..ROUNDS {
         let names: Vec<String> = (0..PODS).map(|at| format!("pod-{at}-{round}")).collect();
-        for name in names.iter() {
+        for name in &names {
             restore(&mut world, "n1", pod(name));
         }
         world.run_for(sync);
@@ -143,7 +143,7 @@ fn more_names_than_a_message_holds_come_and_go() {
     let mut saves = vec![save(&world.hubs["n3"])];
     // So do newcomers that join together, and so also compare with hubs that lack the names.
     let together = ["m1", "m2", "m3"];
-    for name in together.iter() {
+    for name in &together {
         world.begin_join(name, 1, false);
     }
     world.run();

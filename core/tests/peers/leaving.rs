@@ -183,7 +183,7 @@ fn locked_node_leaves_once_joiner_has_synced() {
     world.start_ok("n1", 20);
     world.config.first_start = false;
 
-    for name in ["n2", "n3", "n4", "n5"].iter() {
+    for name in &["n2", "n3", "n4", "n5"] {
         world.crash(name);
     }
     world.run_for(20_000);
@@ -200,7 +200,7 @@ fn locked_node_leaves_once_joiner_has_synced() {
     assert!(world.hubs["n1"].has_left());
 
     world.crash("n1");
-    for name in ["n3", "n4", "n5"].iter() {
+    for name in &["n3", "n4", "n5"] {
         world.join(name, 2, false);
     }
 

@@ -107,7 +107,7 @@ impl Net {
 fn node_with_a_reused_boot_starts_nothing_until_it_has_raised_it() {
     let names = ["n1", "n2", "n3"];
     let mut net = Net::new(&names);
-    for name in names.iter() {
+    for name in &names {
         net.open_with(name, config(&[]));
     }
     net.ask("n1", start(children(12)));

@@ -174,7 +174,7 @@ fn restored_together() -> World {
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
 
-    for name in names.iter() {
+    for name in &names {
         world.crash(name);
     }
     world.starts = 0;
@@ -232,7 +232,7 @@ fn grace_lasts_while_any_disk_names_a_missing_node() {
     world.join("n3", 1, false);
 
     let newer = save(&world, "n2");
-    for name in ["n1", "n2", "n3"].iter() {
+    for name in &["n1", "n2", "n3"] {
         world.crash(name);
     }
     world.steps_left = Some(0);

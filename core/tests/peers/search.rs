@@ -22,7 +22,7 @@ impl Net {
         let mut net = Net(Network::new(0));
         net.0.add(SEED.into(), Host::new(NodeConfig::new(node(SEED), SEED), 0));
         net.0.silence(0);
-        for name in names.iter() {
+        for name in names {
             net.add(name, join, hub);
         }
 
@@ -175,7 +175,7 @@ fn a_quorum_serves_despite_an_obstacle() {
     net.repeat(&look_up_failed(), 5);
     assert_eq!(net.readiness(1), Err(NotReady::LookUpFailed), "`Locked` would let a script restart the next node");
 
-    for name in ["n2", "n3"].iter() {
+    for name in &["n2", "n3"] {
         net.add(name, &["n1", SEED], &hub);
     }
     net.repeat(&look_up_failed(), 20);

@@ -22,7 +22,7 @@ fn cluster(config: HubConfig, max_protocol: u16) -> (World, String) {
     world.max_protocol = max_protocol;
     world.states = Some(BTreeMap::new());
 
-    for name in NAMES.iter() {
+    for name in &NAMES {
         world.join(name, 1, *name == "n1");
     }
     world.start_ok("n1", 1);
@@ -166,7 +166,7 @@ fn state_survives_a_move_to_a_node_where_the_child_fails() {
 #[test]
 fn child_with_only_a_precondition_leaves_a_last_resort_that_fails() {
     let mut world = World::with(&[], config(&[]));
-    for name in NAMES.iter() {
+    for name in &NAMES {
         world.join(name, 1, *name == "n1");
     }
     world.start_ok("n1", 1);

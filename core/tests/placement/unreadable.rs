@@ -40,7 +40,7 @@ fn announced_early(migration: Migration) -> World {
     });
     world.start("n3", labelled.collect(), StartOptions::default()).unwrap();
     world.failing.insert(node("n2"));
-    for child in homed.iter() {
+    for child in &homed {
         cannot_read(&mut world, "n2", child);
     }
     world.request("n2", steer(Steer::Labels(labels())));
@@ -126,7 +126,7 @@ fn kept_state_returns_when_spec_is_unreadable() {
     assert_eq!(world.count("n1"), 0, "only their states are left");
 
     world.steps_left = Some(100_000);
-    for child in children.iter() {
+    for child in &children {
         cannot_read(&mut world, "n2", child);
     }
     world.run_for(5_000);

@@ -24,7 +24,7 @@ fn rumors_of_unadmitted_nodes_are_not_forwarded() {
         to.as_str() == "n6" && declared
     });
     world.join("n6", 1, false);
-    for name in ["n3", "n4", "n5"].iter() {
+    for name in &["n3", "n4", "n5"] {
         world.crash(name);
     }
     world.run_for(60_000);

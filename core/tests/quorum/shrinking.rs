@@ -100,7 +100,7 @@ fn forgotten_names_no_longer_count() {
 fn minority_cannot_forget_itself_into_a_quorum() {
     let mut world = founded("majority:5", &FIVE, false);
     world.partition(&FIVE[..2], &FIVE[2..]);
-    for name in FIVE[2..].iter() {
+    for name in &FIVE[2..] {
         forget(&mut world, "n1", name);
     }
     world.run_for(30_000);

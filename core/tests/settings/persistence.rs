@@ -23,7 +23,7 @@ fn with_disks() -> World {
 
 fn boot(world: &mut World, names: &[&str], boot: u64, config: &HubConfig) {
     world.config = config.clone();
-    for name in names.iter() {
+    for name in names {
         world.join(name, boot, false);
     }
     world.run_for(15_000);
@@ -31,7 +31,7 @@ fn boot(world: &mut World, names: &[&str], boot: u64, config: &HubConfig) {
 
 fn crash_all(world: &mut World) {
     let names: Vec<_> = world.hubs.keys().cloned().collect();
-    for name in names.iter() {
+    for name in &names {
         world.crash(name.as_str());
     }
 }

@@ -62,7 +62,7 @@ proptest! {
 fn old_encodings_stay_readable() {
     let all = upgrade::fixtures();
     assert!(all.len() >= 40, "the fixtures are whole: {}", all.len());
-    for (name, version, bytes) in all.iter() {
+    for (name, version, bytes) in &all {
         upgrade::check(name, *version, bytes);
     }
 }

@@ -60,7 +60,7 @@ fn supervisor_restarts_no_stopped_child_after_a_heal() {
         heal_slowly(&mut world);
 
         let before = world.starts;
-        for child in own.iter() {
+        for child in &own {
             world.exit("n1", child.as_str(), ExitReason::Killed);
         }
 

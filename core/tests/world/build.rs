@@ -36,7 +36,7 @@ pub(crate) fn balanced() -> HubConfig {
 /// The default configuration with `settings` applied.
 pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
     let mut config = HubConfig::new(hub_id());
-    for (field, value) in settings.iter() {
+    for (field, value) in settings {
         config.set(field, value).unwrap();
     }
     config.check().unwrap();

@@ -104,8 +104,8 @@ fn randomness(runtime: &impl Runtime) -> DutyResult {
         ensure(numbers.insert(runtime.random_u64()), "`random_u64` gave a number twice")?;
 
         for (at, byte) in bytes.into_iter().enumerate() {
-            ones[at] = ones[at] | byte;
-            zeros[at] = zeros[at] | !byte;
+            ones[at] |= byte;
+            zeros[at] |= !byte;
         }
     }
 

@@ -31,7 +31,7 @@ impl Watchdog {
         runtime.spawn(Box::pin(async move {
             period.await;
             let mailboxes = std::mem::take(&mut *watched.lock().unwrap_or_else(PoisonError::into_inner));
-            for mailbox in mailboxes.iter() {
+            for mailbox in &mailboxes {
                 mailbox.set_calls_slow();
             }
         }));

@@ -11,7 +11,7 @@ pub(super) struct IdHasher(u64);
 
 impl Hasher for IdHasher {
     fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes.iter() {
+        for byte in bytes {
             self.write_u64((*byte).into());
         }
     }

@@ -167,7 +167,7 @@ impl Inbox {
                 // A closed channel is not polled again. Only the store's channel closes, on a node without a store.
                 if matches!(received, Poll::Ready(1..)) {
                     any = true;
-                    self.channels_without_waker = self.channels_without_waker | source.bit();
+                    self.channels_without_waker |= source.bit();
                 }
             }
 

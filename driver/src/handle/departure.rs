@@ -61,12 +61,12 @@ pub(super) async fn depart(
         let is_forced = !matches!(request(deadline), Request::TryLeave { .. });
         let must_wait = is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await;
         if must_wait {
-            for hub in hubs.iter() {
+            for hub in &hubs {
                 hub.shared().update_readiness(|obstacles| obstacles.forced_leaves += 1);
             }
             poll_fn(poll_tasks).await;
 
-            for hub in hubs.iter() {
+            for hub in &hubs {
                 hub.shared().update_readiness(|obstacles| obstacles.forced_leaves -= 1);
             }
         } else {

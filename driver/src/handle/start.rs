@@ -252,7 +252,7 @@ impl IntoFuture for StartChildren {
 
             let result = outcome(self.ask().await?)?;
             if !silent {
-                for failure in result.errors.iter() {
+                for failure in &result.errors {
                     log_failure(&hub, failure, result.rollback);
                 }
             }

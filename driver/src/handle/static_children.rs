@@ -69,7 +69,7 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
                 };
             }
             Err(refusal) => {
-                for spec in children.iter() {
+                for spec in &children {
                     failed.add(&spec.id, &refusal);
                 }
             }
@@ -166,7 +166,7 @@ async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Res
             }
         }
         Reply::Start(Err(error)) => {
-            for spec in jobs.iter() {
+            for spec in &jobs {
                 failed.add(&spec.id, &error);
             }
         }

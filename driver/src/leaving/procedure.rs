@@ -109,7 +109,7 @@ pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
                         .map(|hub| hub.id().clone()),
                 );
 
-                for hub in node.hubs().iter() {
+                for hub in &node.hubs() {
                     Layer::of(hub).hurry_leave();
                 }
 
@@ -170,7 +170,7 @@ impl Leave<'_> {
             let wait = self.remaining().saturating_sub(self.reserved_time()).min(RETRY_INTERVAL);
             let is_early = self.clock.now().since(self.started_at) < JOIN_GRACE && last.iter().any(may_join);
             if (wait.is_zero() || !is_early) && !std::mem::replace(&mut is_logged, true) {
-                for last in last.iter() {
+                for last in &last {
                     log(last, self.options.timeout_name);
                 }
             }

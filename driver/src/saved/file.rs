@@ -142,7 +142,7 @@ mod tests {
 
     fn write(parts: &[SavedPart]) -> Vec<u8> {
         let mut writer = SavedWriter::begin(Vec::new(), "a cluster").unwrap();
-        for part in parts.iter() {
+        for part in parts {
             writer.part(part).unwrap();
         }
         writer.into_inner()

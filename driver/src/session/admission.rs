@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(early.len(), 4);
 
         let _late: Vec<_> = (3..9).filter_map(|from| admission.admit(at(1_000), &peer(from)).ok()).collect();
-        for (ticket, _) in early.iter() {
+        for (ticket, _) in &early {
             ticket.refund();
         }
         assert!(

@@ -426,7 +426,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     async fn report_lookup(&self, name: &Addr, found: &io::Result<Vec<Addr>>) {
         if let Ok(found) = found {
             let gone = self.survey().resolved(name, found);
-            for at in gone.iter() {
+            for at in &gone {
                 self.addresses.forget(at);
             }
         }

@@ -65,7 +65,7 @@ impl<C: Child> Context<C> {
         for (key, bookmark) in subscriptions {
             self.resume_subscription(key, bookmark);
         }
-        for key in closed.iter() {
+        for key in &closed {
             drop(self.close_inbox(key));
         }
 

@@ -70,8 +70,8 @@ impl State {
         {
             let (events, bytes) = chunk.size();
             self.first_index += 1;
-            self.events = self.events - events;
-            self.bytes = self.bytes - bytes;
+            self.events -= events;
+            self.bytes -= bytes;
         }
     }
 }
@@ -99,8 +99,8 @@ impl Ring {
         self.change(|state| {
             if std::mem::replace(&mut state.has_begun, true) {
                 let (events, bytes) = chunk.size();
-                state.events = state.events + events;
-                state.bytes = state.bytes + bytes;
+                state.events += events;
+                state.bytes += bytes;
                 state.chunks.push_back((Arc::new(chunk), state.readers));
                 state.trim();
             }

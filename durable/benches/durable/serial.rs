@@ -74,7 +74,7 @@ fn shares(holds: &Holds, calls: usize) -> BTreeMap<&'static str, Share> {
             share.holds = *count as f64 / calls as f64;
         }
         share.instances += 1;
-        share.sum = share.sum + micros;
+        share.sum += micros;
     }
 
     shares

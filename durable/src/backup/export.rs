@@ -136,7 +136,7 @@ impl Archive {
                     continue;
                 };
 
-                bytes = bytes + record.len();
+                bytes += record.len();
                 largest = record.len().max(largest);
                 page.records
                     .push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));

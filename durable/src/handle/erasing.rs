@@ -103,11 +103,11 @@ pub struct ErasurePage {
 impl ErasurePage {
     /// Adds a later page to this one.
     pub fn append(&mut self, later: Self) {
-        self.live = self.live + later.live;
-        self.deleted = self.deleted + later.deleted;
-        self.unsent = self.unsent + later.unsent;
-        self.parked = self.parked + later.parked;
-        self.pending = self.pending + later.pending;
+        self.live += later.live;
+        self.deleted += later.deleted;
+        self.unsent += later.unsent;
+        self.parked += later.parked;
+        self.pending += later.pending;
         self.next = later.next;
         self.inbox += later.inbox;
 

@@ -319,7 +319,7 @@ fn rows_keep_their_bytes() {
     }
     assert_eq!(text, std::fs::read_to_string(path).unwrap());
 
-    for entry in entries.iter() {
+    for entry in &entries {
         record.keys.move_in(&entry.key, &entry.value).unwrap();
     }
     assert_eq!(record, extended());
@@ -345,7 +345,7 @@ fn spilled() -> (Record, Vec<spill::Item>) {
         Item::Report(7, Sent { ask: None, ..sent }),
     ];
 
-    for item in items.iter() {
+    for item in &items {
         head.move_out(item);
     }
 

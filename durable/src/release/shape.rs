@@ -196,7 +196,7 @@ impl Walk<'_> {
 
 fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> LiteMap<String, Vec<&'static str>> {
     let mut groups = LiteMap::<_, Vec<_>>::new();
-    for name in names.iter() {
+    for name in names {
         groups.entry(own_name(name)).or_default().push(*name);
     }
     groups

@@ -47,7 +47,7 @@ fn walk<'a>(tree: &'a Tree, path: &[Branch<'a>], visit: &mut dyn FnMut(&[Branch<
             }
         }
         Tree::Map(entries) => {
-            for (key, value) in entries.iter() {
+            for (key, value) in entries {
                 enter(Branch::Key(key), value);
             }
         }

@@ -76,7 +76,7 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
 
 fn byte_counts(bytes: &[u8]) -> [u32; 256] {
     let mut counts = [0; 256];
-    for byte in bytes.iter() {
+    for byte in bytes {
         counts[usize::from(*byte)] += 1;
     }
     counts

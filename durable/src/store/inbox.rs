@@ -209,8 +209,8 @@ impl InboxTable {
             let sum = kinds
                 .entry(&it.kind)
                 .or_insert(InboxBacklog { kind: it.kind.clone(), ..Default::default() });
-            sum.waiting = sum.waiting + u64::from(!it.parked);
-            sum.parked = sum.parked + u64::from(it.parked);
+            sum.waiting += u64::from(!it.parked);
+            sum.parked += u64::from(it.parked);
             sum.oldest_ms = sum.oldest_ms.into_iter().chain((!it.parked).then_some(it.sent_ms)).min();
         }
 

@@ -112,7 +112,7 @@ impl Probing {
             for kind in indexed {
                 control.indexes.add(kind.name(), kind.declared_index());
             }
-            for kind in node.state.kinds.iter() {
+            for kind in &node.state.kinds {
                 control.veto_reindex(kind.name(), kind.declared_index().version);
             }
         };

@@ -277,7 +277,7 @@ impl DurableLayer {
                 }
             }
 
-            for effect in next {
+            if let Some(effect) = next {
                 node.spawn(effect);
             }
         });

@@ -77,6 +77,6 @@ fn serve(mut client: &TcpStream, server: &str, state: &Mutex<State>) -> io::Resu
     }
 
     state.requests += 1;
-    state.answered_bytes = state.answered_bytes + answer.len();
+    state.answered_bytes += answer.len();
     client.write_all(&answer)
 }

@@ -114,7 +114,7 @@ impl Mover<DurableError> for Operator {
             loop {
                 held.check::<DurableError>()?;
                 pulled.add(kind, page.digest, &page.unreadable);
-                for (id, _) in page.records.iter() {
+                for (id, _) in &page.records {
                     tally.sent(kind, id.as_str());
                 }
 

@@ -301,7 +301,7 @@ impl Connection {
         let result = {
             let mut state = lock(&world.store.state);
             let arrived: Vec<_> = state.late.extract_if(.., |(at, ..)| *at <= world.now()).collect();
-            for (_, writer, write) in arrived.iter() {
+            for (_, writer, write) in &arrived {
                 _ = state.land(world, *writer, write, true);
             }
             carry_out(&mut state)

@@ -125,7 +125,7 @@ impl HubHistory {
         for (id, child) in &mut self.children {
             let mut part = Part::new(hubs.iter().map(|hub| hub.member().node.clone())).knows_all(true);
             let start = specs.get(id).map(|spec| child.start_number(spec));
-            for hub in hubs.iter() {
+            for hub in hubs {
                 part.lists(&hub.member().node, id, start, &[]);
             }
             child.checker.keep_only(&checks);
@@ -279,7 +279,7 @@ impl HubHistory {
 
     pub(super) fn observe_effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
         self.detect_false_suspicions(machine, node);
-        for effect in effects.iter() {
+        for effect in effects {
             self.state_losses.observe_effect(world, machine, node, &self.id, effect);
             self.observe_effect(world, machine, node, effect);
             self.follow_owner(world, machine, node, effect);

@@ -63,7 +63,7 @@ impl History {
     pub(crate) fn watch_hub(&mut self, id: &HubId) {
         self.hubs.entry(id.clone()).or_insert_with(|| {
             let mut hub = HubHistory::new(id.clone(), self.cluster_size, self.judges_children);
-            for act in self.lasting_faults.iter() {
+            for act in &self.lasting_faults {
                 hub.contract.record_fault(*act, Default::default());
             }
             hub

@@ -93,7 +93,7 @@ impl History {
                 host,
                 effect: Effect::Hook { event: HookEvent::PostChildrenStart { children }, .. },
             } => {
-                for child in children.iter() {
+                for child in children {
                     self.on_start_ended(host, &child.id, truth);
                 }
             }
@@ -129,13 +129,13 @@ impl History {
     fn on_request(&mut self, host: HostId, node: &NodeId, id: RequestId, request: &Request) {
         let open = match request {
             Request::Start { children, .. } => {
-                for spec in children.iter() {
+                for spec in children {
                     self.record(host, &spec.id, Event::Start { start: version(spec) });
                 }
                 OpenRequest::Start(children.iter().map(|spec| (spec.id.clone(), version(spec))).collect())
             }
             Request::Stop { ids, .. } => {
-                for child in ids.iter() {
+                for child in ids {
                     self.record(host, child, Event::Stop { node, request: id.0 });
                 }
                 OpenRequest::Stop(ids.clone())

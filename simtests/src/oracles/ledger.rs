@@ -203,7 +203,7 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
         }
         Seen::Effect { host, effect: Effect::Reply { id, reply } } => reply_seen(truth, host, *id, reply),
         Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
-            for entry in entries(message).iter() {
+            for entry in entries(message) {
                 note_get_or_start(truth, host, &entry.spec);
             }
         }
@@ -279,7 +279,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
         }
         Input::Request { id, request: Request::Stop { ids, .. } } => {
             let ledger = &mut truth.ledger;
-            for id in ids.iter() {
+            for id in ids {
                 ledger.observe_all(host, id);
             }
             if joins {
@@ -298,7 +298,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             }
         }
         Input::Message { message: Packet(message), .. } => {
-            for entry in entries(message).iter() {
+            for entry in entries(message) {
                 truth.ledger.learn(host, &entry.spec.id, version(&entry.spec));
             }
         }

@@ -132,7 +132,7 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, facts: RunFa
             wanted[kind].or(random.weighted(allowed)).unwrap_or_default()
         });
 
-        for name in names.iter() {
+        for name in &names {
             apply(name, &mut drawn, &mut random, facts);
         }
         drawn.concurrent_moves = [1, 2, 8, 256, 256][random.below(5)];

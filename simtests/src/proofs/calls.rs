@@ -85,7 +85,7 @@ impl Caller {
                 self.answered_call = self.returned(from, *number).filter(|_| is_final).map(|id| (id, from.clone()));
             }
             Event::Received(from, HubMessage::CallReport(report)) => {
-                for number in report.missed.iter() {
+                for number in &report.missed {
                     _ = self.returned(from, *number);
                 }
             }

@@ -47,7 +47,7 @@ impl Checks {
             Event::Sent(_, body) => {
                 let Some(batch) = at.record.own_batch(at.node.id, body) else { return };
                 self.sent(at, &batch.starts);
-                for pin in batch.assigns.iter() {
+                for pin in &batch.assigns {
                     _ = at.node_entry(&mut self.nodes).raise(&batch.origins, pin);
                 }
             }

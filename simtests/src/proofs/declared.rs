@@ -26,7 +26,7 @@ fn raise(highest: &mut VersionVector, origin: &Member, counter: u64) {
 }
 
 fn join(highest: &mut VersionVector, seen: &[WireSeen]) {
-    for it in seen.iter() {
+    for it in seen {
         raise(highest, &it.origin, it.beyond.last().map_or(it.upto, |last| it.upto.max(*last)));
     }
 }

@@ -69,12 +69,12 @@ impl Checks {
             Event::Sent(to, HubMessage::BatchAck { epoch, .. }) => {
                 let Some(gap) = own.gaps.get_mut(to).filter(|gap| gap.stream_epoch == *epoch) else { return };
                 gap.is_acknowledged = true;
-                for (step, text) in gap.pending_violation.take() {
+                if let Some((step, text)) = gap.pending_violation.take() {
                     at.check(step, false, || text);
                 }
             }
             Event::Sent(to, HubMessage::Pull { round, .. }) => {
-                for gap in own.gaps.get_mut(to) {
+                if let Some(gap) = own.gaps.get_mut(to) {
                     _ = gap.comparisons.entry(*round).or_insert(tick);
                 }
             }
@@ -95,7 +95,7 @@ impl Checks {
                 }
             }
             _ => {
-                for spec in at.starting_child(event) {
+                if let Some(spec) = at.starting_child(event) {
                     own.check_start(at, spec, &self.registries);
                 }
             }

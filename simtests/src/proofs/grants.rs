@@ -75,7 +75,7 @@ impl Checks {
                 }
             }
             Event::Sent(_, body) => {
-                for it in at.record.own_batch(at.node.id, body) {
+                if let Some(it) = at.record.own_batch(at.node.id, body) {
                     self.sent(at, it);
                 }
             }

@@ -96,7 +96,7 @@ impl Checks {
                 copy.deadline = at.truth.now + at.node.true_duration(micros(*deadline)).saturating_sub(3);
             }
             Event::Effect(Effect::TakeState { id, sequence, .. }) => {
-                for copy in copies.get(sequence) {
+                if let Some(copy) = copies.get(sequence) {
                     copy.check_not_adopting(at, id);
                 }
             }

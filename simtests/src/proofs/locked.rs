@@ -101,7 +101,7 @@ impl Checks {
                         pid.sequence,
                     )) =>
             {
-                for view in own.confirmed.last_mut() {
+                if let Some(view) = own.confirmed.last_mut() {
                     view.started.push(pid.sequence);
                 }
             }
@@ -125,7 +125,7 @@ impl Checks {
                 own.snapshots.insert(stable_hash(state), *sequence);
             }
             Event::Effect(Effect::GiveState { state, .. }) => {
-                for source in own.snapshots.get(&stable_hash(state)) {
+                if let Some(source) = own.snapshots.get(&stable_hash(state)) {
                     own.check_kept_state_use(at, *source);
                 }
             }

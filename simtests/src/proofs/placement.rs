@@ -112,7 +112,7 @@ impl NodeState {
 
     /// CLAIMS: behind a stream's listing, a mark follows the rows of all instances that began before its view.
     fn sent(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage, batch: &Batch) {
-        for row in batch.rows.iter() {
+        for row in &batch.rows {
             self.unclaimed.insert(row.sequence, u64::MAX);
         }
 

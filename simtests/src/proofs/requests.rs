@@ -97,11 +97,11 @@ impl Checks {
             let mut note =
                 |id: Option<&ChildId>| _ = received.entry((at.node.id, id.cloned())).or_insert(at.record.tick);
             if *is_stop {
-                for stop in batch.stops.iter() {
+                for stop in &batch.stops {
                     note(Some(&stop.id));
                 }
             } else if batch.snapshot == Snapshot::Not {
-                for start in batch.starts.iter() {
+                for start in &batch.starts {
                     note(Some(&start.spec.id));
                 }
             } else {
@@ -120,7 +120,7 @@ impl Sender {
     fn sent(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
         match *body {
             HubMessage::Batch { epoch, number, .. } => {
-                for peer in self.peer(at, to) {
+                if let Some(peer) = self.peer(at, to) {
                     peer.sent = peer.sent.max((epoch, number + 1));
                 }
             }

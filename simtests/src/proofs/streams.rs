@@ -66,7 +66,7 @@ impl Checks {
                 }
             }
             Event::Received(_, HubMessage::Rumor { origin, batch, .. }) => {
-                for inbound in self.inbound(at, origin) {
+                if let Some(inbound) = self.inbound(at, origin) {
                     inbound.rumors.insert(batch.log);
                 }
             }
@@ -100,7 +100,7 @@ impl Checks {
             }
             // The node has dropped the member itself, and with the member its stream.
             Event::Sent(to, HubMessage::Hello(hello)) if hello.told == (0, 0) => {
-                for out in streams.get_mut(to) {
+                if let Some(out) = streams.get_mut(to) {
                     out.answered_stream_epoch = out.stream_epoch;
                 }
             }

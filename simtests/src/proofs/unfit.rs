@@ -41,7 +41,7 @@ impl Checks {
             }
             Event::Sent(to, HubMessage::Batch { epoch, number, batch }) => {
                 for report in &batch.unreadable {
-                    for (_, sent) in reports.get_mut(&report.id) {
+                    if let Some((_, sent)) = reports.get_mut(&report.id) {
                         sent.insert(to.clone(), *epoch);
                     }
                 }

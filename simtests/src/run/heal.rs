@@ -65,7 +65,7 @@ impl Run {
         }
 
         self.advance_until(MAX_ONGOING_FAULT, |run| !survivors.iter().any(|host| run.world.is_leaving(*host)))?;
-        for host in survivors.iter() {
+        for host in &survivors {
             self.world.boot(*host, false);
         }
 

@@ -219,7 +219,7 @@ impl Run {
     fn shut_down(&mut self, survivors: &[HostId], random: &mut Random) -> bool {
         self.world.count("trial_shutdown");
         let cordoned: Vec<_> = survivors.iter().copied().filter(|_| random.chance(250_000)).collect();
-        for host in cordoned.iter() {
+        for host in &cordoned {
             self.world.steer(*host, Steer::Cordon);
         }
 

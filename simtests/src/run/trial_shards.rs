@@ -97,7 +97,7 @@ impl Run {
     fn offer_shards(&mut self, survivors: &[HostId], hosts: &[HostId], labels: &Labels) {
         if !self.is_over() {
             self.world.notify_oracles(&Seen::Healed { survivors });
-            for host in hosts.iter() {
+            for host in hosts {
                 self.world.steer(*host, Steer::Labels(labels.clone()));
             }
             self.agree(survivors);

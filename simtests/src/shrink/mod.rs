@@ -303,7 +303,7 @@ impl Shrinker {
             named.len(),
             |piece| Some(named[piece]) == host,
             |run, out| {
-                for piece in out.iter() {
+                for piece in out {
                     pieces::without_host(run, named[*piece]);
                 }
             },

@@ -210,7 +210,7 @@ impl Shrinker {
             for shorter in [0, 1_000, wait / 10 / 1_000 * 1_000, wait / 2 / 1_000 * 1_000] {
                 let sooner = |run: &mut Decisions| {
                     let by = wait - shorter;
-                    for decision in run.decisions[at..].iter_mut() {
+                    for decision in &mut run.decisions[at..] {
                         decision.at -= by;
                     }
                     end_sooner(run, by);

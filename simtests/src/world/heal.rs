@@ -73,7 +73,7 @@ impl World {
         if !self.has_lasting_steering {
             self.undo_steering(survivors);
         }
-        for host in survivors.iter() {
+        for host in survivors {
             self.start_second_hub_children(*host);
         }
         self.notify_oracles(&Seen::Healed { survivors });

@@ -96,7 +96,7 @@ impl World {
             Outcome::Handled { operation, reply } => {
                 self.notify_oracles(&Seen::Applied { host, sequence, operation });
                 self.check_room(host, sequence);
-                for event in reply {
+                if let Some(event) = reply {
                     self.send_child_event(host, sequence, event);
                 }
                 self.begin_next_message(host, sequence);

@@ -106,7 +106,7 @@ impl World {
                 self.note_read(id, frame.len());
             }
             SocketEvent::Refused => {
-                for link in link {
+                if let Some(link) = link {
                     driver.links.refused(link);
                 }
             }

@@ -327,7 +327,7 @@ impl World {
             _ if leaves => self.note_act(&Act::Leave { host, deadline: u64::MAX, hub_only: false }),
             Request::ResetClusterSize { size, .. } => self.note_act(&Act::ResetSize { host, size: *size }),
             Request::Steer { act: Steer::Forget { node }, .. } => {
-                for gone in self.host_named(node) {
+                if let Some(gone) = self.host_named(node) {
                     self.note_act(&Act::Forget { host, gone });
                 }
             }

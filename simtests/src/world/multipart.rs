@@ -28,7 +28,7 @@ impl World {
         let mut receivers: Vec<&Member> = Vec::new();
         let mut sends_part = false;
         let mut asks = false;
-        for effect in effects.iter() {
+        for effect in effects {
             let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect else { continue };
             match body {
                 HubMessage::Batch { batch, .. } => {

@@ -20,7 +20,7 @@ impl World {
     pub(crate) fn begin_quiet_phase(&mut self) {
         self.count("quiet_phase");
         self.dice.is_quiet = true;
-        for host in self.hosts.iter_mut() {
+        for host in &mut self.hosts {
             host.service_time = 0;
         }
         self.net.end_slowdowns();

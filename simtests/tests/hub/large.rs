@@ -25,7 +25,7 @@ fn per_mille(now: u64, before: u64, children: usize) -> u64 {
 #[ignore = "long"]
 fn f1_f2_f3_large_registries_converge_cheaply() {
     let mut c = Cluster::unbooted(4, |_| {});
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
     c.settle();
@@ -96,7 +96,7 @@ fn f7_start_work_grows_linearly() {
 #[ignore = "long"]
 fn a_step_never_goes_through_all_children() {
     let mut c = Cluster::unbooted(4, |hub| hub.slice = Some(16));
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
     c.settle();
@@ -126,7 +126,7 @@ fn a_step_never_goes_through_all_children() {
 #[ignore = "long"]
 fn large_requests_run_in_bounded_steps() {
     let mut c = Cluster::unbooted(5, |hub| hub.slice = Some(8));
-    for node in ["n1", "n2", "n3", "n5"].iter() {
+    for node in &["n1", "n2", "n3", "n5"] {
         c.boot(node);
     }
     c.settle();

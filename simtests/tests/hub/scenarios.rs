@@ -90,7 +90,7 @@ fn failed_children_are_restarted() {
     c.settle();
 
     let before = c.placed();
-    for child in children.iter() {
+    for child in &children {
         c.fail_child(child);
     }
     c.run_for_secs(1);
@@ -473,7 +473,7 @@ fn repeated_call_is_handled_once_after_reconnect() {
 #[ignore = "long"]
 fn join_moves_only_the_joiners_share() {
     let mut c = Cluster::unbooted(4, |_| {});
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
 

@@ -254,7 +254,7 @@ fn partly_forgotten_node_rejoins() {
         c.start("n2", &["a", "b", "c", "d", "e", "f"]);
 
         let rest: Vec<String> = c.up().into_iter().skip(1).collect();
-        for node in rest.iter() {
+        for node in &rest {
             c.cut("n1", node);
         }
 
@@ -293,7 +293,7 @@ fn assert_runs_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
 #[test]
 fn newcomer_ignores_a_forgotten_node() {
     let mut c = Cluster::unbooted(4, |_| {});
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
 

@@ -35,7 +35,7 @@ fn assert_no_drops(c: &Cluster, ill: &[&str]) {
 fn overloaded_nodes_get_no_healthy_node_dropped() {
     let mut c = cluster(NODES);
     let ill = ["n2", "n3"];
-    for node in ill.iter() {
+    for node in &ill {
         c.slow(node, Duration::from_millis(100));
     }
     c.run_for_secs(20);
@@ -75,13 +75,13 @@ fn storm_ends_with_the_overload() {
     let mut c = cluster(NODES);
     let calm = c.frames_at_rest();
 
-    for node in c.up().iter() {
+    for node in &c.up() {
         c.slow(node, Duration::from_millis(100));
     }
     c.crash("n2");
     c.run_for_secs(40);
 
-    for node in c.up().iter() {
+    for node in &c.up() {
         c.slow(node, Duration::ZERO);
     }
     c.settle();

@@ -13,7 +13,7 @@ fn saved() -> Cluster {
     assert_eq!(c.stop("n2", &["f"]).status, Status::Ok);
 
     c.settle();
-    for node in NODES.iter() {
+    for node in &NODES {
         c.save(node);
     }
 
@@ -21,10 +21,10 @@ fn saved() -> Cluster {
 }
 
 fn all_come_back(c: &mut Cluster) {
-    for node in NODES.iter() {
+    for node in &NODES {
         c.crash(node);
     }
-    for node in NODES.iter() {
+    for node in &NODES {
         c.boot(node);
     }
     c.settle();
@@ -115,7 +115,7 @@ fn disk_of_compacted_incarnation_is_harmless() {
 #[test]
 fn a_lone_node_waits_for_the_others() {
     let mut c = saved();
-    for node in NODES.iter() {
+    for node in &NODES {
         c.crash(node);
     }
 

@@ -70,10 +70,10 @@ fn slow_members_drop_no_survivor_of_several_crashes() {
     let nodes = c.up();
     let (survivors, victims) = nodes.split_at(NODES - 4);
 
-    for node in nodes.iter() {
+    for node in &nodes {
         c.slow(node, Duration::from_millis(16));
     }
-    for node in victims.iter() {
+    for node in victims {
         c.crash(node);
     }
 

@@ -192,7 +192,7 @@ impl Hash for State {
         for (ends, letters) in &self.wires {
             ends.hash(hasher);
             letters.len().hash(hasher);
-            for letter in letters.iter() {
+            for letter in letters {
                 letter.fingerprint.hash(hasher);
             }
         }

@@ -190,8 +190,8 @@ proptest! {
                 }
                 Act::Part(side) => {
                     let (one, other): (Vec<_>, Vec<_>) = (0..NODES).partition(|at| side & (1 << at) != 0);
-                    for one in one.iter() {
-                        for other in other.iter() {
+                    for one in &one {
+                        for other in &other {
                             c.cut(&node(*one), &node(*other));
                         }
                     }

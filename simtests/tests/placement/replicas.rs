@@ -202,7 +202,7 @@ fn hosting_node_reports_role_changes() {
 #[test]
 fn the_active_copy_stays_where_it_is() {
     let mut c = Cluster::unbooted(4, copies(Factor::Copies(2), Model::ActivePassive));
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
     c.settle();
@@ -261,7 +261,7 @@ fn a_failed_copy_comes_back() {
     c.start("n1", &children);
     c.settle();
 
-    for child in children.iter() {
+    for child in &children {
         c.fail_child(child);
     }
     c.run_for_secs(1);
@@ -308,12 +308,12 @@ fn failed_copies_are_reported_separately() {
     c.settle();
     assert_eq!(nodes_of(&c)["c"].len(), 3, "it was tried again");
 
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.starts_fail_on(node, true);
     }
     let started = c.start("n1", &["d"]);
     assert_eq!((started.started.len(), started.errors.len()), (0, 3), "{started:?}");
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.starts_fail_on(node, false);
     }
     c.settle();

@@ -30,7 +30,7 @@ fn rest(c: &mut Cluster, node: &str) -> usize {
 #[test]
 fn shards_stay_even_as_nodes_come_and_go() {
     let mut c = Cluster::new(8);
-    for node in c.up().iter() {
+    for node in &c.up() {
         host_shards(&mut c, node);
     }
     c.settle();

@@ -23,7 +23,7 @@ fn names(count: usize) -> Vec<String> {
 #[test]
 fn rejected_node_does_not_delay_stops() {
     let mut c = Cluster::unbooted(4, fixed(2));
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
 
@@ -57,7 +57,7 @@ fn newcomers_form_no_second_quorum() {
         }
 
         c.heal();
-        for node in ["n1", "n2", "n3"].iter() {
+        for node in &["n1", "n2", "n3"] {
             c.boot(node);
         }
 
@@ -66,7 +66,7 @@ fn newcomers_form_no_second_quorum() {
         c.partition(&[&["n1", "n2"], &["n3", "n4", "n5"]]);
         c.run_for_secs(wait);
 
-        for node in ["n4", "n5"].iter() {
+        for node in &["n4", "n5"] {
             c.boot(node);
         }
         c.run_for_secs(60);
@@ -166,7 +166,7 @@ fn last_place_admits_only_one_newcomer() {
     for (millis, alone) in spans.into_iter().flat_map(|millis| [(millis, false), (millis, true)]) {
         let mut c = Cluster::unbooted(6, fixed(3));
         use_up_first_start(&mut c, &["n5", "n6"]);
-        for node in ["n1", "n2", "n3", "n4"].iter() {
+        for node in &["n1", "n2", "n3", "n4"] {
             c.boot(node);
         }
         c.settle();
@@ -176,12 +176,12 @@ fn last_place_admits_only_one_newcomer() {
             c.partition(&[&["n1", "n2", "n5"], &["n3", "n4", "n6"]]);
         } else {
             let cuts = [("n1", "n5"), ("n2", "n5"), ("n3", "n6"), ("n4", "n6"), ("n5", "n6")];
-            for (one, other) in cuts.iter() {
+            for (one, other) in &cuts {
                 c.cut(one, other);
             }
         }
 
-        for node in ["n5", "n6"].iter() {
+        for node in &["n5", "n6"] {
             c.boot(node);
         }
         c.run_for(Duration::from_millis(millis));
@@ -205,16 +205,16 @@ fn members_agree_on_the_last_newcomer() {
         let mut c = Cluster::unbooted(6, |hub| {
             hub.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
         });
-        for node in ["n1", "n2", "n3", "n4"].iter() {
+        for node in &["n1", "n2", "n3", "n4"] {
             c.boot(node);
         }
         c.settle();
 
         let cuts = [("n1", "n5"), ("n2", "n5"), ("n3", "n6"), ("n4", "n6"), ("n5", "n6")];
-        for (one, other) in cuts.iter() {
+        for (one, other) in &cuts {
             c.cut(one, other);
         }
-        for node in ["n5", "n6"].iter() {
+        for node in &["n5", "n6"] {
             c.boot(node);
         }
 
@@ -237,7 +237,7 @@ fn surplus_node_displaces_no_member() {
         hub.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
     });
     let all = ["n2", "n3", "n4", "n5", "n6"];
-    for node in all.iter() {
+    for node in &all {
         c.boot(node);
     }
 
@@ -262,7 +262,7 @@ fn early_leaver_does_not_enlarge_quorum() {
     });
     use_up_first_start(&mut c, &["n4", "n5", "n6"]);
 
-    for node in ["n1", "n2", "n3"].iter() {
+    for node in &["n1", "n2", "n3"] {
         c.boot(node);
     }
     c.settle();
@@ -285,12 +285,12 @@ fn early_leaver_does_not_enlarge_quorum() {
 fn a_newcomer_that_leaves_returns_its_promised_place() {
     let mut c = Cluster::unbooted(6, fixed(3));
     use_up_first_start(&mut c, &["n5", "n6"]);
-    for node in ["n1", "n2", "n3", "n4"].iter() {
+    for node in &["n1", "n2", "n3", "n4"] {
         c.boot(node);
     }
 
     c.settle();
-    for node in ["n3", "n4"].iter() {
+    for node in &["n3", "n4"] {
         c.crash(node);
     }
 
@@ -298,7 +298,7 @@ fn a_newcomer_that_leaves_returns_its_promised_place() {
     c.run_for_secs(20);
     c.leave("n6");
 
-    for node in ["n3", "n4", "n5"].iter() {
+    for node in &["n3", "n4", "n5"] {
         c.boot(node);
     }
     c.run_for_secs(60);
@@ -315,21 +315,21 @@ fn restarts_preserve_members_and_quorum_size() {
         hub.recovery_grace = Duration::from_secs(30);
     });
     let all = ["n1", "n2", "n3", "n4"];
-    for node in all[..3].iter() {
+    for node in &all[..3] {
         c.boot(node);
     }
     c.settle();
     c.start("n1", &names(12));
     c.boot("n4");
     c.run_for_secs(30);
-    for node in all.iter() {
+    for node in &all {
         c.save(node);
     }
-    for node in all.iter() {
+    for node in &all {
         c.crash(node);
     }
     c.run_for_secs(1);
-    for node in all.iter() {
+    for node in &all {
         c.boot(node);
     }
     c.run_for_secs(90);
@@ -342,7 +342,7 @@ fn restarts_preserve_members_and_quorum_size() {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: false };
     });
     let all = ["n1", "n2", "n3", "n4", "n5"];
-    for node in all.iter() {
+    for node in &all {
         c.boot(node);
     }
     c.settle();

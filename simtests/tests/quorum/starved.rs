@@ -41,7 +41,7 @@ fn take_over(mut c: Cluster, service: Duration) {
     let before = c.placed();
     let locks = events(&c, HookKind::QuorumLost);
 
-    for node in ALL.iter() {
+    for node in &ALL {
         c.slow(node, service);
     }
     c.crash("n3");
@@ -76,7 +76,7 @@ fn slow_takeover_of_many_children_ends_no_healthy_child() {
 fn lock_keeps_snapshots_that_wait_in_the_backlog() {
     let mut c = three(900, Some(512));
     let children: Vec<String> = c.placed().into_keys().collect();
-    for child in children.iter() {
+    for child in &children {
         assert_eq!(c.call("n1", child), Ok(1));
     }
 
@@ -88,7 +88,7 @@ fn lock_keeps_snapshots_that_wait_in_the_backlog() {
     c.settle();
     assert_eq!(events(&c, HookKind::MigrationFailed), 0);
 
-    for child in children.iter() {
+    for child in &children {
         assert_eq!(c.call("n1", child), Ok(2), "{child}");
     }
 }

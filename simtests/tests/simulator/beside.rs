@@ -89,7 +89,7 @@ fn passing_run_omits_minimal_causes() {
 #[test]
 fn passing_run_has_no_counterpart() {
     let mut decisions = two_sides_serve(&["c0"], 1);
-    for clock in decisions.setup.clocks.iter_mut() {
+    for clock in &mut decisions.setup.clocks {
         clock.ppm = 0;
     }
     assert_eq!(beside(&decisions, &history(&decisions), 1_000).unwrap(), None);

@@ -22,7 +22,7 @@ fn no_seed_fails() {
     let summary = sweep(range(), &Options::default(), jobs, |_| {});
     for report in &summary.failed {
         println!("{}\n  {}", report.repeat, report.about);
-        for violation in report.violations.iter() {
+        for violation in &report.violations {
             println!("  {violation}");
         }
     }

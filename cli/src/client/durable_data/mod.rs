@@ -88,7 +88,7 @@ fn print_pages(hub: &HubClient, route: &str, mut after: Option<String>, limit: u
         for entry in page.lines.iter().take(limit - count) {
             line(entry.get());
             count += 1;
-            failed = failed + usize::from(error_in(entry).is_some());
+            failed += usize::from(error_in(entry).is_some());
         }
 
         after = page.next;

@@ -60,7 +60,7 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
     loop {
         let body = RetireBody { erase, after };
         let row: RetiredRow = hub.post(&format!("/retire/{}", encode_segment(kind)), &body, BATCH_TIME)?;
-        shards = shards + row.shards;
+        shards += row.shards;
         after = row.next;
 
         if row.finished {

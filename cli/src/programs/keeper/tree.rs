@@ -49,7 +49,7 @@ pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Si
     // Signal zombies too, because a live process whose main thread has ended also appears as a zombie.
     for pid in found.iter().filter_map(|process| Pid::from_raw(process.pid)) {
         // Ignore errors: the process may have ended since it was listed.
-        for signal in signals.iter() {
+        for signal in signals {
             _ = kill_process(pid, *signal);
         }
     }

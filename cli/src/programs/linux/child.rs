@@ -258,7 +258,7 @@ async fn supervise(
             tracing::warn!(%hub, %id, "{text}");
         }
 
-        for calls in launch.calls.iter() {
+        for calls in &launch.calls {
             calls.fail_all(&text);
         }
 

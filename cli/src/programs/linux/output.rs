@@ -110,7 +110,7 @@ impl LogBudget {
         let fits = self.lines < MAX_WINDOW_LINES && self.bytes < MAX_WINDOW_BYTES;
         if fits {
             self.lines += 1;
-            self.bytes = self.bytes + bytes;
+            self.bytes += bytes;
         } else {
             self.dropped += 1;
         }

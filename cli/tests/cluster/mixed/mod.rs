@@ -121,7 +121,7 @@ fn join(nodes: &[&Node], labels: &[&str], weight: u32) -> Embedded {
     assert_eq!(g1.ask(Request::open_hub(config)), Reply::Opened(Ok(())));
 
     let names = Vec::from_iter(nodes.iter().map(|node| node.name.as_str()).chain(["g1"]));
-    for node in nodes.iter() {
+    for node in nodes {
         sees(node, &names);
     }
 

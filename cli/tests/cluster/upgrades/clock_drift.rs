@@ -30,7 +30,7 @@ fn start_all(release: Release, dir: &Path) -> [Node; 3] {
     let n1 = start(release, dir, "n1", "");
     let [n2, n3] = ["n2", "n3"].map(|name| start(release, dir, name, &n1.listen));
     let nodes = [n1, n2, n3];
-    for node in nodes.iter() {
+    for node in &nodes {
         drop(node.ready());
     }
     meet(&nodes.each_ref());
@@ -80,7 +80,7 @@ fn a_cold_start_keeps_children_and_ordered_settings() {
     start_counters(&old[0], "c", COUNT);
     assert_prints(&old[0], &["settings", "--set", "synchronization=gossip", "--timeout", "60s"], "gossip");
 
-    for node in old.iter() {
+    for node in &old {
         node.signal(rustix::process::Signal::TERM);
     }
     drop(old.map(Node::ended));

@@ -139,7 +139,7 @@ fn any_number_of_stopped_children_stay_stopped() {
     let after = all(&mut hub, Request::Stop { hub: id, ids: names, options });
     let mut later = self::hub("demo", 30);
     for (parts, left) in [(before, 5_000), (after, 0)] {
-        for part in parts.iter() {
+        for part in &parts {
             restore(&mut later, part).unwrap();
         }
         assert_eq!(later.registry().len(), left);
@@ -191,7 +191,7 @@ fn saving_tolerates_changes_between_parts() {
         ask(hub, Request::Start { hub: id.clone(), children: Vec::from([spec]), options });
     };
     let before = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    for name in before.iter() {
+    for name in &before {
         start(&mut hub, name);
     }
     let mut saving = hub.begin_saving();
@@ -208,7 +208,7 @@ fn saving_tolerates_changes_between_parts() {
     assert!(parts.windows(2).all(|pair| pair[1].follows(&pair[0])) && parts.last().unwrap().is_last());
 
     let mut later = self::hub("demo", 30);
-    for part in parts.iter() {
+    for part in &parts {
         restore(&mut later, part).unwrap();
     }
     let restored: Vec<_> = later.registry().iter().map(|(id, _)| id.clone()).collect();

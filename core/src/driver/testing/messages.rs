@@ -164,8 +164,8 @@ impl Draw<'_> {
             16 => {
                 let origin = self.member();
                 let view = self.number();
-                let told = self.raw(2).into();
-                HubMessage::Rumor { origin, view, told, batch: self.batch().into() }
+                let bitmap = self.raw(2).into();
+                HubMessage::Rumor { origin, view, told: bitmap, batch: self.batch().into() }
             }
             17 => HubMessage::LeaseAsk { round: self.number(), ballot: self.number(), known: self.known() },
             18 => {

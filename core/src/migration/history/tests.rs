@@ -44,7 +44,7 @@ impl Cluster {
     fn confirm(&mut self, view: &[usize]) {
         self.ballot += 1;
         let members = self.members(view);
-        for at in view.iter() {
+        for at in view {
             self.nodes[*at]
                 .1
                 .record_confirmed_view(self.ballot, members.clone(), view.len() < 5);

@@ -165,7 +165,7 @@ fn cluster_size_covers_all_known_names() {
     let mut stays = quorum(largest(1, false));
     for quorum in [&mut grows, &mut stays] {
         assert_eq!(quorum.votes_needed(), Some(1));
-        for member in ["a", "b", "c", "d"].iter() {
+        for member in &["a", "b", "c", "d"] {
             quorum.admit(&name(member));
         }
         assert_eq!(quorum.votes_needed(), Some(3), "the names outnumber the configured size");
@@ -199,7 +199,7 @@ fn admission_keeps_quorums_overlapping() {
 #[test]
 fn node_is_surplus_when_places_are_full() {
     let mut quorum = quorum(fixed(2, true));
-    for member in ["a", "b"].iter() {
+    for member in &["a", "b"] {
         quorum.admit(&name(member));
     }
     assert!(!quorum.is_surplus(&name("me")));

@@ -105,7 +105,7 @@ impl Node {
             let mark = topology.view.epoch();
             let known = quorum.known();
             let answer = LeaseAnswer { round, granted: true, marked_epoch: mark, standing: Standing::Counted, known };
-            for voter in voters.iter() {
+            for voter in voters {
                 assert!(quorum.record_answer(step, &member(voter), answer));
             }
 

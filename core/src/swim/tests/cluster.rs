@@ -188,7 +188,7 @@ impl Cluster {
     }
 
     pub(super) fn forget_history(&mut self) {
-        for machine in self.machines.iter_mut() {
+        for machine in &mut self.machines {
             machine.history.clear();
         }
     }

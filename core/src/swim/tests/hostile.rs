@@ -435,7 +435,7 @@ fn cluster_survives_forged_generations() {
         assert!(cluster.agree(), "{generation}: {}", cluster.report());
 
         // The forged generation must not keep the victim from rejoining after a partition either.
-        for other in [0, 1, 3].iter() {
+        for other in &[0, 1, 3] {
             cluster.cut(2, *other);
         }
 

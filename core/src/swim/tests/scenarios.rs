@@ -388,7 +388,7 @@ fn departed_seed_is_found_after_restart() {
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
         let mut cluster = Cluster::joining(7, seed);
-        for machine in cluster.machines.iter_mut() {
+        for machine in &mut cluster.machines {
             machine.trace = Some(0);
         }
 

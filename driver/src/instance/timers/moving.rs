@@ -69,7 +69,7 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         timers.remove_named(&name);
     }
 
-    for name in used.0.iter() {
+    for name in &used.0 {
         timers.named_mut().used.insert(name);
     }
 

@@ -72,8 +72,8 @@ impl Tally {
 
     /// Counts the [answer](crate::Imported) to a batch.
     pub fn answered(&mut self, kind: &str, written: usize, kept: usize, differing: &[impl Display]) {
-        self.written = self.written + written;
-        self.kept = self.kept + kept;
+        self.written += written;
+        self.kept += kept;
         for id in differing {
             let child = format!("{kind} `{id}`");
             if child != self.last_differing {

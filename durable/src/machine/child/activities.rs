@@ -73,7 +73,7 @@ impl Claims {
 
     /// The write may have landed although it is reported as a conflict. The next record that is loaded shows that.
     pub(super) fn draft_discarded(&mut self) {
-        for claim in self.written.iter_mut() {
+        for claim in &mut self.written {
             claim.changes = 0;
         }
     }

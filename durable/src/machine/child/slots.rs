@@ -152,7 +152,7 @@ impl Deliveries {
 
         for load in std::iter::once(&mut self.all).chain(flight.is_retry.then_some(&mut self.retries)) {
             load.count += 1;
-            load.bytes = load.bytes + bytes;
+            load.bytes += bytes;
         }
 
         self.taken += 1;
@@ -169,7 +169,7 @@ impl Deliveries {
         let Some(flight) = self.under_way.remove(receiver) else { return };
         for load in std::iter::once(&mut self.all).chain(flight.is_retry.then_some(&mut self.retries)) {
             load.count -= 1;
-            load.bytes = load.bytes - flight.bytes;
+            load.bytes -= flight.bytes;
         }
 
         self.taken = self.taken.saturating_sub(1);

@@ -261,7 +261,7 @@ impl Draft {
                         continue;
                     }
                     count += 1;
-                    bytes = bytes + item.size();
+                    bytes += item.size();
                 }
 
                 kept.insert(place.1);

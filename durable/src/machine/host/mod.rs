@@ -280,7 +280,7 @@ impl Host {
     /// The sum of a usage over all stripes, including their news.
     fn usage(&self, of: impl Fn(&Stripe) -> Usage) -> Usage {
         let mut sum = Usage::default();
-        for stripe in self.stripes.iter() {
+        for stripe in &self.stripes {
             sum.change(Usage::default(), of(&lock(stripe)));
         }
         sum

@@ -249,14 +249,14 @@ impl Scheduler {
         backlogs.retain(|address, _| instances[usize::from(address.shard)] > 0);
 
         let awake = cx.host.stripe(shard).awake(kind, shard);
-        for address in awake.iter() {
+        for address in &awake {
             self.pass(address, Event::Tick, cx);
         }
     }
 
     pub(super) fn apply_settings(&mut self, settings: Settings, cx: &Context<'_>) {
         cx.permits().apply_settings(&settings);
-        for stripe in cx.host.stripes.iter() {
+        for stripe in &cx.host.stripes {
             lock(stripe).shared.settings.clone_from(&settings);
         }
         self.settings = Arc::new(settings);
@@ -264,7 +264,7 @@ impl Scheduler {
 
     /// The stripes come first, so that no child begins an attempt once the host reports its kind as stopping.
     pub(super) fn apply_runners(&self, runners: Runners, cx: &Context<'_>) {
-        for stripe in cx.host.stripes.iter() {
+        for stripe in &cx.host.stripes {
             lock(stripe).shared.runners.clone_from(&runners);
         }
 

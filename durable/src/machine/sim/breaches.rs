@@ -234,7 +234,7 @@ impl Forger {
 
     /// A turn that leaves the state as it is.
     fn turn(&mut self, cause: Cause, orders: Vec<Order>) -> &mut Self {
-        for order in orders.iter() {
+        for order in &orders {
             self.head.apply(order.clone(), EPOCH_MS, || 1);
         }
 

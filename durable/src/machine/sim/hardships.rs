@@ -97,7 +97,7 @@ impl World {
         let is_vacant = self.chance(50);
         let is_stricken = |child: &Address| child == victim || is_vacant && child.shard / 64 == group;
         let (stricken, spared): (Vec<_>, Vec<_>) = self.setting.children.iter().cloned().partition(is_stricken);
-        for child in stricken.iter() {
+        for child in &stricken {
             self.ledger.strike(child, self.now + 15 * MINUTE);
         }
 
@@ -132,7 +132,7 @@ impl World {
         self.weather.unwritable = None;
         self.move_group(group.into(), 1);
 
-        for child in stricken.iter() {
+        for child in &stricken {
             self.ledger.strike(child, self.now + MINUTE);
         }
     }

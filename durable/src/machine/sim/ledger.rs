@@ -278,7 +278,7 @@ impl Ledger {
     pub(super) fn writing(&mut self, version: Version, mut turns: Vec<Applied>, has_rows: bool, wall_ms: u64) {
         // The ledger must not keep the node's events and rows in memory.
         let is_payload = |order: &Order| matches!(order, Order::Row { .. } | Order::Publish { .. });
-        for turn in turns.iter_mut() {
+        for turn in &mut turns {
             turn.orders.retain(|order| !is_payload(order));
         }
         self.writes.insert(version, (turns, has_rows, wall_ms));
@@ -344,7 +344,7 @@ impl Ledger {
         for turn in &turns {
             self.take_effect(now, address, turn);
             self.check_rejection(address, turn, has_rows);
-            for order in turn.orders.iter() {
+            for order in &turn.orders {
                 self.obey(now, address, order, &mut next);
             }
         }

@@ -68,7 +68,7 @@ impl World {
     pub(super) fn resume_activities(&mut self) {
         if self.setting.has_requests && !self.setting.is_held_back {
             self.change_control(|control| {
-                for policy in POLICIES.iter() {
+                for policy in &POLICIES {
                     control.change_limits(policy.name, |it| it.is_paused = false);
                 }
             });

@@ -76,7 +76,7 @@ pub(super) fn check_items(address: &Address, head: &Record, table: &RowTable) {
         .map(Result::unwrap)
         .collect();
     let mut counted = Record::default();
-    for item in items.iter() {
+    for item in &items {
         counted.move_out(item);
     }
     let real = counted.spilled.unwrap_or_default();

@@ -70,7 +70,7 @@ impl World {
         let fetch = move |store: &Store| reads.iter().map(|read| store.read(read)).collect::<Vec<_>>();
         self.read(boot, fetch, move |world, mut pages| {
             for (address, page) in addresses.iter().zip(pages.iter_mut().flatten()) {
-                for entry in page.entries.iter_mut() {
+                for entry in &mut page.entries {
                     entry.value = world.metered(boot, address, &entry.value);
                 }
             }

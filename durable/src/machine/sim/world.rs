@@ -182,7 +182,7 @@ impl World {
         let mut config = self.setting.config.clone();
         // Some nodes run a release that lacks an activity.
         if self.setting.has_requests && !self.setting.is_mended && self.chance(10) {
-            for kind in config.kinds.iter_mut() {
+            for kind in &mut config.kinds {
                 kind.activities.truncate(1);
             }
         }
@@ -215,7 +215,7 @@ impl World {
     pub(super) fn crash(&mut self, boot: Boot) {
         self.trace(|| format!("node {boot} crashes"));
         self.nodes.remove(&boot);
-        for holders in self.holders.iter_mut() {
+        for holders in &mut self.holders {
             holders.retain(|holder| *holder != boot);
         }
     }

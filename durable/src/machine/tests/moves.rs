@@ -21,7 +21,7 @@ fn the_next_host_replaces_an_attempt_that_never_began() {
         bench.found("a", &record);
         let running = written_record(&bench);
         bench.input(Input::Ended(0, 0..=255));
-        for result in results.iter() {
+        for result in &results {
             bench.written(&["a"], result);
         }
         let referral = |effect| {

@@ -56,7 +56,7 @@ fn run_to_end(host: &Host, now: Now, input: Input, stored: &Loaded) -> Vec<Effec
 #[test]
 fn the_writes_of_all_stripes_leave_in_one_batch() {
     let mut bench = striped(|_| {});
-    for id in ids().iter() {
+    for id in &ids() {
         bench.wake(id);
     }
 
@@ -147,7 +147,7 @@ fn a_call_that_expires_before_the_planned_tick_gets_its_own() {
 #[test]
 fn calls_to_awake_children_take_the_scheduler_only_for_their_batches() {
     let mut bench = striped(|_| {});
-    for id in ids().iter() {
+    for id in &ids() {
         bench.wake(id);
     }
 

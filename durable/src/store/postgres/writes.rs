@@ -56,7 +56,7 @@ impl Postgres {
             let won = match &last_failure {
                 _ if group.is_empty() => continue,
                 Some((since, failure)) if !failure.is_lock() || since.elapsed() > SEARCH => {
-                    for at in group.iter() {
+                    for at in &group {
                         results[*at] = Written::Unknown(failure.error.clone());
                     }
                     continue;
@@ -90,7 +90,7 @@ impl Postgres {
                     if failure.is_lock() && group.len() > 1 {
                         groups.extend([(group.split_off(group.len() / 2), NO_WAIT), (group, NO_WAIT)]);
                     } else {
-                        for at in group.iter() {
+                        for at in &group {
                             results[*at] = Written::Unknown(failure.error.clone());
                         }
                     }

@@ -60,7 +60,7 @@ impl Header {
         bytes.put_u8(self.standing as u8);
         bytes.put_u64(marker.due_ms);
 
-        for version in [self.version, marker.expected.unwrap_or(NONE), marker.version].iter() {
+        for version in &[self.version, marker.expected.unwrap_or(NONE), marker.version] {
             bytes.extend(version.0);
         }
         bytes.extend(body);

@@ -317,7 +317,7 @@ impl StateStore for S3 {
         loop {
             let page = self.list_page(&rest).await?;
             rest.after = page.next;
-            rest.limit = rest.limit - page.ids.len();
+            rest.limit -= page.ids.len();
             ids.extend(page.ids);
 
             if rest.after.is_none() || rest.limit == 0 {

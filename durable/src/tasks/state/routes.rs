@@ -54,7 +54,7 @@ impl Routes {
     pub(super) fn set(&self, detours: BTreeMap<(usize, Range), NodeId>) {
         let detours = (!detours.is_empty()).then_some(detours);
         if self.detours.replace(detours.clone()) != detours {
-            for changes in self.changes.iter() {
+            for changes in &self.changes {
                 changes.0.notify_waiters();
             }
         }

@@ -88,7 +88,7 @@ impl<S: Sockets> Sockets for Tls<S> {
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
         let Self { sockets, credentials, sessions, failed, unanswered_dials, .. } = self;
-        for (link, why) in mem::take(failed).iter() {
+        for (link, why) in &mem::take(failed) {
             report(SocketEvent::Untrusted(*link, why));
         }
 

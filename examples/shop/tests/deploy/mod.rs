@@ -258,7 +258,7 @@ async fn rehearse_restore(backup: &str, earlier: &[&String]) {
         .collect();
     assert!(!earlier.is_empty() && lost.is_empty(), "the backup lacks {lost:?} of {} orders", earlier.len());
 
-    for id in released.iter() {
+    for id in &released {
         assert_eq!(shop.bank.taken(id), 0, "{id} is released, and not refunded");
     }
 
@@ -286,7 +286,7 @@ async fn every_order_is_paid_by_one_attempt_during_a_deploy() {
     ));
 
     let peers: Vec<_> = nodes[..3].iter().map(|node| format!("--join={}", node.listen)).collect();
-    for node in nodes.iter_mut() {
+    for node in &mut nodes {
         node.flags.extend_from_slice(&peers);
     }
     for node in &mut nodes[..3] {

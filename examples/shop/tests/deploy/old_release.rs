@@ -68,7 +68,7 @@ async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
 async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
     let (shop, mut nodes) = Shop::prepare(count, None, |bank| server(bank, provider.clone())).await;
     // The shop of protocol 5 lacks this flag.
-    for node in nodes.iter_mut() {
+    for node in &mut nodes {
         node.flags.retain(|flag| !flag.starts_with("--admin-port"));
     }
     start(&shop, &mut nodes, 0, &old_shop()).await;
@@ -78,7 +78,7 @@ async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
         .filter(|_| count > 1)
         .map(|node| format!("--join={}", node.listen))
         .collect();
-    for node in nodes.iter_mut() {
+    for node in &mut nodes {
         node.flags.extend_from_slice(&peers);
     }
 

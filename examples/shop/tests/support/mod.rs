@@ -148,7 +148,7 @@ impl Shop {
         let (shop, mut processes) = Self::prepare(nodes, std::env::var("SHOP_STORE").ok(), provider).await;
         let mut peers = Vec::new();
         if nodes > 1 {
-            for process in processes.iter_mut() {
+            for process in &mut processes {
                 let (listener, address) = listen().await;
                 tokio::spawn(proxy(listener, process.listen.clone(), shop.is_cut.subscribe()));
                 process.flags.push(format!("--advertise={address}"));

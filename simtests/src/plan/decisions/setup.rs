@@ -231,7 +231,7 @@ impl Setup {
         let mut nodes = node_configs(self.nodes, &MembershipConfig::default());
         if self.seeds > 0 {
             let seeds: Vec<_> = (0..self.seeds).map(address).collect();
-            for node in nodes.iter_mut() {
+            for node in &mut nodes {
                 node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed));
             }
 

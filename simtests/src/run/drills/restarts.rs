@@ -27,7 +27,7 @@ impl Run {
         Act::TryLeave { host: needed[0], deadline }.carry_out(&mut self.world);
         self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
 
-        for host in spared.iter() {
+        for host in spared {
             self.world.boot(*host, false);
         }
         self.await_exit(needed[0], deadline)?;
@@ -48,7 +48,7 @@ impl Run {
         self.advance(random.log_between(1_000, 10 * SECOND))?;
 
         if random.chance(300_000) {
-            for host in stay[1..].iter() {
+            for host in &stay[1..] {
                 self.world.crash(*host, false);
             }
         }
@@ -60,7 +60,7 @@ impl Run {
         }
 
         self.await_ready(stay, "a majority with its disks")?;
-        for host in killed.iter() {
+        for host in killed {
             self.world.boot(*host, false);
         }
 
@@ -109,7 +109,7 @@ impl Run {
         }
 
         if self.setup.disks && random.coin() {
-            for host in hosts.iter() {
+            for host in hosts {
                 self.world.crash(*host, false);
             }
             for host in hosts {

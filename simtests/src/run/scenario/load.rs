@@ -100,7 +100,7 @@ impl Cluster {
 
     /// Gives all hosts their full speed, lets them calm down, and counts their frames for a few seconds.
     pub fn frames_at_rest(&mut self) -> u64 {
-        for node in self.up().iter() {
+        for node in &self.up() {
             self.slow(node, Duration::ZERO);
         }
         self.run_for(COOLDOWN);
@@ -109,13 +109,13 @@ impl Cluster {
 
     fn cost_under_load(&mut self, event: Event, children: usize, service: Duration) -> Cost {
         self.world.config.dial_timeout = DIAL_TIMEOUT;
-        for host in self.world.hosts.iter_mut() {
+        for host in &mut self.world.hosts {
             host.pulses = Some(Default::default());
         }
 
         let names: Vec<_> = (0..self.world.hosts.len()).map(node_name).collect();
         let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-        for node in names.iter() {
+        for node in &names {
             self.joins(node, if *node == "n1" { &[] } else { &["n1"] });
         }
 
@@ -137,14 +137,14 @@ impl Cluster {
             self.run_for_secs(20);
         }
 
-        for node in names.iter() {
+        for node in &names {
             self.slow(node, service);
         }
 
         self.count(|c| {
             match event {
                 Event::Start | Event::Join => {
-                    for node in names[running..].iter() {
+                    for node in &names[running..] {
                         c.boot(node);
                     }
                 }

@@ -246,7 +246,7 @@ impl Cluster {
     pub fn partition(&mut self, groups: &[&[&str]]) {
         for (index, group) in groups.iter().enumerate() {
             for other in groups[index + 1..].iter().copied().flatten() {
-                for one in group.iter() {
+                for one in *group {
                     self.cut(one, other);
                 }
             }

@@ -124,7 +124,7 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
     let names: Vec<String> = (0..nodes).map(|host| node_name(host).to_string()).collect();
     let Some(last) = names.last() else { return String::new() };
     let mut busy = new();
-    for node in names.iter() {
+    for node in &names {
         busy.slow(node, SERVICE_TIME);
     }
     let mut costs = vec![

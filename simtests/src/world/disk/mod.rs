@@ -71,7 +71,7 @@ impl Disk {
 
         cx.count("disk_failed");
         let mut file = files::begin_children("cluster").unwrap_or_default();
-        for part in self.files.parts.iter() {
+        for part in &self.files.parts {
             files::write_block(part, &mut file).unwrap_or_default();
         }
         self.wipe();

@@ -108,7 +108,7 @@ impl Net {
     }
 
     pub(super) fn end_slowdowns(&mut self) {
-        for direction in self.directions.iter_mut() {
+        for direction in &mut self.directions {
             direction.slowdown = 0;
         }
     }

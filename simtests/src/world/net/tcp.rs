@@ -105,7 +105,7 @@ impl Net {
         self.sockets
             .insert(id, Socket { host, peer: to.unwrap_or(host), dialect, ..Socket::default() });
 
-        for to in to {
+        if let Some(to) = to {
             cx.schedule(0, Event::Syn(id, to));
         }
         cx.schedule(cx.config.dial_timeout, Event::ConnectTimeout(id));
@@ -136,7 +136,7 @@ impl Net {
 
     /// The node uses a connection as its link, in place of an `old` one. `None` if the connection is gone.
     pub(crate) fn take_into_use(&mut self, id: SocketId, old: Option<SocketId>) -> Option<()> {
-        for old in old.and_then(|old| self.sockets.get_mut(&old)) {
+        if let Some(old) = old.and_then(|old| self.sockets.get_mut(&old)) {
             old.is_used = false;
         }
         self.sockets.get_mut(&id).map(|socket| socket.is_used = true)

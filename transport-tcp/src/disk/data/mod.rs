@@ -457,7 +457,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let hubs = ["a/b", "a_b", "ü"];
         let data = DataDir::open(dir.path(), "c").unwrap();
-        for hub in hubs.iter() {
+        for hub in &hubs {
             assert_eq!(save(&data, hub), Outcome::Written);
         }
         assert!(matches!(DataDir::open(dir.path(), "c"), Err(DataDirError::InUse { .. })), "it is locked");

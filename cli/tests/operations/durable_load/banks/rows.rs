@@ -76,7 +76,7 @@ impl Durable for Account {
             Question::Credits(from) => sum = rows.map(CREDITS).get(&from).await.unwrap_or(0),
             Question::Added => {
                 while let page @ [.., (last, _)] = &rows.log(ADDED).range(next.., 1_000).await[..] {
-                    sum = sum + page.iter().map(|(_, amount)| amount).sum::<i64>();
+                    sum += page.iter().map(|(_, amount)| amount).sum::<i64>();
                     next = last + 1;
                 }
             }

@@ -39,7 +39,7 @@ impl Stalls {
 
         self.last = Some((now, late));
         self.count += 1;
-        self.total = self.total + late;
+        self.total += late;
         self.longest = self.longest.max(late);
 
         if let Some(times) = self.log_backoff.happened(now) {

@@ -94,8 +94,8 @@ pub(super) struct Begun {
 impl Audit {
     pub(super) fn begin(&mut self, event: &Event, child: &Child, step: &Step<'_>) -> Begun {
         let shared = &step.shared;
-        let mut begun = Begun::default();
-        begun.lengths = [step.effects.len(), shared.reads.len(), shared.fetches.len(), shared.writes.len()];
+        let lengths = [step.effects.len(), shared.reads.len(), shared.fetches.len(), shared.writes.len()];
+        let mut begun = Begun { lengths, ..Begun::default() };
 
         match event {
             Event::Call(call) => self.arrived(call),
@@ -145,7 +145,7 @@ impl Audit {
         }
 
         let [effects, reads, fetches, writes] = begun.lengths;
-        for turn in step.turns.iter() {
+        for turn in &step.turns {
             self.applied(turn, begun.ended, step);
         }
 

@@ -206,7 +206,7 @@ impl Changes {
                 Order::Send { .. } => self.sends += 1,
                 Order::Publish { event, .. } => {
                     self.events += 1;
-                    self.bytes = self.bytes + event.len();
+                    self.bytes += event.len();
                 }
                 Order::Row { value, .. } => self.bytes += value.as_ref().map_or(0, Bytes::len),
                 Order::DropMessage(number) => drop(self.dropped.insert(*number)),
