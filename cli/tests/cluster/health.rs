@@ -16,7 +16,7 @@ use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{http, ports, until, when};
 
 /// The errors and warnings, except those that a busy machine causes.
-fn faults(node: &Node) -> BTreeSet<String> {
+pub(crate) fn faults(node: &Node) -> BTreeSet<String> {
     let report: Value = serde_json::from_str(client(node, &["doctor", "--json"]).1.lines().next().unwrap()).unwrap();
     let found = report["findings"].as_array().unwrap().iter().filter(|it| it["level"] != "note");
     found

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::backup::{alone, reaches};
+use crate::health::faults;
 use crate::support::cluster::{CHILDREN, add, agreed, meet};
 use crate::support::process::{Node, assert_prints, run};
-use crate::support::{until, when};
+use crate::support::{ports, until, when};
 
-const CASES: [&str; 5] = ["plain", "guided", "moved", "changed", "steered"];
+const CASES: [&str; 7] = ["plain", "guided", "moved", "changed", "vouched", "last", "steered"];
 
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -35,8 +36,8 @@ fn fixtures(case: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Starts n1 on a copy of the fixture's data directory, and n2 without a data directory.
-fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
+/// Starts n1 on a copy of the fixture's data directory.
+fn restore_alone(fixture: &Path, flags: &[&str]) -> (TempDir, Node) {
     let dir = tempfile::tempdir().unwrap();
     for file in entries(&fixture.join("data")) {
         fs::copy(&file, dir.path().join(file.file_name().unwrap())).unwrap();
@@ -44,6 +45,12 @@ fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
 
     let own = ["--data-dir", dir.path().to_str().unwrap(), "--label", "ssd", "--set", "recovery_grace=0s"];
     let n1 = Node::start("n1", &[&own, flags].concat());
+    (dir, n1)
+}
+
+/// Starts n1 on a copy of the fixture's data directory, and n2 without a data directory.
+fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
+    let (dir, n1) = restore_alone(fixture, flags);
     let n2 = Node::start("n2", &[&["--join", &n1.listen], flags].concat());
     meet(&[&n1, &n2]);
     (dir, n1, n2)
@@ -96,6 +103,41 @@ fn old_files_restore_changed_metadata() {
         until("n2 has the changed metadata", || {
             let (_, child) = n2.get(&format!("{CHILDREN}/tagged"));
             when(child["metadata"] == json!({"tag": "blue"}), child)
+        });
+    }
+}
+
+#[test]
+fn marked_lists_vouch_for_absent_nodes() {
+    let change_without_n2 = |fixture: &Path, child: &str| {
+        let (_dir, n1) = restore_alone(fixture, &[]);
+        agreed(&[&n1], 1);
+        n1.post(&format!("{CHILDREN}/{child}/metadata"), &json!({"set": {"tag": "blue"}}))
+    };
+
+    for fixture in fixtures("vouched") {
+        let (status, answer) = change_without_n2(&fixture, "count");
+        assert_eq!(status, 200, "{answer}");
+    }
+
+    // The oldest list has no mark, so n2 may be too old for changed metadata.
+    let (status, refusal) = change_without_n2(&fixtures("moved")[0], "c1");
+    assert_eq!(status, 409, "{refusal}");
+    assert!(refusal["error"]["message"].as_str().unwrap().ends_with("n2"), "{refusal}");
+}
+
+#[test]
+fn old_last_nodes_expect_peers_only_at_a_new_address() {
+    for fixture in fixtures("last") {
+        let (_dir, unchanged) = restore_alone(&fixture, &[]);
+        agreed(&[&unchanged], 1);
+        assert!(!faults(&unchanged).contains("peers_missing"));
+
+        let new_address = ports::closed().to_string();
+        let (_dir, redirected) = restore_alone(&fixture, &["--join", &new_address]);
+        until("n1 misses n2", || {
+            let found = faults(&redirected);
+            when(found.contains("peers_missing"), found)
         });
     }
 }
