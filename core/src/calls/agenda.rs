@@ -107,7 +107,8 @@ impl Calls {
         match admitted {
             Ok(()) if stays_open => {}
             Ok(()) => self.confirm_cast(step, number),
-            // No other node has seen the number, so the message keeps it for the next copy.
+            // No other node has seen the number, so the message keeps it for the next copy. These repeats end, because
+            // `Call::sent_to` excludes each copy that has refused.
             Err(CallError::NotFound(_)) => agenda.push(Task::Send(number)),
             Err(error) => self.answer(step, number, Err(error)),
         }

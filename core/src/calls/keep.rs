@@ -140,7 +140,7 @@ impl Calls {
                         returned.push(message);
                     }
                 } else if dropped > 0 || returned.bytes() + size_of(&message) > room {
-                    // The later casts are dropped too, so that the kept ones have no gap.
+                    // The mailbox's later casts are dropped too, even if they would fit.
                     dropped += 1;
                 } else {
                     returned.push(message);
@@ -200,6 +200,8 @@ impl Calls {
             Receiver::Passive(_) => backlog.take_calls(),
             Receiver::Stuck | Receiver::Absent => backlog.take_calls_and_waiters(),
         };
+
+        // A frozen instance's casts leave once its successor serves: `Hub::begin_to_stop` then reviews the backlog.
         if matches!(receiver, Receiver::Passive(_) | Receiver::Absent) {
             self.forward_casts(step, site, key, backlog);
         }
@@ -239,6 +241,7 @@ impl Calls {
 
             let is_half = turn != Turn::Waiter(Form::Call);
             if delivered == room.free || is_half && !room.is_within_half {
+                // The driver answers in `Children::next_room`, and `Calls::room_reported` continues.
                 if backlog.await_room(AwaitedRoom { sequence, is_half }) {
                     step.fx.push(Effect::AwaitRoom { hub: step.hub.clone(), sequence, is_half });
                 }

@@ -167,6 +167,7 @@ impl Calls {
         let number = self.insert(Box::new(call));
         self.mail.open.insert(number, open);
 
+        // The other node takes the request in `Calls::receive`, which calls `keep_mail`.
         step.send(to, HubMessage::Mail { number, id: key.id.clone(), request });
         self.plan_inquiry(step.now);
     }

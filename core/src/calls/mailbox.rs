@@ -38,6 +38,8 @@ impl Calls {
         if let Some(trace) = trace {
             step.fx.push(Effect::Trace(trace));
         }
+
+        // The driver's `Children::deliver` fills the mailbox, and `LiveInstance::serve` empties it.
         step.fx
             .push(Effect::Deliver { hub: step.hub.clone(), id: id.clone(), sequence, call, payload });
     }
