@@ -246,7 +246,8 @@ macro_rules! integers {
             let token = match *self.rest {
                 // Fast path for the two encodings of a byte, since a `Vec<u8>` comes here for each element.
                 [value @ ..0x80, ref rest @ ..] | [0xcc, value, ref rest @ ..] => {
-                    (self.rest, self.option_depth) = (rest, 0);
+                    self.rest = rest;
+                    self.option_depth = 0;
                     Token::Unsigned(value.into())
                 }
                 _ => self.token()?,

@@ -114,7 +114,8 @@ macro_rules! callbacks {
 
         impl Callback {
             fn span(self, parent: Option<tracing::Id>, hub: &Hub, kind: &str, id: &ChildId) -> Span {
-                let (hub, node) = (hub.id(), &hub.member().node);
+                let node = &hub.member().node;
+                let hub = hub.id();
                 match self {
                     $(Self::$variant => tracing::info_span!(target: TARGET, parent: parent, $name, %hub, %kind, %id, %node),)*
                 }

@@ -66,7 +66,9 @@ impl Storage {
     }
 
     pub(super) fn end_process(&mut self) {
-        (self.outcomes, self.succeeded_at) = Default::default();
+        self.outcomes.clear();
+        self.succeeded_at = None;
+
         for (name, (_, content)) in core::mem::take(&mut self.writes) {
             self.files.extend(self.rng.random::<bool>().then_some((name, content)));
         }

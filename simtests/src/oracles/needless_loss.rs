@@ -102,7 +102,9 @@ impl Oracle for KeepsState {
 
         self.outage.see(seen, truth);
         if self.outage.began_at(truth).is_none() {
-            (self.ended_by_lock, self.adopters, self.excluded_hosts) = Default::default();
+            self.ended_by_lock.clear();
+            self.adopters.clear();
+            self.excluded_hosts.clear();
             return;
         }
 

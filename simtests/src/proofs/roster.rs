@@ -404,7 +404,8 @@ impl Departure {
             Event::Sent(_, &HubMessage::Departure { ticket, clock, .. }) => {
                 let ticket = ticket.filter(|ticket| *ticket > 0);
                 if std::mem::replace(&mut self.ticket, ticket) != ticket {
-                    (self.queued_behind, self.leaving) = Default::default();
+                    self.queued_behind.clear();
+                    self.leaving.clear();
                     let is_above = ticket.is_none_or(|ticket| ticket > self.clock);
                     at.check("TICKET", is_above, || format!("it takes ticket {ticket:?} after {}", self.clock));
                 }

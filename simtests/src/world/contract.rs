@@ -272,7 +272,8 @@ impl World {
             self.contract_state.is_whole = true;
             self.contract_state.has_formed = true;
             self.contract_state.expendable_host = None;
-            (self.contract_state.losses, self.contract_state.loners) = Default::default();
+            self.contract_state.losses.clear();
+            self.contract_state.loners.clear();
         }
     }
 
