@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Archive, INBOX, Via, invalid};
 use crate::error::DurableError;
-use crate::machine::{CONTROL, Control, Maintenance};
+use crate::machine::{CONTROL_ID, CONTROL_KIND, Control, Maintenance};
 use crate::record::import::Terms;
 use crate::record::{decode_value, millis};
 use crate::simulation::Sizes;
@@ -124,7 +124,7 @@ impl Archive {
 
     pub(super) async fn control(&self) -> Result<(Option<Version>, Control), DurableError> {
         let found = self
-            .load(CONTROL.0, &[CONTROL.1.parse().map_err(invalid)?])
+            .load(CONTROL_KIND, &[CONTROL_ID.parse().map_err(invalid)?])
             .await?
             .pop()
             .flatten();
@@ -133,7 +133,7 @@ impl Archive {
     }
 
     async fn write_control(&self, expected: Option<Version>, control: &Control) -> Result<(), DurableError> {
-        let key = self.key(CONTROL.0, &CONTROL.1.parse().map_err(invalid)?);
+        let key = self.key(CONTROL_KIND, &CONTROL_ID.parse().map_err(invalid)?);
         let write = Write {
             key,
             expected,

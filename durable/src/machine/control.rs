@@ -29,8 +29,10 @@ const DOUBTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 const STRANGE_WRITES: u32 = 3;
 /// How long a maintenance for a backup lasts after its last renewal.
 pub(crate) const LEASE: Duration = Duration::from_secs(30);
-/// The kind and the id of the control record.
-pub(crate) const CONTROL: (&str, &str) = ("$hub", "control");
+/// The kind of the control record.
+pub(crate) const CONTROL_KIND: &str = "$hub";
+/// The id of the control record.
+pub(crate) const CONTROL_ID: &str = "control";
 
 /// Why no node hosts durable children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,6 +251,19 @@ pub(crate) enum Warning {
     Stranger(String),
 }
 
+/// The last writer that was no member.
+#[derive(Debug)]
+struct Stranger {
+    name: String,
+    writes: u32,
+    /// Whether this node has answered the stranger's last write.
+    is_answered: bool,
+}
+
+impl Stranger {
+    const NONE: Self = Self { name: String::new(), writes: 0, is_answered: true };
+}
+
 /// One node's view of the control record.
 #[derive(Debug)]
 pub(crate) struct Controller {
@@ -257,8 +272,7 @@ pub(crate) struct Controller {
     me: String,
     /// The record's version and content, and when this node first saw that version. `None` before the first read.
     seen: Option<(Option<Version>, Control, Time)>,
-    /// The last writer that was no member, how often it has written, and whether this node has answered that.
-    stranger: (String, u32, bool),
+    stranger: Stranger,
     /// The maintenance in the record, and since when it has been unchanged.
     held: Option<(Held, Time)>,
     /// The same for [`Control::finishing`].
@@ -269,12 +283,12 @@ pub(crate) struct Controller {
 
 impl Controller {
     pub(crate) fn new(hub: &str, me: String) -> Result<Self, driver::IdError> {
-        let key = Key { space: space(hub, CONTROL.0), id: ChildId::new(CONTROL.1)? };
+        let key = Key { space: space(hub, CONTROL_KIND), id: ChildId::new(CONTROL_ID)? };
         Ok(Self {
             key,
             me,
             seen: None,
-            stranger: (String::new(), 0, true),
+            stranger: Stranger::NONE,
             held: None,
             finishing: None,
             has_lost_limits: false,
@@ -302,10 +316,18 @@ impl Controller {
         };
 
         if !control.writer.is_empty() && control.writer != self.me && !is_member(&control.writer) {
-            let earlier = if self.stranger.0 == control.writer { self.stranger.1 } else { 0 };
-            self.stranger = (control.writer.clone(), earlier.saturating_add(1), earlier >= STRANGE_WRITES);
-        } else if control.writer == self.stranger.0 {
-            self.stranger = (String::new(), 0, true);
+            let earlier = if self.stranger.name == control.writer {
+                self.stranger.writes
+            } else {
+                0
+            };
+            self.stranger = Stranger {
+                name: control.writer.clone(),
+                writes: earlier.saturating_add(1),
+                is_answered: earlier >= STRANGE_WRITES,
+            };
+        } else if control.writer == self.stranger.name {
+            self.stranger = Stranger::NONE;
         }
 
         // A node of protocol 5 that starts after the mark drops the limits, which would end a pause.
@@ -349,7 +371,7 @@ impl Controller {
             let is_ahead = control.clock_ms > now.wall_ms.saturating_add(millis(SLACK));
             let has_lapsed = control.reason() != self.maintenance(now) || self.is_move_abandoned(now);
             let is_lost = version.is_none() || self.has_lost_limits;
-            is_lost || has_lapsed || now.time.since(*at) >= BEAT_EVERY || is_ahead || !self.stranger.2
+            is_lost || has_lapsed || now.time.since(*at) >= BEAT_EVERY || is_ahead || !self.stranger.is_answered
         })
     }
 
@@ -387,7 +409,7 @@ impl Controller {
 
     pub(crate) fn written(&mut self, now: Now, version: Version, control: Control) {
         self.see(now, Some(version), control);
-        self.stranger.2 = true;
+        self.stranger.is_answered = true;
         self.has_lost_limits = false;
     }
 
@@ -415,7 +437,7 @@ impl Controller {
         let (_, control, at) = self.seen.as_ref()?;
         let stored_ms = control.clock_ms.saturating_add(millis(now.time.since(*at)));
         match Duration::from_millis(now.wall_ms.abs_diff(stored_ms)) {
-            _ if self.stranger.1 >= STRANGE_WRITES => Some(Warning::Stranger(self.stranger.0.clone())),
+            _ if self.stranger.writes >= STRANGE_WRITES => Some(Warning::Stranger(self.stranger.name.clone())),
             by if by <= SUSPECT => None,
             by if now.wall_ms > stored_ms => Some(Warning::ClockAhead(by)),
             by => Some(Warning::ClockBehind(by)),

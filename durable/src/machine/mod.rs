@@ -54,7 +54,7 @@ pub use config::Budget;
 pub(crate) use config::{Config, KindConfig, Policy, Settings, space};
 pub(crate) use contact::{Contact, SILENCE};
 pub use control::Maintenance;
-pub(crate) use control::{CONTROL, Control, Controller, LEASE, Mark, Warning};
+pub(crate) use control::{CONTROL_ID, CONTROL_KIND, Control, Controller, LEASE, Mark, Warning};
 use driver::ChildId;
 use driver::core::Time;
 use driver::layer::Position;

@@ -25,8 +25,10 @@ pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const PAUSES: [(Duration, Duration); 2] =
     [(Duration::from_secs(2), SHORTEST_PAUSE), (Duration::from_secs(3_600), Duration::from_millis(150))];
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The most messages in a round, and the bytes that every round may have. Spare memory allows as many as in a delivery.
-const ROUND: (usize, usize) = (64, 16 << 10);
+/// The most messages in a round.
+const ROUND_MESSAGES: usize = 64;
+/// The bytes that every round may have. Spare memory allows as many as in a delivery.
+const ROUND_BYTES: usize = 16 << 10;
 /// The memory for the rounds of one kind. Each counts with its first message, and twice the bytes of a round.
 const KIND_BYTES: usize = 8 << 20;
 /// How often a node counts the parked messages while its children reject some. A count is valid for twice as long.
@@ -121,7 +123,7 @@ impl Relay {
                         break;
                     }
 
-                    let reserved = first.bytes + 2 * ROUND.1;
+                    let reserved = first.bytes + 2 * ROUND_BYTES;
                     bytes += reserved;
                     lane.rounds.insert(first.id.clone(), reserved);
                     begun.push((kind, first.id.clone()));
@@ -146,11 +148,15 @@ impl Relay {
             .filter(|(kind, _)| children.iter().any(|child| child.0 == *kind));
         let used = lanes.map(|(_, lane)| lane.rounds.values().sum::<usize>()).max().unwrap_or(0);
         let share = KIND_BYTES.saturating_sub(used) / 2 / children.len().max(1);
-        let bytes = (ROUND.1 + share / 2).min(self.config.sizes.batch_bytes);
+        let bytes = (ROUND_BYTES + share / 2).min(self.config.sizes.batch_bytes);
         let children = children
             .iter()
             .map(|(kind, id)| (self.config.kinds[*kind].name.to_owned(), id.clone()));
-        InboxRead::Next { children: children.collect(), limit: ROUND.0.min(self.config.sizes.batch), bytes }
+        InboxRead::Next {
+            children: children.collect(),
+            limit: ROUND_MESSAGES.min(self.config.sizes.batch),
+            bytes,
+        }
     }
 
     /// The messages of each child's round. Rule 103: a round ends before a message that waits for its retry.
@@ -177,7 +183,7 @@ impl Relay {
                     .skip(1)
                     .map(|it| it.message.len())
                     .sum::<usize>()
-                    .saturating_sub(ROUND.1);
+                    .saturating_sub(ROUND_BYTES);
             }
 
             own.into_iter().take_while(|it| is_due(now, it.retry_ms)).collect()

@@ -123,12 +123,12 @@ impl Roster {
         };
 
         // If the store fails for all nodes, the host keeps its children, which can still answer from memory.
-        match seat
+        let stand_in = seat
             .is_failing
             .then(|| self.best(view, shard))
             .flatten()
-            .filter(|node| !view.seats[node].is_failing)
-        {
+            .filter(|node| !view.seats[node].is_failing);
+        match stand_in {
             Some(node) => Server::StandIn(node),
             None if view.is_locked => Server::Host(host.clone()),
             None => Server::Shard,

@@ -23,7 +23,8 @@ const SEALED: &[u8; 4] = b"PHP\x02";
 /// The longest name that a store takes.
 const LONGEST_NAME: usize = (2 << 10) - PREFIX;
 /// The names of stored events lie from the first to below the second. Only a move copies them.
-const EVENTS: [&[u8]; 2] = [b"e", b"f"];
+const EVENTS_START: &[u8] = b"e";
+const EVENTS_END: &[u8] = b"f";
 /// The system area follows the data, and begins with this name.
 const SYSTEM: &[u8] = b"c";
 
@@ -234,11 +235,11 @@ impl<'a> Collector<'a> {
         let last = page.entries.last().filter(|_| read.is_full(&page.entries));
         self.next = self.after(&from, last.map(|entry| &*entry.key));
 
-        for entry in page
+        let exported = page
             .entries
             .into_iter()
-            .filter(|entry| self.terms.keeps_events || is_counted(entry))
-        {
+            .filter(|entry| self.terms.keeps_events || is_counted(entry));
+        for entry in exported {
             let key = entry.key.clone();
             self.bytes += ENTRY / 4 + key.len() + entry.value.len();
             self.rows
@@ -284,7 +285,7 @@ impl Record {
             Some(u64::from_be_bytes(*number) >= bounds.first)
         };
         let is_trimmed = name.strip_prefix(b"l").and_then(<[u8]>::split_last_chunk).and_then(is_kept) == Some(false);
-        (!is_trimmed && !name.starts_with(EVENTS[0])).then_some((name, value, expires_ms))
+        (!is_trimmed && !name.starts_with(EVENTS_START)).then_some((name, value, expires_ms))
     }
 
     /// The row as a move exports it, if it is an event that no deletion has ended.
@@ -332,7 +333,7 @@ fn successor(name: &[u8]) -> Bytes {
 /// Where an export continues after the stored key `last`, or else after the area of `from`. `None` at the end.
 pub(crate) fn after(from: &[u8], last: Option<&[u8]>) -> Option<Bytes> {
     match last.and_then(|key| key.get(PREFIX..)) {
-        Some(name) if name.starts_with(EVENTS[0]) => Some(EVENTS[1].into()),
+        Some(name) if name.starts_with(EVENTS_START) => Some(EVENTS_END.into()),
         Some(name) => Some(successor(name)),
         None => (area_of(from) == Area::Data).then(|| SYSTEM.into()),
     }
@@ -341,5 +342,5 @@ pub(crate) fn after(from: &[u8], last: Option<&[u8]>) -> Option<Bytes> {
 /// Whether a stored row counts towards the size of a part. Events do not, so that they never split a child that a
 /// store without rows could take.
 fn is_counted(entry: &Entry) -> bool {
-    !entry.key.get(PREFIX..).is_some_and(|name| name.starts_with(EVENTS[0]))
+    !entry.key.get(PREFIX..).is_some_and(|name| name.starts_with(EVENTS_START))
 }

@@ -240,11 +240,11 @@ impl Terms {
 
         if self.keeps_events {
             // The move has held these activities back, and the restarted nodes have empty queues.
-            for pending in head
+            let held_back = head
                 .pending
                 .values_mut()
-                .filter(|it| it.stage == Stage::Queued && head.spilled.is_none())
-            {
+                .filter(|it| it.stage == Stage::Queued && head.spilled.is_none());
+            for pending in held_back {
                 pending.retry.at_ms = pending.retry.at_ms.min(self.wall_ms);
             }
             return head;

@@ -107,12 +107,12 @@ impl Recorded<'_> {
     /// The outermost fields that a conversion never reads: it succeeds although their values fit no type.
     pub(super) fn ignored(&self, rewrite: Rewrite<'_>) -> BTreeSet<String> {
         let mut ignored = BTreeSet::new();
-        for tree in self
+        let readable_trees = self
             .values
             .iter()
             .filter(|value| rewrite(value).is_ok())
-            .filter_map(|value| Tree::of(value))
-        {
+            .filter_map(|value| Tree::of(value));
+        for tree in readable_trees {
             walk(&tree, &[], &mut |path, _| {
                 let Some((place, _)) = self.follow(path) else { return false };
                 let is_field = matches!(path.last(), Some(Branch::Key(_)));
@@ -145,11 +145,11 @@ impl Recorded<'_> {
     pub(super) fn lost(&self, rewrite: Rewrite<'_>, is_stored: bool) -> Vec<Problem> {
         let mut sources = BTreeMap::<_, Vec<_>>::new();
         let mut lost = BTreeSet::new();
-        for (old, new) in self
+        let rewrites = self
             .values
             .iter()
-            .filter_map(|it| Tree::of(it).zip(Tree::of(&rewrite(it).ok()?)))
-        {
+            .filter_map(|it| Tree::of(it).zip(Tree::of(&rewrite(it).ok()?)));
+        for (old, new) in rewrites {
             sources.entry(new).or_default().push(old);
         }
 

@@ -9,25 +9,25 @@ use driver::ChildId;
 use smol_str::SmolStr;
 
 use super::{Key, StoreError, StoreTrouble};
-use crate::machine::{CONTROL, space};
+use crate::machine::{CONTROL_ID, CONTROL_KIND, space};
 
 impl Key {
     /// The control record of this child's hub. `None` for a control record, which no fence stops.
     #[must_use]
     pub fn control(&self) -> Option<Self> {
-        Some(Self { space: control_space(&self.space)?, id: ChildId::new(CONTROL.1).ok()? })
+        Some(Self { space: control_space(&self.space)?, id: ChildId::new(CONTROL_ID).ok()? })
     }
 
     #[cfg(feature = "postgres")]
     pub(super) fn is_control(&self) -> bool {
-        self.space.rsplit('/').next() == Some(CONTROL.0)
+        self.space.rsplit('/').next() == Some(CONTROL_KIND)
     }
 }
 
 fn control_space(of: &str) -> Option<SmolStr> {
     of.rsplit_once('/')
-        .filter(|(_, kind)| *kind != CONTROL.0)
-        .map(|(hub, _)| space(hub, CONTROL.0))
+        .filter(|(_, kind)| *kind != CONTROL_KIND)
+        .map(|(hub, _)| space(hub, CONTROL_KIND))
 }
 
 /// The spaces in which a record with a due time stops these writes.

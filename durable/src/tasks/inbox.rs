@@ -21,8 +21,10 @@ use crate::wire::{Answer, CallKey, Op, Post, Refusal, Request, Why};
 
 const LOG: &str = "process_hub_durable::driver::inbox";
 
-/// How long the first message of a round may wait for its child. The others wait less, which leaves room for calls.
-const WAITS_MS: (u32, u32) = (15_000, 2_000);
+/// How long the first message of a round may wait for its child.
+const FIRST_WAIT_MS: u32 = 15_000;
+/// The other messages of a round wait less, which leaves room for calls.
+const LATER_WAIT_MS: u32 = 2_000;
 /// The pause of a child that has taken no message of its round.
 const REST: Duration = Duration::from_millis(500);
 /// The pause after the store has refused a request, for example because a privilege is missing.
@@ -262,7 +264,7 @@ impl Relaying {
             Some(name) => CallKey::Named(name.as_str().into()),
             None => CallKey::Numbered { caller: self.caller, number, floor: number, is_send: false },
         };
-        let wait_ms = if after.is_none() { WAITS_MS.0 } else { WAITS_MS.1 };
+        let wait_ms = if after.is_none() { FIRST_WAIT_MS } else { LATER_WAIT_MS };
         let post = Some(Post { number: stored.number, after: after.replace(number) });
         let request = Request::new(id, Op::Call { key, message });
         self.node

@@ -153,7 +153,9 @@ fn measure_inbox(node: &DurableLayer, backlog: &[InboxBacklog]) {
         let own = backlog
             .iter()
             .filter(|it| it.kind == kind || kind == INBOX && node.kind(&it.kind).is_err());
-        let (waiting, parked) = own.clone().fold((0, 0), |sum, it| (sum.0 + it.waiting, sum.1 + it.parked));
+        let (waiting, parked) = own
+            .clone()
+            .fold((0, 0), |(waiting, parked), it| (waiting + it.waiting, parked + it.parked));
         let oldest_ms = own.filter_map(|it| it.oldest_ms).min().unwrap_or(u64::MAX);
         let age = Duration::from_millis(node.layer.wall_clock_ms().saturating_sub(oldest_ms));
         let labels = node.layer.metric_labels(&[("kind", kind)]);

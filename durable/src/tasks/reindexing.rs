@@ -70,14 +70,14 @@ pub(super) fn keep_indexes(node: &DurableLayer) {
         responder.send(encode_value(&DurableLayer::of(layer).and_then(version).unwrap_or(0)));
     });
 
-    for (kind, config) in node
+    let indexed_kinds = node
         .state
         .config
         .kinds
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.index_version > 0)
-    {
+        .filter(|(_, it)| it.index_version > 0);
+    for (kind, config) in indexed_kinds {
         node.layer
             .spawn(Reindexer { node: node.clone(), kind, name: config.name, version: config.index_version }.run());
     }

@@ -117,17 +117,17 @@ impl Setup {
             return Err(format!("a hub can have {MOST_KINDS} durable kinds: put the others into a second hub"));
         }
 
-        let is_valid = |name: &&str| is_name(name);
-        if let Some(name) = self.kinds.iter().map(|kind| kind.name()).find(|name| !is_valid(name)) {
+        if let Some(name) = self.kinds.iter().map(|kind| kind.name()).find(|name| !is_name(name)) {
             return Err(format!(
                 "{name:?} is no name for a durable kind: use 1 to {LONGEST_KIND} letters, digits, `-`, `_` or `.`"
             ));
         }
 
         self.kinds.iter().try_for_each(|kind| kind.check())?;
+
         let activities: Vec<_> = self.kinds.iter().flat_map(|kind| kind.activities()).collect();
         for (name, type_id) in activities.iter().map(|it| (it.policy.name, it.type_id)) {
-            if !is_valid(&name) || activities.iter().any(|it| it.policy.name == name && it.type_id != type_id) {
+            if !is_name(name) || activities.iter().any(|it| it.policy.name == name && it.type_id != type_id) {
                 return Err(format!(
                     "an activity cannot be named {name:?}: give each type its own name, of 1 to {LONGEST_KIND} letters, \
                      digits, `-`, `_` or `.`"
@@ -135,31 +135,31 @@ impl Setup {
             }
         }
 
-        for policy in activities
+        let one_at_a_time = activities
             .iter()
             .map(|it| it.policy)
-            .filter(|it| it.limits.concurrency == Some(1))
-        {
+            .filter(|it| it.limits.concurrency == Some(1));
+        for policy in one_at_a_time {
             tracing::warn!(hub = %config.id, activity = policy.name, "a `CONCURRENCY` of 1 is no lock: each node runs one attempt");
         }
 
         let has_index = store.rows().is_some_and(|rows| rows.index().is_some());
-        if let Some(kind) = self
+        let lacks_index = self
             .kinds
             .iter()
-            .find(|kind| kind.config(&config.id).index_version > 0 && !has_index)
-        {
+            .find(|kind| kind.config(&config.id).index_version > 0 && !has_index);
+        if let Some(kind) = lacks_index {
             return Err(format!(
                 "kind `{}` has an index, but the store has none: use SQLite or PostgreSQL",
                 kind.name()
             ));
         }
 
-        if let Some(kind) = self
+        let lacks_rows = self
             .kinds
             .iter()
-            .find(|kind| kind.config(&config.id).needs_rows() && store.rows().is_none())
-        {
+            .find(|kind| kind.config(&config.id).needs_rows() && store.rows().is_none());
+        if let Some(kind) = lacks_rows {
             return Err(format!(
                 "kind `{}` has maps, logs or stored events, but the store has no rows: use SQLite or PostgreSQL",
                 kind.name()

@@ -76,12 +76,12 @@ impl Restore {
         let mut replaced: Vec<_> = held.pause.kinds.iter().filter(|kind| *kind != INBOX).cloned().collect();
 
         // A backup of an earlier release could not contain a retired kind, so the lack of its records proves nothing.
-        for kind in held
+        let absent_retired = held
             .pause
             .retired
             .iter()
-            .filter(|kind| !self.any_kind && !tally.kinds.contains(*kind))
-        {
+            .filter(|kind| !self.any_kind && !tally.kinds.contains(*kind));
+        for kind in absent_retired {
             replaced.retain(|other| other != kind);
             session.warn(&format!(
                 "any children of kind `{kind}` are kept, since neither a node nor the backup has that kind; \

@@ -20,7 +20,8 @@ use crate::wire::{Answer, Attempted, Refusal, Why};
 const GRACE: Duration = Duration::from_secs(15);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(300);
 /// The bounds of the pause after which a child looks again at an activity that cannot go on.
-const LOOK_AGAIN_MS: (u64, u64) = (5_000, 600_000);
+const MIN_LOOK_AGAIN_MS: u64 = 5_000;
+const MAX_LOOK_AGAIN_MS: u64 = 600_000;
 /// The pause on a node that ends. Without any, the child would keep waking until its shard stops.
 const LAST_LOOK_MS: u64 = 1_000;
 /// How often a child checks that the runner of an attempt is alive. Each check is a write.
@@ -128,18 +129,18 @@ impl Child {
         // After a conflict, only the rows of spilled queues show whether that write has landed.
         let is_unread = draft.lacks_attempts();
         let must_read = is_unread && step.is_hosted;
-        for claim in self
+        let stored_claims = self
             .claims
             .written
-            .extract_if(.., |claim| claim.changes <= stored && !must_read)
-        {
+            .extract_if(.., |claim| claim.changes <= stored && !must_read);
+        for claim in stored_claims {
             let request = claim.request;
-            match draft
+            let still_running = draft
                 .record
                 .pending
                 .get(&request)
-                .filter(|it| it.stage == Stage::Running(claim.attempt))
-            {
+                .filter(|it| it.stage == Stage::Running(claim.attempt));
+            match still_running {
                 Some(_) => draft
                     .record
                     .change_if(|it| it.pending.get_mut(&request).is_some_and(|it| !it.launch(claim, step))),
@@ -148,7 +149,7 @@ impl Child {
             }
         }
 
-        let is_current = draft.advanced.0 == draft.record.changes() && step.now.wall_ms < draft.advanced.1;
+        let is_current = draft.advanced_changes == draft.record.changes() && step.now.wall_ms < draft.advance_due_ms;
         if step.is_hosted && !is_unread && !(is_current && self.claims.granted.is_empty()) {
             draft.advance_activities(&mut self.claims, step);
         }
@@ -196,7 +197,7 @@ impl Child {
                 }
                 Err(_) => {}
             }
-            draft.unwritten.0 += growth;
+            draft.unwritten_bytes += growth;
         }
 
         let call = Call { has_run: call.has_run || is_pending, ..call };
@@ -223,7 +224,8 @@ impl Draft {
             .filter(|it| is_under_way(it))
             .map(Pending::due_ms)
             .min();
-        self.advanced = (self.record.changes(), due_ms.unwrap_or(u64::MAX));
+        self.advanced_changes = self.record.changes();
+        self.advance_due_ms = due_ms.unwrap_or(u64::MAX);
     }
 }
 
@@ -397,7 +399,7 @@ impl Pending {
         if self.retry.at_ms <= wall_ms {
             let latest_ms = wall_ms
                 .midpoint(self.until_ms)
-                .max(wall_ms + LOOK_AGAIN_MS.0)
+                .max(wall_ms + MIN_LOOK_AGAIN_MS)
                 .min(self.until_ms);
             self.retry.at_ms = self.look_again_ms(wall_ms).min(latest_ms);
             self.stage = Stage::Queued;
@@ -406,7 +408,10 @@ impl Pending {
 
     /// The pause grows with the activity's age, so that a long backlog costs few writes.
     fn look_again_ms(&self, wall_ms: u64) -> u64 {
-        wall_ms + wall_ms.saturating_sub(self.since_ms).clamp(LOOK_AGAIN_MS.0, LOOK_AGAIN_MS.1)
+        wall_ms
+            + wall_ms
+                .saturating_sub(self.since_ms)
+                .clamp(MIN_LOOK_AGAIN_MS, MAX_LOOK_AGAIN_MS)
     }
 
     /// Starts an attempt that is stored. Returns false if it takes the attempt back instead.

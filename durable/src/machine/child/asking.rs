@@ -50,7 +50,7 @@ impl Draft {
         let Some(id) = self.ask(number) else { return true };
         if fits && let Some(ask) = self.record.change().pending.get_mut(&id) {
             ask.end(Ok(reply), step.now.wall_ms);
-            self.unwritten.0 += growth;
+            self.unwritten_bytes += growth;
             self.hold_deliveries();
         }
 

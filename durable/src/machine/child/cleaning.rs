@@ -49,7 +49,7 @@ impl Draft {
             reached!(TrimmedPage);
             index.clean_by(step.expiry_ms());
         }
-        self.unwritten.0 += names.len() * ENTRY;
+        self.unwritten_bytes += names.len() * ENTRY;
     }
 
     /// The rows that the next step of a clean-up must look at.

@@ -40,8 +40,10 @@ pub(super) struct Draft {
     settled_at: u64,
     /// Whether a receipt has removed messages since the last write began. That does not count as a change.
     pub(super) has_acknowledged: bool,
-    /// The record's count of changes when the activities were last advanced, and when the first of them is due again.
-    pub(super) advanced: (u64, u64),
+    /// The record's count of changes when the activities were last advanced.
+    pub(super) advanced_changes: u64,
+    /// When the first of the activities is due to be advanced again.
+    pub(super) advance_due_ms: u64,
     pub(super) loaded_ms: u64,
     pub(super) stored: Stored,
     /// Whether a read has shown that another node has written the record. The draft is discarded once the request for
@@ -49,8 +51,10 @@ pub(super) struct Draft {
     pub(super) is_stale: bool,
     /// The size of the record when it was last loaded or written.
     pub(super) head_bytes: usize,
-    /// The bytes that turns have added since the last write began, and those of the write under way.
-    pub(super) unwritten: (usize, usize),
+    /// The bytes that turns have added since the last write began.
+    pub(super) unwritten_bytes: usize,
+    /// The bytes that turns have added to the write under way.
+    pub(super) writing_bytes: usize,
     /// The nodes that have called last, the latest first.
     recent: VecDeque<u128>,
     /// The caller whose call has begun last.
@@ -134,11 +138,13 @@ impl Draft {
             taken: Taken::default(),
             rests_until: None,
             settled_at: 0,
-            advanced: (0, 0),
+            advanced_changes: 0,
+            advance_due_ms: 0,
             loaded_ms: step.now.wall_ms,
             has_acknowledged: false,
             is_stale: false,
-            unwritten: (0, 0),
+            unwritten_bytes: 0,
+            writing_bytes: 0,
             recent: VecDeque::new(),
             current: None,
             events: Vec::new(),
@@ -171,7 +177,7 @@ impl Draft {
 
     /// The size of the changes that stay in memory until the store has answered a write or a read.
     fn pending_bytes(&self) -> usize {
-        self.unwritten.0 + self.unwritten.1 + self.layers.landed_bytes()
+        self.unwritten_bytes + self.writing_bytes + self.layers.landed_bytes()
     }
 
     /// Whether the record may be written in format 3.
@@ -297,7 +303,7 @@ impl Draft {
             .change()
             .keys
             .insert(key, outcome.clone(), identity, call.expires_ms(step));
-        self.unwritten.0 += ENTRY + outcome.size();
+        self.unwritten_bytes += ENTRY + outcome.size();
         self.apply(turn, cause, outcome.reply(), step);
     }
 
@@ -384,7 +390,7 @@ impl Draft {
         }
 
         if let Some(state) = state {
-            self.unwritten.0 += state.bytes.len().saturating_sub(record.state_size());
+            self.unwritten_bytes += state.bytes.len().saturating_sub(record.state_size());
             record.state = Some(state);
         }
         for order in orders {
@@ -427,7 +433,7 @@ impl Draft {
             *kept_until_ms = step.kept_until_ms(millis(keep)).max(*kept_until_ms);
         }
 
-        self.unwritten.0 += order.size();
+        self.unwritten_bytes += order.size();
         if self.record.spilled.is_some() {
             self.count_rows(&order);
         }
@@ -446,7 +452,7 @@ impl Draft {
                 self.events.push(event);
             }
             Order::Row { key, value } => {
-                self.unwritten.0 += ENTRY + key.len() + value.as_ref().map_or(0, Bytes::len);
+                self.unwritten_bytes += ENTRY + key.len() + value.as_ref().map_or(0, Bytes::len);
                 match value {
                     Some(value) => self.put(Entry::new(key, value, None), step),
                     None => {

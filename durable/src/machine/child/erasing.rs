@@ -45,7 +45,7 @@ impl Draft {
     pub(super) fn erase_key_rows(&mut self, names: Vec<Bytes>, step: &mut Step<'_>) {
         for name in names {
             let Some(key) = self.record.rows.key(&name) else { continue };
-            self.unwritten.0 += ENTRY + key.len();
+            self.unwritten_bytes += ENTRY + key.len();
 
             let kept = match (Name::of(&name), self.layers.get(&key)) {
                 (Some(Name::Named(_)), _) => None,

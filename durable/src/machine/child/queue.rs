@@ -232,10 +232,10 @@ impl Child {
     pub(super) fn release_answers(&mut self, step: &mut Step<'_>) {
         let Some(stored) = self.draft.as_ref().map(|draft| draft.stored.changes) else { return };
         let verified = self.verified;
-        for waiting in self
+        let answerable = self
             .waiting
-            .extract_if(.., |waiting| waiting.changes <= stored && waiting.trip <= verified)
-        {
+            .extract_if(.., |waiting| waiting.changes <= stored && waiting.trip <= verified);
+        for waiting in answerable {
             step.answer(&waiting.call, waiting.answer);
         }
     }
@@ -264,12 +264,12 @@ impl Child {
     /// The reason why a call has not been answered in time.
     pub(super) fn expiry(&self) -> Refusal {
         let is_busy = self.running.as_ref().is_some_and(|running| !running.waits_for_rows());
-        match self
+        let retry_failure = self
             .retries()
             .filter(|_| !is_busy)
             .map(Retry::failure)
-            .max_by_key(Option::is_some)
-        {
+            .max_by_key(Option::is_some);
+        match retry_failure {
             Some(Some(error)) => Refusal::new(Why::Store, error),
             Some(None) => {
                 Refusal::new(Why::Store, "the store has not answered in time: check that it runs and is not overloaded")

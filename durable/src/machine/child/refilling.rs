@@ -210,7 +210,7 @@ impl Child {
             draft.record.touch();
         }
 
-        draft.advanced.1 = 0;
+        draft.advance_due_ms = 0;
         draft.window.is_filled = false;
         self.deliveries.look_again();
 

@@ -215,7 +215,7 @@ impl Draft {
         let growth = Pending::growth(output);
         if self.may_spill(step) {
             // Rule 39: replies arrive even while no turn may begin, up to a record's size beyond the limit of turns.
-            let size = self.unwritten.0;
+            let size = self.unwritten_bytes;
             let sizes = step.sizes();
             return growth == 0 || size < sizes.unwritten || size + growth <= sizes.unwritten + sizes.record;
         }

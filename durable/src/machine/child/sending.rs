@@ -190,14 +190,14 @@ impl Draft {
     /// Gives the messages from this number on their times, unless they have them.
     pub(super) fn stamp_messages(&mut self, from: u64, step: &Step<'_>) {
         let has_rows = self.may_use_rows(step);
-        for (_, sent) in self
+        let without_deadline = self
             .record
             .upkeep()
             .outbox
             .messages
             .range_mut(from..)
-            .filter(|(_, sent)| sent.until_ms == 0)
-        {
+            .filter(|(_, sent)| sent.until_ms == 0);
+        for (_, sent) in without_deadline {
             let keep_keys = kind_of(&sent.to, step).map_or(Duration::ZERO, |kind| kind.keep_keys);
             let kept = if has_rows { SENDER_KEPT_IN_ROWS } else { SENDER_KEPT.max(keep_keys) };
             sent.since_ms = step.now.wall_ms;

@@ -85,7 +85,7 @@ impl Draft {
         let pending = &self.record.pending;
         let rewritten = |request: &Pending| ITEM_ROWS + request.size();
         match order {
-            Order::Send { .. } | Order::SetAlarm { .. } | Order::Request(..) => self.unwritten.0 += ITEM_ROWS,
+            Order::Send { .. } | Order::SetAlarm { .. } | Order::Request(..) => self.unwritten_bytes += ITEM_ROWS,
             Order::Cancel(key) => {
                 let cancelled = pending.values().filter(|request| request.key() == Some(key));
                 self.window.changed_bytes += cancelled.map(rewritten).sum::<usize>();
@@ -202,7 +202,7 @@ impl Draft {
             self.replace_rows(old.as_ref(), None, step);
             self.window.rows.insert(name, None);
         }
-        self.unwritten.0 = self.unwritten.0.max(bytes);
+        self.unwritten_bytes = self.unwritten_bytes.max(bytes);
         self.window.changed_bytes = 0;
     }
 
@@ -280,12 +280,12 @@ impl Draft {
             }
         }
 
-        for item in self
+        let evicted = self
             .window
             .rows
             .extract_if(.., |name, _| !kept.contains(name))
-            .filter_map(|(_, item)| item)
-        {
+            .filter_map(|(_, item)| item);
+        for item in evicted {
             reached!(Window);
             self.record.upkeep().move_out(&item);
             if let Item::Lane(to, _) = &item {

@@ -246,7 +246,7 @@ impl Child {
                     (self.trip.take(), &mut self.draft)
                 {
                     draft.stored = write.1;
-                    draft.unwritten.1 = 0;
+                    draft.writing_bytes = 0;
                     self.conflicts = 0;
                     draft.layers.end_write(step.sizes().rows);
 
@@ -347,7 +347,8 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
 
     let stored = Stored::of(record, row.is_some().then_some(version), draft.record.changes(), step);
     let (puts, removals) = draft.layers.begin_write(stored.version);
-    draft.unwritten = (0, draft.unwritten.0);
+    draft.writing_bytes = draft.unwritten_bytes;
+    draft.unwritten_bytes = 0;
     draft.has_acknowledged = false;
 
     // Rule 70: the index changes in the same write as the state.

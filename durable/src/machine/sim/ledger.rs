@@ -301,11 +301,11 @@ impl Ledger {
         // The writer's clock may have gone back since the write left.
         let latest_ms = latest_ms.max(self.writes[&write.head.version].2);
         let is_kept = |key: &Bytes| row(table, write, key.clone()).is_some_and(|row| row.expires_ms > Some(latest_ms));
-        for key in write
+        let own_removals = write
             .removals
             .iter()
-            .filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key))
-        {
+            .filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key));
+        for key in own_removals {
             let name = match Name::of(&key[PREFIX..]) {
                 Some(Name::Caller(caller)) => CallName::Numbered(caller, 0),
                 Some(Name::Named(_)) if self.erases(write) => continue,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
 use super::{Checked, Space, Violation, equal, random, row};
-use crate::machine::{CONTROL, space};
+use crate::machine::{CONTROL_ID, CONTROL_KIND, space};
 use crate::record::LATEST;
 use crate::store::{Entry, Listing, Loaded, Read, RowRead, RowWrite, Select, StateStore, Write, Written};
 
@@ -99,11 +99,11 @@ async fn snapshot(one: &impl StateStore, other: &impl StateStore) -> Checked {
 }
 
 async fn fence(one: &impl StateStore, other: &impl StateStore) -> Checked {
-    let (_, [control, kind]) = hub([CONTROL.0, "kind"]);
+    let (_, [control, kind]) = hub([CONTROL_KIND, "kind"]);
     let (_, [foreign]) = hub(["kind"]);
     let first = kind.write("a", None, row("first", None));
     equal("a write succeeds", write_with_row(one, &first, "first").await, vec![Written::Done])?;
-    let set = control.write(CONTROL.1, None, row("moved", Some(LATEST)));
+    let set = control.write(CONTROL_ID, None, row("moved", Some(LATEST)));
     done(other, &set).await?;
 
     let update = kind.write("a", Some(&first), row("late", None));
@@ -117,13 +117,13 @@ async fn fence(one: &impl StateStore, other: &impl StateStore) -> Checked {
     holds("a refused write changes nothing", other, &first, "first").await?;
     done(one, &foreign.write("a", None, row("in another hub", None))).await?;
 
-    done(one, &control.write(CONTROL.1, Some(&set), row("ended", None))).await?;
+    done(one, &control.write(CONTROL_ID, Some(&set), row("ended", None))).await?;
     equal("writes succeed after a fence has ended", one.write(&[update, new]).await, vec![Written::Done; 2])
 }
 
 /// Sets a fence while other clients write.
 async fn fence_race([marker, writers @ ..]: &[impl StateStore; 3]) -> Checked {
-    let (_, [control, kind]) = hub([CONTROL.0, "kind"]);
+    let (_, [control, kind]) = hub([CONTROL_KIND, "kind"]);
     let listing = Listing { space: kind.0.clone(), after: None, limit: 99, with_deleted: true };
     let writes = writers
         .each_ref()
@@ -134,7 +134,7 @@ async fn fence_race([marker, writers @ ..]: &[impl StateStore; 3]) -> Checked {
         }
     }));
     let mark = async {
-        done(marker, &control.write(CONTROL.1, None, row("moved", Some(LATEST)))).await?;
+        done(marker, &control.write(CONTROL_ID, None, row("moved", Some(LATEST)))).await?;
         Ok::<_, Violation>(marker.list(&listing).await?)
     };
     let (_, at_mark) = join(write, mark).await;

@@ -60,7 +60,7 @@ impl Postgres {
             return Err(self.unfit(format!("this user lacks privileges; an administrator must run: {grant}")));
         }
 
-        self.count().await?;
+        self.check_and_raise_counter().await?;
         self.watch().await;
         Ok(identity)
     }
@@ -81,7 +81,7 @@ impl Postgres {
 
     /// Reads the store's counter, which is lower than before if a backup was restored. Raises it at the start, which
     /// tests a write, and if this process has written since.
-    async fn count(&self) -> Result<(), StoreError> {
+    async fn check_and_raise_counter(&self) -> Result<(), StoreError> {
         let key = Key {
             space: "$store".into(),
             id: ChildId::new("counter").map_err(|error| self.damaged(error))?,
@@ -106,8 +106,8 @@ impl Postgres {
             self.history()
                 .report_loss(format!("{name}: it lacks writes that it had at an earlier check"));
         }
-
         self.history().counter = found;
+
         if counted == Some(writes) {
             return Ok(());
         }
@@ -115,10 +115,8 @@ impl Postgres {
         let value = found.value.saturating_add(1);
         let version = random_version();
         let row = Some(Row { body: value.to_be_bytes().to_vec().into(), due_ms: None, is_deleted: false });
-        match self
-            .send("", &[(&Write { key, expected: found.version, version, row }, None)])
-            .await
-        {
+        let write = Write { key, expected: found.version, version, row };
+        match self.send("", &[(&write, None)]).await {
             Ok(won) => {
                 // After a conflict, another node has raised the counter in this one's place.
                 let mut history = self.history();
@@ -132,6 +130,8 @@ impl Postgres {
                 // Such a store still answers queries, and the failed calls name the cause.
                 StoreTrouble::Full => Ok(()),
                 StoreTrouble::ReadOnly if counted.is_some() => Ok(()),
+                // The server answered, but another transaction holds a lock. The write changed nothing and `counted`
+                // stays as it was, so the next probe tries again.
                 _ if failure.is_lock() => Ok(()),
                 _ => Err(failure.error),
             },

@@ -94,10 +94,10 @@ fn checked(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> {
     let is_plain = endpoint
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && !b"\"<>`?#@".contains(&byte));
-    match endpoint
+    let scheme_and_rest = endpoint
         .split_once("://")
-        .filter(|_| is_plain && reqwest::Url::parse(&endpoint).is_ok())
-    {
+        .filter(|_| is_plain && reqwest::Url::parse(&endpoint).is_ok());
+    match scheme_and_rest {
         Some(("http", _)) => Ok(builder.with_allow_http(true)),
         Some(("https", _)) => Ok(builder),
         _ => Err("write its endpoint as `https://HOST:PORT` or `http://HOST:PORT`"),

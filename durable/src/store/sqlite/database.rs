@@ -196,10 +196,10 @@ impl Database {
 
     /// Checks that the file can be written. The writer then also checkpoints a log that a crash has left.
     pub(super) async fn check_writable(&self) -> Result<(), StoreError> {
-        match self
+        let is_read_only = self
             .run(&self.writer, |connection| connection.is_readonly(rusqlite::MAIN_DB))
-            .await?
-        {
+            .await?;
+        match is_read_only {
             true => Err(StoreError::new(StoreTrouble::ReadOnly, format!("{}: this user may not write it", self.file))),
             false => Ok(()),
         }
