@@ -104,16 +104,24 @@ impl Failure {
     /// example), all but the first are indented, so that none looks like a separate error.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for (label, text) in [("error: ", Some(&self.message)), ("  hint: ", self.hint.as_ref())] {
-            let parts = text.iter().flat_map(|text| text.split(|c| c == '\n' && !self.is_from_node));
-            lines.extend(
-                parts
-                    .enumerate()
-                    .map(|(at, part)| format!("{}{part}", if at == 0 { label } else { "    " })),
-            );
+        self.push_lines(&mut lines, "error: ", &self.message);
+        if let Some(hint) = &self.hint {
+            self.push_lines(&mut lines, "  hint: ", hint);
         }
 
         lines
+    }
+
+    fn push_lines(&self, lines: &mut Vec<String>, label: &str, text: &str) {
+        if self.is_from_node {
+            lines.push(format!("{label}{text}"));
+            return;
+        }
+
+        for (at, line) in text.split('\n').enumerate() {
+            let prefix = if at == 0 { label } else { "    " };
+            lines.push(format!("{prefix}{line}"));
+        }
     }
 
     /// Serializes the failure in the JSON format of the admin API's errors.

@@ -89,21 +89,30 @@ fn role(keys: &[&str]) -> Option<Role> {
     })
 }
 
-fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
-    // The error's usual form quotes its line, and its message a misplaced string. Either may be a token.
-    let describe = |error: toml::de::Error| {
-        let line = error
-            .span()
-            .map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
-        let parts = error.message().split_once('"').zip(error.message().rsplit_once('"'));
-        let (before, after) = parts.map_or((error.message(), ""), |(first, last)| (first.0.trim_end(), last.1));
-        format!("line {line}: {before}{after}{}", input::lookalike_hint(text, line))
+/// Describes a parse error without quoting the file.
+///
+/// The error's usual form quotes its line, and its message a misplaced string. Either may be a token.
+fn redacted_error(text: &str, error: &toml::de::Error) -> String {
+    let line = error
+        .span()
+        .map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
+
+    let message = error.message();
+    let (before, after) = match (message.split_once('"'), message.rsplit_once('"')) {
+        (Some((before, _)), Some((_, after))) => (before.trim_end(), after),
+        _ => (message, ""),
     };
-    let mut document = DeTable::parse(text).map_err(describe)?;
+
+    format!("line {line}: {before}{after}{}", input::lookalike_hint(text, line))
+}
+
+fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
+    let redact = |error: toml::de::Error| redacted_error(text, &error);
+    let mut document = DeTable::parse(text).map_err(redact)?;
     values.resolve_document(text, document.get_mut(), &role)?;
 
-    let mut file = File::deserialize(Deserializer::from(document.clone())).map_err(describe)?;
-    file.fixed = Table::deserialize(Deserializer::from(document)).map_err(describe)?;
+    let mut file = File::deserialize(Deserializer::from(document.clone())).map_err(redact)?;
+    file.fixed = Table::deserialize(Deserializer::from(document)).map_err(redact)?;
     file.fixed.remove("token");
 
     for Token { principal, allow, .. } in &file.token {
@@ -119,7 +128,7 @@ fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
 }
 
 /// Reads the file, and replaces the tokens by those that it lists.
-fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
+fn load_and_replace_tokens(path: &Path, tokens: &Tokens) -> Outcome<File> {
     let text = read(path)?;
     let mut values = ValueResolver::default();
     let file = parse(&text, &mut values);
@@ -156,21 +165,25 @@ fn reload_on_change(file: Option<WatchedFile>, reload: impl Fn() -> Outcome + Se
 
 /// Reads the certificate, and renews it with its files. Their paths are relative to the gateway's file.
 fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
-    let paths = [certificate, key].map(|path| file.parent().unwrap_or(file).join(path));
-    let watched = paths.each_ref().map(|path| WatchedFile::new(path));
-    if let Some(exposed) = secret::exposed(&paths[1]) {
+    let directory = file.parent().unwrap_or(file);
+    let chain_path = directory.join(certificate);
+    let key_path = directory.join(key);
+    let watched = [WatchedFile::new(&chain_path), WatchedFile::new(&key_path)];
+    if let Some(exposed) = secret::exposed(&key_path) {
         tracing::warn!("{exposed}");
     }
 
-    let [chain, key] = read_chain_and_key(&paths)?;
-    let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))?;
+    let (chain, key) = read_chain_and_key(&chain_path, &key_path)?;
+    let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&chain_path, error))?;
+
     for file in watched {
         let tls = tls.clone();
-        let paths = paths.clone();
+        let chain_path = chain_path.clone();
+        let key_path = key_path.clone();
         reload_on_change(file, move || {
-            let [chain, key] = read_chain_and_key(&paths)?;
+            let (chain, key) = read_chain_and_key(&chain_path, &key_path)?;
             tls.renew(chain.as_bytes(), key.as_bytes())
-                .map_err(|error| invalid_file_error(&paths[0], error))
+                .map_err(|error| invalid_file_error(&chain_path, error))
         });
     }
 
@@ -178,13 +191,13 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
 }
 
 /// Reads a chain and its key. An error names the file that is at fault.
-fn read_chain_and_key([chain, key]: &[PathBuf; 2]) -> Outcome<[String; 2]> {
+fn read_chain_and_key(chain: &Path, key: &Path) -> Outcome<(String, String)> {
     let no_chain = |cause: &str| invalid_file_error(chain, format_args!("it holds no certificate: {cause}"));
     let no_key = |cause: &str| invalid_file_error(key, format_args!("it holds no usable private key: {cause}"));
 
     let chain_pem = pem_certificates(read(chain)?.as_bytes()).map_err(no_chain)?;
     let key_pem = pem_key(read(key)?.as_bytes()).map_err(no_key)?;
-    Ok([chain_pem, key_pem])
+    Ok((chain_pem, key_pem))
 }
 
 /// Reads the file and binds its address, so that mistakes show before the node starts.
@@ -196,7 +209,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
 
     let watched = WatchedFile::new(path);
     let tokens = Tokens::default();
-    let file = load(path, &tokens)?;
+    let file = load_and_replace_tokens(path, &tokens)?;
     file.origins
         .iter()
         .try_for_each(|text| origin(text).map(drop))
@@ -207,6 +220,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         Failure::failed(format!("cannot serve the gateway at {}: {error}", file.listen))
             .hint("set `listen` to HOST:PORT, with an address of this machine and a free port")
     })?;
+
     let is_local = listener.local_addr().is_ok_and(|addr| is_loopback(&addr));
     if !is_local && tls.is_none() && !file.accept_plaintext {
         return Err(invalid_file_error(path, "other machines may reach the gateway, and could read its tokens")
@@ -215,6 +229,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
 
     #[cfg(unix)]
     crate::descriptors::warn_if_short_of(file.limits.connections.saturating_add(file.limits.new_connections()));
+
     match secret::exposed(path) {
         Some(exposed) if is_local => tracing::warn!("{exposed}"),
         Some(exposed) => return Err(Failure::usage(exposed).hint("beyond loopback, the tokens must be private")),
@@ -225,7 +240,8 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
     let current = tokens.clone();
     let fixed = file.fixed.clone();
     reload_on_change(watched, move || {
-        if load(&path, &current)?.fixed != fixed {
+        let reread = load_and_replace_tokens(&path, &current)?;
+        if reread.fixed != fixed {
             tracing::warn!(?path, "the gateway applies only changed tokens: restart the node for the other changes");
         }
         Ok(())
@@ -244,21 +260,24 @@ pub(crate) fn serve(
     // `pay` is not exposed, since it changes a second tally, which the token may not cover.
     let tally = Exposed::<Tally>::new().call("add", Change::Add).schemas(integer, count.clone());
     let tally = tally.query("get", |()| Question::Get).schemas(json!({}), count).events();
+
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.local_addr().map_err(Failure::failed)?);
-    let gateway = Gateway::new(hub)
+
+    let mut gateway = Gateway::new(hub)
         .expose(tally)
         .tokens(tokens)
         .origins(file.origins)
         .limits(file.limits)
         .probes(probes);
+    if file.accept_plaintext {
+        gateway = gateway.accept_plaintext();
+    }
+    if let Some(tls) = tls {
+        gateway = gateway.tls(tls);
+    }
 
-    let gateway = if file.accept_plaintext { gateway.accept_plaintext() } else { gateway };
-    let server = tls
-        .into_iter()
-        .fold(gateway, Gateway::tls)
-        .serve(listener)
-        .map_err(Failure::usage)?;
+    let server = gateway.serve(listener).map_err(Failure::usage)?;
     tracing::info!(%url, "the gateway listens");
     Ok(server)
 }

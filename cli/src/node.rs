@@ -159,12 +159,12 @@ async fn serve(args: &NodeArgs, running: Running, signals: Signals) -> Outcome {
 
 async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHandle> {
     // Commas are valid in these names, so only warn that the user may have meant a list.
-    for (flag, name) in args
+    let flag_values = args
         .label
         .iter()
         .map(|name| ("--label", name))
-        .chain(args.hub.iter().map(|name| ("--hub", name)))
-    {
+        .chain(args.hub.iter().map(|name| ("--hub", name)));
+    for (flag, name) in flag_values {
         if name.contains(',') {
             tracing::warn!(
                 flag,
@@ -192,12 +192,12 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         let cookies = secret::cookies(path)?;
         // Reject a weak cookie if the node may listen beyond loopback, which requires TLS or `--accept-plaintext`.
         let leaves = args.accept_plaintext || args.tls.is_some();
-        if let Some(weakness) = cookies
+        let exposed_weakness = cookies
             .access_warning
             .as_ref()
             .or(cookies.length_warning.as_ref())
-            .filter(|_| leaves)
-        {
+            .filter(|_| leaves);
+        if let Some(weakness) = exposed_weakness {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
 

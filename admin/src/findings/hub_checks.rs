@@ -39,10 +39,10 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         quorum(row, about);
     }
 
-    if let Some(partition) = partition
+    let relevant_partition = partition
         .as_ref()
-        .filter(|it| !(is_all_durable && matches!(it, Partition::Divergence)))
-    {
+        .filter(|it| !(is_all_durable && matches!(it, Partition::Divergence)));
+    if let Some(partition) = relevant_partition {
         partition_strategy(partition, node, row, about);
     }
 
@@ -281,11 +281,11 @@ fn check_steering(steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
 
 fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     // Skip a locked hub and mismatched settings here, because separate checks report them.
-    if let Some(why) = own
+    let unreported = own
         .not_ready
         .as_ref()
-        .filter(|why| !["locked", "config_mismatch"].contains(&&*why.code))
-    {
+        .filter(|why| !["locked", "config_mismatch"].contains(&&*why.code));
+    if let Some(why) = unreported {
         let level = if ["joining", "comparing", "trying_states", "leaving"].contains(&&*why.code) {
             Warning
         } else {

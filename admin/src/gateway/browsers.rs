@@ -66,11 +66,16 @@ pub(super) fn refuse_stream(error: ApiError, headers: &HeaderMap) -> Result<Resp
 
     // The delay is random, so that pages do not return together.
     let delay = Duration::from_millis(1_000 + RandomState::new().hash_one(()) % 2_000);
-    let event = Event::default()
+    let mut event = Event::default()
         .retry(delay)
         .event("unavailable")
         .data(serde_json::json!({ "error": error.row() }).to_string());
+
     // By the HTML standard, an event without an id would make the browser forget where to resume.
     let id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
-    Ok(Sse::new(stream::iter([Ok::<_, Infallible>(id.into_iter().fold(event, Event::id))])).into_response())
+    if let Some(id) = id {
+        event = event.id(id);
+    }
+
+    Ok(Sse::new(stream::iter([Ok::<_, Infallible>(event)])).into_response())
 }

@@ -146,11 +146,12 @@ impl Quota {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Self(shared, principal) = &*self;
+        let mut used = shared.lock().unwrap_or_else(PoisonError::into_inner);
         used.total -= 1;
-        match used.by_principal.get_mut(&self.1) {
+        match used.by_principal.get_mut(principal) {
             Some(count @ 2..) => *count -= 1,
-            _ => drop(used.by_principal.remove(&self.1)),
+            _ => drop(used.by_principal.remove(principal)),
         }
     }
 }

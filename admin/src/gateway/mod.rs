@@ -142,7 +142,11 @@ impl Gateway {
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, GatewayError> {
         self.check_routes()?;
         let cors = browsers::cors(&self.origins)?;
-        Ok(cors.into_iter().fold(self.into_router(), Router::route_layer))
+        let router = self.into_router();
+        Ok(match cors {
+            Some(cors) => router.route_layer(cors),
+            None => router,
+        })
     }
 
     /// Serves the gateway on `listener`, in a task of the current tokio runtime. It also answers `GET /v1/ready`, without
@@ -173,8 +177,11 @@ impl Gateway {
         let lobby = Lobby::new(self.limits.new_connections(), 0);
         let cors = browsers::cors(&self.origins)?;
         let probe = probe::router(self.hub.clone(), self.probes.clone());
-        let router = self.into_router().merge(probe).fallback(serving::no_such_route);
-        let router = cors.into_iter().fold(router, Router::layer);
+        let mut router = self.into_router().merge(probe).fallback(serving::no_such_route);
+        if let Some(cors) = cors {
+            router = router.layer(cors);
+        }
+
         let serving = crate::server::connections::serve(listener, router, lobby, protocol, stopped(stop.clone()));
         Ok(AdminServer { stop, task: tokio::spawn(serving) })
     }

@@ -257,12 +257,12 @@ pub(super) async fn as_mounted(document: &Value, parts: &mut Parts) -> Value {
     let mut document = document.clone();
     let Some(nested) = parts.extensions.get::<NestedPath>() else { return document };
     let mut url = nested.as_str().trim_end_matches('/').to_owned();
-    for (name, value) in parts
+    let path_values = parts
         .extract::<Path<Vec<(String, String)>>>()
         .await
         .map(|path| path.0)
-        .unwrap_or_default()
-    {
+        .unwrap_or_default();
+    for (name, value) in path_values {
         url = url.replace(&format!("{{{name}}}"), &utf8_percent_encode(&value, RESERVED).to_string());
     }
 

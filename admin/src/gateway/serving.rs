@@ -83,7 +83,10 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
         let path = route.path();
         let verb = route.verb;
         let shared = Arc::new((service.clone(), route));
-        let serve = |request: Request| async move { shared.0.serve(&shared.1, request).await };
+        let serve = |request: Request| async move {
+            let (service, route) = &*shared;
+            service.serve(route, request).await
+        };
         let methods = if verb == Verb::Subscribe {
             get(serve)
         } else {

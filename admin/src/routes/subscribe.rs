@@ -95,10 +95,10 @@ pub(crate) async fn durable_events<E: Serialize + DeserializeOwned + Send + Sync
     };
     let event = |update, subscription: &Subscription<E>| {
         let event = Event::default().data(as_json::<E>(update).to_string());
-        subscription
-            .last_event_id()
-            .into_iter()
-            .fold(event, |event, id| event.id(id.to_string()))
+        match subscription.last_event_id() {
+            Some(id) => event.id(id.to_string()),
+            None => event,
+        }
     };
 
     let first = after.is_none().then(|| event(Update::Gap, &subscription));

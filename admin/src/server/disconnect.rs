@@ -102,10 +102,10 @@ impl Client {
 
     fn send_early(&self) -> io::Result<()> {
         let mut answer = self.answer();
-        if let Some(byte) = RESPONSE_PREFIX
+        let early_byte = RESPONSE_PREFIX
             .get(answer.bytes_sent_early)
-            .filter(|_| answer.is_due && !answer.is_unflushed)
-        {
+            .filter(|_| answer.is_due && !answer.is_unflushed);
+        if let Some(byte) = early_byte {
             answer.bytes_sent_early += self.input.as_ref().try_write(&[*byte])?;
         }
 

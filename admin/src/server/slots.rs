@@ -144,11 +144,11 @@ impl Lobby {
         let is_due = |it: &&Arc<OpenConnection>| {
             it.opened_at.elapsed() >= EVICTION_GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK
         };
-        if let Some(connection) = strangers
+        let most_crowded = strangers
             .iter()
             .filter(is_due)
-            .min_by_key(|connection| Reverse(crowd(connection)))
-        {
+            .min_by_key(|connection| Reverse(crowd(connection)));
+        if let Some(connection) = most_crowded {
             let mut state = locked(&connection.state);
             if matches!(*state, SlotState::Unauthenticated(_)) {
                 *state = SlotState::Evicted;

@@ -42,8 +42,8 @@ fn tables(command: &Command, shown: &str) -> String {
             continue;
         }
 
-        match tables.iter_mut().find(|table| table.0 == heading) {
-            Some(table) => table.1 += &row,
+        match tables.iter_mut().find(|(title, _)| *title == heading) {
+            Some((_, rows)) => *rows += &row,
             None => tables.push((heading, row)),
         }
     }

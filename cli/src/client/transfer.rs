@@ -120,10 +120,10 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
     let existing = fetch_declared_children(&hub)?;
     let mut missing = Vec::new();
     for child in &manifest.children {
-        match existing
+        let namesake = existing
             .binary_search_by(|other| other.id.cmp(&child.id))
-            .map(|at| &existing[at])
-        {
+            .map(|at| &existing[at]);
+        match namesake {
             Ok(same) if same == child => {}
             Ok(_) => warn(format_args!("child `{}` exists with another spec, which it keeps", child.id)),
             Err(_) => missing.push(child.clone()),

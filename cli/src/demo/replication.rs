@@ -201,10 +201,10 @@ fn the_node_returns(
 /// Returns the registry if all `nodes` agree on it and each child has two copies, exactly one of them active.
 fn settled_copies(nodes: &[Node]) -> Result<Copies, String> {
     let copies = agreed_copies(nodes, CHILD_COUNT, 2)?;
-    match copies
+    let without_one_active = copies
         .iter()
-        .find(|(_, places)| places.iter().filter(|place| place.role == Role::Active).count() != 1)
-    {
+        .find(|(_, places)| places.iter().filter(|place| place.role == Role::Active).count() != 1);
+    match without_one_active {
         None => Ok(copies),
         Some((id, places)) => Err(format!("{id} has {places:?}")),
     }

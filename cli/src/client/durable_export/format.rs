@@ -59,12 +59,12 @@ pub(super) fn read<E>(
             |problem| error(number, problem, "give the unchanged output of `process-hub durable export` or `backup`");
         bytes.clear();
 
-        match source
+        let bytes_read = source
             .by_ref()
             .take(LONGEST_LINE)
             .read_until(b'\n', &mut bytes)
-            .map_err(|error| bad(error.to_string()))?
-        {
+            .map_err(|error| bad(error.to_string()))?;
+        match bytes_read {
             0 if open.is_some() || ends.is_empty() => return Err(bad("the export ends too early".to_owned())),
             0 => break,
             len if len as u64 == LONGEST_LINE => {

@@ -30,19 +30,22 @@ struct Moving<'a> {
 }
 
 /// The new store, with a timeout on each request.
-struct Opened<'a>(&'a Runtime, Archive);
+struct Opened<'a> {
+    runtime: &'a Runtime,
+    archive: Archive,
+}
 
 impl Children<Failure> for Opened<'_> {
     async fn kinds(&self) -> Outcome<Option<Vec<String>>> {
-        wait(self.0, self.1.kinds()).map(Some)
+        wait(self.runtime, self.archive.kinds()).map(Some)
     }
 
     async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Outcome<VersionPage> {
-        wait(self.0, self.1.versions(kind, after))
+        wait(self.runtime, self.archive.versions(kind, after))
     }
 
     async fn erase(&self, kind: &str, ids: &[ChildId]) -> Outcome {
-        wait(self.0, self.1.erase(kind, ids))
+        wait(self.runtime, self.archive.erase(kind, ids))
     }
 }
 
@@ -68,10 +71,8 @@ impl<'a> Mover<Failure> for Moving<'a> {
     }
 
     async fn open(&self, pause: &Pause) -> Outcome<Opened<'a>> {
-        Ok(Opened(
-            self.runtime,
-            wait(self.runtime, Archive::open(self.store.clone(), &pause.origin, &pause.kinds))?,
-        ))
+        let archive = wait(self.runtime, Archive::open(self.store.clone(), &pause.origin, &pause.kinds))?;
+        Ok(Opened { runtime: self.runtime, archive })
     }
 
     async fn stream(
@@ -81,7 +82,7 @@ impl<'a> Mover<Failure> for Moving<'a> {
         kinds: &[String],
         with_events: bool,
     ) -> Outcome<(Pulled, Tally)> {
-        let archive = target.1.clone();
+        let archive = target.archive.clone();
         let (archive, source) = if with_events {
             (archive.with_events(), Source::RowsAndEvents)
         } else {
@@ -93,7 +94,7 @@ impl<'a> Mover<Failure> for Moving<'a> {
     }
 
     async fn finish(&self, target: &Opened<'a>) -> Outcome {
-        wait(self.runtime, target.1.finish_move())
+        wait(self.runtime, target.archive.finish_move())
     }
 
     fn catch_signals(&self, held: &Held) {

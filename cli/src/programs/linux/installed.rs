@@ -81,11 +81,11 @@ fn check_interpreter(file: &Path, name: &str, directory: &Path) -> Result<(), St
         .strip_prefix(b"#!")
         .and_then(|rest| rest.split(|byte| *byte == b'\n').next())
         .unwrap_or_default();
-    match line
+    let first_word = line
         .split(|byte| b" \t".contains(byte))
         .find(|word| !word.is_empty())
-        .map(OsStr::from_bytes)
-    {
+        .map(OsStr::from_bytes);
+    match first_word {
         Some(interpreter) if !is_executable(&directory.join(interpreter)) => {
             let remedy = if line.ends_with(b"\r") {
                 "save the script with Unix line ends"

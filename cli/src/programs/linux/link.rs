@@ -35,7 +35,8 @@ use crate::programs::keeper::{self, KEEPER, lock, tree};
 const NODE_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest and longest interval at which the node renews the keeper's deadline for stopping the program. The
 /// interval shrinks as the node's lease runs out, so that a late extension still reaches the keeper in time.
-const RENEW_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+const MIN_RENEW_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_RENEW_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a program's start may wait for a lease before the node logs a warning.
 const LONG_LEASE_WAIT: Duration = Duration::from_secs(5);
 /// How long the node waits for the output of a program that has ended.
@@ -106,7 +107,7 @@ impl Launch {
             never = send => never,
         };
         while end.is_none() && tree::kill_descendants(keeper.pid) > 0 {
-            sleep(RENEW_INTERVAL_RANGE.0).await;
+            sleep(MIN_RENEW_INTERVAL).await;
         }
         keeper.is_done = true;
         let ran = started.as_ref().map_or(Duration::ZERO, Instant::elapsed);
@@ -164,8 +165,7 @@ impl Launch {
                 tracing::warn!(%hub, %id, "the program waits until a quorum gives this node a lease: start more nodes");
             }
 
-            if let Ok(Err(_)) =
-                timeout((left / 8).clamp(RENEW_INTERVAL_RANGE.0, RENEW_INTERVAL_RANGE.1), stop.changed()).await
+            if let Ok(Err(_)) = timeout((left / 8).clamp(MIN_RENEW_INTERVAL, MAX_RENEW_INTERVAL), stop.changed()).await
             {
                 break;
             }
