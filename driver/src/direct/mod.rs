@@ -62,6 +62,13 @@ pub(crate) struct Ticket {
     _ref_count: Arc<()>,
 }
 
+/// A message that found no usable route, and so must be sent encoded.
+#[derive(Debug)]
+pub(crate) struct Unrouted<M> {
+    pub(crate) message: M,
+    pub(crate) ticket: Ticket,
+}
+
 impl Routes {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
@@ -118,14 +125,14 @@ impl Routes {
         now: Time,
         message: C::Message,
         push: impl FnOnce(&Arc<Mailbox>, u32, C::Message) -> T,
-    ) -> Result<T, (C::Message, Ticket)> {
+    ) -> Result<T, Unrouted<C::Message>> {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         match routes.find(hash, |route| route.id == *id) {
             Some(route) if route.child == TypeId::of::<C>() && now.0 < self.usable_until.load(Ordering::Acquire) => {
                 Ok(push(&route.mailbox, route.kind, message))
             }
-            _ => Err((message, Ticket { _ref_count: shard.tickets.clone() })),
+            _ => Err(Unrouted { message, ticket: Ticket { _ref_count: shard.tickets.clone() } }),
         }
     }
 

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use crate::direct::{SHARDS, Ticket, hash_and_shard};
 use crate::runtime::AnyRuntime;
 use crate::session::LinkId;
-use crate::session::outbox::Outbox;
+use crate::session::outbox::{Offered, Outbox};
 use crate::shared::{HubShared, Report};
 
 /// A hub's shortcuts, and its routes to children on other nodes. Only the driver changes them.
@@ -179,10 +179,10 @@ impl HubShared {
         let call = Outgoing { to, payload, options };
         let (answer, reply) = oneshot::channel();
         let mut state = shortcut.lock();
-        let mut is_due = None;
+        let mut offered = Offered::Refused;
         let sent = state.call(now, *copy, call, answer, |packet| {
-            is_due = shortcut.outbox.offer(now, packet);
-            is_due.is_some()
+            offered = shortcut.outbox.offer(now, packet);
+            offered != Offered::Refused
         });
         sent.ok()?;
 
@@ -192,7 +192,7 @@ impl HubShared {
 
         drop(state);
         self.ask_for_recall();
-        shortcut.flush(&self.node.runtime, (is_alone && was_alone) || is_due == Some(true));
+        shortcut.flush(&self.node.runtime, (is_alone && was_alone) || offered == Offered::Due);
         Some(reply)
     }
 
@@ -204,10 +204,10 @@ impl HubShared {
 
         let now = self.node.runtime.now();
         let mut state = shortcut.lock();
-        let mut is_due = None;
+        let mut offered = Offered::Refused;
         let is_sent = state.reply(now, sequence, call.number, reply, |packet| {
-            is_due = shortcut.outbox.offer(now, packet);
-            is_due.is_some()
+            offered = shortcut.outbox.offer(now, packet);
+            offered != Offered::Refused
         });
         let is_last = state.delivered() == 0;
         drop(state);
@@ -220,7 +220,7 @@ impl HubShared {
             let event = ChildEvent::Replied { call: call.clone(), reply: Ok(reply.clone()) };
             witness.input(&Input::Child { hub: self.config.id.clone(), sequence, event });
         }
-        shortcut.flush(&self.node.runtime, is_last || is_due == Some(true));
+        shortcut.flush(&self.node.runtime, is_last || offered == Offered::Due);
         true
     }
 

@@ -15,11 +15,11 @@ use tokio::sync::oneshot;
 use crate::child::Child;
 use crate::codec;
 use crate::direct::message::{Answer, Call, Cast};
-use crate::direct::{Ticket, watchdog};
+use crate::direct::{Ticket, Unrouted, watchdog};
 use crate::error::{CallError, Closed};
 use crate::handle::resend::{PendingSend, ResendPolicy};
 use crate::instance::current::CurrentInstance;
-use crate::instance::mailbox::Mailbox;
+use crate::instance::mailbox::{Mailbox, PushedCall, PushedCast};
 use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
 use crate::shared::{Command, Hub, MailboxCheck, await_answer};
@@ -39,6 +39,12 @@ enum DirectAttempt<C: Child> {
     },
     Full(Arc<Call<C>>),
     ToItself,
+}
+
+/// The next step of a call that got no reply on the direct path.
+enum NextStep<M> {
+    SendEncoded { message: M, ticket: Option<Ticket> },
+    Fail(CallError),
 }
 
 /// Adds the present trace to `options`, and the kind that a typed handle expects.
@@ -86,14 +92,14 @@ impl Hub {
             });
 
         let (message, ticket) = match sent {
-            Ok(Ok(yields)) => {
-                if yields {
+            Ok(PushedCast::Queued { should_yield }) => {
+                if should_yield {
                     yield_now().await;
                 }
                 return Ok(());
             }
-            Ok(Err(cast)) => (cast.0, None),
-            Err((message, ticket)) => (message, Some(ticket)),
+            Ok(PushedCast::HalfFull(cast)) => (cast.0, None),
+            Err(Unrouted { message, ticket }) => (message, Some(ticket)),
         };
 
         Box::pin(self.cast_encoded::<C>(Target::Child(id.clone()), message, ticket, resend)).await
@@ -157,22 +163,10 @@ impl Hub {
         }
 
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
-            if CurrentInstance::get() == Some(CurrentInstance::of(mailbox)) {
-                return DirectAttempt::ToItself;
-            }
-
-            // The watchdog would find a call with so short a timeout too late, so its caller sets a timer at once.
-            let is_slow = timeout <= watchdog::PERIOD;
-            let call = Arc::new(Call::<C>::new(message, is_slow));
-            match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
-                Some(is_unwatched) => {
-                    DirectAttempt::Queued { call, kind, unwatched: is_unwatched.then(|| mailbox.clone()) }
-                }
-                None => DirectAttempt::Full(call),
-            }
+            self.push_direct_call::<C>(mailbox, kind, message, timeout)
         });
 
-        let outcome = match sent {
+        let next = match sent {
             Ok(DirectAttempt::Queued { call, kind, unwatched }) => {
                 if let Some(mailbox) = unwatched {
                     self.0.watchdog.watch(mailbox, self.runtime(), now);
@@ -184,40 +178,64 @@ impl Hub {
                         self.0.timing.record_direct_call(self.runtime(), now, kind, id);
                         return Ok(reply);
                     }
-                    Some(Answer::Returned(message)) => Ok((message, None)),
-                    Some(Answer::Failed(text)) => Err(Refusal::Failed(id.clone(), text).into()),
-                    Some(Answer::Gone) if self.is_alive() => Err(Refusal::Gone(id.clone()).into()),
-                    Some(Answer::Gone) => Err(Closed.into()),
-                    None => Err(Refusal::Timeout(id.clone()).into()),
+                    Some(Answer::Returned(message)) => NextStep::SendEncoded { message, ticket: None },
+                    Some(Answer::Failed(text)) => NextStep::Fail(Refusal::Failed(id.clone(), text).into()),
+                    Some(Answer::Gone) if self.is_alive() => NextStep::Fail(Refusal::Gone(id.clone()).into()),
+                    Some(Answer::Gone) => NextStep::Fail(Closed.into()),
+                    None => NextStep::Fail(Refusal::Timeout(id.clone()).into()),
                 }
             }
-            Ok(DirectAttempt::ToItself) => Err(CallError::SelfCall(id.clone())),
+            Ok(DirectAttempt::ToItself) => NextStep::Fail(CallError::SelfCall(id.clone())),
             Ok(DirectAttempt::Full(call)) => {
                 match call.take().filter(|_| resend.is_some_and(|resend| resend.waits_for_room)) {
-                    Some(message) => Ok((message, None)),
+                    Some(message) => NextStep::SendEncoded { message, ticket: None },
                     None => {
                         self.0.node.stats.mailbox_full.increment();
                         // Yield, so that a caller that retries at once does not starve the child.
                         yield_now().await;
-                        Err(Refusal::Overloaded(id.clone()).into())
+                        NextStep::Fail(Refusal::Overloaded(id.clone()).into())
                     }
                 }
             }
-            Err((message, ticket)) => Ok((message, Some(ticket))),
+            Err(Unrouted { message, ticket }) => NextStep::SendEncoded { message, ticket: Some(ticket) },
         };
 
-        let result = match outcome {
+        let result = match next {
             // Boxed, to keep the future of a direct call small.
-            Ok((message, ticket)) => {
+            NextStep::SendEncoded { message, ticket } => {
                 Box::pin(self.call_encoded::<C>(Target::Child(id.clone()), message, deadline, ticket, resend)).await
             }
-            Err(error) => Err(error),
+            NextStep::Fail(error) => Err(error),
         };
 
         self.0
             .timing
             .record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
         result
+    }
+
+    /// Puts a call into the mailbox of an open route. Runs under the route's lock.
+    #[inline]
+    fn push_direct_call<C: Child>(
+        &self,
+        mailbox: &Arc<Mailbox>,
+        kind: u32,
+        message: C::Message,
+        timeout: Duration,
+    ) -> DirectAttempt<C> {
+        if CurrentInstance::get() == Some(CurrentInstance::of(mailbox)) {
+            return DirectAttempt::ToItself;
+        }
+
+        // The watchdog would find a call with so short a timeout too late, so its caller sets a timer at once.
+        let is_slow = timeout <= watchdog::PERIOD;
+        let call = Arc::new(Call::<C>::new(message, is_slow));
+        match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
+            PushedCall::Queued { is_unwatched } => {
+                DirectAttempt::Queued { call, kind, unwatched: is_unwatched.then(|| mailbox.clone()) }
+            }
+            PushedCall::Full => DirectAttempt::Full(call),
+        }
     }
 
     /// The answer to a direct call; `None` after the deadline.
@@ -278,6 +296,8 @@ impl Hub {
         };
         let reply = match direct {
             Some(reply) => {
+                // The call is in the link's queue already. Kept until the reply, the ticket would prevent every local
+                // route of its shard from opening.
                 drop(ticket);
                 reply.await.map_err(|_| Closed)?
             }

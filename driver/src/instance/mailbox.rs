@@ -185,6 +185,22 @@ struct PendingCommands {
     snapshot: Option<Snapshot>,
 }
 
+/// The outcome of [`Mailbox::push_call`].
+pub(crate) enum PushedCall {
+    /// If `is_unwatched`, the caller must register the mailbox with the watchdog, which looks for unanswered calls.
+    Queued { is_unwatched: bool },
+    /// The mailbox has no room.
+    Full,
+}
+
+/// The outcome of [`Mailbox::push_cast`].
+pub(crate) enum PushedCast<T> {
+    /// If `should_yield`, the sender should let other tasks run.
+    Queued { should_yield: bool },
+    /// The mailbox is half full, and returns the cast.
+    HalfFull(Box<T>),
+}
+
 impl Mailbox {
     /// Appends a message, and returns the waker that the caller must wake. Returns the message as the error if the
     /// mailbox is full. `capacity` is the node's number, which the kind may have replaced.
@@ -197,39 +213,31 @@ impl Mailbox {
         Ok(state.take_waker(WaitsFor::Message))
     }
 
-    /// Appends a direct call (a call from the same node that bypasses the driver). Returns `None` if the mailbox is
-    /// full, and otherwise whether the caller must register this mailbox with the watchdog, which looks for unanswered
-    /// calls.
-    pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, trace: Option<Trace>, capacity: usize) -> Option<bool> {
+    /// Appends a direct call (a call from the same node that bypasses the driver).
+    pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, trace: Option<Trace>, capacity: usize) -> PushedCall {
         let mut state = self.state();
         if state.queue.len() >= state.capacity(capacity) {
-            return None;
+            return PushedCall::Full;
         }
 
         state.queue.push_back(MailboxEntry::Call(call, trace));
         let watched = std::mem::replace(&mut state.is_watched, true);
         wake(state, WaitsFor::Message);
-        Some(!watched)
+        PushedCall::Queued { is_unwatched: !watched }
     }
 
-    /// Appends a direct cast. Returns whether its sender should yield, or the cast as the error if the mailbox is
-    /// half full.
-    pub(crate) fn push_cast<T: AnyCast>(
-        &self,
-        cast: Box<T>,
-        trace: Option<Trace>,
-        capacity: usize,
-    ) -> Result<bool, Box<T>> {
+    /// Appends a direct cast.
+    pub(crate) fn push_cast<T: AnyCast>(&self, cast: Box<T>, trace: Option<Trace>, capacity: usize) -> PushedCast<T> {
         let mut state = self.state();
         if state.queue.len() >= cast_capacity(state.capacity(capacity)) {
-            return Err(cast);
+            return PushedCast::HalfFull(cast);
         }
 
         state.queue.push_back(MailboxEntry::Cast(cast, trace));
         state.casts = (state.casts + 1) % CASTS_BEFORE_YIELD;
-        let yields = state.casts == 0;
+        let should_yield = state.casts == 0;
         wake(state, WaitsFor::Message);
-        Ok(yields)
+        PushedCast::Queued { should_yield }
     }
 
     /// Marks all unanswered direct calls as slow, so that their callers start timers for their deadlines.

@@ -12,9 +12,11 @@ use crate::session::writer::Writer;
 
 /// Up to this many queued bytes, the driver writes to the link itself instead of waking the writer's task.
 const MAX_INLINE_BYTES: usize = 48 << 10;
-/// The writer is due when this many offered messages wait, or the first of them has waited this long. Without the
-/// count, the two nodes would alternate instead of working in parallel.
-const FLUSH_THRESHOLD: (usize, Duration) = (32, Duration::from_micros(250));
+/// The writer is due when this many offered messages wait. Without the count, the two nodes would alternate instead of
+/// working in parallel.
+const FLUSH_COUNT: usize = 32;
+/// The writer is also due when the first offered message has waited this long.
+const FLUSH_DELAY: Duration = Duration::from_micros(250);
 
 /// A link's send queue. The driver fills it and the link's writer empties it. The driver wakes the writer once per
 /// batch of messages, not once per message.
@@ -30,7 +32,26 @@ struct State {
     is_closing: bool,
     /// How many messages were offered since the writer last took any, and when the first was.
     offered: Option<(usize, Time)>,
+    /// The writer leaves its waker here when it finds no work, and a flush takes the waker.
     waker: Option<Waker>,
+}
+
+impl State {
+    /// Whether the writer has found no work, and has not been woken since.
+    fn is_writer_idle(&self) -> bool {
+        self.waker.is_some()
+    }
+}
+
+/// The outcome of [`Outbox::offer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Offered {
+    /// The queue is closed or half full.
+    Refused,
+    /// The message is queued, and may wait for more messages.
+    Queued,
+    /// The message is queued, and the writer should be woken now.
+    Due,
 }
 
 /// The next action of a link's writer.
@@ -60,16 +81,17 @@ impl Outbox {
         }
     }
 
-    /// Appends a shortcut's message, and returns whether the writer is due. `None` if the queue is closed or half full.
-    pub(crate) fn offer(&self, now: Time, message: Packet) -> Option<bool> {
+    /// Appends a shortcut's message. Does not wake the writer.
+    pub(crate) fn offer(&self, now: Time, message: Packet) -> Offered {
         let mut state = self.state();
         if state.is_closing || !state.queue.offer(message) {
-            return None;
+            return Offered::Refused;
         }
 
         let (count, since) = state.offered.get_or_insert((0, now));
         *count += 1;
-        Some(*count >= FLUSH_THRESHOLD.0 || now.since(*since) >= FLUSH_THRESHOLD.1)
+        let is_due = *count >= FLUSH_COUNT || now.since(*since) >= FLUSH_DELAY;
+        if is_due { Offered::Due } else { Offered::Queued }
     }
 
     /// Turns the splitting of large messages into parts on or off: see [`SendQueue::allow_parts`].
@@ -102,8 +124,8 @@ impl Outbox {
 
     /// Writes in place of a writer that was woken and has not finished. Its task may wait behind a blocking callback.
     pub(super) fn help_writer(&self) {
-        let is_woken = self.state().waker.is_none();
-        if is_woken && let Some(writer) = self.writer.get().and_then(Weak::upgrade) {
+        let is_idle = self.state().is_writer_idle();
+        if !is_idle && let Some(writer) = self.writer.get().and_then(Weak::upgrade) {
             writer.stand_in();
         }
     }
