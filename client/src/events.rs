@@ -57,11 +57,11 @@ impl Child {
     async fn connect(&self, after: Option<&str>) -> Result<SseStream<reqwest::Body>, Error> {
         let Self { client, kind, id } = self;
         let get = |url| {
-            client.send(
-                after
-                    .iter()
-                    .fold(client.http.get(url), |it, id| it.header("last-event-id", *id)),
-            )
+            let mut request = client.http.get(url);
+            if let Some(id) = after {
+                request = request.header("last-event-id", id);
+            }
+            client.send(request)
         };
 
         Ok(SseStream::new(client.with_retries(&[kind, id, "events"], false, get).await?.into()))

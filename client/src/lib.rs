@@ -85,12 +85,14 @@ fn http(authorities: Option<Vec<Certificate>>) -> Result<reqwest::Client, Error>
     let builder = reqwest::Client::builder()
         .read_timeout(Duration::from_secs(20))
         .connect_timeout(Duration::from_secs(3));
-    let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none());
-    let built = authorities
-        .into_iter()
-        .fold(builder, reqwest::ClientBuilder::tls_certs_only)
-        .build();
-    built.map_err(|error| Error::invalid(format!("TLS cannot be set up: {}", error::with_causes(&error))))
+    let mut builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none());
+    if let Some(authorities) = authorities {
+        builder = builder.tls_certs_only(authorities);
+    }
+
+    builder
+        .build()
+        .map_err(|error| Error::invalid(format!("TLS cannot be set up: {}", error::with_causes(&error))))
 }
 
 impl Client {

@@ -63,10 +63,11 @@ impl Client {
         let body =
             serde_json::to_vec(body).map_err(|error| Error::invalid(format!("the body has no JSON form: {error}")))?;
         self.with_retries(path, key.is_some(), |url| {
-            let request = self.http.post(url).header(CONTENT_TYPE, "application/json").body(body.clone());
-            let request = key
-                .iter()
-                .fold(request, |request, key| request.header("idempotency-key", key_header(key)));
+            let mut request = self.http.post(url).header(CONTENT_TYPE, "application/json").body(body.clone());
+            if let Some(key) = key {
+                request = request.header("idempotency-key", key_header(key));
+            }
+
             async {
                 let response = match self.send(request).await {
                     Ok(response) => response,
@@ -118,10 +119,10 @@ impl Client {
         F: Future<Output = Result<T, Error>>,
     {
         // A URL drops these, and would name another child.
-        if let Some(part) = path
+        let unfit = path
             .iter()
-            .find(|part| ["", ".", ".."].contains(part) || part.contains(char::is_control))
-        {
+            .find(|part| ["", ".", ".."].contains(part) || part.contains(char::is_control));
+        if let Some(part) = unfit {
             return Err(Error::invalid(format!("{part:?} cannot be part of a URL: use another id or name")));
         }
 

@@ -96,11 +96,11 @@ pub(crate) struct Extensions(Vec<Box<dyn Extension>>);
 
 impl Extensions {
     pub(crate) fn configure<E: Extension + Default>(&mut self, configure: impl FnOnce(&mut E)) {
-        match self
+        let existing = self
             .0
             .iter_mut()
-            .find_map(|extension| (extension.as_mut() as &mut dyn Any).downcast_mut())
-        {
+            .find_map(|extension| (extension.as_mut() as &mut dyn Any).downcast_mut::<E>());
+        match existing {
             Some(extension) => configure(extension),
             None => {
                 let mut extension = Box::<E>::default();

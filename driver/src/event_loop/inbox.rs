@@ -70,8 +70,9 @@ struct ChannelWaker(Arc<ReadyChannels>, Source);
 
 impl Wake for ChannelWaker {
     fn wake(self: Arc<Self>) {
-        self.0.bits.fetch_or(self.1.bit(), Ordering::AcqRel);
-        self.0.driver.wake();
+        let Self(ready, source) = &*self;
+        ready.bits.fetch_or(source.bit(), Ordering::AcqRel);
+        ready.driver.wake();
     }
 }
 

@@ -98,10 +98,9 @@ impl PendingSend<'_> {
         let Some(spec) = &self.resend.spec else {
             return Ok(hub.0.view.declared(id).is_some() || hub.readiness() == Err(NotReady::Joining));
         };
-        match hub
-            .get_or_start_spec::<C>(spec.clone(), self.deadline.since(hub.runtime().now()))
-            .await
-        {
+
+        let timeout = self.deadline.since(hub.runtime().now());
+        match hub.get_or_start_spec::<C>(spec.clone(), timeout).await {
             Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub).into()),
             Err(GetOrStartError::OtherKind { id, found, .. }) => Err(CallError::OtherKind { id, found }),
             Err(GetOrStartError::Failed { id, reason }) => Err(CallError::StartFailed { id, reason }),

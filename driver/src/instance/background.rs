@@ -112,10 +112,12 @@ impl<C: Child> Background<C> {
     /// Takes the waiting handover once all deferred replies are sent or the wait has timed out.
     pub(crate) fn due_handover(&mut self, cx: &mut task::Context<'_>) -> Option<Freeze> {
         let deferred = self.deferred.as_ref()?;
-        let due = self
-            .handover
-            .take_if(|it| deferred.poll_answered(cx).is_ready() || it.1.as_mut().poll(cx).is_ready());
-        due.map(|handover| handover.0)
+        let due = self.handover.take_if(|waiting| {
+            let (_, timeout) = &mut **waiting;
+            deferred.poll_answered(cx).is_ready() || timeout.as_mut().poll(cx).is_ready()
+        });
+        let (freeze, _) = *due?;
+        Some(freeze)
     }
 }
 

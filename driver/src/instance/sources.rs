@@ -71,8 +71,9 @@ struct SourceWaker(u64, Arc<WokenSources>);
 
 impl Wake for SourceWaker {
     fn wake(self: Arc<Self>) {
-        self.1.keys().insert(self.0);
-        self.1.instance.wake();
+        let Self(key, woken) = &*self;
+        woken.keys().insert(*key);
+        woken.instance.wake();
     }
 }
 

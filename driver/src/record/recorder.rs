@@ -140,8 +140,8 @@ impl Recorder {
     /// Marks the next `count` steps as lost.
     fn record_gap(&mut self, count: u64) {
         self.flush();
-        let lost = self.pending_gap.get_or_insert((self.next_step, 0));
-        lost.1 += count;
+        let (_, lost) = self.pending_gap.get_or_insert((self.next_step, 0));
+        *lost += count;
         self.next_step += count;
         self.first_step = self.next_step;
     }
@@ -167,8 +167,8 @@ impl Recorder {
 
         let kept = self.pending_gap.is_none() && self.sink.0.put(Piece::Steps { first, count, bytes }).is_ok();
         if !kept {
-            let lost = self.pending_gap.get_or_insert((first, 0));
-            lost.1 += u64::from(count);
+            let (_, lost) = self.pending_gap.get_or_insert((first, 0));
+            *lost += u64::from(count);
         }
     }
 }

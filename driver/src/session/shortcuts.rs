@@ -127,8 +127,8 @@ impl<'a> Receiver<'a> {
         }
 
         let node = self.node;
-        let shared = found.0.shared();
-        let shortcut = &found.1;
+        let (handle, shortcut) = &*found;
+        let shared = handle.shared();
         let mut waker = None;
         let taken =
             shortcut

@@ -42,7 +42,8 @@ pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
     feeds.insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
     drop(feeds);
 
-    let follower: Box<dyn Follower> = match &key.1 {
+    let (_, topic, _) = &key;
+    let follower: Box<dyn Follower> = match topic {
         Some(topic) => Box::new(StoredFollower::new(topic.clone())),
         None => Box::new(InstanceFollower::new()),
     };
@@ -123,14 +124,13 @@ impl Feed {
     }
 
     fn locate(&self) -> Input {
-        let redirect = self
-            .key
-            .1
+        let (child, topic, _) = &self.key;
+        let redirect = topic
             .as_ref()
-            .and_then(|_| lock(&self.hub.0.streams.redirects).get(&self.key.0).cloned());
+            .and_then(|_| lock(&self.hub.0.streams.redirects).get(child).cloned());
 
-        match redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(&self.key.0)) {
-            None if self.key.1.is_none() && self.hub.0.view.declared(&self.key.0).is_some() => Input::Awaited,
+        match redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(child)) {
+            None if topic.is_none() && self.hub.0.view.declared(child).is_some() => Input::Awaited,
             pid => Input::Located(pid),
         }
     }

@@ -213,9 +213,10 @@ impl<C: Child> Context<C> {
             return (*then)(child, item, self);
         }
 
-        Narrator::of(self).note(format_args!("loses its subscription to {}: subscribe in `begin_serving`", key.1));
+        let (_, publisher) = key;
+        Narrator::of(self).note(format_args!("loses its subscription to {publisher}: subscribe in `begin_serving`"));
         tracing::warn!(
-            hub = %self.hub().id(), id = %self.id(), publisher = %key.1,
+            hub = %self.hub().id(), id = %self.id(), publisher = %publisher,
             "a subscription has ended with its child's move: subscribe in `begin_serving`"
         );
         self.close_inbox(key);

@@ -202,12 +202,8 @@ impl ReadView {
     /// Replaces a child's spec with another spec of the same start.
     pub(crate) fn replace_spec(&self, spec: &Arc<ChildSpec>) {
         let hash = self.hash(&spec.id);
-        if let Some(row) = self
-            .shard(hash)
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_mut(hash, &spec.id)
-        {
+        let mut table = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(row) = table.get_mut(hash, &spec.id) {
             row.spec = Some(spec.clone());
         }
     }

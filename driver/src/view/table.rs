@@ -53,17 +53,20 @@ impl Table {
         let hash = hash_of(id);
         let Some(at) = self.position(hash, id) else { return };
 
-        if let Ok(entry) = self.index.find_entry(widen_hash(hash as u32), |entry| entry.1 as usize == at) {
+        let found = self
+            .index
+            .find_entry(widen_hash(hash as u32), |(_, position)| *position as usize == at);
+        if let Ok(entry) = found {
             entry.remove();
         }
         self.rows.swap_remove(at);
 
         if let Some(moved) = self.rows.get(at)
-            && let Some(entry) = self
+            && let Some((_, position)) = self
                 .index
-                .find_mut(widen_hash(hash_of(&moved.id) as u32), |it| it.1 as usize == self.rows.len())
+                .find_mut(widen_hash(hash_of(&moved.id) as u32), |(_, position)| *position as usize == self.rows.len())
         {
-            entry.1 = at as u32;
+            *position = at as u32;
         }
     }
 

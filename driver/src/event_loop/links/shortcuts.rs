@@ -156,13 +156,14 @@ impl Driver {
     }
 
     fn open_shortcut(&mut self, key: Key) {
+        let (hub_id, node) = &key;
         // A flight record would lack the calls of a shortcut.
         let hub = self
             .children
-            .hub(&key.0)
+            .hub(hub_id)
             .filter(|hub| hub.shared().allows_direct && self.recorder.is_none());
-        let (Some(hub), Some((link, peer, outbox))) = (hub, self.links.link_to_node(&key.1)) else { return };
-        let shortcut = Arc::new(SharedShortcut::new(key.0.clone(), link, peer.clone(), outbox.clone()));
+        let (Some(hub), Some((link, peer, outbox))) = (hub, self.links.link_to_node(node)) else { return };
+        let shortcut = Arc::new(SharedShortcut::new(hub_id.clone(), link, peer.clone(), outbox.clone()));
         if self.node.lend(&mut shortcut.lock()) {
             hub.shared().remote.add(shortcut.clone());
             self.shortcuts.open.insert(key, (hub.clone(), shortcut));

@@ -21,8 +21,9 @@ struct EndedChildren {
     total: u64,
     /// How many of `total` ended although other nodes stay up.
     lost: u64,
-    /// Whether other nodes stay up, cached with the time of the check.
-    others_stay: (Option<Time>, bool),
+    /// Whether other nodes stay up, as of `checked_at`.
+    others_stay: bool,
+    checked_at: Option<Time>,
     is_logged: bool,
 }
 
@@ -77,11 +78,12 @@ impl Driver {
         }
 
         let ended = self.leave_losses.0.entry(hub.clone()).or_default();
-        if ended.others_stay.0 != Some(now) {
-            ended.others_stay = (Some(now), !self.node.non_takers(hub).is_empty());
+        if ended.checked_at != Some(now) {
+            ended.others_stay = !self.node.non_takers(hub).is_empty();
+            ended.checked_at = Some(now);
         }
         ended.total += 1;
-        ended.lost += u64::from(ended.others_stay.1);
+        ended.lost += u64::from(ended.others_stay);
     }
 
     /// If this is the last node of `hub`, warns of the children that end with it, unless a leave has already counted
@@ -115,12 +117,12 @@ impl Driver {
     /// Adds the number of lost children to the reply to a leave of `hub`, or of all hubs. Logs that number once.
     pub(crate) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
         let is_saved = self.saver.is_some();
-        for (id, ended) in self
+        let losses = self
             .leave_losses
             .0
             .iter_mut()
-            .filter(|(id, _)| hub.is_none_or(|hub| hub == *id))
-        {
+            .filter(|(id, _)| hub.is_none_or(|hub| hub == *id));
+        for (id, ended) in losses {
             if !std::mem::replace(&mut ended.is_logged, true) {
                 ended.log(id, is_saved);
             }

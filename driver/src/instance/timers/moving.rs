@@ -81,7 +81,8 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         trail.push((clock, due));
 
         if let Some(visit) = trail.iter().position(|(clock, _)| *clock == here) {
-            at = at.min(Time(trail[visit].1));
+            let (_, due_here) = trail[visit];
+            at = at.min(Time(due_here));
             trail.truncate(visit);
         } else if trail.len() > MAX_TRAIL {
             trail.remove(0);
