@@ -88,7 +88,7 @@ pub(crate) fn differing_ranges(registry: &Registry, theirs: &[u64], with_metadat
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for (first, last) in differing {
         match ranges.last_mut() {
-            Some(range) if range.1.checked_add(1) == Some(first) => range.1 = last,
+            Some((_, end)) if end.checked_add(1) == Some(first) => *end = last,
             _ => ranges.push((first, last)),
         }
     }
@@ -102,10 +102,10 @@ pub(crate) fn list_range(
     presence: &Presence,
     registry: &Registry,
     round: u32,
-    range: (u64, u64),
+    (first, last): (u64, u64),
     asker: &Context,
 ) -> HubMessage {
-    let mut part = registry.listing(range.0, range.1, asker, LISTING_BYTES, config.children_per_slice().div_ceil(2));
+    let mut part = registry.listing(first, last, asker, LISTING_BYTES, config.children_per_slice().div_ceil(2));
     // Partitions can leave one child with many starts. Those that do not fit are sent as ids without specs, and the
     // asker requests them again.
     let mut bytes = 0;
@@ -133,7 +133,7 @@ pub(crate) fn list_range(
         .chain(asker.all_closed().map(|(node, _)| node));
     let context = wire_context(presence, registry, round, |incarnation| asker.knows_origin(incarnation), named);
     let origins = table.into_members();
-    HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns }
+    HubMessage::Listing { round, from: first, to: part.to, context, origins, dots, entries, assigns }
 }
 
 /// Broadcasts again the removal of starts that a member still lists. The member might otherwise never learn of the
@@ -207,16 +207,19 @@ impl Synchronizer {
         peer: &NodeId,
     ) {
         let to = membership.peers.get(peer).filter(|peer| peer.is_accepted());
-        let (Some(to), Some(round)) = (to, self.pulls.comparison_with(peer)) else {
+        let (Some(to), Some(comparison)) = (to, self.pulls.comparison_with(peer)) else {
             return self.pulls.forget_peer(peer);
         };
         let width = (u64::MAX / registry.len().max(1) as u64).saturating_mul(CHILDREN_PER_REQUEST);
-        let span = round.ranges.front().map(|&(from, to)| {
-            let near = round.ranges.iter().take_while(|range| range.1.saturating_sub(from) <= width);
-            (from, near.last().map_or(to, |range| range.1))
+        let span = comparison.ranges.front().map(|&(from, to)| {
+            let near = comparison
+                .ranges
+                .iter()
+                .take_while(|(_, last)| last.saturating_sub(from) <= width);
+            (from, near.last().map_or(to, |&(_, last)| last))
         });
-        let body = match (round.number, span) {
-            _ if round.is_parked => return,
+        let body = match (comparison.number, span) {
+            _ if comparison.is_parked => return,
             (round, None) => {
                 let root = registry.digest(compares_metadata(membership, peer));
                 HubMessage::Pull { round, root, lives: membership.presence().incarnations().digest() }
@@ -252,7 +255,7 @@ impl Synchronizer {
             .comparison_with(peer)
             .filter(|asked| asked.number == round && !asked.is_parked);
         let ends = asked.and_then(|asked| asked.ranges.front().zip(asked.ranges.back()));
-        ends.is_some_and(|(front, back)| front.0 == first && first <= last && last <= back.1)
+        ends.is_some_and(|(&(from, _), &(_, to))| from == first && first <= last && last <= to)
     }
 
     /// Drops the ranges that a listing has answered. Returns false if it brought no progress: the timer then repeats
@@ -266,7 +269,7 @@ impl Synchronizer {
     ) -> bool {
         let Some(asked) = self.pulls.comparison_numbered(peer, round) else { return false };
         let first = listing.range.0;
-        while asked.ranges.pop_front_if(|range| range.1 <= taken.to).is_some() {}
+        while asked.ranges.pop_front_if(|(_, last)| *last <= taken.to).is_some() {}
         if let Some(range) = asked.ranges.front_mut() {
             range.0 = range.0.max(taken.to + 1);
         }
@@ -285,13 +288,13 @@ impl Synchronizer {
     /// Ends a comparison that has no range left, and only then gives out the peer's context. Otherwise restarts its
     /// timer.
     pub(crate) fn end_comparison(&mut self, now: Time, peer: &NodeId) -> Option<Context> {
-        let round = self.pulls.take(peer)?;
-        if round.ranges.is_empty() {
-            self.pulls.complete(&round);
-            return round.context;
+        let comparison = self.pulls.take(peer)?;
+        if comparison.ranges.is_empty() {
+            self.pulls.complete(&comparison);
+            return comparison.context;
         }
 
-        self.pulls.put_back(round, now);
+        self.pulls.put_back(comparison, now);
         None
     }
 }

@@ -59,20 +59,27 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
+    /// Whether the peer's first answer has arrived, which carries its context.
+    fn has_answered(&self) -> bool {
+        self.context.is_some()
+    }
+
     /// Whether the peer has answered, and no bucket of this hash is left to compare.
     fn has_compared(&self, hash: u64) -> bool {
         let (first, last) = Registry::bucket_range(Registry::bucket_of(hash));
-        let next = self.ranges.get(self.ranges.partition_point(|range| range.1 < first));
-        self.context.is_some() && next.is_none_or(|range| range.0 > last)
+        let next = self.ranges.get(self.ranges.partition_point(|&(_, to)| to < first));
+        self.has_answered() && next.is_none_or(|&(from, _)| from > last)
     }
 
     /// The time from which this comparison no longer blocks others.
     fn blocks_until(&self) -> Time {
-        match &self.context {
-            _ if self.is_retry => self.asked_at,
+        if self.is_retry {
+            self.asked_at
+        } else if self.has_answered() {
             // A peer that has answered gets longer, to avoid fetching one listing from several peers.
-            Some(_) => self.asked_at + self.timeout / 2,
-            None => self.asked_at + SILENCE_TIMEOUT,
+            self.asked_at + self.timeout / 2
+        } else {
+            self.asked_at + SILENCE_TIMEOUT
         }
     }
 
@@ -138,7 +145,7 @@ impl Pulls {
 
     /// Queues comparisons with a peer until `needed` in a row have ended.
     pub(crate) fn enqueue_series(&mut self, peer: &NodeId, needed: usize) {
-        let number = self.comparison_with(peer).map_or(self.number, |round| round.number);
+        let number = self.comparison_with(peer).map_or(self.number, |comparison| comparison.number);
         self.series
             .entry(peer.clone())
             .or_insert(ComparisonSeries { needed_count: needed, ended_count: 0, number, is_open: true })
@@ -150,7 +157,9 @@ impl Pulls {
     pub(crate) fn note_gap(&mut self, now: Time, peer: &NodeId) {
         // A comparison that has only just begun is replaced. An older one goes on, so that a slow link makes progress.
         match self.comparisons.get_mut(peer) {
-            Some(round) if round.context.is_some() || round.blocks_until() <= now => round.closes_gap = false,
+            Some(comparison) if comparison.has_answered() || comparison.blocks_until() <= now => {
+                comparison.closes_gap = false
+            }
             _ => drop(self.take(peer)),
         }
 
@@ -165,12 +174,12 @@ impl Pulls {
     pub(crate) fn recheck_newly_met(&mut self, view: &View) {
         if self.rechecked_view != Some(view.hash()) {
             self.rechecked_view = Some(view.hash());
-            for peer in self
+            let members = self
                 .newly_met
                 .clone()
                 .into_iter()
-                .filter(|peer| view.members().contains_key(peer))
-            {
+                .filter(|peer| view.members().contains_key(peer));
+            for peer in members {
                 self.take(&peer);
                 self.enqueue(&peer);
                 self.peers_with_gaps.insert(peer);
@@ -204,18 +213,18 @@ impl Pulls {
         self.gaps_in(view).any(|peer| {
             !self
                 .comparison_with(peer)
-                .is_some_and(|round| round.closes_gap && round.has_compared(hash))
+                .is_some_and(|comparison| comparison.closes_gap && comparison.has_compared(hash))
         })
     }
 
     /// Records that a start or a pin has arrived for this hash. A peer with a gap may already have replaced either.
     pub(crate) fn note_dirty_hash(&mut self, hash: u64) {
-        for round in self
+        let unanswered = self
             .comparisons
             .values_mut()
-            .filter(|round| round.closes_gap && round.context.is_none())
-        {
-            round.dirty_buckets.insert(Registry::bucket_of(hash));
+            .filter(|comparison| comparison.closes_gap && !comparison.has_answered());
+        for comparison in unanswered {
+            comparison.dirty_buckets.insert(Registry::bucket_of(hash));
         }
     }
 
@@ -223,7 +232,7 @@ impl Pulls {
     pub(crate) fn dirty_ranges(&self, peer: &NodeId) -> Vec<(u64, u64)> {
         self.comparison_with(peer)
             .into_iter()
-            .flat_map(|round| &round.dirty_buckets)
+            .flat_map(|comparison| &comparison.dirty_buckets)
             .map(|at| Registry::bucket_range(*at))
             .collect()
     }
@@ -231,9 +240,9 @@ impl Pulls {
     /// The context of a comparison under way which shows that a start, unseen by this node, is removed: the peer has
     /// seen the start, and did not list it.
     pub(crate) fn context_proving_removal(&self, hash: u64, dot: Dot) -> Option<&Context> {
-        let compared = self.comparisons.values().filter(|round| round.has_compared(hash));
+        let compared = self.comparisons.values().filter(|comparison| comparison.has_compared(hash));
         compared
-            .filter_map(|round| round.context.as_ref())
+            .filter_map(|comparison| comparison.context.as_ref())
             .find(|context| context.covers(dot))
     }
 
@@ -259,26 +268,21 @@ impl Pulls {
     /// `decides`, a comparison that closes a gap does not wait for that.
     pub(crate) fn begin(&mut self, now: Time, decides: bool) -> Option<NodeId> {
         if self.expects_listing_until().is_none_or(|until| until <= now) {
-            while let Some(peer) = self
-                .comparisons
-                .values()
-                .find(|round| round.is_parked)
-                .map(|round| round.peer.clone())
-            {
+            while let Some(peer) = self.first_parked().map(|parked| parked.peer.clone()) {
                 self.restart(&peer);
             }
         }
 
         let next = self.next_queue_index()?;
         let closes_gap = self.peers_with_gaps.contains(&self.queue[next]);
-        if !(closes_gap && decides) && self.unanswered().any(|round| round.blocks_until() > now) {
+        if !(closes_gap && decides) && self.in_flight().any(|comparison| comparison.blocks_until() > now) {
             return None;
         }
 
         let peer = self.queue.shift_remove_index(next)?;
         self.number = self.number.wrapping_add(1);
 
-        let round = Comparison {
+        let comparison = Comparison {
             peer: peer.clone(),
             number: self.series.get_mut(&peer).map_or(self.number, ComparisonSeries::begin),
             context: None,
@@ -290,8 +294,7 @@ impl Pulls {
             closes_gap,
             is_parked: false,
         };
-
-        self.comparisons.insert(peer.clone(), round);
+        self.comparisons.insert(peer.clone(), comparison);
         Some(peer)
     }
 
@@ -305,15 +308,20 @@ impl Pulls {
         urgent.or_else(|| self.queue.iter().position(is_idle))
     }
 
-    /// The comparisons that wait for an answer.
-    fn unanswered(&self) -> impl Iterator<Item = &Comparison> {
-        self.comparisons.values().filter(|round| !round.is_parked)
+    fn first_parked(&self) -> Option<&Comparison> {
+        self.comparisons.values().find(|comparison| comparison.is_parked)
+    }
+
+    /// The comparisons that wait for the answer to their last request, which need not be their first.
+    fn in_flight(&self) -> impl Iterator<Item = &Comparison> {
+        self.comparisons.values().filter(|comparison| !comparison.is_parked)
     }
 
     /// Until when this node expects a prompt listing from a peer with a gap.
     fn expects_listing_until(&self) -> Option<Time> {
-        let fetches = |round: &&Comparison| round.context.is_some() && self.peers_with_gaps.contains(&round.peer);
-        self.unanswered().filter(fetches).map(Comparison::blocks_until).max()
+        let fetches =
+            |comparison: &&Comparison| comparison.has_answered() && self.peers_with_gaps.contains(&comparison.peer);
+        self.in_flight().filter(fetches).map(Comparison::blocks_until).max()
     }
 
     /// Gives up a comparison with a joining peer if its first answer shows a large difference. Returns whether it does.
@@ -321,7 +329,7 @@ impl Pulls {
         let defers = is_large(ranges)
             && self
                 .comparison_numbered(peer, number)
-                .is_some_and(|round| round.context.is_none());
+                .is_some_and(|comparison| !comparison.has_answered());
         if defers {
             self.take(peer);
             self.queue.shift_remove(peer);
@@ -352,19 +360,22 @@ impl Pulls {
         ranges: Vec<(u64, u64)>,
     ) -> bool {
         let is_parked = is_large(&ranges) && self.expects_listing_until().is_some_and(|until| until > now);
-        let Some(round) = self.comparison_numbered(peer, number).filter(|round| round.context.is_none()) else {
+        let Some(comparison) = self
+            .comparison_numbered(peer, number)
+            .filter(|comparison| !comparison.has_answered())
+        else {
             return false;
         };
 
-        round.context = Some(context);
-        round.ranges = ranges.into();
-        round.is_parked = is_parked;
+        comparison.context = Some(context);
+        comparison.ranges = ranges.into();
+        comparison.is_parked = is_parked;
         true
     }
 
     /// The comparison with this peer under this number, if it is under way.
     pub(crate) fn comparison_numbered(&mut self, peer: &NodeId, number: u32) -> Option<&mut Comparison> {
-        self.comparisons.get_mut(peer).filter(|round| round.number == number)
+        self.comparisons.get_mut(peer).filter(|comparison| comparison.number == number)
     }
 
     /// The comparison with this peer that is under way.
@@ -378,72 +389,69 @@ impl Pulls {
     }
 
     /// Records that a comparison which [`Pulls::take`] removed is complete.
-    pub(crate) fn complete(&mut self, round: &Comparison) {
-        if round.closes_gap {
-            self.peers_with_gaps.remove(&round.peer);
+    pub(crate) fn complete(&mut self, comparison: &Comparison) {
+        if comparison.closes_gap {
+            self.peers_with_gaps.remove(&comparison.peer);
         }
 
-        match self.series.get_mut(&round.peer).map(ComparisonSeries::end) {
-            Some(true) => _ = self.series.remove(&round.peer),
-            Some(false) => self.enqueue(&round.peer),
+        match self.series.get_mut(&comparison.peer).map(ComparisonSeries::end) {
+            Some(true) => _ = self.series.remove(&comparison.peer),
+            Some(false) => self.enqueue(&comparison.peer),
             None => {}
         }
     }
 
     /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
-    pub(crate) fn put_back(&mut self, round: Comparison, now: Time) {
+    pub(crate) fn put_back(&mut self, comparison: Comparison, now: Time) {
         self.comparisons
-            .insert(round.peer.clone(), Comparison { asked_at: now, is_retry: false, ..round });
+            .insert(comparison.peer.clone(), Comparison { asked_at: now, is_retry: false, ..comparison });
     }
 
     /// Waits at least `timeout` for the answer to the last request to a peer, and twice that for a repeated request.
     pub(crate) fn set_timeout(&mut self, peer: &NodeId, timeout: Duration) {
-        if let Some(round) = self.comparisons.get_mut(peer) {
-            round.timeout = REPEAT_AFTER.max(timeout * (1 + u32::from(round.is_retry)));
+        if let Some(comparison) = self.comparisons.get_mut(peer) {
+            comparison.timeout = REPEAT_AFTER.max(timeout * (1 + u32::from(comparison.is_retry)));
         }
     }
 
     /// Returns the peers whose answers are overdue, and restarts their timers. The caller repeats the requests.
     pub(crate) fn retry_overdue(&mut self, now: Time) -> Vec<NodeId> {
+        let mut peers = Vec::new();
         let overdue = self
             .comparisons
             .values_mut()
-            .filter(|round| !round.is_parked && round.overdue_at() <= now);
-        let repeated = overdue.map(|round| {
-            if round.closes_gap && !round.is_retry {
+            .filter(|comparison| !comparison.is_parked && comparison.overdue_at() <= now);
+        for comparison in overdue {
+            if comparison.closes_gap && !comparison.is_retry {
                 tracing::warn!(
-                    member = %round.peer,
+                    member = %comparison.peer,
                     "a node does not answer a comparison of the children; while that node is a member, starts and \
                      takeovers here may wait for its answer, so check its load and its link"
                 );
             }
 
-            round.asked_at = now;
-            round.is_retry = true;
-            round.peer.clone()
-        });
+            comparison.asked_at = now;
+            comparison.is_retry = true;
+            peers.push(comparison.peer.clone());
+        }
 
-        repeated.collect()
+        peers
     }
 
     /// Whether any comparison under way holds a peer's context.
     pub(crate) fn keeps_context(&self) -> bool {
-        self.comparisons.values().any(|round| round.context.is_some())
+        self.comparisons.values().any(Comparison::has_answered)
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let over = self.unanswered().map(Comparison::overdue_at).min();
+        let overdue = self.in_flight().map(Comparison::overdue_at).min();
         let silent = self
-            .unanswered()
+            .in_flight()
             .map(Comparison::blocks_until)
             .max()
             .filter(|_| self.next_queue_index().is_some());
-        let unpark = self
-            .comparisons
-            .values()
-            .find(|round| round.is_parked)
-            .and_then(|_| self.expects_listing_until());
-        over.into_iter().chain(silent).chain(unpark).min()
+        let unpark = self.first_parked().and_then(|_| self.expects_listing_until());
+        overdue.into_iter().chain(silent).chain(unpark).min()
     }
 }
 
@@ -469,8 +477,8 @@ mod tests {
         pulls.note_gap(Time::ZERO + SILENCE_TIMEOUT, &peer);
 
         for is_left in [true, false] {
-            let round = pulls.take(&peer).unwrap();
-            pulls.complete(&round);
+            let comparison = pulls.take(&peer).unwrap();
+            pulls.complete(&comparison);
             assert_eq!(pulls.peers_with_gaps.contains(&peer), is_left);
             pulls.begin(Time::ZERO, true);
         }
@@ -496,9 +504,9 @@ mod tests {
 
     /// Ends the comparison with a peer, and returns its number.
     fn end(pulls: &mut Pulls, peer: &NodeId) -> Option<u32> {
-        let round = pulls.take(peer)?;
-        pulls.complete(&round);
-        Some(round.number)
+        let comparison = pulls.take(peer)?;
+        pulls.complete(&comparison);
+        Some(comparison.number)
     }
 
     #[test]
