@@ -48,6 +48,12 @@ struct Line {
     content: Content,
 }
 
+impl Line {
+    fn exact_details(&self) -> String {
+        format!(" (at {:?}, with the checksum {:016x})", self.at, self.content.digest)
+    }
+}
+
 impl Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = printable(&format!("{} {}", self.act, self.content.text));
@@ -67,22 +73,42 @@ pub(crate) struct Difference {
 
 impl Transcript {
     pub(crate) fn difference(&self, second: &Self) -> Option<Difference> {
-        let at = (0..self.0.len().max(second.0.len())).find(|at| self.0.get(*at) != second.0.get(*at))?;
-        let lines = [self, second].map(|run| run.0.get(at));
-        let mut texts = lines.map(|line| line.map_or_else(|| "no further message".to_owned(), Line::to_string));
-        if texts[0] == texts[1] {
-            for (text, line) in texts.iter_mut().zip(lines.into_iter().flatten()) {
-                *text += &format!(" (at {:?}, with the checksum {:016x})", line.at, line.content.digest);
-            }
+        let at = self.first_differing_index(second)?;
+        let first_line = self.0.get(at);
+        let second_line = second.0.get(at);
+
+        let mut first_text = describe(first_line);
+        let mut second_text = describe(second_line);
+        // A text rounds the time and may leave parts of the value out, so different lines can read the same.
+        if first_text == second_text
+            && let Some(first_line) = first_line
+            && let Some(second_line) = second_line
+        {
+            first_text += &first_line.exact_details();
+            second_text += &second_line.exact_details();
         }
 
-        let [one, other] = texts;
-        let sentence = format!("the first has `{}` where the second has `{}`", one.trim_start(), other.trim_start());
-        let equal = self.0[at.saturating_sub(CONTEXT_LINES)..at]
-            .iter()
-            .map(|line| format!("{line}."));
-        let differing = [format!("{one} in the first run."), format!("{other} in the second run.")];
-        Some(Difference { sentence, story: equal.chain(differing).collect() })
+        let equal_lines = &self.0[at.saturating_sub(CONTEXT_LINES)..at];
+        let mut story: Vec<String> = equal_lines.iter().map(|line| format!("{line}.")).collect();
+        story.push(format!("{first_text} in the first run."));
+        story.push(format!("{second_text} in the second run."));
+
+        let sentence =
+            format!("the first has `{}` where the second has `{}`", first_text.trim_start(), second_text.trim_start());
+        Some(Difference { sentence, story })
+    }
+
+    /// If one transcript is a prefix of the other, they differ where the shorter one ends.
+    fn first_differing_index(&self, second: &Self) -> Option<usize> {
+        let longer_len = self.0.len().max(second.0.len());
+        (0..longer_len).find(|&at| self.0.get(at) != second.0.get(at))
+    }
+}
+
+fn describe(line: Option<&Line>) -> String {
+    match line {
+        Some(line) => line.to_string(),
+        None => "no further message".to_owned(),
     }
 }
 
