@@ -91,8 +91,9 @@ impl Mail {
         };
         let newest = self.newest_handled.entry(node.clone()).or_default();
         if let Some(confirmed_at) = *accepted_at {
-            let text = || format!("{instance} handles the confirmed cast {operation} after the later {}", newest.1);
-            verdict.check(Check::Ordered, newest.0 < confirmed_at, text);
+            let (newest_sent_at, later) = *newest;
+            let text = || format!("{instance} handles the confirmed cast {operation} after the later {later}");
+            verdict.check(Check::Ordered, newest_sent_at < confirmed_at, text);
         }
         *newest = (*newest).max((*sent_at, operation));
     }
@@ -115,11 +116,11 @@ impl Mail {
     pub(crate) fn check_at_rest(&self, calls: &Calls, starts: &Starts, verdict: &mut Verdict) {
         let mut unhandled = 0;
         let dropped = self.dropped;
-        for (&operation, cast) in self
+        let confirmed = self
             .messages
             .iter()
-            .filter(|(_, it)| it.accepted_at.is_some() && !it.is_at_risk)
-        {
+            .filter(|(_, it)| it.accepted_at.is_some() && !it.is_at_risk);
+        for (&operation, cast) in confirmed {
             let is_handled = calls.was_handled(operation);
             if cast.is_delivered && calls.has_taker(operation, starts) {
                 let text = || format!("cast {operation} has reached a mailbox, and is never handled");

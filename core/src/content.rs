@@ -108,8 +108,8 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
         (None, Some(line)) if line.contains("TRUSTED") => "it has a form of OpenSSL: convert it with `openssl x509`",
         (None, Some(line)) => PEM_SECTIONS
             .iter()
-            .find(|it| line.contains(it.0))
-            .map_or("it is PEM of another type", |it| it.1),
+            .find(|(label, _)| line.contains(*label))
+            .map_or("it is PEM of another type", |&(_, reason)| reason),
         (None, None) if lines.is_empty() => "it is empty",
         (None, None) if lines[0].starts_with("LS0tLS1CRUdJT") => "it is encoded again: decode it with `base64 -d`",
         (None, None) => "it has no line that begins with `-----BEGIN`",

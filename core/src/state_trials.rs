@@ -164,14 +164,17 @@ impl StateTrials {
 impl KindTrials {
     /// The verdict needs only two refusals, so later ones are checked when they come to the front.
     fn forget_past_refusals(&mut self, site: &Site) {
-        while let Some(past) = self
-            .refused
+        while let Some(past) = self.next_past_refusal(site) {
+            self.refused.remove(&past);
+        }
+    }
+
+    /// The first of the two front refusals whose member no longer holds a state of the child.
+    fn next_past_refusal(&self, site: &Site) -> Option<Key> {
+        self.refused
             .iter()
             .take(2)
             .find_map(|(key, (holder, _))| holders(site, key).all(|member| member != *holder).then(|| key.clone()))
-        {
-            self.refused.remove(&past);
-        }
     }
 }
 

@@ -164,10 +164,10 @@ impl Disk {
     /// Begins the writes that are due, and takes the outcomes of earlier ones.
     pub fn poll(&mut self, now: Time, node: &Node, files: &mut dyn Files) {
         self.confirmed = self.state.poll(now, files).or(self.confirmed);
-        match node
+        let hub_to_save = node
             .hub(&self.hub)
-            .filter(|_| self.loaded.is_none() && self.restoring.is_empty())
-        {
+            .filter(|_| self.loaded.is_none() && self.restoring.is_empty());
+        match hub_to_save {
             None => {
                 self.saving = None;
                 self.has_changed = false;

@@ -325,7 +325,8 @@ impl<C> Instances<C> {
             if free > 0 {
                 self.room_waits.remove(&key);
                 let event = ChildEvent::Room { free: free.try_into().unwrap_or(u32::MAX) };
-                return Some(Input::Child { hub: key.0, sequence: key.1, event });
+                let (hub, sequence) = key;
+                return Some(Input::Child { hub, sequence, event });
             }
         }
     }

@@ -71,8 +71,10 @@ impl Watches {
         self.issued += 1;
         open.insert(name.clone(), (name.0.clone(), id, from));
         self.requests.insert(id, (key.clone(), name.clone()));
+
+        let (hub, child) = name;
         self.inputs
-            .push_back(Input::Request { id, request: Request::Watch { hub: name.0, id: name.1, from } });
+            .push_back(Input::Request { id, request: Request::Watch { hub, id: child, from } });
     }
 
     pub(crate) fn has_issued(&self, id: RequestId) -> bool {
@@ -93,7 +95,8 @@ impl Watches {
             let (id, reason) = watcher.answers.pop_front()?;
             if let Some((_, name)) = self.requests.remove(&id) {
                 watcher.list.open.remove(&name);
-                return Some((name.1, reason));
+                let (_, child) = name;
+                return Some((child, reason));
             }
         }
     }

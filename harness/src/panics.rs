@@ -46,27 +46,27 @@ pub(crate) fn install_hook(silent: bool) {
     HOOK.call_once(|| {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
-            let mut noted = (text(panic.payload()), panic.location().map(ToString::to_string));
-            if noted.0.contains(SHUTDOWN_MESSAGE) && notes::world().is_some() {
+            let mut message = text(panic.payload());
+            let location = panic.location().map(ToString::to_string);
+            if message.contains(SHUTDOWN_MESSAGE) && notes::world().is_some() {
                 return;
             }
 
             // madsim refuses a thread through an error code, on which the standard library asserts.
-            if noted.0.contains("left: -1")
-                && noted
-                    .1
+            if message.contains("left: -1")
+                && location
                     .as_ref()
                     .is_some_and(|at| at.contains("std/src/sys/") && at.contains("thread"))
             {
-                noted.0 = THREAD_HINT.to_owned();
+                message = THREAD_HINT.to_owned();
             }
 
-            let is_real_io = noted.0 == REAL_IO_HINT && notes::world().is_some();
+            let is_real_io = message == REAL_IO_HINT && notes::world().is_some();
             if notes::world().is_some() {
                 let violation = Violation {
                     promise: Promise::NoPanic,
-                    text: noted.0.clone(),
-                    source_location: noted.1.clone(),
+                    text: message.clone(),
+                    source_location: location.clone(),
                 };
                 let _ = UNLOGGED.try_with(|all| {
                     all.borrow_mut()
@@ -75,7 +75,7 @@ pub(crate) fn install_hook(silent: bool) {
             }
 
             // Ignore the result: `try_with` fails only while the thread is exiting.
-            let _ = LAST.try_with(|last| last.replace(noted));
+            let _ = LAST.try_with(|last| last.replace((message, location)));
             STRAYS.set(STRAYS.get() + u64::from(!POLLING.get()));
             if !SILENT.get() && !is_real_io {
                 former(panic);

@@ -259,20 +259,23 @@ impl Cluster {
 
 /// Registers an observer that reports the hub's publishers and subscribers to the checks in `Oracle`.
 pub(crate) fn attach(hub: HubBuilder, id: &HubId, process: &Process) -> HubBuilder {
-    hub.resource::<Arc<dyn Observer>>(Arc::new(Watcher(process.clone(), Scope::Hub(id.clone()))))
+    hub.resource::<Arc<dyn Observer>>(Arc::new(Watcher { process: process.clone(), scope: Scope::Hub(id.clone()) }))
 }
 
-struct Watcher(Process, Scope);
+struct Watcher {
+    process: Process,
+    scope: Scope,
+}
 
 impl Observer for Watcher {
     fn published(&self, child: &ChildId, position: Position, event: &Bytes) {
-        let world = &self.0.world;
-        lock(&world.subscriptions).publish(world.now(), (self.1.clone(), child.clone()), position, event);
+        let world = &self.process.world;
+        lock(&world.subscriptions).publish(world.now(), (self.scope.clone(), child.clone()), position, event);
     }
 
     fn continued(&self, child: &ChildId, from: Position, epoch: u64) {
-        let mut oracle = lock(&self.0.world.subscriptions);
-        let source = (self.1.clone(), child.clone());
+        let mut oracle = lock(&self.process.world.subscriptions);
+        let source = (self.scope.clone(), child.clone());
         oracle
             .published
             .entry(source.clone())
@@ -282,11 +285,11 @@ impl Observer for Watcher {
     }
 
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64 {
-        let mut oracle = lock(&self.0.world.subscriptions);
-        let process = self.0.downgrade();
+        let mut oracle = lock(&self.process.world.subscriptions);
+        let process = self.process.downgrade();
         let subscriber = Subscriber {
-            source: (kind.map_or_else(|| self.1.clone(), |kind| Scope::Kind(kind.to_owned())), child.clone()),
-            machine: self.0.machine,
+            source: (kind.map_or_else(|| self.scope.clone(), |kind| Scope::Kind(kind.to_owned())), child.clone()),
+            machine: self.process.machine,
             process,
             since: oracle.tick(),
             event_epoch: None,
@@ -299,7 +302,7 @@ impl Observer for Watcher {
     }
 
     fn polled(&self, subscription: u64, seen: Seen<'_>) {
-        let world = &self.0.world;
+        let world = &self.process.world;
         let subscription = subscription as usize;
         let verdict = lock(&world.subscriptions).record_poll(subscription, seen);
         if lock(&world.log).keeps_events {
@@ -310,7 +313,7 @@ impl Observer for Watcher {
             };
             let who = lock(&world.subscriptions).subscribers.get(subscription).map(Subscriber::name);
             if let Some((got, who)) = got.zip(who) {
-                world.log(self.0.machine, Event::Detail(format!("A {who} gets {got}.")));
+                world.log(self.process.machine, Event::Detail(format!("A {who} gets {got}.")));
             }
         }
 

@@ -130,7 +130,8 @@ impl Hub {
         range: (u64, u64),
         asker: &WireContext,
     ) {
-        if range.0 > range.1 {
+        let (first, last) = range;
+        if first > last {
             return;
         }
 

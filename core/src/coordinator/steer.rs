@@ -34,10 +34,10 @@ impl Hub {
             Steer::Migrate { id: child, to, timeout } => {
                 let deadline = step.now + timeout;
                 let open = self.open_requests();
-                match self
+                let begun = self
                     .placement
-                    .migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open)
-                {
+                    .migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open);
+                match begun {
                     Ok(()) => return,
                     Err(error) => Err(error),
                 }

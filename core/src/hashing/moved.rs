@@ -134,7 +134,7 @@ fn merge_ranges(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)>
     let mut joined: Vec<(u64, u64)> = Vec::new();
     for (from, to) in ranges {
         match joined.last_mut() {
-            Some(last) if from <= last.1.saturating_add(1) => last.1 = to.max(last.1),
+            Some((_, end)) if from <= end.saturating_add(1) => *end = to.max(*end),
             _ => joined.push((from, to)),
         }
     }

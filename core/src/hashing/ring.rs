@@ -234,7 +234,7 @@ impl Ring {
             // If two points share a position, the first owns the arc before them.
             if node_index_of(point) == index && from <= last_hash(point) {
                 match arcs.last_mut() {
-                    Some(last) if from > 0 && last.1 == from - 1 => last.1 = last_hash(point),
+                    Some((_, end)) if from > 0 && *end == from - 1 => *end = last_hash(point),
                     _ => arcs.push((from, last_hash(point))),
                 }
             }
@@ -244,7 +244,7 @@ impl Ring {
         // The hashes after the last point wrap around to the first point.
         if points.first().is_some_and(|first| node_index_of(*first) == index) && from > 0 {
             match arcs.last_mut() {
-                Some(last) if last.1 == from - 1 => last.1 = u64::MAX,
+                Some((_, end)) if *end == from - 1 => *end = u64::MAX,
                 _ => arcs.push((from, u64::MAX)),
             }
         }

@@ -263,11 +263,8 @@ impl Migrations {
     /// Carries the last complete view into a new epoch of the quorum, once all members have confirmed it there. A reset
     /// or a forgotten name changes no view, and a proof across epochs would need every member instead of a quorum.
     fn adopt_quorum_epoch(&mut self, site: &Site) {
-        if let Some(last) = self
-            .proof
-            .last_complete_view
-            .as_mut()
-            .filter(|last| last.rule.quorum_epoch != site.quorum().known().epoch)
+        if let Some(last) = &mut self.proof.last_complete_view
+            && last.rule.quorum_epoch != site.quorum().known().epoch
             && let Some(rule) = leased_rule(site.quorum())
             && site.quorum().view_shares_quorum_epoch(site)
         {

@@ -87,10 +87,10 @@ impl EndReasons {
 
     /// Queues a reason for each member that can have watches.
     pub(super) fn tell_all(&mut self, site: &Site, sequence: u64, reason: &EndReason) {
-        for node in site
+        let watching = site
             .peers
-            .names(|peer| site.protocol_with(&peer.member.node) >= WHOLE_MOVES_SINCE)
-        {
+            .names(|peer| site.protocol_with(&peer.member.node) >= WHOLE_MOVES_SINCE);
+        for node in watching {
             self.unsent.insert((node, sequence), reason.clone());
         }
     }
@@ -119,16 +119,16 @@ impl EndReasons {
         let topology = site;
         let boot = site.presence().pid_boot();
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
-        for part in due
+        let parts = due
             .chunk_by(|(a, _), (b, _)| a.0 == b.0)
-            .flat_map(|of_node| of_node.chunks(limits::FEW))
-        {
+            .flat_map(|of_node| of_node.chunks(limits::FEW));
+        for part in parts {
             let ((node, _), _) = &part[0];
-            if let Some(peer) = topology
+            let recipient = topology
                 .peers
                 .get(node)
-                .filter(|_| topology.protocol_with(node) >= END_REASONS_SINCE)
-            {
+                .filter(|_| topology.protocol_with(node) >= END_REASONS_SINCE);
+            if let Some(peer) = recipient {
                 let ends = part.iter().map(|((_, sequence), reason)| (*sequence, reason.clone())).collect();
                 step.send(&peer.member, HubMessage::Ended { boot, ends });
             }

@@ -113,11 +113,11 @@ fn next_action<'a>(
     }
 
     let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
-    match topology
+    let host = topology
         .peers
         .get(&pid.node)
-        .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_SINCE)
-    {
+        .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_SINCE);
+    match host {
         Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
         Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },
         None if is_listed => WatchAction::Wait,
@@ -176,7 +176,7 @@ impl Monitors {
         let mut questions = Questions::new();
         for _ in 0..site.config().rechecks_per_step() {
             let Some(due) = self.due.first().filter(|(at, _)| *at <= step.now).cloned() else { break };
-            let pid = &due.1;
+            let (_, pid) = &due;
             let Some(watched) = self.watched.get_mut(pid) else { break };
             let repeats = match next_action(site, ends, (&watched.key, pid), watched.reason.as_ref(), watched.is_new) {
                 WatchAction::Wait => false,

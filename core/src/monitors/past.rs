@@ -56,7 +56,8 @@ impl PastEnds {
     pub(super) fn of(&mut self, now: Time, id: &ChildId) -> impl DoubleEndedIterator<Item = &End> {
         self.prune(now, MAX_ENDS);
         for number in self.indexed.max(self.first)..self.first + self.ends.len() as u64 {
-            self.index.insert((self.ends[(number - self.first) as usize].1.clone(), number));
+            let (_, ended_id, _) = &self.ends[(number - self.first) as usize];
+            self.index.insert((ended_id.clone(), number));
             self.indexed = number + 1;
         }
 

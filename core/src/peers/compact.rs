@@ -108,12 +108,11 @@ impl Presence {
         let upto: BTreeMap<&NodeId, Boot> = past.iter().map(|(node, upto, _)| (node, *upto)).collect();
         let mut received: BTreeMap<&NodeId, (Option<Boot>, u64)> = BTreeMap::new();
         for seen in &theirs.seen {
-            let of = received.entry(&seen.origin.node).or_default();
+            let (closed_boot, digest) = received.entry(&seen.origin.node).or_default();
             if seen.upto == ALL_STARTS {
-                of.0 = Some(seen.origin.boot);
+                *closed_boot = Some(seen.origin.boot);
             } else if upto.get(&seen.origin.node).is_some_and(|upto| seen.origin.boot <= *upto) {
-                of.1 =
-                    of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
+                *digest = digest.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
             }
         }
 

@@ -161,10 +161,10 @@ impl Presence {
 
         // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
         // restart the next node.
-        if let Some(obstacle) = self
+        let joining_obstacle = self
             .founding_obstacle(config, &topology.peers, quorum)
-            .filter(|_| topology.phase == Phase::Joining)
-        {
+            .filter(|_| topology.phase == Phase::Joining);
+        if let Some(obstacle) = joining_obstacle {
             return Err(obstacle);
         }
 

@@ -112,13 +112,13 @@ impl Grants {
 
     /// Marks a grant as withdrawn. It stays pending until its member acknowledges operation `number`.
     pub(super) fn withdraw(&mut self, key: &Key, from: &NodeId, number: u64) {
-        for pending in self
+        let to_member = self
             .pending
             .get_mut(key)
             .into_iter()
             .flatten()
-            .filter(|pending| pending.grant.to == *from)
-        {
+            .filter(|pending| pending.grant.to == *from);
+        for pending in to_member {
             pending.withdrawal_op = Some(number);
         }
 
@@ -211,14 +211,14 @@ impl Placement {
     /// Handles a child start that was reissued under a new incarnation number, but keeps its local id `start`. Its
     /// grants were sent under the old id, now `former`, so they are withdrawn like those of any removed start.
     pub(crate) fn rename_start(&mut self, key: &Key, start: Dot, former: Dot) {
-        for pending in self
+        let of_start = self
             .grants
             .pending
             .get_mut(key)
             .into_iter()
             .flatten()
-            .filter(|pending| pending.start == start)
-        {
+            .filter(|pending| pending.start == start);
+        for pending in of_start {
             pending.start = former;
         }
     }

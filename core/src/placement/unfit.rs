@@ -405,10 +405,10 @@ impl Placement {
             let has_share = members.get(node).is_some_and(|seat| seat.attributes.weight > 0);
             (is_custom || !failing.is_empty() && has_share) && site.view.can_own(node, subject)
         };
-        for claim in claims
+        let staying = claims
             .iter()
-            .filter(|claim| claim.is_current_in(RowState::Running) && may_stay(claim.node))
-        {
+            .filter(|claim| claim.is_current_in(RowState::Running) && may_stay(claim.node));
+        for claim in staying {
             if !nodes.contains(&claim.node) {
                 nodes.push(claim.node);
             }

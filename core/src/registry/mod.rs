@@ -247,11 +247,11 @@ impl Registry {
     /// `None` if the child is neither declared nor running.
     pub(crate) fn lookup_of(&self, record: &Record) -> Option<Lookup> {
         let mut placements = Vec::with_capacity(record.rows.len());
-        for row in record
+        let running = record
             .rows
             .iter()
-            .filter(|row| row.state == RowState::Running && self.is_visible(row.host))
-        {
+            .filter(|row| row.state == RowState::Running && self.is_visible(row.host));
+        for row in running {
             placements.push(self.placement(row));
         }
 

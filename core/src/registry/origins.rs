@@ -191,10 +191,10 @@ impl Registry {
                 continue;
             }
 
-            match past.last_mut().filter(|last| last.0 == member.node) {
-                Some(last) => {
-                    last.1 = member.boot;
-                    last.2 = last.2.wrapping_add(*digest);
+            match past.last_mut().filter(|(node, _, _)| *node == member.node) {
+                Some((_, last_boot, sum)) => {
+                    *last_boot = member.boot;
+                    *sum = sum.wrapping_add(*digest);
                 }
                 None => past.push((member.node.clone(), member.boot, *digest)),
             }

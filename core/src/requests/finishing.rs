@@ -48,11 +48,11 @@ impl FinishingInstances {
 
     /// Announces a finishing instance to the members whose calls it has not answered.
     pub(crate) fn announce_to_callers(step: &mut Step<'_>, topology: &Topology, calls: &Calls, instance: WireGone) {
-        for caller in calls
+        let callers = calls
             .delivered_to(instance.sequence)
             .map(|call| &call.caller)
-            .collect::<BTreeSet<_>>()
-        {
+            .collect::<BTreeSet<_>>();
+        for caller in callers {
             send(step, topology, caller, core::slice::from_ref(&instance));
         }
     }

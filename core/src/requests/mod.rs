@@ -236,7 +236,7 @@ impl Requests {
         let Some((at, start)) = self.start_of(counter) else { return };
         let failed = start.failed_copies.entry(at).or_default();
         match failed.iter_mut().find(|(other, _)| *other == node) {
-            Some(known) => known.1 = why,
+            Some((_, known)) => *known = why,
             None => failed.push((node, why)),
         }
     }

@@ -106,8 +106,10 @@ impl StartRequest {
     }
 
     pub(super) fn resolve(&mut self, at: usize, outcome: Outcome) {
-        if let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.2 == Outcome::Pending) {
-            slot.2 = outcome;
+        if let Some((_, _, current)) = self.slots.get_mut(at)
+            && *current == Outcome::Pending
+        {
+            *current = outcome;
             self.pending_count -= 1;
         }
     }

@@ -199,11 +199,11 @@ impl Requests {
         self.edit_all(|open| {
             let OpenRequest::Stop(stop) = open else { return };
             let unacked = stop.op > acked;
-            for slot in stop
+            let affected = stop
                 .slots
                 .iter_mut()
-                .filter(|slot| unacked && (may_own || slot.nodes.contains(node)))
-            {
+                .filter(|slot| unacked && (may_own || slot.nodes.contains(node)));
+            for slot in affected {
                 slot.failure.get_or_insert_with(|| (Some(node.clone()), ChildFailure::NodeDown));
             }
         });

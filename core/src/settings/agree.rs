@@ -115,7 +115,7 @@ impl Settings {
     fn differences(&self, terms: &PeerSettings) -> Vec<Difference> {
         let shared = self.agreed.shared.differences(&terms.effective);
         if shared.is_empty() {
-            terms.effective.differences_from(&self.fields_and_digest.0)
+            terms.effective.differences_from(&self.effective_fields)
         } else {
             shared
         }

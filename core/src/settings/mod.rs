@@ -95,8 +95,10 @@ pub(crate) struct Settings {
     /// How many times `wish` or the generation of `agreed` has changed in this incarnation. Peers acknowledge this
     /// number in their hellos.
     version: u64,
-    /// The fields of the effective configuration, and their digest, for hellos.
-    fields_and_digest: (Vec<(SmolStr, SmolStr)>, u64),
+    /// The fields of the effective configuration, for hellos.
+    effective_fields: Vec<(SmolStr, SmolStr)>,
+    /// The digest of those fields.
+    effective_digest: u64,
     /// The peers, present or lost, that cannot change their settings.
     fixed_settings_peers: BTreeSet<NodeId>,
 }
@@ -130,7 +132,8 @@ impl Settings {
         Self {
             wished_shared: agreed.shared.clone(),
             overridden,
-            fields_and_digest: (wish.fields(), wish.digest()),
+            effective_fields: wish.fields(),
+            effective_digest: wish.digest(),
             configured,
             wish,
             restored,

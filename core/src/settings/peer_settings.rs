@@ -28,7 +28,8 @@ pub(crate) struct PeerSettings {
 impl Settings {
     /// The configuration digest and the settings to put in a hello to a peer.
     pub(crate) fn for_hello(&self, topology: &Topology, peer: Option<&PeerSettings>) -> (u64, WireTerms) {
-        let (all, digest) = self.fields_and_digest.clone();
+        let all = self.effective_fields.clone();
+        let digest = self.effective_digest;
         let Agreement { generation, peak_members: reach, votes, ordered_setting: ordered, shared, orders } =
             &self.agreed;
         let fixed = WireTerms { all, shared: shared.fields().to_vec(), ..WireTerms::default() };
@@ -62,7 +63,7 @@ impl Settings {
         let shared = |fields: &[(SmolStr, SmolStr)]| SharedValues::from_fields(fields.iter().cloned());
         let terms = &hello.terms;
         let effective = match shared(&terms.shared) {
-            _ if hello.config == self.fields_and_digest.1 || sabotaged!(config, LetIn) => self.agreed.shared.clone(),
+            _ if hello.config == self.effective_digest || sabotaged!(config, LetIn) => self.agreed.shared.clone(),
             Some(shared) => shared,
             // The hello lists no shared settings, so its sender requires all fields to be equal. The digests differ, so
             // compare by the full list of fields.

@@ -46,7 +46,8 @@ impl Settings {
             return Some(SwitchScope::HelloOnly);
         }
 
-        self.fields_and_digest = (config.fields(), config.digest());
+        self.effective_fields = config.fields();
+        self.effective_digest = config.digest();
         Some(if shared.has_same_quorum_rule(&before.shared) {
             SwitchScope::Values
         } else {

@@ -200,10 +200,10 @@ impl Dials {
     pub(super) fn hurry_seeds(&mut self, now: Time, queue: &mut TimerQueue<Due>) {
         let at = now + self.max_backoff;
         let Self { dials, .. } = self;
-        for (addr, dial) in dials
+        let idle_seeds = dials
             .iter_mut()
-            .filter(|(_, dial)| dial.is_seed && !dial.is_own_address && !dial.in_flight)
-        {
+            .filter(|(_, dial)| dial.is_seed && !dial.is_own_address && !dial.in_flight);
+        for (addr, dial) in idle_seeds {
             if dial.timer.is_none_or(|(due, _)| due > at) {
                 if let Some(ticket) = dial.timer.take() {
                     queue.cancel(ticket);

@@ -344,11 +344,11 @@ impl FailureDetector {
     fn dial_failed(&mut self, addr: &Addr, reason: DialFailure, node: Option<NodeId>, facts: &mut Vec<Fact>) {
         self.pending_absent_dials.remove(addr);
         let mut here = Vec::new();
-        for (node, name) in self
+        let unlinked = self
             .names
             .iter_mut()
-            .filter(|(_, name)| name.id.addr == *addr && name.link.is_none())
-        {
+            .filter(|(_, name)| name.id.addr == *addr && name.link.is_none());
+        for (node, name) in unlinked {
             if matches!(reason, DialFailure::Refused | DialFailure::Unreachable) {
                 facts.extend(name.end_grace());
             }

@@ -99,12 +99,8 @@ impl View {
     pub(crate) fn build_ring_table(&mut self, has_many_children: bool) {
         if self.ring.needs_table(has_many_children) {
             self.last_tabulated_ring = self.ring.tabulated_from(&self.last_tabulated_ring);
-            for ring in self
-                .ring_history
-                .iter_mut()
-                .chain([&mut self.ring])
-                .filter(|ring| **ring == self.last_tabulated_ring)
-            {
+            let rings = self.ring_history.iter_mut().chain([&mut self.ring]);
+            for ring in rings.filter(|ring| **ring == self.last_tabulated_ring) {
                 ring.clone_from(&self.last_tabulated_ring);
             }
         }

@@ -78,7 +78,8 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {}", self.broken.0, self.broken.1)?;
+        let (rule, text) = &self.broken;
+        write!(f, "{rule:?}: {text}")?;
         if self.story.is_empty() {
             return Ok(());
         }

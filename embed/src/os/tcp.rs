@@ -31,7 +31,8 @@ pub struct Tcp {
     streams: BTreeMap<LinkId, TcpStream>,
     /// The dials without an outcome, and whether each is still wanted.
     dials: BTreeMap<LinkId, bool>,
-    dial_events: (Sender<DialEvent>, Receiver<DialEvent>),
+    dial_sender: Sender<DialEvent>,
+    dial_events: Receiver<DialEvent>,
     /// The host names whose first look-up was reported.
     reported_hosts: BTreeSet<Addr>,
     buffer: Vec<u8>,
@@ -51,11 +52,13 @@ impl Tcp {
         let listener = TcpListener::bind(addr)?;
         listener.set_nonblocking(true)?;
 
+        let (dial_sender, dial_events) = mpsc::channel();
         Ok(Self {
             listener,
             streams: BTreeMap::new(),
             dials: BTreeMap::new(),
-            dial_events: mpsc::channel(),
+            dial_sender,
+            dial_events,
             reported_hosts: BTreeSet::new(),
             buffer: vec![0; BUFFER_LEN],
         })
@@ -113,7 +116,7 @@ impl Sockets for Tcp {
     }
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
-        for news in self.dial_events.1.try_iter() {
+        for news in self.dial_events.try_iter() {
             match news {
                 DialEvent::Search(event) => report(SocketEvent::Search(event)),
                 DialEvent::Dialled(link, outcome) => {
@@ -143,7 +146,7 @@ impl Sockets for Tcp {
 
     fn connect(&mut self, link: LinkId, addr: &str) {
         let seed = Addr::new(addr);
-        let news = self.dial_events.0.clone();
+        let news = self.dial_sender.clone();
         let is_name = addr.parse::<SocketAddr>().is_err();
         if is_name && self.reported_hosts.len() < limits::MEMBERS && self.reported_hosts.insert(seed.clone()) {
             drop(news.send(DialEvent::Search(SearchEvent::LookingUp { seed: seed.clone() })));
@@ -154,8 +157,7 @@ impl Sockets for Tcp {
         if self.dials.len() > limits::MEMBERS || thread::Builder::new().name("dial".to_owned()).spawn(dial).is_err() {
             tracing::warn!(addr, "a dial fails, because this process has no thread for it");
             drop(
-                self.dial_events
-                    .0
+                self.dial_sender
                     .send(DialEvent::Dialled(link, Err(ErrorKind::ResourceBusy.into()))),
             );
         }

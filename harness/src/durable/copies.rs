@@ -34,9 +34,9 @@ impl Cluster {
         // The former store of a move refuses backups.
         let is_moot = || world.store_faults.has_move();
         self.operate("backup", via, is_moot, async |node| {
-            let running = RunningBackup(self, world.store.backup_began());
+            let running = RunningBackup { cluster: self, number: world.store.backup_began() };
             let backup = read_snapshot(node).await?;
-            world.store.backup_ended(world, running.1, Some(&backup));
+            world.store.backup_ended(world, running.number, Some(&backup));
             world.waited(began, || "a backup".to_owned());
             Ok(())
         })
@@ -96,11 +96,14 @@ impl Cluster {
 }
 
 /// Ends the watch over a backup that has failed or is dropped.
-struct RunningBackup<'a>(&'a Cluster, u64);
+struct RunningBackup<'a> {
+    cluster: &'a Cluster,
+    number: u64,
+}
 
 impl Drop for RunningBackup<'_> {
     fn drop(&mut self) {
-        self.0.world.store.backup_ended(&self.0.world, self.1, None);
+        self.cluster.world.store.backup_ended(&self.cluster.world, self.number, None);
     }
 }
 

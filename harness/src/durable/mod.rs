@@ -44,7 +44,7 @@ const SIZES: Sizes = Sizes {
 
 /// Connects a hub to the run's first store or to the one after a move, if the hub has durable children.
 pub(crate) fn attach(hub: HubBuilder, process: &Process, has_moved: bool) -> HubBuilder {
-    let connection = Connection(process.clone(), usize::from(has_moved));
+    let connection = Connection { process: process.clone(), site: usize::from(has_moved) };
     observe(hub, connection.clone(), Arc::new(connection), SIZES)
 }
 

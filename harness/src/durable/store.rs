@@ -270,19 +270,22 @@ fn failure(detail: &str) -> StoreError {
 
 /// A node's connection to the site with this index. Each restart of the node gets a new connection.
 #[derive(Clone)]
-pub(super) struct Connection(pub(super) Process, pub(super) usize);
+pub(super) struct Connection {
+    pub(super) process: Process,
+    pub(super) site: usize,
+}
 
 impl Connection {
     /// Simulates the network delay of one request or answer. Fails if the store is down or the node is cut off from it.
     async fn travel(&self) -> Result<(), StoreError> {
-        let world = &self.0.world;
-        let faults = &self.0.world.store_faults;
+        let world = &self.process.world;
+        let faults = &self.process.world.store_faults;
         let millis = lock(&world.store.state)
             .rng
             .random_range(if faults.slow.is_closed() { 20..1_000 } else { 1..4 });
         world.sleep(Duration::from_millis(millis)).await;
 
-        if faults.cut[self.0.machine].is_closed() {
+        if faults.cut[self.process.machine].is_closed() {
             world.sleep(CUT_TIMEOUT).await;
             return Err(failure("this node is cut off from it"));
         }
@@ -295,7 +298,7 @@ impl Connection {
     }
 
     async fn request<T>(&self, carry_out: impl FnOnce(&mut State) -> T) -> Result<T, StoreError> {
-        let world = &self.0.world;
+        let world = &self.process.world;
         self.travel().await?;
 
         let result = {
@@ -311,30 +314,31 @@ impl Connection {
     }
 
     async fn read<T>(&self, read: impl FnOnce(&Tables) -> T) -> Result<T, StoreError> {
-        let is_lossy = || self.0.world.store_faults.lossy.is_closed();
+        let is_lossy = || self.process.world.store_faults.lossy.is_closed();
         let result = self
-            .request(|state| (!is_lossy() || state.rng.random_bool(0.7)).then(|| read(&state.sites[self.1].tables)))
+            .request(|state| (!is_lossy() || state.rng.random_bool(0.7)).then(|| read(&state.sites[self.site].tables)))
             .await?;
         result.ok_or_else(|| failure("its answer is lost"))
     }
 
     fn note(&self, text: impl FnOnce() -> String) {
-        if lock(&self.0.world.log).keeps_events {
-            self.0
+        if lock(&self.process.world.log).keeps_events {
+            self.process
                 .world
-                .log(self.0.machine, Event::Note(format!("On {}, {}.", name(self.0.machine), text())));
+                .log(self.process.machine, Event::Note(format!("On {}, {}.", name(self.process.machine), text())));
         }
     }
 
     fn oracle<T>(&self, update: impl FnOnce(&mut Oracle) -> T) -> T {
-        update(&mut lock(&self.0.world.store.state).oracle)
+        update(&mut lock(&self.process.world.store.state).oracle)
     }
 }
 
 impl StateStore for Connection {
     async fn open(&self, _: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
-        lock(&self.0.world.log).uses_store = true;
-        self.request(|state| *state.sites[self.1].identity.get_or_insert(fresh)).await
+        lock(&self.process.world.log).uses_store = true;
+        self.request(|state| *state.sites[self.site].identity.get_or_insert(fresh))
+            .await
     }
 
     async fn load(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
@@ -379,9 +383,9 @@ impl RowStore for Connection {
 
     fn write<'a>(&'a self, writes: &'a [RowWrite]) -> BoxFuture<'a, Vec<Written>> {
         Box::pin(async move {
-            let world = &*self.0.world;
-            let writer = (self.0.machine, self.1);
-            let wall_ms = self.0.wall_clock_ms();
+            let world = &*self.process.world;
+            let writer = (self.process.machine, self.site);
+            let wall_ms = self.process.wall_clock_ms();
             let land = |state: &mut State, write| {
                 state.wall_ms = wall_ms;
                 if world.store_faults.lossy.is_closed() {
@@ -405,7 +409,7 @@ impl RowStore for Connection {
 
     /// Nodes poll only in a run that sends messages.
     fn inbox(&self) -> Option<&dyn InboxStore> {
-        let is_used = lock(&self.0.world.store.state).mail.is_used();
+        let is_used = lock(&self.process.world.store.state).mail.is_used();
         if is_used { Some(self) } else { None }
     }
 }
@@ -431,14 +435,16 @@ impl Observer for Connection {
 
     fn began(&self, key: &Key, asked: Asked) -> u64 {
         if let Asked::Call(name, _) = &asked {
-            lock(&self.0.world.store.state).mail.called(key, name);
+            lock(&self.process.world.store.state).mail.called(key, name);
         }
         self.oracle(|oracle| oracle.began(key, asked))
     }
 
     fn fires(&self, child: &Key, alarm: &str) {
         self.note(|| format!("the alarm \"{alarm}\" of {} runs", named(child)));
-        lock(&self.0.world.store.state).watch.fires(&self.0.world, child, alarm);
+        lock(&self.process.world.store.state)
+            .watch
+            .fires(&self.process.world, child, alarm);
     }
 
     fn attempted(&self, child: &Key, name: &str, key: &str, number: u32, end: Option<&Result<Bytes, ActivityError>>) {
@@ -449,22 +455,22 @@ impl Observer for Connection {
         };
         self.note(|| format!("attempt {number} of the activity \"{name}\" of {} {}", named(child), event()));
 
-        let watch = &mut lock(&self.0.world.store.state).watch;
+        let watch = &mut lock(&self.process.world.store.state).watch;
         match end {
-            None => watch.attempt_began(self.0.machine, child, name),
-            Some(_) => watch.attempt_ended(self.0.machine, child, name),
+            None => watch.attempt_began(self.process.machine, child, name),
+            Some(_) => watch.attempt_ended(self.process.machine, child, name),
         }
 
         if matches!(end, Some(Ok(_))) {
-            watch.attempt_succeeded(&self.0.world, child, key);
+            watch.attempt_succeeded(&self.process.world, child, key);
         }
     }
 
     fn interrupted(&self, child: &Key, name: &str) {
-        Watch::interrupted(&self.0.world, self.0.machine, child, name);
+        Watch::interrupted(&self.process.world, self.process.machine, child, name);
     }
 
     fn ended(&self, number: u64, ended: Ended) {
-        report(&self.0.world, self.oracle(|oracle| oracle.ended(number, ended)));
+        report(&self.process.world, self.oracle(|oracle| oracle.ended(number, ended)));
     }
 }

@@ -83,11 +83,11 @@ impl Watch {
     }
 
     pub(super) fn fires(&mut self, world: &World, child: &Key, alarm: &str) {
-        if let Some(since) = self
+        let due_since = self
             .due
             .get_mut(child)
-            .and_then(|due| due.remove(&Awaited::Alarm(alarm.to_owned())))
-        {
+            .and_then(|due| due.remove(&Awaited::Alarm(alarm.to_owned())));
+        if let Some(since) = due_since {
             world.waited(since, || format!("the alarm \"{alarm}\" of {}", named(child)));
         }
     }

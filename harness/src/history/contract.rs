@@ -153,7 +153,8 @@ impl Contract {
         // Only in a whole and healthy cluster do the others know all that the node knew.
         let is_shared = std::mem::take(&mut self.is_converged) && self.level <= Faults::Crashes && staying > 0;
         let memory = if is_shared { Memory::Shared } else { Memory::Lost };
-        self.weaken_to(Faults::of_node_loss(memory, staying, self.quorum_guarantees().0));
+        let (unlocking_count, _) = self.quorum_guarantees();
+        self.weaken_to(Faults::of_node_loss(memory, staying, unlocking_count));
         self.is_quorum_void |= staying == 0 && self.lacks_a_disk;
         self.weaken_if_no_target();
     }
@@ -201,7 +202,8 @@ impl Contract {
 
         let usual = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
         let mut premises = Premises::new(self.level);
-        premises.has_quorum = self.quorum_guarantees().1 && !self.is_quorum_void;
+        let (_, is_exclusive) = self.quorum_guarantees();
+        premises.has_quorum = is_exclusive && !self.is_quorum_void;
         premises.has_long_pauses = self.longest_pause(now) >= config.pause_bound;
 
         // Nothing is known about a user's custom strategy.

@@ -118,7 +118,7 @@ impl Session {
 
     /// Returns whether the socket has taken all records.
     pub(super) fn flush(&mut self, sockets: &mut dyn Sockets) -> bool {
-        let mut socket = Socket(self.link, sockets);
+        let mut socket = Socket { link: self.link, sockets };
         while self.tls.wants_write() && matches!(self.tls.write_tls(&mut socket), Ok(1..)) {}
         !self.tls.wants_write()
     }
@@ -132,11 +132,14 @@ impl Session {
     }
 }
 
-struct Socket<'a>(LinkId, &'a mut dyn Sockets);
+struct Socket<'a> {
+    link: LinkId,
+    sockets: &'a mut dyn Sockets,
+}
 
 impl Write for Socket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        Ok(self.1.write(self.0, bytes))
+        Ok(self.sockets.write(self.link, bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {

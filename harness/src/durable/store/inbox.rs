@@ -84,7 +84,7 @@ impl InboxStore for Connection {
     fn change_inbox<'a>(&'a self, hub: &'a str, change: &'a InboxChange) -> Answer<'a, usize> {
         Box::pin(self.request(move |state| {
             let State { sites, backups, mail, .. } = state;
-            let tables = &mut sites[self.1].tables;
+            let tables = &mut sites[self.site].tables;
             let count = tables.inbox.change(hub, change);
             match change {
                 InboxChange::Fail { number, parked: true, .. } => mail.parked(*number),
