@@ -159,7 +159,7 @@ impl<C> Embedded<C> {
     }
 
     fn poll_disk(&mut self, now: Time) {
-        for (disk, files) in &mut self.disk {
+        if let Some((disk, files)) = &mut self.disk {
             disk.poll(now, &self.node, files);
         }
     }

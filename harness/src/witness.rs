@@ -64,7 +64,7 @@ impl Watcher {
 
 impl Witness for Watcher {
     fn configure(&self, config: &mut HubConfig) {
-        for machine in &self.in_set_up() {
+        if let Some(machine) = &self.in_set_up() {
             machine.configure_hub(config, self.release);
         }
     }

@@ -66,7 +66,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");
     }
 
-    for settings in settings {
+    if let Some(settings) = settings {
         shared_settings(settings, about);
     }
 
@@ -77,7 +77,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         }
     }
 
-    for steering in steering {
+    if let Some(steering) = steering {
         check_steering(steering, about);
     }
 

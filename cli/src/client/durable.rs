@@ -179,7 +179,7 @@ fn show(child: &DurableId) -> Outcome {
         line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
     }
 
-    for count in &row.unlisted_alarms {
+    if let Some(count) = &row.unlisted_alarms {
         line(format_args!("alarm     and {count} later ones"));
     }
 
@@ -192,15 +192,15 @@ fn show(child: &DurableId) -> Outcome {
         let cancelled = if *cancelled { ", cancelled" } else { "" };
         line(format_args!("{request}: {stage}{cancelled}; requested {age} s ago; attempts: {attempts}"));
 
-        for error in error {
+        if let Some(error) = error {
             line(format_args!("  error: {error}"));
         }
-        for id in id {
+        if let Some(id) = id {
             line(format_args!("  id: {id}"));
         }
     }
 
-    for count in &row.unlisted_pending {
+    if let Some(count) = &row.unlisted_pending {
         line(format_args!("request   and {count} more"));
     }
 

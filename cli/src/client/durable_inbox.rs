@@ -71,7 +71,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
 fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     // An older node lacks this route.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
-    for flaw in &flaw {
+    if let Some(flaw) = &flaw {
         warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy"));
     }
 
@@ -105,7 +105,7 @@ fn print(row: &InboxMessage, is_json: bool) -> Outcome {
     let message = message.replace(['\n', '\r'], " ");
     line(format_args!("{number} to {id} ({fate}, sent {} ago): {message}", age(row.sent_ms)));
 
-    for error in &row.error {
+    if let Some(error) = &row.error {
         line(format_args!("  attempt {attempts} has failed: {error}"));
     }
 

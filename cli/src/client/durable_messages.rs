@@ -70,7 +70,7 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
     let sort = if row.ask { "an ask, " } else { "" };
     line(format_args!("{prefix}{number} to {kind} {id} ({sort}{fate}{}): {message}", age.unwrap_or_default()));
 
-    for error in &row.error {
+    if let Some(error) = &row.error {
         line(format_args!("  error: {error}"));
     }
 }

@@ -38,7 +38,7 @@ pub(crate) fn top(args: &TopArgs) -> Outcome {
         if args.kind.is_some() {
             details(kind);
         }
-        for error in &kind.last_error {
+        if let Some(error) = &kind.last_error {
             line(format_args!("a recent error of {}: {error}", kind.kind));
         }
 

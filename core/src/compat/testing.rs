@@ -135,7 +135,7 @@ impl Draw<'_> {
 impl Newest {
     #[deprecated(note = "use `Newest::distrust`")]
     pub fn doubt(&mut self, message: &Message) {
-        for packet in &Packet::try_from(message) {
+        if let Ok(packet) = &Packet::try_from(message) {
             self.distrust(packet);
         }
     }

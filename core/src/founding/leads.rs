@@ -56,7 +56,7 @@ impl Leads {
         match event {
             LinkEvent::Up { addr, dialled, .. } => {
                 self.clear_address(addr);
-                for at in dialled {
+                if let Some(at) = dialled {
                     self.end_silence(at);
                 }
             }

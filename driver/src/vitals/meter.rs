@@ -169,7 +169,7 @@ impl Meter {
             for (_, id) in sample {
                 let (sampled, calls) = children.entry(id).or_default();
                 *sampled += 1;
-                *calls += (1 << sample_shift.min(&u32::BITS));
+                *calls += 1 << sample_shift.min(&u32::BITS);
             }
         }
 

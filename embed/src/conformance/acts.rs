@@ -116,7 +116,7 @@ impl World<'_> {
             }
             Kind::Pause => {
                 self.probes.add_line(format_args!("{name} stalls for {:?}", span(800)));
-                for process in &mut self.hosts[node].process {
+                if let Some(process) = &mut self.hosts[node].process {
                     process.runs_from = self.probes.now + span(800);
                 }
                 self.run(span(800))?;
@@ -175,7 +175,7 @@ impl World<'_> {
             _ => Ok(()),
         };
 
-        for process in &mut self.hosts[node].process {
+        if let Some(process) = &mut self.hosts[node].process {
             process.is_leaving = true;
         }
 

@@ -63,7 +63,7 @@ impl Context<'_> {
 
     /// Lets a waiting fault strike the host now.
     pub(super) fn offer(&mut self, host: HostId, moment: Moment) {
-        for moments in &mut self.moments {
+        if let Some(moments) = &mut self.moments {
             moments.push((host, moment));
         }
     }

@@ -258,7 +258,7 @@ async fn supervise(
             tracing::warn!(%hub, %id, "{text}");
         }
 
-        for calls in &launch.calls {
+        if let Some(calls) = &launch.calls {
             calls.fail_all(&text);
         }
 

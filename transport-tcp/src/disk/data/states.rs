@@ -107,7 +107,7 @@ impl SavedStateStore for States {
 
     fn set_last(&self, hub: &HubId, seeds: Option<String>) {
         lock_mutex(&self.pending_last_node).insert(hub.clone(), seeds);
-        for wake in &self.wake {
+        if let Some(wake) = &self.wake {
             _ = wake.try_send(());
         }
     }
