@@ -1,6 +1,6 @@
 //! Reports the rare branches of the protocol that a step has taken. The simulator injects faults right after them, and
-//! a sweep fails if it never reaches one (`simtests/README.md`). Compiled out unless both `buggify` and `internals` are
-//! on.
+//! a sweep fails if it never reaches one (`docs/internals/protocol-simulation.md`). Compiled out unless both
+//! `buggify` and `internals` are on.
 
 #[cfg(all(feature = "buggify", feature = "internals"))]
 pub(crate) mod branches;

@@ -24,8 +24,8 @@ impl<C: Child> Context<C> {
     /// Follows `other` by its name, as [`Hub::watch`] does, and calls [`Child::watch_ended`] once.
     /// Does nothing if this child watches that name already.
     ///
-    /// With handover, the watch moves with this child. A watch from [`Child::start`] that is over stays over, although
-    /// the successor's `start` sets it again.
+    /// With handover, the watch moves with this child. If a watch from [`Child::start`] has reported or was cancelled,
+    /// the node discards the same watch from the successor's `start`, so that no end is reported twice.
     pub fn watch<D: Child>(&mut self, other: &ChildRef<D>) {
         let name = (other.hub.id().clone(), other.id().clone());
         if matches!(self.next_serve_cause, Some(ServeCause::Started)) {

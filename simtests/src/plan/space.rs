@@ -1,4 +1,4 @@
-//! The one table from which every run is drawn. `docs/internals/what-a-seed-covers.md` explains it.
+//! The one table from which every run is drawn. `docs/internals/protocol-simulation.md` explains it.
 //!
 //! Each row has a random stream of its own, so a new row or another weight changes no other draw.
 

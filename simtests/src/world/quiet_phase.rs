@@ -1,5 +1,5 @@
 //! Judges a world that should be at rest, also while its faults last. Each premise here is a sentence of
-//! "Coming to rest" in `docs/reference/guarantees.md`.
+//! "Coming to rest" in `docs/internals/checked-guarantees.md`.
 
 use std::collections::BTreeSet;
 
