@@ -12,7 +12,9 @@ use driver::layer::{Layer, Meter, Traffic, Vitals};
 use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Address, Config, Host, Now, PermitUsage, Ran};
+#[cfg(feature = "metrics")]
+use crate::machine::PermitUsage;
+use crate::machine::{Address, Config, Host, Now, Ran};
 use crate::record::millis;
 
 /// Work that has not run lately is listed once it has waited this long.
