@@ -113,7 +113,7 @@ impl Search {
         let mine = &mut node.memory;
         if theirs.quorum_epoch == mine.quorum_epoch {
             mine.size = mine.size.max(theirs.size);
-            mine.names = mine.names | theirs.names;
+            mine.names |= theirs.names;
         } else if theirs.quorum_epoch > mine.quorum_epoch {
             let is_next = theirs.quorum_epoch == mine.quorum_epoch + 1 && self.keeps(Rule::KeepGrowth);
             let both = (mine.names | theirs.names).count_ones() as u8;

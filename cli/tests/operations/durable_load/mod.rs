@@ -267,7 +267,7 @@ impl Cluster<Proxies<'_>> {
                 self.start(at, &[]);
             }
             Fault::CrashStore => {
-                for command in crash_store {
+                if let Some(command) = crash_store {
                     assert!(Command::new("sh").args(["-c", command]).status().unwrap().success());
                 }
             }
@@ -317,7 +317,7 @@ fn is_linearizable(history: &[Operation<Tally>]) -> bool {
             before = sum;
         }
 
-        sum = sum + operation.op.add;
+        sum += operation.op.add;
         last_return = last_return.max(operation.return_time);
         operation.op.value -= before;
         piece.push(operation);

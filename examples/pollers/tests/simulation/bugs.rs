@@ -118,7 +118,7 @@ impl Ticker {
     }
 
     fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        for timer in self.timer.take() {
+        if let Some(timer) = self.timer.take() {
             ctx.cancel(timer);
         }
         Ok(None)
