@@ -383,6 +383,10 @@ impl Runtime for Layer {
         self.0.runtime().sleep_until(at)
     }
 
+    fn enter(&self, work: &mut dyn FnMut()) {
+        self.0.runtime().enter(work);
+    }
+
     fn wall_clock_ms(&self) -> u64 {
         self.0.runtime().wall_clock_ms()
     }

@@ -12,6 +12,9 @@ use process_hub_core::{LoadSample, Time};
 ///
 /// A deterministic runtime (a simulator) makes everything above it deterministic: the hub takes time and randomness
 /// from nowhere else. The module `conformance`, behind the feature of that name, tests an implementation.
+///
+/// Handles call these methods on their caller's thread, which may have another executor or none. So keep a handle of
+/// the executor, and do not look one up from the thread.
 pub trait Runtime: Clone + Send + Sync + 'static {
     /// Runs `future` as a separate task. The task is never joined or aborted; it ends by itself.
     fn spawn<F>(&self, future: F)
@@ -45,6 +48,13 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         batch.wake();
     }
 
+    /// Runs `work` once, on the calling thread, so that the tasks, timers and sockets that it creates belong to this
+    /// runtime. Handles poll a store's requests in this way. Default: only runs it, which suits an executor that keeps no
+    /// context in its threads.
+    fn enter(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
     /// A random number, from [`Runtime::fill`].
     fn random_u64(&self) -> u64 {
         let mut bytes = [0; 8];
@@ -64,6 +74,7 @@ trait Erased: Send + Sync {
     fn now(&self) -> Time;
     fn sleep_until(&self, at: Time) -> BoxFuture<()>;
     fn wake_together(&self, batch: Waker);
+    fn enter(&self, work: &mut dyn FnMut());
     fn load(&self) -> LoadSample;
     fn wall_clock_ms(&self) -> u64;
     fn fill(&self, bytes: &mut [u8]);
@@ -81,6 +92,9 @@ impl<R: Runtime> Erased for R {
     }
     fn wake_together(&self, batch: Waker) {
         Runtime::wake_together(self, batch);
+    }
+    fn enter(&self, work: &mut dyn FnMut()) {
+        Runtime::enter(self, work);
     }
     fn load(&self) -> LoadSample {
         Runtime::load(self)
@@ -108,6 +122,9 @@ impl AnyRuntime {
     }
     pub(crate) fn wake_together(&self, batch: Waker) {
         self.0.wake_together(batch);
+    }
+    pub(crate) fn enter(&self, work: &mut dyn FnMut()) {
+        self.0.enter(work);
     }
     pub(crate) fn load(&self) -> LoadSample {
         self.0.load()

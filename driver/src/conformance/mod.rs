@@ -6,12 +6,13 @@
 //! # async fn sleep(_: std::time::Duration) {}
 //!
 //! async fn test<T: Transport + Default>(runtime: impl Runtime) -> Result<(), conformance::Violations> {
-//!     conformance::run(runtime, sleep, |_node| (T::default(), "127.0.0.1:0")).await
+//!     conformance::run_with_threads(runtime, sleep, |_node| (T::default(), "127.0.0.1:0")).await
 //! }
 //! ```
 
 mod nodes;
 mod runtime;
+mod threads;
 mod transport;
 
 use std::fmt::{self, Display};
@@ -50,7 +51,8 @@ impl fmt::Debug for Violations {
     }
 }
 
-/// Tests all duties, and then runs two nodes that call each other's children and hand them over.
+/// Tests all duties that need no second thread, and then runs two nodes that call each other's children and hand them
+/// over. Use it on a simulator or a paused clock, and otherwise [`run_with_threads`].
 ///
 /// `sleep` is the executor's own timer, such as smol's `Timer::after`. It ends a test that hangs, which the runtime
 /// under test cannot be trusted to do. `node` gets the name `n1` or `n2`, and returns a transport for that node of the
@@ -69,8 +71,7 @@ where
     A: AsRef<str>,
     S: Future + Send + 'static,
 {
-    let timer = Timer(Arc::new(move |span| Box::pin(sleep(span).map(drop))));
-    let mut suite = DutyRunner { timer, failed: Violations::default() };
+    let mut suite = DutyRunner::new(sleep);
     let ends = || NODES.map(&node).map(|(transport, addr)| (transport, Addr::new(addr)));
     runtime::check(&mut suite, &runtime).await;
 
@@ -81,7 +82,32 @@ where
         nodes::check(&mut suite, &runtime, ends()).await;
     }
 
-    if suite.failed.0.is_empty() { Ok(()) } else { Err(suite.failed) }
+    suite.finish()
+}
+
+/// Like [`run`], and then uses the runtime and a node's handles from threads that have no executor.
+///
+/// # Errors
+/// As [`run`]. The threads run only if all other duties pass.
+pub async fn run_with_threads<R, T, A, S>(
+    runtime: R,
+    sleep: impl Fn(Duration) -> S + Send + Sync + 'static,
+    node: impl Fn(&'static str) -> (T, A),
+) -> Result<(), Violations>
+where
+    R: Runtime,
+    T: Transport,
+    A: AsRef<str>,
+    S: Future + Send + 'static,
+{
+    let mut suite = DutyRunner::new(sleep);
+    let timer = suite.timer.clone();
+    let (transport, addr) = node(NODES[0]);
+    let end = (transport, Addr::new(addr));
+    run(runtime.clone(), move |span| timer.sleep(span), node).await?;
+
+    threads::check(&mut suite, &runtime, end).await;
+    suite.finish()
 }
 
 /// The executor's own timer.
@@ -115,6 +141,15 @@ struct DutyRunner {
 }
 
 impl DutyRunner {
+    fn new<S: Future + Send + 'static>(sleep: impl Fn(Duration) -> S + Send + Sync + 'static) -> Self {
+        let timer = Timer(Arc::new(move |span| Box::pin(sleep(span).map(drop))));
+        Self { timer, failed: Violations::default() }
+    }
+
+    fn finish(self) -> Result<(), Violations> {
+        if self.failed.0.is_empty() { Ok(()) } else { Err(self.failed) }
+    }
+
     /// Runs the test of one duty. Returns whether it has passed.
     async fn check_duty(&mut self, name: &'static str, rule: &str, test: impl Future<Output = DutyResult>) -> bool {
         // `unless` polls the timer first, so the timer's wake-up cannot complete a test whose own wake-up was lost.

@@ -1,5 +1,7 @@
 //! Passes the handles' messages and monitors to the core.
 
+use std::time::Duration;
+
 use process_hub_core::Time;
 use process_hub_core::driver::{Input, Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
@@ -13,6 +15,7 @@ impl Driver {
     pub(super) fn send_to_child(
         &mut self,
         now: Time,
+        sent_at: Time,
         mut request: Request,
         mailbox_check: Option<MailboxCheck>,
         answer: oneshot::Sender<Reply>,
@@ -24,6 +27,14 @@ impl Driver {
                 Ok(()) => drop(answer.send(Reply::Cast(Ok(())))),
                 Err(refusal) => drop(refused.send(refusal)),
             };
+        }
+
+        // A caller's timeout began when it sent the command. Timers count whole milliseconds.
+        if let Request::Send { options, .. } = &mut request
+            && (options.is_call || options.waits_for_room)
+        {
+            let waited = Duration::from_millis(now.0.saturating_sub(sent_at.0) / 1_000);
+            options.timeout = options.timeout.saturating_sub(waited);
         }
 
         self.request(now, request, Caller::Handle(answer));

@@ -470,11 +470,11 @@ impl Driver {
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
             }
-            Command::Message { request, ticket, hold, mailbox_check, answer } => {
+            Command::Message { request, sent_at, ticket, hold, mailbox_check, answer } => {
                 // Only this task opens routes, and does so after a step's effects. A ticket that outlived the step
                 // would keep this message from opening one.
                 drop(ticket);
-                self.send_to_child(now, request, mailbox_check, answer);
+                self.send_to_child(now, sent_at, request, mailbox_check, answer);
                 drop(hold);
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),

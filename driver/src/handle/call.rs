@@ -327,6 +327,7 @@ impl Hub {
         options: SendOptions,
         ticket: Option<Ticket>,
     ) -> Result<Reply, CallError> {
+        let sent_at = self.runtime().now();
         let hold = self.0.remote.hold_calls(to.id());
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
@@ -339,7 +340,7 @@ impl Hub {
             None => (None, None),
         };
         let request = Request::Send { hub: self.id().clone(), to, payload, options };
-        permit.send(Command::Message { request, ticket, hold, mailbox_check, answer });
+        permit.send(Command::Message { request, sent_at, ticket, hold, mailbox_check, answer });
 
         let reply = await_answer(self.commands(), reply).await;
         reply.map_err(|closed| {

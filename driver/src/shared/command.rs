@@ -1,6 +1,6 @@
 //! Commands from handles to the driver, and helpers that send them and await the answer.
 
-use process_hub_core::LastCopies;
+use process_hub_core::{LastCopies, Time};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::{MonitorError, WatchFrom};
@@ -21,6 +21,7 @@ pub(crate) enum Command {
     /// A message to a child: a call, or a cast. `ticket` holds back the local direct path, and `hold` the remote one.
     Message {
         request: Request,
+        sent_at: Time,
         ticket: Option<Ticket>,
         hold: Ticket,
         mailbox_check: Option<MailboxCheck>,

@@ -2,6 +2,7 @@
 //!
 //! Tasks, clocks, timers, randomness and the load of the process belong here. Sockets and files do not.
 
+mod clock;
 mod load;
 mod processors;
 mod timer;
@@ -11,21 +12,25 @@ use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use driver::Runtime;
 use process_hub_core::{LoadSample, Time};
 use tokio::runtime::Handle;
 
+use self::clock::Clock;
 use self::load::LoadMeter;
 use self::timer::Timer;
 use self::watchdog::Watchdog;
 
 /// A [`Runtime`] that uses tokio, the system clocks and the OS random source. Its time starts at zero on creation.
+///
+/// Tasks and timers always go to the tokio runtime on which this value was created, so any thread can use it. Its clocks
+/// follow that runtime's paused time.
 #[derive(Clone, Debug)]
 pub struct Tokio {
     handle: Handle,
-    origin: Instant,
+    clock: Clock,
     meter: Arc<LoadMeter>,
     _watchdog: Watchdog,
 }
@@ -40,10 +45,15 @@ impl Tokio {
     pub fn current() -> Self {
         Self {
             handle: Handle::current(),
-            origin: Instant::now(),
+            clock: Clock::start(&Handle::current()),
             meter: Arc::new(LoadMeter::new()),
             _watchdog: Watchdog::start(Handle::current()),
         }
+    }
+
+    /// Whether the calling thread works for this runtime.
+    fn is_current(&self) -> bool {
+        Handle::try_current().is_ok_and(|current| current.id() == self.handle.id())
     }
 }
 
@@ -57,20 +67,29 @@ impl Runtime for Tokio {
     }
 
     fn now(&self) -> Time {
-        Time(u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX))
+        Time(u64::try_from(self.clock.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        let at = tokio::time::Instant::from_std(self.origin) + Duration::from_micros(at.0.min(MAX_DEADLINE_MICROS));
-        Timer::until(at)
+        let at = self.clock.instant_at(Duration::from_micros(at.0.min(MAX_DEADLINE_MICROS)));
+        if self.is_current() { Timer::until(at) } else { Timer::on(&self.handle, at) }
     }
 
     fn wall_clock_ms(&self) -> u64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn enter(&self, work: &mut dyn FnMut()) {
+        let _entered = (!self.is_current()).then(|| self.handle.enter());
+        work();
     }
 
     fn wake_together(&self, batch: Waker) {
+        // Another runtime may end before it wakes the batch.
+        if !self.is_current() {
+            return batch.wake();
+        }
+
         // `yield_now` makes tokio's worker thread wake `batch` right after it has checked its sockets. At that point
         // tokio notifies another thread only once for all the tasks that `batch` wakes, instead of once per task. tokio
         // does not promise that behaviour; if it changed, calls would still work but cost more.

@@ -3,6 +3,8 @@
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio::task::coop::{has_budget_remaining, unconstrained};
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -12,14 +14,32 @@ pin_project_lite::pin_project! {
     /// loop over expired timers yield.
     pub(crate) struct Timer {
         #[pin]
-        sleep: Sleep,
+        wait: Wait,
         was_polled: bool,
     }
 }
 
+pin_project_lite::pin_project! {
+    #[project = PinnedWait]
+    enum Wait {
+        Here { #[pin] sleep: Sleep },
+        Elsewhere { task: SleepingTask },
+    }
+}
+
+struct SleepingTask(JoinHandle<()>);
+
 impl Timer {
+    /// A timer of the calling thread's runtime.
     pub(crate) fn until(at: Instant) -> Self {
-        Self { sleep: sleep_until(at), was_polled: false }
+        Self { wait: Wait::Here { sleep: sleep_until(at) }, was_polled: false }
+    }
+
+    /// A timer of another runtime. A task sleeps there, because a `Sleep` panics once its runtime has shut down, and
+    /// the caller may outlive the node. This timer then ends early.
+    pub(crate) fn on(runtime: &Handle, at: Instant) -> Self {
+        let task = SleepingTask(runtime.spawn(async move { sleep_until(at).await }));
+        Self { wait: Wait::Elsewhere { task }, was_polled: false }
     }
 }
 
@@ -29,9 +49,28 @@ impl Future for Timer {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
         if std::mem::replace(this.was_polled, true) && !has_budget_remaining() {
-            return pin!(unconstrained(this.sleep)).poll(cx);
+            return pin!(unconstrained(this.wait)).poll(cx);
         }
-        this.sleep.poll(cx)
+        this.wait.poll(cx)
+    }
+}
+
+impl Future for Wait {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        match self.project() {
+            PinnedWait::Here { sleep } => sleep.poll(cx),
+            // Like a `Sleep`, an expired timer may be polled again, which a `JoinHandle` does not allow.
+            PinnedWait::Elsewhere { task } if task.0.is_finished() => Poll::Ready(()),
+            PinnedWait::Elsewhere { task } => Pin::new(&mut task.0).poll(cx).map(drop),
+        }
+    }
+}
+
+impl Drop for SleepingTask {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }
 

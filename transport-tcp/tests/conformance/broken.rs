@@ -50,11 +50,26 @@ const FLAWS: &[(&str, &[&str])] = &[
     ("second node cannot listen", &["nodes"]),
 ];
 
+fn network(flaw: &'static str) -> impl Fn(&'static str) -> (Memory, String) {
+    let listeners = Arc::new(Mutex::default());
+    move |node| (Memory { flaw, listeners: Arc::clone(&listeners) }, format!("{node}:0"))
+}
+
 async fn run(flaw: &'static str) -> Result<(), conformance::Violations> {
     let runtime = Flawed { flaw, origin: Instant::now(), turn: Arc::default() };
-    let listeners = Arc::new(Mutex::default());
-    conformance::run(runtime, sleep, |node| (Memory { flaw, listeners: Arc::clone(&listeners) }, format!("{node}:0")))
-        .await
+    conformance::run(runtime, sleep, network(flaw)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn tokio_conforms_under_paused_time() -> Result<(), conformance::Violations> {
+    conformance::run(process_hub_tcp::Tokio::current(), sleep, network("none")).await
+}
+
+#[tokio::test]
+async fn a_runtime_that_is_looked_up_from_the_thread_fails_on_other_threads() {
+    let runtime = Flawed { flaw: "none", origin: Instant::now(), turn: Arc::default() };
+    let violations = conformance::run_with_threads(runtime, sleep, network("none")).await.unwrap_err();
+    assert_eq!(Vec::from_iter(violations.duties()), ["threads"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +92,8 @@ async fn a_violation_names_the_duty_the_rule_and_the_finding() {
 fn the_manual_lists_the_duties_that_the_flaws_fail() {
     let rows = include_str!("../../../docs/core/runtimes.md").lines();
     let listed = BTreeSet::from_iter(rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()));
-    assert_eq!(listed, FLAWS.iter().flat_map(|(_, duties)| duties.iter().copied()).collect());
+    let failed = FLAWS.iter().flat_map(|(_, duties)| duties.iter().copied());
+    assert_eq!(listed, failed.chain(["threads"]).collect());
 }
 
 struct Flawed {

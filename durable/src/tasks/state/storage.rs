@@ -1,8 +1,12 @@
 //! The hub's store. Each request has a timeout, and each batch must get one result for each of its requests.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use driver::Runtime;
 use driver::layer::Layer;
 
 use crate::machine::{Config, Control, Controller};
@@ -27,7 +31,15 @@ pub(crate) async fn ask<T>(
     layer: &Layer,
     request: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
-    let result = layer.guard(STORE_TIMEOUT, request).await;
+    // A handle asks on its caller's thread. A connection that the store opens there must outlive the caller's runtime.
+    let mut request = pin!(request);
+    let on_node = poll_fn(|cx| {
+        let mut polled = Poll::Pending;
+        layer.enter(&mut || polled = request.as_mut().poll(cx));
+        polled
+    });
+
+    let result = layer.guard(STORE_TIMEOUT, on_node).await;
     result.unwrap_or_else(|error| Err(StoreError::new(StoreTrouble::Unreachable, error)))
 }
 
