@@ -58,10 +58,13 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
         .transpose()?
         .map(|read| (read, file));
 
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(Failure::failed)?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    // With one worker, any blocking call would stall the node.
+    let has_one_processor = std::thread::available_parallelism().is_ok_and(|count| count.get() == 1);
+    if has_one_processor && std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        runtime.worker_threads(2);
+    }
+    let runtime = runtime.enable_all().build().map_err(Failure::failed)?;
     let store = runtime.block_on(async { store::configured_store(args) })?;
     let outcome = runtime.block_on(start_and_serve(args, store.as_ref(), children));
 

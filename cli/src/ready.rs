@@ -18,7 +18,11 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
     let began = Instant::now();
     let mut locked = Vec::new();
     for hub in node.hubs() {
-        match until_ready_or_blocked(&hub, began).await {
+        let readiness = tokio::select! {
+            readiness = until_ready_or_blocked(&hub, began) => readiness,
+            never = crate::systemd::report_start(&node) => match never {},
+        };
+        match readiness {
             Ok(()) => {}
             Err(NotReady::Locked) => locked.push(hub.id().to_string()),
             Err(_) => return,

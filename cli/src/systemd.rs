@@ -1,5 +1,6 @@
 //! Notifications to systemd, for services with `Type=notify`: see sd_notify(3).
 
+use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::io;
 use std::time::Duration;
@@ -11,10 +12,16 @@ use crate::output::escaped;
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 /// How often the node's readiness is checked, to keep the status text in systemd up to date.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval of reports on a node that is not ready yet.
+const STARTING_INTERVAL: Duration = Duration::from_secs(2);
+/// For how long such a report keeps systemd from ending the start.
+const START_EXTENSION: Duration = Duration::from_secs(90);
 
 /// A notification.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Notification<'a> {
+    /// The node works, but is not ready yet. A restart would not help, and would hide the reason.
+    Starting(NotReady),
     /// The node is up, with this status text.
     Ready(&'a str),
     /// The status text has changed.
@@ -27,12 +34,25 @@ pub(crate) enum Notification<'a> {
 pub(crate) fn notify(word: Notification<'_>) {
     let Some(socket) = std::env::var_os(SOCKET_VARIABLE) else { return };
     let text = match word {
+        Notification::Starting(why) => {
+            format!("STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={}\n", START_EXTENSION.as_micros())
+        }
         Notification::Ready(status) => format!("READY=1\nSTATUS={}\n", escaped(status)),
         Notification::Status(status) => format!("STATUS={}\n", escaped(status)),
         Notification::Stopping => "STOPPING=1\nSTATUS=leaving\n".to_owned(),
     };
     if let Err(error) = send(&socket, &text) {
         tracing::warn!(%error, ?word, "cannot notify systemd: is NOTIFY_SOCKET right?");
+    }
+}
+
+/// Reports why the node is not ready, until the future is dropped.
+pub(crate) async fn report_start(node: &NodeHandle) -> Infallible {
+    loop {
+        tokio::time::sleep(STARTING_INTERVAL).await;
+        if let Err(why) = node.readiness() {
+            notify(Notification::Starting(why));
+        }
     }
 }
 

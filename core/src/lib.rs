@@ -72,6 +72,8 @@ mod rare;
 
 mod api;
 mod calls;
+#[doc(hidden)]
+pub mod causes;
 mod compat;
 pub mod config;
 #[doc(hidden)]

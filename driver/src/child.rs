@@ -8,6 +8,7 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use process_hub_core::StopReason;
+use process_hub_core::causes::with_causes;
 use process_hub_core::id::ChildId;
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::{Restart, Role};
@@ -289,7 +290,20 @@ pub enum StopCause {
     Failed(ChildError),
 }
 
-/// A child's failure, as text. The `?` operator converts any error into a `ChildError`.
+/// A child's failure, as text. The `?` operator converts any error into a `ChildError`, with its chain of causes:
+///
+/// ```
+/// # use process_hub::ChildError;
+/// #[derive(Debug, thiserror::Error)]
+/// #[error("cannot load the account")]
+/// struct LoadError(#[source] std::io::Error);
+///
+/// let error = ChildError::from(LoadError(std::io::Error::other("connection refused")));
+/// assert_eq!(error.as_str(), "cannot load the account: connection refused");
+/// ```
+///
+/// A chain of more than [`ChildError::MAX_LEN`] bytes loses its middle. A boxed error or one of anyhow converts through a
+/// reference: `ChildError::from(&*error)`.
 #[derive(Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct ChildError(SmolStr);
@@ -322,7 +336,7 @@ pub(crate) fn truncated(text: &str) -> SmolStr {
 
 impl<E: std::error::Error> From<E> for ChildError {
     fn from(error: E) -> Self {
-        Self::new(error.to_string())
+        Self::new(with_causes(&error, Self::MAX_LEN))
     }
 }
 

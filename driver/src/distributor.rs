@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::strategy::Distribute;
 
@@ -61,13 +62,15 @@ pub(crate) trait AnyDistributor: Send + Sync {
 
 impl<D: Distributor> AnyDistributor for D {
     fn set_up<'a>(&'a self, hub: &'a Hub) -> StrategyResult<'a> {
-        Box::pin(panic_as_error(async move { self.init(hub).await.map_err(|error| error.to_string()) }))
+        Box::pin(panic_as_error(async move { self.init(hub).await.map_err(|error| with_causes(&*error, MAX_LEN)) }))
     }
 
     fn check<'a>(&'a self, hub: &'a Hub, children: &'a [ChildSpec]) -> StrategyResult<'a> {
-        Box::pin(panic_as_error(
-            async move { self.children_init(hub, children).await.map_err(|error| error.to_string()) },
-        ))
+        Box::pin(panic_as_error(async move {
+            self.children_init(hub, children)
+                .await
+                .map_err(|error| with_causes(&*error, MAX_LEN))
+        }))
     }
 }
 

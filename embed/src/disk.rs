@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use core::fmt::Debug;
 use core::time::Duration;
 
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::config::{HubConfig, HubOptions};
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{HubId, NodeId, RequestId};
@@ -69,7 +70,7 @@ fn read<T, V: Debug>(
         Ok(Some(Ok(_))) => "it holds the data of another hub: move it away".into(),
         Ok(Some(Err(bad @ BadFile::Version(_)))) => format!("{bad}: start the release that wrote it"),
         Ok(Some(Err(bad))) => format!("{bad}: {remedy}"),
-        Err(error) => format!("it cannot be read: {error}"),
+        Err(error) => format!("it cannot be read: {}", with_causes(&*error, MAX_LEN)),
     };
 
     Err(EmbedError::File { name: name.into(), problem })

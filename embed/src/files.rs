@@ -1,12 +1,13 @@
 //! The storage of a node, and the writes of one file on it.
 
 use alloc::boxed::Box;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
+use process_hub_core::causes::{MAX_LEN, with_causes};
 
 use crate::BoxError;
 
@@ -107,7 +108,7 @@ impl Writer {
             if self.failures.is_power_of_two() {
                 tracing::error!(
                     file,
-                    error = error.to_string(),
+                    error = with_causes(&*error, MAX_LEN),
                     times = self.failures,
                     "a file is not saved; retrying"
                 );

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{
     Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
 };
@@ -14,7 +15,7 @@ use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Node, StopReason, Time, invariant};
-use smol_str::{SmolStr, ToSmolStr};
+use smol_str::SmolStr;
 
 use crate::watches::{WatchChanges, Watches};
 use crate::{BoxError, Children, Instance};
@@ -112,7 +113,7 @@ fn watch_changes<C>(children: &mut impl Children<Child = C>, child: &mut C) -> W
 }
 
 fn text(error: BoxError) -> SmolStr {
-    error.to_smolstr()
+    with_causes(&*error, MAX_LEN).into()
 }
 
 impl<C> Instances<C> {

@@ -42,7 +42,8 @@ where
             opening
                 .await
                 .map(|it| Box::new(it) as Box<dyn Send>)
-                .map_err(|error| error.to_string())
+                // The alternate form of anyhow's errors has their causes.
+                .map_err(|error| format!("{error:#}"))
         })
     })
 }

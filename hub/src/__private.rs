@@ -1,6 +1,8 @@
 //! The items that the code of the macros uses. They can change in any release.
 
+use std::error::Error;
 use std::fmt::Display;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -117,11 +119,11 @@ impl<T, E> Returned<'_, Result<T, E>> {
 
     /// With the bound on the block, an error without `Display` would get `NoResult`, and count as a success.
     #[must_use]
-    pub fn error(&self) -> Option<ChildError>
+    pub fn error(&self) -> Option<&E>
     where
         E: Display,
     {
-        self.0.as_ref().err().map(text)
+        self.0.as_ref().err()
     }
 }
 
@@ -130,7 +132,7 @@ pub trait NoResult {
         false
     }
 
-    fn error(&self) -> Option<ChildError> {
+    fn error(&self) -> Option<&ChildError> {
         None
     }
 }
@@ -143,11 +145,15 @@ impl<T> NoResult for Returned<'_, T> {}
     note = "return nothing, or a `Result` whose error implements `Display`"
 )]
 pub trait Outcome {
-    fn into_result(self) -> Result<(), ChildError>;
+    type Error;
+
+    fn into_result(self) -> Result<(), Self::Error>;
 }
 
 #[diagnostic::do_not_recommend]
 impl Outcome for () {
+    type Error = ChildError;
+
     fn into_result(self) -> Result<(), ChildError> {
         Ok(())
     }
@@ -155,8 +161,10 @@ impl Outcome for () {
 
 #[diagnostic::do_not_recommend]
 impl<T, E: Display> Outcome for Result<T, E> {
-    fn into_result(self) -> Result<(), ChildError> {
-        self.map(drop).map_err(text)
+    type Error = E;
+
+    fn into_result(self) -> Result<(), E> {
+        self.map(drop)
     }
 }
 
@@ -165,11 +173,15 @@ impl<T, E: Display> Outcome for Result<T, E> {
     note = "return `Self`, or a `Result` of `Self` whose error implements `Display`"
 )]
 pub trait Started<C> {
-    fn into_result(self) -> Result<C, ChildError>;
+    type Error;
+
+    fn into_result(self) -> Result<C, Self::Error>;
 }
 
 #[diagnostic::do_not_recommend]
 impl<C> Started<C> for C {
+    type Error = ChildError;
+
     fn into_result(self) -> Result<C, ChildError> {
         Ok(self)
     }
@@ -177,8 +189,10 @@ impl<C> Started<C> for C {
 
 #[diagnostic::do_not_recommend]
 impl<C, E: Display> Started<C> for Result<C, E> {
-    fn into_result(self) -> Result<C, ChildError> {
-        self.map_err(text)
+    type Error = E;
+
+    fn into_result(self) -> Result<C, E> {
+        self
     }
 }
 
@@ -198,11 +212,60 @@ impl<C: Default> StartsByDefault for C {
 }
 
 pub fn unknown_alarm(kind: &str, name: &str) -> Result<(), ChildError> {
-    Err(text(format_args!(
+    Err(ChildError::new(format!(
         "kind `{kind}` has set the alarm `{name}`: add a method of that name, marked `#[alarm]`"
     )))
 }
 
-fn text(error: impl Display) -> ChildError {
-    ChildError::new(error.to_string())
+/// A user's error, of any type with `Display`. The compiler looks for `child_error` along the chain of `Deref`, and so
+/// takes the first of the three methods whose bound the type meets.
+pub const fn failure<E>(error: &E) -> AsError<'_, E> {
+    AsError(AsPointer(AsText(error)))
+}
+
+#[derive(Debug)]
+pub struct AsError<'a, E>(AsPointer<'a, E>);
+
+/// For a boxed error, or one of anyhow.
+#[derive(Debug)]
+pub struct AsPointer<'a, E>(AsText<'a, E>);
+
+#[derive(Debug)]
+pub struct AsText<'a, E>(&'a E);
+
+impl<E: Error> AsError<'_, E> {
+    #[must_use]
+    pub fn child_error(&self) -> ChildError {
+        self.0.0.0.into()
+    }
+}
+
+impl<E: Deref<Target: Error>> AsPointer<'_, E> {
+    #[must_use]
+    pub fn child_error(&self) -> ChildError {
+        (&**self.0.0).into()
+    }
+}
+
+impl<E: Display> AsText<'_, E> {
+    #[must_use]
+    pub fn child_error(&self) -> ChildError {
+        ChildError::new(self.0.to_string())
+    }
+}
+
+impl<'a, E> Deref for AsError<'a, E> {
+    type Target = AsPointer<'a, E>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'a, E> Deref for AsPointer<'a, E> {
+    type Target = AsText<'a, E>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }

@@ -143,7 +143,9 @@ fn systemd_receives_ready_and_stopping() {
     };
 
     let node = Node::start_in("n1", &[], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
-    let notification = receive();
+    let notification = std::iter::repeat_with(receive)
+        .find(|text| !text.starts_with("STATUS=not ready"))
+        .unwrap();
     assert!(notification.lines().any(|line| line == "READY=1"), "{notification}");
     assert_eq!(node.get("/v1/ready"), (200, node.get("/v1/health").1));
 

@@ -119,6 +119,18 @@ fn systemd_may_listen_at_an_abstract_name() {
 }
 
 #[test]
+fn systemd_learns_why_a_node_is_not_ready_and_waits() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    let other = Node::start("n1", &["--cluster", "other"]);
+
+    let _node = Node::start_in("n2", &["--join", &other.listen], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
+    notified(&socket, |line| line == format!("STATUS=not ready: {}", driver::NotReady::Rejected));
+    notified(&socket, |line| line.starts_with("EXTEND_TIMEOUT_USEC="));
+}
+
+#[test]
 fn the_status_for_systemd_follows_the_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");

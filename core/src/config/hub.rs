@@ -18,7 +18,21 @@ use crate::sabotage::Sabotage;
 /// The most nodes of a small hub.
 const MAX_SMALL_HUB_NODES: usize = 8;
 
-/// The configuration of a hub. For the [`HubConfig::shared_fields`], it holds only the values that this node would like
+/// The configuration of a hub: its name, its five strategies, and its timeouts. The defaults suit a first program.
+///
+/// ```
+/// # use process_hub_core::config::{HubConfig, Migration};
+/// let mut config = HubConfig::new("games".parse()?);
+/// config.migration = Migration::hot_swap();
+/// // `set` takes the text of a flag or a file.
+/// config.set("partition", "majority:3")?;
+///
+/// config.check()?;
+/// assert!(config.set("partition", "most").is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// For the [`HubConfig::shared_fields`], the configuration holds only the values that this node would like
 /// (its *wish*). The node joins with the hub's current values, which change once all members want the same new ones.
 /// All other fields are local to each node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

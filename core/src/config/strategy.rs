@@ -196,7 +196,21 @@ impl Redundancy {
     }
 }
 
-/// How a child moves.
+/// How a child moves. The default is cold swap, under which a child never has two instances. Take hot swap if a child
+/// is slow to start, and should pause only briefly.
+///
+/// With *handover*, a child's state moves too. `NodeBuilder::run` turns handover on in each hub of its node. A
+/// simulation, or a node that was started in another way, needs [`Migration::with_handover`].
+///
+/// ```
+/// # use process_hub_core::config::{HubConfig, Migration};
+/// let mut config = HubConfig::new("games".parse()?);
+/// assert!(!config.migration.hands_over());
+///
+/// config.migration = Migration::hot_swap().with_handover();
+/// assert!(config.migration.hands_over());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Migration {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::Time;
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved, Survey};
@@ -251,7 +252,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
             Err(error) => {
                 if let Some(times) = trouble.happened(links.now()) {
                     tracing::warn!(
-                        error = error.to_string(),
+                        error = with_causes(&error, MAX_LEN),
                         times,
                         "connections cannot be accepted: other nodes may take this one for dead"
                     );
@@ -361,9 +362,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         // A rejected certificate suggests a wrong configuration, and not a stray connection.
         if error.kind() == io::ErrorKind::PermissionDenied {
             self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
-            self.log_rejected(peer, &error.to_string());
+            self.log_rejected(peer, &with_causes(&error, MAX_LEN));
         } else {
-            tracing::debug!(%peer, error = error.to_string(), "an incoming stream could not be secured");
+            tracing::debug!(%peer, error = with_causes(&error, MAX_LEN), "an incoming stream could not be secured");
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{DialFailure, LinkEvent, SearchEvent};
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved};
@@ -246,7 +247,7 @@ async fn connect<R: Runtime, T: Transport>(
         None if is_silent.load(Ordering::Relaxed) => links.report_silent(named, at, TIMED_OUT_TEXT).await,
         Some(Err(ConnectError::Unreachable)) | None => NoLinkReason::Unreachable,
         Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
-            links.log_rejection(named, CANNOT_JOIN_TEXT, &error.to_string());
+            links.log_rejection(named, CANNOT_JOIN_TEXT, &with_causes(&error, MAX_LEN));
             NoLinkReason::Rejected
         }
         Some(Err(ConnectError::Other(error))) if is_close(&error) => {
@@ -443,7 +444,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.
     fn log_unreachable(&self, addr: &Addr, error: &io::Error) -> NoLinkReason {
-        self.log_link_failure(addr, UNREACHABLE_TEXT, &error.to_string());
+        self.log_link_failure(addr, UNREACHABLE_TEXT, &with_causes(error, MAX_LEN));
         NoLinkReason::Unreachable
     }
 

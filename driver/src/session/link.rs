@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
 use process_hub_core::wire::FrameReader;
@@ -125,7 +126,7 @@ impl<R: Runtime> Link<R> {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return SmolStr::new_static("closed there");
                 }
-                Err(error) => return format_smolstr!("read: {error}"),
+                Err(error) => return format_smolstr!("read: {}", with_causes(&error, MAX_LEN)),
             }
         }
     }
@@ -207,7 +208,7 @@ impl<R: Runtime> Link<R> {
 
         let why = result.err().map(|error| match error.kind() {
             io::ErrorKind::TimedOut => SmolStr::new_static("the peer reads nothing"),
-            _ => format_smolstr!("write: {error}"),
+            _ => format_smolstr!("write: {}", with_causes(&error, MAX_LEN)),
         });
         let _ = ended.send(why);
     }

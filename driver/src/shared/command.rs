@@ -1,9 +1,9 @@
 //! Commands from handles to the driver, and helpers that send them and await the answer.
 
-use process_hub_core::{LastCopies, Time};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::{MonitorError, WatchFrom};
+use process_hub_core::{LastCopies, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;

@@ -50,6 +50,10 @@ use crate::shared::Hub;
 ///     Ok(())
 /// }
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no `type Event`, so it cannot publish events",
+    note = "add `type Event = YourEvent;` to the block of the kind's macro, or implement `Publisher` for `{Self}`"
+)]
 pub trait Publisher {
     /// The type of the events. They are encoded with the names of their fields, in at most 256 KiB each.
     type Event: Serialize + DeserializeOwned + Send + Sync + 'static;

@@ -51,7 +51,7 @@ pub use self::info::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub(crate) use self::keys::{Failing, Keys, Outcome, Seen};
 pub(crate) use self::notice::Notice;
 pub(crate) use self::outbox::{Backlog, Outbox, REMIND_EVERY, Receiver, Sent};
-pub(crate) use self::pending::{AttemptId, Runner, RunnerId, Stage, Target, brief};
+pub(crate) use self::pending::{AttemptId, BRIEF, Runner, RunnerId, Stage, Target, brief};
 pub use self::pending::{Pending, RequestId};
 use self::rows::{Layout, RowIndex};
 use self::spill::Spilled;

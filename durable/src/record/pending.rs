@@ -11,7 +11,7 @@ use super::{ENTRY, Notice, Record, Schedule, is_default};
 use crate::requests::{Failure, FailureKind};
 
 /// The most bytes of an error in a record.
-const BRIEF: usize = 300;
+pub(crate) const BRIEF: usize = 300;
 
 /// The error of a request that an operator has failed. It is stored, and must never change.
 const BY_OPERATOR: &str = "an operator has ended it";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::core::causes::with_causes;
 use driver::{ChildId, Hub, MissingResource, layer};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,7 @@ use smol_str::SmolStr;
 use super::{FailureKind, Limits, Rate};
 use crate::env::Env;
 use crate::machine::Policy;
-use crate::record::{brief, millis};
+use crate::record::{BRIEF, brief, millis};
 
 /// The most bytes of an encoded activity, and of its output.
 pub(crate) const MAX_ACTIVITY: usize = 256 << 10;
@@ -134,7 +135,8 @@ impl fmt::Debug for Attempt {
     }
 }
 
-/// The failure of one attempt. The `?` operator converts any error into an [`ActivityError::unknown`].
+/// The failure of one attempt. The `?` operator converts any error into an [`ActivityError::unknown`], with its chain
+/// of causes. The constructors take a text: pass them `ChildError::from(error)` to keep the causes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityError {
     pub(crate) text: String,
@@ -173,7 +175,7 @@ impl ActivityError {
 
 impl<E: std::error::Error> From<E> for ActivityError {
     fn from(error: E) -> Self {
-        Self::unknown(error)
+        Self::unknown(with_causes(&error, BRIEF))
     }
 }
 

@@ -5,7 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 
 use super::enums::{Enums, tuple};
-use super::{allow_lints, invoke};
+use super::{allow_lints, invoke, with_child_error};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
@@ -23,7 +23,8 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         Some(start) => {
             let output = &start.reply;
             let value = invoke(start);
-            quote_spanned!(start.output_span=> <#output as ::process_hub::__private::Started<Self>>::into_result(#value))
+            let started = quote_spanned!(start.output_span=> <#output as ::process_hub::__private::Started<Self>>);
+            with_child_error(&quote_spanned!(start.output_span=> #started::into_result(#value)))
         }
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };

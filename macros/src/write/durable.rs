@@ -5,7 +5,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 
 use super::enums::Enums;
-use super::{allow_lints, checks, invoke};
+use super::{allow_lints, checks, invoke, with_child_error};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
@@ -77,7 +77,7 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                     use ::process_hub::__private::NoResult as _;
                     let __reply: <Self as ::process_hub::durable::Durable>::Reply = #value;
                     if let ::core::option::Option::Some(__error) = ::process_hub::__private::Returned(&__reply).#error {
-                        __context.fail(__error);
+                        __context.fail(::process_hub::__private::failure(__error).child_error());
                     }
                     __reply
                 })
@@ -111,7 +111,8 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 fn outcome(method: &Method) -> TokenStream {
     let output = &method.reply;
     let value = invoke(method);
-    quote_spanned!(method.output_span=> <#output as ::process_hub::__private::Outcome>::into_result(#value))
+    let outcome = quote_spanned!(method.output_span=> <#output as ::process_hub::__private::Outcome>);
+    with_child_error(&quote_spanned!(method.output_span=> #outcome::into_result(#value)))
 }
 
 fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {

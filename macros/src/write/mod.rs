@@ -83,3 +83,8 @@ fn invoke(method: &Method) -> TokenStream {
         call
     }
 }
+
+/// Turns the user's error in a `Result` into a `ChildError`, with its causes.
+fn with_child_error(result: &TokenStream) -> TokenStream {
+    quote!(#result.map_err(|__error| ::process_hub::__private::failure(&__error).child_error()))
+}

@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
 
 mod carts;
+mod causes;
+mod threads;
 mod tickets;
 
 /// A log target is a module's path, and so is the beginning of a type's name.

@@ -7,6 +7,7 @@ use driver::record::Sink;
 use driver::saved::Store;
 use driver::{Cookie, NodeHandle, NodeOptions, StartNodeError};
 use process_hub_core::id::{Addr, NodeId};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::addresses::{check_addr_syntax, check_exposure, first_bindable, resolve};
 use super::error::StartError;
@@ -40,6 +41,7 @@ impl NodeBuilder {
         let files = self.tls.clone();
         let listen = Addr::new(&self.listen);
         let runtime = Tokio::current();
+        warn_of_one_worker();
         let window = self.busy_poll;
         let options = self.options().await?;
         #[cfg(feature = "tls")]
@@ -141,6 +143,17 @@ impl NodeBuilder {
         };
 
         Ok(options)
+    }
+}
+
+/// tokio rounds a quota of 1.5 processors down to one worker. A program that asks for `current_thread` knows its limit.
+fn warn_of_one_worker() {
+    let runtime = Handle::current();
+    if runtime.runtime_flavor() == RuntimeFlavor::MultiThread && runtime.metrics().num_workers() == 1 {
+        tracing::warn!(
+            target: LOG,
+            "tokio has one worker, so one blocking callback stalls this node: set `worker_threads = 2`, or TOKIO_WORKER_THREADS=2"
+        );
     }
 }
 

@@ -72,7 +72,11 @@ impl Runtime for Tokio {
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
         let at = self.clock.instant_at(Duration::from_micros(at.0.min(MAX_DEADLINE_MICROS)));
-        if self.is_current() { Timer::until(at) } else { Timer::on(&self.handle, at) }
+        if self.is_current() {
+            Timer::until(at)
+        } else {
+            Timer::on(&self.handle, at)
+        }
     }
 
     fn wall_clock_ms(&self) -> u64 {

@@ -50,7 +50,7 @@ const FLAWS: &[(&str, &[&str])] = &[
     ("second node cannot listen", &["nodes"]),
 ];
 
-fn network(flaw: &'static str) -> impl Fn(&'static str) -> (Memory, String) {
+pub(crate) fn network(flaw: &'static str) -> impl Fn(&'static str) -> (Memory, String) {
     let listeners = Arc::new(Mutex::default());
     move |node| (Memory { flaw, listeners: Arc::clone(&listeners) }, format!("{node}:0"))
 }
@@ -68,7 +68,9 @@ async fn tokio_conforms_under_paused_time() -> Result<(), conformance::Violation
 #[tokio::test]
 async fn a_runtime_that_is_looked_up_from_the_thread_fails_on_other_threads() {
     let runtime = Flawed { flaw: "none", origin: Instant::now(), turn: Arc::default() };
-    let violations = conformance::run_with_threads(runtime, sleep, network("none")).await.unwrap_err();
+    let violations = conformance::run_with_threads(runtime, sleep, network("none"))
+        .await
+        .unwrap_err();
     assert_eq!(Vec::from_iter(violations.duties()), ["threads"]);
 }
 
@@ -191,12 +193,12 @@ impl Runtime for Flawed {
 }
 
 /// Addresses are `NAME:PORT`, and port 0 stands for a new one.
-struct Memory {
+pub(crate) struct Memory {
     flaw: &'static str,
     listeners: Arc<Mutex<BTreeMap<Addr, mpsc::Sender<DuplexStream>>>>,
 }
 
-struct Accepting(Addr, mpsc::Receiver<DuplexStream>);
+pub(crate) struct Accepting(Addr, mpsc::Receiver<DuplexStream>);
 
 impl Memory {
     fn connection(&self, stream: DuplexStream, end: u8) -> Connection<Stream> {
@@ -290,7 +292,7 @@ impl Listener for Accepting {
     }
 }
 
-struct Stream {
+pub(crate) struct Stream {
     flaw: &'static str,
     inner: Option<DuplexStream>,
     /// The waker with which the pending read began.

@@ -45,7 +45,11 @@ impl Kitchen {
 
 async fn open() -> Hub {
     let node = Node::builder("n1").start().await.unwrap();
-    node.hub(HubConfig::new("home".parse().unwrap())).child::<Kitchen>().start().await.unwrap()
+    node.hub(HubConfig::new("home".parse().unwrap()))
+        .child::<Kitchen>()
+        .start()
+        .await
+        .unwrap()
 }
 
 /// A child whose direct route is open.
@@ -136,7 +140,11 @@ async fn a_calls_timeout_includes_the_wait_for_the_driver() {
 
     let began = Instant::now();
     let mut call = pin!(kitchen.cook(HOUR));
-    assert!(call.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
+    assert!(
+        call.as_mut()
+            .poll(&mut std::task::Context::from_waker(Waker::noop()))
+            .is_pending()
+    );
     // The clock moves before the driver gets its turn.
     advance(TIMEOUT * 4 / 5).await;
 

@@ -5,6 +5,7 @@
 mod broken;
 mod callers;
 mod on_smol;
+mod warnings;
 
 use driver::conformance::{self, Violations};
 use process_hub_tcp::{Tcp, Tokio};
@@ -24,5 +25,7 @@ async fn tokio_conforms_with_one_thread() -> Result<(), Violations> {
 
 #[test]
 fn smol_conforms() -> Result<(), Violations> {
-    smol::block_on(conformance::run_with_threads(on_smol::Smol::new(), smol::Timer::after, |_| (on_smol::SmolTcp, "127.0.0.1:0")))
+    smol::block_on(conformance::run_with_threads(on_smol::Smol::new(), smol::Timer::after, |_| {
+        (on_smol::SmolTcp, "127.0.0.1:0")
+    }))
 }

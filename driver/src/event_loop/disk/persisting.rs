@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use process_hub_core::Time;
+use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::Input;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::saved::SavedState;
@@ -82,7 +83,7 @@ impl Persister {
             }
 
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(target: LOG, %hub, error = error.to_string(), times, "the hub's state is not saved; retrying");
+                tracing::error!(target: LOG, %hub, error = with_causes(&error, MAX_LEN), times, "the hub's state is not saved; retrying");
             }
             return None;
         }

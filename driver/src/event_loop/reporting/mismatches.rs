@@ -1,11 +1,11 @@
 //! Finds members that cannot share a hub because their settings differ. Logs them while the conflict lasts, and
-//! publishes them in the read view.
+//! publishes them in the read view. Also logs a hub that no other member runs, as after a typo in its name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::{Mismatch, Time};
+use process_hub_core::{Mismatch, NotTaking, Time};
 
 use crate::event_loop::Driver;
 use crate::log_backoff::Trouble;
@@ -14,11 +14,15 @@ const LOG: &str = "process_hub::driver::mismatches";
 
 /// How often the driver checks for mismatches.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// How long other nodes may take to open a hub.
+const OPENING_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Mismatches {
     next_check_at: Time,
     log_backoffs: BTreeMap<(HubId, NodeId), Trouble>,
+    /// The hubs that no other member runs, and when to log that. `None` once it is logged.
+    unshared: BTreeMap<HubId, Option<Time>>,
 }
 
 impl Mismatches {
@@ -35,6 +39,8 @@ impl Driver {
         }
 
         self.mismatches.next_check_at = now + CHECK_PERIOD;
+        self.check_unshared_hubs(now);
+
         let mut former = std::mem::take(&mut self.mismatches.log_backoffs);
         for core in self.node.hubs() {
             let id = &core.config().id;
@@ -57,6 +63,29 @@ impl Driver {
             if trouble.over(now).is_some() {
                 tracing::info!(target: LOG, %hub, %peer, "the node's settings of this hub no longer conflict");
             }
+        }
+    }
+
+    fn check_unshared_hubs(&mut self, now: Time) {
+        let mut former = std::mem::take(&mut self.mismatches.unshared);
+        for core in self.node.hubs() {
+            let hub = &core.config().id;
+            let is_alone = self.children.hub(hub).is_some_and(|hub| hub.members().len() <= 1);
+            let others = if is_alone { self.node.non_takers(hub) } else { Vec::new() };
+            let Some((peer, _)) = others.first() else { continue };
+            if others.iter().any(|(_, why)| *why != NotTaking::NotInHub) {
+                continue;
+            }
+
+            let mut log_at = former.remove(hub).unwrap_or(Some(now + OPENING_TIME));
+            if log_at.take_if(|at| *at <= now).is_some() {
+                tracing::warn!(
+                    target: LOG,
+                    %hub, %peer,
+                    "no other node runs this hub, so its children cannot move: unless that is meant, compare the hub's name on the nodes"
+                );
+            }
+            self.mismatches.unshared.insert(hub.clone(), log_at);
         }
     }
 }

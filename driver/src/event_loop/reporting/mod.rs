@@ -10,7 +10,7 @@
 //! | `checkup` | the node's health, for `process-hub doctor` |
 //! | `quorum` | each quorum's margin, and why a hub is locked |
 //! | `settings` | the shared settings, and pending changes |
-//! | `mismatches` | members whose settings conflict with this node's |
+//! | `mismatches` | members whose settings conflict with this node's, and a hub that no other member runs |
 //! | `missing_peers` | a node that serves without the peers that its disk names |
 //! | `trials` | whether this node can decode the states that move here; the core gets a failure too |
 //! | `leave` | the children that end because this node leaves; a request to leave passes through here |
