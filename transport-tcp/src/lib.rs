@@ -43,7 +43,7 @@
 //! |---|---|
 //! | `tls` | `NodeBuilder::tls`: mutual TLS between nodes |
 //! | `admin` | the module `admin`: the HTTP API for probes, metrics and the command `process-hub` |
-//! | `leave-on-signal` | `leave_on_signal`, which moves the children away on SIGTERM or ctrl-c |
+//! | `leave-on-signal` | `NodeBuilder::run` and `leave_on_signal`, which move the children away on SIGTERM or ctrl-c |
 //! | `signals` | `leave-on-signal` and `admin` |
 //!
 //! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole `main` for production.

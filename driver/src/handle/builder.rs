@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::config::HubConfig;
+use process_hub_core::config::{HubConfig, Redundancy};
 use process_hub_core::hook::HookKind;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
@@ -54,6 +54,9 @@ pub struct HubBuilder {
 
 impl HubBuilder {
     pub(crate) fn new(node: Arc<NodeShared>, mut config: HubConfig) -> Self {
+        if node.hands_over && config.redundancy == Redundancy::Singularity {
+            config.migration = config.migration.with_handover();
+        }
         if let Some(witness) = &node.witness {
             witness.configure(&mut config);
         }

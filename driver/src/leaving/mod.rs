@@ -20,7 +20,8 @@ pub trait Probed: Send + Sync + 'static {
     fn stay(&self);
 }
 
-/// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does.
+/// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does. `NodeBuilder::run` calls
+/// this for you. Call it yourself to set the leave's timeout, or to fail a readiness probe first.
 ///
 /// The node moves its children to other nodes. While a quorum needs the node, or no other node can take its children,
 /// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and

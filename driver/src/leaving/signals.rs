@@ -7,6 +7,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// closes). Once this is created, those signals no longer terminate the process directly.
 #[derive(Debug)]
 pub struct Signals {
+    /// The reason from [`Signals::raise`], until `next` has returned it.
+    raised: Option<&'static str>,
     /// `None` if the handler could not be installed. The signal then keeps its default effect.
     #[cfg(unix)]
     interrupt: Option<Signal>,
@@ -22,6 +24,14 @@ impl Default for Signals {
     }
 }
 
+impl Signals {
+    /// Makes [`Signals::next`] return `why` at once, like a signal of that name. Only for `process-hub-tcp`.
+    #[doc(hidden)]
+    pub fn raise(&mut self, why: &'static str) {
+        self.raised = Some(why);
+    }
+}
+
 #[cfg(unix)]
 impl Signals {
     /// Installs the signal handlers, for the rest of the process's run.
@@ -32,6 +42,7 @@ impl Signals {
     pub fn new() -> Self {
         let listen = |kind| signal(kind).ok();
         Self {
+            raised: None,
             interrupt: listen(SignalKind::interrupt()),
             terminate: listen(SignalKind::terminate()),
             hangup: if ignores_hangup() { None } else { listen(SignalKind::hangup()) },
@@ -40,7 +51,11 @@ impl Signals {
 
     /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`.
     pub async fn next(&mut self) -> &'static str {
-        let Self { interrupt, terminate, hangup } = self;
+        if let Some(why) = self.raised.take() {
+            return why;
+        }
+
+        let Self { interrupt, terminate, hangup, .. } = self;
         first_of([(interrupt, "interrupt"), (terminate, "SIGTERM"), (hangup, "SIGHUP")]).await
     }
 
@@ -88,11 +103,15 @@ impl Signals {
     /// Creates the listener for ctrl-c.
     #[must_use]
     pub fn new() -> Self {
-        Self {}
+        Self { raised: None }
     }
 
     /// Waits for ctrl-c and returns the signal's name.
     pub async fn next(&mut self) -> &'static str {
+        if let Some(why) = self.raised.take() {
+            return why;
+        }
+
         match tokio::signal::ctrl_c().await {
             Ok(()) => "interrupt",
             Err(_) => std::future::pending().await,

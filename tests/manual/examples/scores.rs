@@ -1,10 +1,9 @@
 //! The service of the tutorial: a scoreboard on several nodes, which keeps its scores when the nodes restart one at a
 //! time.
 
-use process_hub::prelude::*;
+use process_hub::{NodeHandle, prelude::*};
 use std::error::Error;
 use std::io::stdin;
-use std::time::Duration;
 
 /// The score of one game.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -31,25 +30,12 @@ async fn command(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
     Ok(format!("{name} has {score}{place}"))
 }
 
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    // The arguments are the node's name, its port, and the addresses of other nodes.
-    let mut args = std::env::args().skip(1);
-    let name = args.next().unwrap_or("n1".to_owned());
-    let port = args.next().unwrap_or("0".to_owned());
-
-    let node = Node::builder(&name)
-        .listen(format!("127.0.0.1:{port}"))
-        .join(args)
-        .start()
-        .await?;
-
-    // When a game moves to another node, its score moves along.
-    let mut config = HubConfig::new(HubId::new("scores")?);
-    config.migration = Migration::hot_swap().with_handover();
+/// Answers the lines of the input, until it ends (ctrl-d).
+async fn serve(node: NodeHandle) -> Result<(), Box<dyn Error>> {
+    let config = HubConfig::new(HubId::new("scores")?);
     let hub = node.hub(config).child::<Game>().start().await?;
     hub.ready().await?;
-    println!("{name} is ready");
+    println!("{} is ready", node.member().node);
 
     // Reading standard input blocks, so it gets a thread.
     let (send, mut lines) = tokio::sync::mpsc::channel(1);
@@ -65,10 +51,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let answer = command(&hub, &line).await.unwrap_or_else(|error| format!("error: {error}"));
         println!("{answer}");
     }
-
-    // The input has ended (Ctrl-D). Leave the cluster, so that the games move to the other nodes before this node
-    // stops.
-    let left = node.try_leave(Duration::from_secs(10)).await?;
-    println!("{name} has left; {left} games ended with it");
     Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    // The arguments are the node's name, its port, and the addresses of other nodes.
+    let mut args = std::env::args().skip(1);
+    let name = args.next().unwrap_or("n1".to_owned());
+    let port = args.next().unwrap_or("0".to_owned());
+
+    let builder = Node::builder(&name).listen(format!("127.0.0.1:{port}")).join(args);
+    builder.run(serve).await
 }

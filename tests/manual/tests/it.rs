@@ -4,6 +4,7 @@
 
 mod carts;
 mod causes;
+mod game;
 mod threads;
 mod tickets;
 

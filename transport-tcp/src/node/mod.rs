@@ -1,10 +1,13 @@
 //! The builder for a node on tokio and TCP.
 //!
 //! A setting belongs here, as a method of [`NodeBuilder`] that only stores it. `start` checks the settings and starts
-//! the driver, `addresses` has its checks of addresses, and `sigterm` watches the program once the node runs.
+//! the driver, `addresses` has its checks of addresses, `run` takes a node from its start to its leave, and `sigterm`
+//! watches a program that does not.
 
 mod addresses;
 pub(crate) mod error;
+#[cfg(feature = "leave-on-signal")]
+mod run;
 mod sigterm;
 mod start;
 
@@ -66,11 +69,13 @@ impl Node {
             record: None,
             data: None,
             busy_poll: Duration::ZERO,
+            handover: false,
         }
     }
 }
 
-/// Configures and starts a node.
+/// Configures and starts a node. A service ends with `run`, which needs the feature `leave-on-signal`. A test, or a program
+/// that decides by itself when its node leaves, ends with [`NodeBuilder::start`].
 #[derive(Debug)]
 #[must_use = "there is no node until it is started"]
 pub struct NodeBuilder {
@@ -94,6 +99,7 @@ pub struct NodeBuilder {
     record: Option<Record>,
     data: Option<Data>,
     busy_poll: Duration,
+    handover: bool,
 }
 
 // A custom store or sink would take these away from every builder. The builder never calls either before it is consumed.

@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 const SIGTERM_BIT: u64 = 1 << 14;
 const PROBLEM: &str =
     "the program does not handle SIGTERM, so each deploy is a crash, which loses its children's states";
-const REMEDY: &str = "await `leave_on_signal(&node)` in `main`";
+const REMEDY: &str = "start the node with `run`, or await `leave_on_signal(&node)` in `main`";
 
 /// Runs until the node ends or the signal is handled.
 pub(crate) async fn report_while_unhandled(node: NodeHandle) {

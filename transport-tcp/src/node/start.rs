@@ -21,7 +21,7 @@ const LOG: &str = "process_hub_tcp::node";
 
 impl NodeBuilder {
     /// Starts the node on the current tokio runtime. When this returns, the node is listening and
-    /// looking for its peers.
+    /// looking for its peers. Unlike `run`, this installs no signal handler, and turns no handover on.
     ///
     /// # Errors
     /// See [`StartError`]; nothing is left running then.
@@ -115,6 +115,7 @@ impl NodeBuilder {
         }
 
         options.membership = self.membership;
+        options.handover = self.handover;
         options.weight = self.weight;
         options.labels = self.labels;
         options.max_protocol = self.max_protocol.unwrap_or(options.max_protocol);
