@@ -23,6 +23,9 @@ use crate::state::State;
 
 /// A kind of child: a value with a mailbox, which the hub starts and stops on the node that owns it.
 ///
+/// The usual way to implement this trait is the macro `#[process_hub::child]`, which turns methods into messages. Write
+/// the implementation by hand only if you already have a type for the messages.
+///
 /// Messages are handled one at a time and in order. A panic in a callback fails that instance only. Callbacks may be
 /// written as `async fn`; their futures must be `Send`.
 ///

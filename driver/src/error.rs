@@ -196,6 +196,7 @@ pub enum LeaveHubError {
 }
 
 /// A message was not delivered, or no reply came back.
+#[cfg_attr(not(doctest), doc = include_str!("./examples/call_error.md"))]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {

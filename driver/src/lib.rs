@@ -55,6 +55,7 @@
 #[cfg(test)]
 extern crate self as driver;
 
+// The files in `examples/` are parts of doc comments. They need the macros and TCP, so the package `manual` runs them.
 mod blocks;
 mod checkup;
 mod child;

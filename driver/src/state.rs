@@ -17,6 +17,7 @@ use crate::codec::{self, Encoding};
 ///
 /// A successor may run a newer program. Fields are matched by name, so its state type may add fields with defaults.
 /// After a larger change, the successor can try [`State::read`] with each version of the type, the newest first.
+#[cfg_attr(not(doctest), doc = include_str!("./examples/state.md"))]
 #[derive(Clone)]
 pub struct State {
     bytes: Bytes,

@@ -1,14 +1,9 @@
-#![doc = include_str!("../README.md")]
-//!
-//! | to | see |
-//! |---|---|
-//! | write a child | the macro [`child`](macro@child) or the trait [`Child`], and its [`Context`] |
-//! | open a hub, and register kinds of children | [`NodeHandle::hub`], [`HubConfig`], [`HubBuilder`] |
-//! | start, find and stop children | [`Hub`] |
-//! | call a child | [`ChildRef`] |
-//! | drain a node, or move a child | [`Operator`] |
-//! | use another runtime or network | [`Runtime`], [`Transport`], [`start`] |
-
+#![doc = include_str!("guide.md")]
+// The guide links to the items of these features.
+#![cfg_attr(
+    not(all(feature = "leave-on-signal", feature = "streams", feature = "turmoil", feature = "madsim")),
+    allow(rustdoc::broken_intra_doc_links)
+)]
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
@@ -31,7 +26,7 @@ pub mod durable {
 }
 
 /// Runs nodes on tokio and TCP: begin with [`Node::builder`](tcp::Node::builder). Needs the feature `tcp`. The feature
-/// `tls` adds mutual TLS between nodes, and `leave-on-signal` adds `leave_on_signal`.
+/// `tls` adds mutual TLS between nodes, and `leave-on-signal` adds `NodeBuilder::run`.
 #[cfg(feature = "tcp")]
 pub mod tcp {
     pub use process_hub_tcp::*;
@@ -60,13 +55,14 @@ pub mod client {
 
 /// Tests your children in a [simulated cluster](turmoil::Simulation), under crashes and partitions. Needs the feature
 /// `turmoil`, which belongs in `[dev-dependencies]`. `turmoil-ordinary` leaves durable children out.
+#[doc = include_str!("simulation.md")]
 #[cfg(feature = "turmoil-ordinary")]
 pub mod turmoil {
     pub use process_hub_turmoil::*;
 }
 
 /// The same simulations as in `turmoil`, on madsim. Needs the feature `madsim`, which belongs in `[dev-dependencies]`,
-/// and the compiler flag `--cfg madsim`. `madsim-ordinary` leaves durable children out.
+/// and the compiler flag `--cfg madsim`, without which this page lists only a macro. `madsim-ordinary` leaves durable children out.
 #[cfg(feature = "madsim-ordinary")]
 pub mod madsim {
     pub use process_hub_madsim::*;

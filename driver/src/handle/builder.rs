@@ -31,6 +31,7 @@ use crate::watch;
 const EVENT_CAPACITY: usize = 4_096;
 
 /// Configures a hub: register kinds, then start it.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/hub_builder.md"))]
 #[derive(Debug)]
 #[must_use = "the hub does not exist until it is started"]
 pub struct HubBuilder {

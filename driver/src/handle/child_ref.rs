@@ -19,6 +19,7 @@ use crate::shared::Hub;
 /// Sends messages to one child, on any node. It stays valid when the child restarts or moves. Cheap to clone.
 ///
 /// If this node knows the child as another kind than `C`, messages fail with [`CallError::OtherKind`].
+#[cfg_attr(not(doctest), doc = include_str!("../examples/child_ref.md"))]
 pub struct ChildRef<C> {
     pub(crate) hub: Hub,
     id: ChildId,
@@ -126,6 +127,7 @@ impl<C: Child> ChildRef<C> {
     ///
     /// # Errors
     /// When the child's node does not answer within the timeout, or this node has left the hub.
+    #[cfg_attr(not(doctest), doc = include_str!("../examples/subscribe.md"))]
     pub async fn subscribe(&self) -> Result<crate::Subscription<C::Event>, CallError>
     where
         C: crate::Publisher,

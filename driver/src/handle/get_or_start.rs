@@ -42,6 +42,7 @@ impl Hub {
     ///
     /// # Errors
     /// See [`GetOrStartError`]. It is safe to try again.
+    #[cfg_attr(not(doctest), doc = include_str!("../examples/get_or_start.md"))]
     pub async fn get_or_start<C: Child>(
         &self,
         id: impl AsRef<str>,

@@ -18,6 +18,7 @@ impl Hub {
 
     /// Starts children on the nodes that the hub assigns them to. Configure the returned value, then await it, or call
     /// `initiate` to return without waiting for the children to run.
+    #[cfg_attr(not(doctest), doc = include_str!("../examples/start_children.md"))]
     pub fn start_children(&self, children: impl IntoIterator<Item = ChildSpec>) -> StartChildren {
         StartChildren::new(self.clone(), children.into_iter().collect())
     }

@@ -18,6 +18,7 @@ use crate::stats::StatsSnapshot;
 
 /// One node of a cluster. Cheap to clone; the node runs until it leaves or is shut down, even if all handles are
 /// dropped.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/node_handle.md"))]
 #[derive(Clone)]
 pub struct NodeHandle(Arc<NodeShared>);
 

@@ -22,6 +22,7 @@ type Outcome<R> = Result<R, SmolStr>;
 ///
 /// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone` and
 /// the responder does nothing.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/responder.md"))]
 #[must_use = "the call fails if its responder is dropped"]
 pub struct Responder<R>(Option<Box<dyn FnOnce(Outcome<R>) + Send + Sync>>);
 

@@ -25,7 +25,7 @@ use crate::timing::Timing;
 use crate::view::ReadView;
 use crate::watch;
 
-/// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
+/// One hub as seen from this node. Cheap to clone, and any thread can use it. Lookups never wait for anything.
 ///
 /// | to | use |
 /// |---|---|
@@ -34,6 +34,7 @@ use crate::watch;
 /// | look up children | [`Hub::child`], [`Hub::children`] |
 /// | react to changes | [`Hub::events`], [`Hub::hooks`] |
 /// | migrate, drain, pause, explain | [`Hub::operator`] |
+#[cfg_attr(not(doctest), doc = include_str!("../examples/hub.md"))]
 #[derive(Clone)]
 pub struct Hub(pub(crate) Arc<HubShared>);
 

@@ -31,6 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Panics
 /// Each method panics if a value cannot be encoded, or if the child does not answer within a virtual minute.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/test_child.md"))]
 pub struct TestChild<C: Child> {
     host: Host,
     instance: Instance<C>,

@@ -1,4 +1,4 @@
-//! Compiles and runs the examples of the README and the manual as doc tests.
+//! Compiles and runs the examples of the README, the manual and the API reference as doc tests.
 
 #[cfg(doctest)]
 mod pages {
@@ -53,5 +53,24 @@ mod pages {
         tutorial = "docs/start/tutorial.md",
         types = "docs/children/types.md",
         upgrading = "docs/operate/upgrading.md",
+    );
+    pages!(
+        api_guide = "hub/src/guide.md",
+        api_call_error = "driver/src/examples/call_error.md",
+        api_child_ref = "driver/src/examples/child_ref.md",
+        api_context = "driver/src/examples/context.md",
+        api_context_subscribe = "driver/src/examples/context_subscribe.md",
+        api_get_or_start = "driver/src/examples/get_or_start.md",
+        api_hub = "driver/src/examples/hub.md",
+        api_hub_builder = "driver/src/examples/hub_builder.md",
+        api_node_handle = "driver/src/examples/node_handle.md",
+        api_responder = "driver/src/examples/responder.md",
+        api_set_timer = "driver/src/examples/set_timer.md",
+        api_spawn = "driver/src/examples/spawn.md",
+        api_start_children = "driver/src/examples/start_children.md",
+        api_state = "driver/src/examples/state.md",
+        api_subscribe = "driver/src/examples/subscribe.md",
+        api_test_child = "driver/src/examples/test_child.md",
+        api_watch = "driver/src/examples/watch.md",
     );
 }

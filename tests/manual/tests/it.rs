@@ -13,3 +13,12 @@ mod tickets;
 fn log_targets_begin_with_the_name_of_the_crate_that_users_know() {
     assert_eq!(std::any::type_name::<process_hub::Hub>(), "process_hub::shared::hub::Hub");
 }
+
+#[test]
+fn the_reference_shows_a_tested_simulation() {
+    let code = include_str!("../../../transport-turmoil/tests/first.rs");
+    assert!(
+        include_str!("../../../hub/src/simulation.md").contains(code),
+        "hub/src/simulation.md differs from first.rs"
+    );
+}
