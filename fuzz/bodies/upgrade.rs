@@ -9,7 +9,7 @@ use process_hub_core::internals::{decode, encode, encode_in};
 use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL, VERSIONS};
 
 /// Each encoding version so far, with its fixture file.
-const FIXTURES: [(u8, &str); 9] = [
+const FIXTURES: [(u8, &str); 10] = [
     (1, include_str!("../fixtures/encoding-1.txt")),
     (2, include_str!("../fixtures/encoding-2.txt")),
     (3, include_str!("../fixtures/encoding-3.txt")),
@@ -19,6 +19,7 @@ const FIXTURES: [(u8, &str); 9] = [
     (7, include_str!("../fixtures/encoding-7.txt")),
     (8, include_str!("../fixtures/encoding-8.txt")),
     (9, include_str!("../fixtures/encoding-9.txt")),
+    (10, include_str!("../fixtures/encoding-10.txt")),
 ];
 
 /// All fixture messages, as name, encoding version and bytes.

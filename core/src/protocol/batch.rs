@@ -182,10 +182,13 @@ impl Serialize for Batch {
         #[derive(Serialize)]
         struct Parts<'a>(#[serde(with = "Batch")] &'a Batch, Tail);
 
-        let (grants, unreadable) = (self.grants.clone(), self.unreadable.clone());
+        let grants = self.grants.clone();
+        let unreadable = self.unreadable.clone();
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
             (pause, ..) if !self.metadata.is_empty() => {
-                let (prompt, acks, failing) = (self.prompt.clone(), self.acks.clone(), self.failing.clone());
+                let prompt = self.prompt.clone();
+                let acks = self.acks.clone();
+                let failing = self.failing.clone();
                 Tail::Version7(pause, grants, unreadable, prompt, acks, failing, self.metadata.clone())
             }
             (pause, ..) if self.needs_version_5() => {

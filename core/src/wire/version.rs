@@ -15,7 +15,7 @@ use crate::config::ConfigError;
 use crate::protocol::{Batch, HandoverStep, HubMessage, Message, Prompt};
 
 /// The newest protocol version that this build speaks.
-pub const PROTOCOL: u16 = 8;
+pub const PROTOCOL: u16 = 9;
 
 /// The oldest protocol version that this build speaks.
 pub(crate) const OLDEST: u16 = 2;

@@ -22,6 +22,7 @@ fn older_versions_match_released_bytes() {
     check_released(5, include_str!("../../../fuzz/fixtures/encoding-7.txt"));
     check_released(6, include_str!("../../../fuzz/fixtures/encoding-8.txt"));
     check_released(7, include_str!("../../../fuzz/fixtures/encoding-9.txt"));
+    check_released(8, include_str!("../../../fuzz/fixtures/encoding-10.txt"));
 }
 
 /// Encodes each sample message in protocol `version`, and compares it with `fixture`: the bytes that the last release
