@@ -77,7 +77,7 @@ mod hooks;
 mod instance;
 mod kinds;
 pub mod layer;
-#[cfg(feature = "signals")]
+#[cfg_attr(not(feature = "signals"), doc(hidden))]
 pub mod leaving;
 mod local_only;
 mod log_backoff;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::core::steering::SteerError as Why;
-use driver::{ChildId, Hub, LeaveError, NodeHandle, NodeId, Partition, SteerError};
+use driver::leaving::leave_without_signals;
+use driver::{ChildId, Hub, NodeId, Partition, SteerError};
 
 use crate::client::run_staggered;
 use crate::cluster::Cluster;
@@ -16,9 +17,6 @@ use crate::machine::{Machine, Release};
 use crate::platform::name;
 use crate::store_faults::Move;
 use crate::world::lock;
-
-/// How often a node that waits to leave looks for a node that takes its children.
-const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many times the simulated operator tries to undo a drain or a cordon. The attempts are half a second apart.
 const UNDO_ATTEMPTS: u32 = 120;
@@ -106,45 +104,18 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
         release.reconfigured |= change.reconfigured;
     }
 
-    leave(cluster, &running.node, log_fault).await;
+    // The leave returns early if another fault kills the node. That fault also restarts the node.
+    let left = leave_without_signals(&running.node, cluster.plan.leave_timeout).await;
     if !running.process.is_killed() {
+        if let Err(error) = left {
+            log_fault(&format!("exits with a failure: {error}"));
+        }
+
         #[cfg(feature = "durable")]
         cluster.world.store.node_left(&cluster.world, machine.index());
         log_fault("restarts");
         machine.boot();
     }
-}
-
-/// Leaves as `leave_on_signal` does: waits for the quorum and for a node that takes the children, and then forces the
-/// leave. Returns early if another fault kills the node, since that fault also restarts it.
-async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
-    // In the last third the node waits no longer, and its children move or stop.
-    let deadline = cluster.world.now() + cluster.plan.leave_timeout;
-    let reserve = cluster.plan.leave_timeout / 3;
-    let remaining = || deadline.saturating_sub(cluster.world.now());
-    let mut is_first = true;
-    let obstacle = loop {
-        match node.try_leave(remaining()).await {
-            Err(LeaveError::LastCopies(last)) if remaining() > reserve => {
-                if is_first {
-                    for last in &last {
-                        log_fault(&format!("waits to leave: {last}"));
-                    }
-                }
-
-                is_first = false;
-                cluster
-                    .sleep(remaining().saturating_sub(reserve).min(TARGET_POLL_INTERVAL))
-                    .await;
-            }
-            Err(LeaveError::LastCopies(_)) => break "no other node takes its children",
-            Err(LeaveError::Quorum(_)) => break "a quorum needs it",
-            _ => return,
-        }
-    };
-
-    log_fault(&format!("waits no longer, and leaves although {obstacle}"));
-    let _ = node.leave(remaining().max(reserve)).await;
 }
 
 struct Injection<'a> {

@@ -27,7 +27,6 @@ impl NodeHandle {
         Self(shared)
     }
 
-    #[cfg(feature = "signals")]
     pub(crate) fn clock(&self) -> crate::Clock {
         crate::Clock(self.0.runtime.clone())
     }

@@ -1,14 +1,18 @@
 //! Leaving the cluster when the process is asked to stop. Programs get these items from `process_hub::tcp`.
 
 mod procedure;
+#[cfg(feature = "signals")]
 mod signals;
 
+#[cfg(feature = "signals")]
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "signals")]
 use crate::runtime::BoxFuture;
 use crate::{HubId, NodeFailure, NodeHandle};
+#[cfg(feature = "signals")]
 pub use signals::Signals;
 
 /// The readiness that load balancers poll. Only for the `Probes` of `process-hub-admin`.
@@ -44,11 +48,51 @@ pub trait Probed: Send + Sync + 'static {
 ///
 /// # Panics
 /// Panics in the same cases as [`Signals::new`].
+#[cfg(feature = "signals")]
 pub fn leave_on_signal(node: &NodeHandle) -> LeaveOnSignal {
     Signals::new().leave(node)
 }
 
+/// Leaves now, as `leave_on_signal` with this timeout does after one signal. Only for simulations.
+#[doc(hidden)]
+pub async fn leave_without_signals(node: &NodeHandle, timeout: Duration) -> Result<(), SignalLeaveError> {
+    let options = Options { timeout, has_custom_timeout: true, ..Options::new(node) };
+    procedure::run_until_left(options, OneRequest, Box::pin(std::future::pending())).await
+}
+
+/// The requests to stop the process. Each future returns the name of its request.
+trait StopRequests: Send {
+    fn next(&mut self) -> impl Future<Output = &'static str> + Send;
+
+    /// A further request, which hurries the leave.
+    fn urgent(&mut self) -> impl Future<Output = &'static str> + Send;
+}
+
+struct OneRequest;
+
+impl StopRequests for OneRequest {
+    async fn next(&mut self) -> &'static str {
+        "requested"
+    }
+
+    async fn urgent(&mut self) -> &'static str {
+        std::future::pending().await
+    }
+}
+
+#[cfg(feature = "signals")]
+impl StopRequests for Signals {
+    async fn next(&mut self) -> &'static str {
+        Signals::next(self).await
+    }
+
+    async fn urgent(&mut self) -> &'static str {
+        Signals::urgent(self).await
+    }
+}
+
 /// Waits for a signal and then makes the node leave the cluster. Returned by [`leave_on_signal`], and must be awaited.
+#[cfg(feature = "signals")]
 #[must_use = "the process ignores the signals until this is awaited"]
 pub struct LeaveOnSignal {
     options: Options,
@@ -66,6 +110,20 @@ struct Options {
     delay: Duration,
     readiness_probes: Option<Arc<dyn Probed>>,
     on_change: Box<dyn Fn(bool) + Send + Sync>,
+}
+
+impl Options {
+    fn new(node: &NodeHandle) -> Self {
+        Self {
+            node: node.clone(),
+            timeout: Duration::from_secs(15),
+            has_custom_timeout: false,
+            timeout_name: "the leave's timeout",
+            delay: Duration::from_secs(2),
+            readiness_probes: None,
+            on_change: Box::new(|_| {}),
+        }
+    }
 }
 
 /// The node has ended, but not cleanly. The program should exit with a failure.
@@ -97,24 +155,20 @@ fn names(hubs: &[HubId]) -> String {
     hubs.iter().map(HubId::to_string).collect::<Vec<_>>().join(", ")
 }
 
+#[cfg(feature = "signals")]
 impl Signals {
     /// Like [`leave_on_signal`], but uses signal handlers that were installed earlier, for example before a slow
     /// startup.
     pub fn leave(self, node: &NodeHandle) -> LeaveOnSignal {
-        let options = Options {
-            node: node.clone(),
-            timeout: Duration::from_secs(15),
-            has_custom_timeout: false,
-            timeout_name: "the leave's timeout",
-            delay: Duration::from_secs(2),
-            readiness_probes: None,
-            on_change: Box::new(|_| {}),
-        };
-
-        LeaveOnSignal { options, signals: self, forced: Box::pin(std::future::pending()) }
+        LeaveOnSignal {
+            options: Options::new(node),
+            signals: self,
+            forced: Box::pin(std::future::pending()),
+        }
     }
 }
 
+#[cfg(feature = "signals")]
 impl LeaveOnSignal {
     /// Sets how long the leave may take. The service manager must wait longer than this timeout plus `delay` before it
     /// kills the process. Running activities get two thirds of it. Default: 15 s after the running activities have ended.
@@ -159,15 +213,17 @@ impl LeaveOnSignal {
     }
 }
 
+#[cfg(feature = "signals")]
 impl IntoFuture for LeaveOnSignal {
     type Output = Result<(), SignalLeaveError>;
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(procedure::run_until_left(self))
+        Box::pin(procedure::run_until_left(self.options, self.signals, self.forced))
     }
 }
 
+#[cfg(feature = "signals")]
 impl fmt::Debug for LeaveOnSignal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Options { node, timeout, .. } = &self.options;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use process_hub_core::{LastCopies, NotTaking, Time};
 
-use super::{LeaveOnSignal, Options, SignalLeaveError, names};
+use super::{Options, SignalLeaveError, StopRequests, names};
 use crate::layer::{Extension, Layer};
+use crate::runtime::BoxFuture;
 use crate::wait::unless;
 use crate::{Clock, Hub, HubId, LeaveError, NodeHandle, NotReady};
 
@@ -41,8 +42,11 @@ struct Leave<'a> {
 }
 
 /// Runs the node until it has been asked to leave and has left.
-pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
-    let LeaveOnSignal { options, mut signals, mut forced } = leave;
+pub(super) async fn run_until_left(
+    options: Options,
+    mut signals: impl StopRequests,
+    mut forced: BoxFuture<&'static str>,
+) -> Outcome {
     let node = &options.node;
     for (activity, needed) in ask_extensions(node, |extension, hub| extension.needed_deadline(hub)) {
         if options.has_custom_timeout && options.timeout < needed {
