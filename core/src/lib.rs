@@ -85,6 +85,8 @@ mod founding;
 pub mod hashing;
 #[cfg(feature = "internals")]
 pub mod internals;
+#[doc(hidden)]
+pub mod leave;
 pub mod links;
 #[doc(hidden)]
 pub mod log_backoff;
@@ -122,6 +124,8 @@ pub use coordinator::Hub;
 pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
 #[doc(hidden)]
 pub use invariant::CHECKS_INVARIANTS;
+#[doc(inline)]
+pub use leave::LeaveAccount;
 pub use node::{Breach, BreachKind, MemberInfo, MemberState, Node};
 pub use overdue::{Awaited, Overdue, OverdueStop};
 pub use peers::departure::{NeededForQuorum, Stayed};

@@ -1,5 +1,6 @@
 //! A node: membership, and the hubs it takes part in.
 
+mod accounts;
 mod attempts;
 mod breaches;
 mod leave;
@@ -11,6 +12,7 @@ mod shortcuts;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use self::accounts::HubAccount;
 pub use self::breaches::{Breach, BreachKind};
 use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
@@ -90,6 +92,8 @@ pub struct Node {
     leave_delayed_until: Option<Time>,
     /// The requests to leave that wait for their turn.
     leave_attempts: Vec<LeaveAttempt>,
+    /// For each open hub, the losses of leaving it.
+    accounts: SmallMap<HubId, HubAccount>,
     /// A digest of the node names that the hubs knew when `hide_forgotten` last ran, so that it can skip its work if
     /// nothing has changed. `None` if membership has changed since.
     known_names_digest: Option<u64>,
@@ -137,6 +141,7 @@ impl Node {
             leaving: None,
             leave_delayed_until: None,
             leave_attempts: Vec::new(),
+            accounts: SmallMap::new(),
             known_names_digest: None,
             closing_hubs: SmallMap::new(),
             closed_hubs: BTreeSet::new(),
@@ -202,6 +207,8 @@ impl Node {
             Input::Dropped { hub, id, cause, count } => {
                 self.hub_input(&hub, HubInput::Dropped(id, cause, count), effects)
             }
+            Input::CutOff { hub, id, callbacks, tasks } => self.work_cut_off(&hub, id, callbacks, tasks),
+            Input::Abandoned { hub } => self.instances_abandoned(&hub),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
                 let disk = Disk::with_saved(last.map(|last| *last), &hub, self.member());
@@ -222,6 +229,7 @@ impl Node {
 
         self.check_leave_attempts(effects);
         self.review_obstacles();
+        self.enter_losses();
         self.close_left_hubs(effects);
         self.finish_leave_if_due(effects);
         self.hide_forgotten(effects);
@@ -294,12 +302,7 @@ impl Node {
                 self.hub_message(hub, HubInput::Relayed { origin, body }, effects);
             }
             Message::Relayed { .. } => {}
-            Message::RelayFailed { to } => {
-                self.detector.relay_failed(self.now, &from, &to);
-                for hub in self.hubs.values_mut() {
-                    hub.membership_mut().relay_failed(self.now, &to);
-                }
-            }
+            Message::RelayFailed { to } => self.relay_failed(&from, &to),
         }
     }
 
@@ -400,6 +403,7 @@ impl Node {
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
 
         options.max_protocol = options.max_protocol.min(self.max_protocol);
+        self.open_account(&hub, options.accounting.clone());
         hub.set_options(options);
         if let Some(boot) = self.earlier_boot {
             hub.membership_mut().note_own_past_boot(boot);

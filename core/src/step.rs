@@ -8,6 +8,7 @@ use smol_str::SmolStr;
 use crate::driver::{Effect, Effects, Lane, Packet, Reply};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
+use crate::leave::Loss;
 use crate::protocol::{Decision, HubMessage, Message};
 use crate::registry::Key;
 use crate::requests::Caller;
@@ -43,6 +44,8 @@ pub(crate) struct Step<'a> {
     pub(crate) failed_handovers: Vec<(Key, NodeId, SmolStr)>,
     /// Children that were due to start here but got another owner before they were up.
     pub(crate) reassigned_starts: Vec<(NodeId, ChildId)>,
+    /// The states and casts that this step has lost. They count if the node is leaving.
+    pub(crate) losses: Vec<(ChildId, Loss)>,
     /// Whether this step has switched to a new view of the hub's members.
     pub(crate) has_new_view: bool,
     /// The last member that has come up in this step, and so has been sent a hello.
@@ -70,6 +73,7 @@ impl<'a> Step<'a> {
             handed_over: Vec::new(),
             failed_handovers: Vec::new(),
             reassigned_starts: Vec::new(),
+            losses: Vec::new(),
             has_new_view: false,
             last_member_up: None,
             start_decisions: Vec::new(),

@@ -170,7 +170,7 @@ pub use {opentelemetry, tracing_opentelemetry};
 /// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.
 pub use process_hub_core as core;
 pub use process_hub_core::wire::{Cookie, CookieError};
-pub use process_hub_core::{Lock, Margin, NotReady};
+pub use process_hub_core::{LeaveAccount, Lock, Margin, NotReady};
 
 pub use process_hub_core::StopReason;
 pub use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};

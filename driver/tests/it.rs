@@ -29,6 +29,7 @@ mod journal;
 #[cfg(feature = "json")]
 mod json;
 mod kind_defaults;
+mod leave_account;
 mod leaving;
 mod links;
 mod lookup;

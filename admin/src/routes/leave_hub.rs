@@ -1,5 +1,4 @@
-//! Leaving one hub without force. A leave cannot be undone, and its deadline ends the children that have not moved. So
-//! the operator's deadline applies to a drain, and only an empty node leaves.
+//! Leaves one hub without force: carries out the actions of the core's procedure, and words its refusals.
 //!
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
@@ -7,110 +6,114 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use driver::layer::Layer;
-use driver::{Hub, LeaveHubError, SteerError};
+use driver::{Hub, LeaveHubError, Runtime, SteerError};
 use futures_util::future::join;
+use process_hub_core::Stayed;
+use process_hub_core::leave::{Action, Drained, Event, Outcome, Policy, Procedure, Situation};
 use process_hub_core::steering::SteerError as Why;
 use process_hub_durable::Stopping;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use crate::http::error::ApiError;
 use crate::http::refusals::closed;
 use crate::shared::api::steering::LAST_STEP_OF_LEAVE;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
 /// Leaves the hub if all children move away within `limit`. Otherwise the node stays, and takes children as before.
 pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
-    let deadline = Instant::now() + limit;
-    let operator = || hub.operator();
-    let name = &hub.member().node;
-    let running = || hub.children().local().running().len() as u64;
-    let is_needed = || hub.members().len() > 1 && operator().margin().is_some_and(|it| it.spare_without(name) < 0);
-    if is_needed() && running() == 0 {
-        return Ok(hub.try_leave(limit).await?);
-    }
+    let clock = Layer::of(&hub);
+    let policy = Policy::ThenStay { last_step: LAST_STEP_OF_LEAVE };
+    let (mut procedure, mut action) = Procedure::begin(clock.now(), limit, policy, false);
 
-    let refusal = || needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id()));
-    // A leave that the quorum would refuse moves no child.
-    if !poll_until(deadline, || !is_needed()).await {
-        return Err(refusal());
-    }
-
-    let time_left = || deadline.saturating_duration_since(Instant::now());
-    let (unmoved, has_drained) = loop {
-        let drained = operator().drain(time_left()).await;
-        let lacks_target = matches!(drained, Err(SteerError::Refused(Why::NoTargetNodes)));
-        if lacks_target && running() > 0 && expects_target(&hub).await {
-            if time_left().is_zero() {
-                break (running(), false);
+    loop {
+        let event = match action {
+            Action::Look => Event::Looked(look(&hub).await?),
+            Action::Sleep(span) => {
+                sleep(span).await;
+                Event::Done
             }
-            sleep(POLL_INTERVAL).await;
-            continue;
-        }
-
-        break match drained {
-            Ok(unmoved) => (unmoved, true),
-            Err(SteerError::Refused(why @ (Why::Draining | Why::NotSaved))) => {
-                let is_busy = poll_until(deadline, || running() == 0).await && !attempts_end_by(&hub, deadline).await;
-                (running() + u64::from(is_busy), why == Why::NotSaved)
+            Action::FinishWork(limit) => Event::WorkEnded { is_all: attempts_end_within(&hub, limit).await },
+            Action::Drain(limit) => Event::Drained(drain(&hub, limit).await?),
+            Action::Undo => {
+                undrain(&hub).await;
+                Event::Done
             }
-            // No move can begin. `try_leave` names the reason, or lets the hub's last node leave.
-            Err(SteerError::Refused(Why::NoTargetNodes | Why::Locked(_) | Why::Leaving)) => (0, false),
-            Err(error) => return Err(error.into()),
+            Action::TryLeave { deadline, undrains } => try_leave(&hub, deadline, undrains).await?,
+            Action::End(outcome) => return answer(&hub, limit, outcome),
+            // Only a leave on a signal is announced or forced.
+            Action::Announce | Action::Force { .. } => return Err(closed()),
         };
-    };
-
-    // The disk would keep the drain beyond the node's restart. An undrain takes effect even if its save fails.
-    let undrain = async {
-        if has_drained {
-            let _ = operator().undrain().await;
-        }
-    };
-
-    if unmoved == 0 {
-        // Another node may have left meanwhile. During this wait, the drain keeps the children away.
-        if !poll_until(deadline, || !is_needed()).await {
-            undrain.await;
-            return Err(refusal());
-        }
-        // The leave does not wait for the undrain's save, since children would move back meanwhile.
-        return Ok(join(undrain, hub.try_leave(time_left().max(LAST_STEP_OF_LEAVE))).await.1?);
+        action = procedure.step(clock.now(), event);
     }
-
-    undrain.await;
-    let message =
-        format!("{name} stays in hub `{}`: {unmoved} children or activities remain after {limit:?}", hub.id());
-    let hint = "give a longer timeout, such as 60s, and migrate or stop the children that no other node can take; or end \
-                them: leave-hub --force, or ?force=true";
-    // Error `not_moved` (409): children remain at the deadline of a leave, so the node stays
-    Err(ApiError::new(StatusCode::CONFLICT, "not_moved", message, hint))
 }
 
-/// Whether a leave would count on a peer that takes no children yet, such as one that is joining.
-async fn expects_target(hub: &Hub) -> bool {
-    let node = Layer::of(hub).node();
-    let has_peer = hub.operator().steering().nodes.len() > 1;
-    has_peer
-        && node
-            .last_copies()
-            .await
-            .is_ok_and(|last| last.iter().all(|it| it.hub != *hub.id()))
+async fn look(hub: &Hub) -> Result<Situation, ApiError> {
+    let mut last_copies = Layer::of(hub).node().last_copies().await.map_err(|_| closed())?;
+    last_copies.retain(|last| last.hub == *hub.id());
+
+    let margin = hub.operator().margin();
+    let is_needed = hub.members().len() > 1 && margin.is_some_and(|it| it.spare_without(&hub.member().node) < 0);
+    Ok(Situation {
+        last_copies,
+        needed_by: if is_needed { vec![hub.id().clone()] } else { Vec::new() },
+        running: hub.children().local().running().len() as u64,
+        has_peer: hub.operator().steering().nodes.len() > 1,
+        has_begun: false,
+    })
 }
 
-async fn attempts_end_by(hub: &Hub, deadline: Instant) -> bool {
+async fn drain(hub: &Hub, limit: Duration) -> Result<Drained, ApiError> {
+    match hub.operator().drain(limit).await {
+        Ok(count) => Ok(Drained::Remaining(count)),
+        Err(SteerError::Refused(Why::NotSaved)) => Ok(Drained::Begun),
+        Err(SteerError::Refused(Why::Draining)) => Ok(Drained::Already),
+        Err(SteerError::Refused(Why::NoTargetNodes)) => Ok(Drained::NoTarget),
+        Err(SteerError::Refused(Why::Locked(_) | Why::Leaving)) => Ok(Drained::Impossible),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn undrain(hub: &Hub) {
+    // An undrain takes effect even if its save fails.
+    let _ = hub.operator().undrain().await;
+}
+
+async fn attempts_end_within(hub: &Hub, limit: Option<Duration>) -> bool {
     let Some(stopping) = Stopping::begin(hub) else { return true };
-    timeout_at(deadline, stopping.attempts_end()).await.is_ok()
+    timeout(limit.unwrap_or(Duration::MAX), stopping.attempts_end()).await.is_ok()
 }
 
-async fn poll_until(deadline: Instant, condition: impl Fn() -> bool) -> bool {
-    while !condition() {
-        if Instant::now() >= deadline {
-            return false;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+async fn try_leave(hub: &Hub, deadline: Duration, undrains: bool) -> Result<Event, ApiError> {
+    // The leave does not wait for the undrain's save, since children would move back meanwhile.
+    let left = if undrains {
+        join(undrain(hub), hub.try_leave(deadline)).await.1
+    } else {
+        hub.try_leave(deadline).await
+    };
 
-    true
+    match left {
+        Ok(children) => Ok(Event::Left(children)),
+        Err(LeaveHubError::Quorum(needed)) => Ok(Event::Stayed(Stayed::Quorum(vec![*needed]))),
+        Err(LeaveHubError::LastCopies(last)) => Ok(Event::Stayed(Stayed::LastCopies(vec![last]))),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn answer(hub: &Hub, limit: Duration, outcome: Outcome) -> Result<u64, ApiError> {
+    let name = &hub.member().node;
+    match outcome {
+        Outcome::Left { children, .. } => Ok(children),
+        Outcome::Stayed(why) => Err(LeaveHubError::of_refusal(why).into()),
+        Outcome::Needed => Err(needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id()))),
+        Outcome::NotMoved(unmoved) => {
+            let message =
+                format!("{name} stays in hub `{}`: {unmoved} children or activities remain after {limit:?}", hub.id());
+            let hint = "give a longer timeout, such as 60s, and migrate or stop the children that no other node can \
+                        take; or end them: leave-hub --force, or ?force=true";
+            // Error `not_moved` (409): children remain at the deadline of a leave, so the node stays
+            Err(ApiError::new(StatusCode::CONFLICT, "not_moved", message, hint))
+        }
+        Outcome::Interrupted(_) => Err(closed()),
+    }
 }
 
 fn needed_for_quorum(message: String) -> ApiError {

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::call::Call;
 use super::deliver::Delivery;
+use super::parcels::takes_parcels;
 use super::{Calls, Routes};
 use crate::driver::{CallKey, QueuedMessage, Request};
 use crate::id::{Member, Pid, RequestId};
@@ -87,9 +88,14 @@ impl Calls {
         let CallReport { missed, answered, unknown } = report;
 
         for number in missed {
-            if self.is_with(from, number)
-                && let Some(renumbered) = self.call_missed(step, number)
-            {
+            if !self.is_with(from, number) {
+                continue;
+            }
+
+            if self.mail.is_flush(number) && !takes_parcels(routes.site, from) {
+                // No relay carries the flush, so its repetition would hold the child's messages back for minutes.
+                self.fail(step, number, CallError::Timeout);
+            } else if let Some(renumbered) = self.call_missed(step, number) {
                 self.send(step, routes, renumbered);
             }
         }

@@ -84,6 +84,10 @@ impl Mail {
         self.last_casts.insert(key, LastCast { to: to.clone(), sent_at: now });
     }
 
+    pub(super) fn is_flush(&self, number: u64) -> bool {
+        self.open.get(&number) == Some(&OpenRequest::Flush)
+    }
+
     pub(super) fn has_cast_to(&self, key: &Key) -> bool {
         self.last_casts.contains_key(key)
     }

@@ -181,8 +181,8 @@ impl Calls {
     }
 }
 
-fn takes_parcels(site: &Site, member: &Member) -> bool {
-    site.peers.of(member).is_some() && site.protocol_with(&member.node) >= WHOLE_MOVES_SINCE
+pub(super) fn takes_parcels(site: &Site, member: &Member) -> bool {
+    site.peers.of(member).is_some() && site.protocol_to(&member.node) >= WHOLE_MOVES_SINCE
 }
 
 /// Whether this node is leaving, and has no instance of the child that could still take casts.

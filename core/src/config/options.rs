@@ -9,6 +9,7 @@ use smol_str::{SmolStr, ToSmolStr, format_smolstr};
 
 use super::{ConfigError, limits};
 use crate::id::Kind;
+use crate::leave::Accounting;
 use crate::wire::{PROTOCOL, bounded, versions_up_to};
 
 /// Additional settings of a hub on one node. Start from the default, and set the fields that you need.
@@ -31,6 +32,8 @@ pub struct HubOptions {
     /// Whether the driver answers [`Effect::AwaitRoom`](crate::driver::Effect::AwaitRoom). Set this if mailboxes are
     /// bounded. Default: false, so an instance gets all waiting messages at once.
     pub reports_room: bool,
+    #[doc(hidden)]
+    pub accounting: Accounting,
 }
 
 impl Default for HubOptions {
@@ -40,6 +43,7 @@ impl Default for HubOptions {
             move_after_failures: BTreeMap::new(),
             startup_nodes: 1,
             reports_room: false,
+            accounting: Accounting::default(),
         }
     }
 }
@@ -62,11 +66,25 @@ impl HubOptions {
         let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
         let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
         let room = self.reports_room.then(|| ("reports_room", true.to_smolstr()));
+
+        let accounting = &self.accounting;
+        let stored = accounting.stored_kinds.iter().map(|kind| ("stored_kind", kind.to_smolstr()));
+        let plain = accounting
+            .kinds_without_handover
+            .iter()
+            .map(|kind| ("kind_without_handover", kind.to_smolstr()));
+        let saves = accounting.saves_children.then(|| ("saves_children", true.to_smolstr()));
+        let abandons = accounting.answers_abandon.then(|| ("answers_abandon", true.to_smolstr()));
+
         [("max_protocol", self.max_protocol.to_smolstr())]
             .into_iter()
             .chain(moves)
             .chain(startup)
             .chain(room)
+            .chain(stored)
+            .chain(plain)
+            .chain(saves)
+            .chain(abandons)
             .collect()
     }
 
@@ -76,6 +94,10 @@ impl HubOptions {
             "max_protocol" => self.max_protocol = value.parse().ok()?,
             "startup_nodes" => self.startup_nodes = value.parse().ok()?,
             "reports_room" => self.reports_room = value.parse().ok()?,
+            "stored_kind" => _ = self.accounting.stored_kinds.insert(Kind::new(value).ok()?),
+            "kind_without_handover" => _ = self.accounting.kinds_without_handover.insert(Kind::new(value).ok()?),
+            "saves_children" => self.accounting.saves_children = value.parse().ok()?,
+            "answers_abandon" => self.accounting.answers_abandon = value.parse().ok()?,
             "move_after_failures" => {
                 let (failures, kind) = value.split_once(' ')?;
                 self.move_after_failures.insert(Kind::new(kind).ok()?, failures.parse().ok()?);

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::calls::{Calls, Routes};
 use crate::coordinator::Hub;
-use crate::driver::{DropCause, Effects, QueuedMessage};
+use crate::driver::{DropCause, QueuedMessage};
 use crate::id::{ChildId, RequestId};
 use crate::registry::Key;
 use crate::shortcut::Shortcut;
@@ -42,12 +42,6 @@ impl Hub {
         has_ended: bool,
     ) {
         self.with_routes(|calls, routes| calls.mailbox_returned(step, routes, sequence, queued, has_ended));
-    }
-
-    /// Drops and counts the casts that this node still keeps when it has left.
-    pub(crate) fn drop_backlogs(&mut self, now: Time, effects: &mut Effects) {
-        let step = &mut Step::new(self.site.config().id.clone(), now, effects);
-        self.calls.abandon_backlogs(step);
     }
 
     /// How many messages this node has dropped without their senders' knowledge, for each cause that has occurred.

@@ -143,6 +143,7 @@ impl Hub {
 
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.site.supervisor.announce_starts(step, self.site.membership.config());
+        self.note_losses_of_stop(key, sequence, why);
 
         let was_up = self
             .site

@@ -71,6 +71,7 @@ impl Hub {
             | M::Finishing { .. }
             | M::Watch { .. }
             | M::Ended { .. }
+            | M::LeaveAccount(_)
             | M::Datagram { .. } => true,
             // A vote under another rule proves nothing under this node's rule.
             _ if body.is_about_quorum() => peer.is_accepted() && self.site.settings().has_my_quorum_rule(peer),
@@ -103,6 +104,10 @@ impl Hub {
             HubMessage::Datagram { payload } => {
                 step.fx
                     .push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
+            }
+            HubMessage::LeaveAccount(account) => {
+                step.fx
+                    .push(Effect::PeerLoss { hub: step.hub.clone(), node: from.node, account });
             }
             HubMessage::Batch { epoch, number, batch } => self.receive_batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told: position } => {

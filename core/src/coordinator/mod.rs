@@ -16,6 +16,7 @@
 //! | `reconcile` | decides on each child that an input has queued |
 //! | `migration`, `instances`, `ends` | move, start and stop a local instance |
 //! | `rows`, `declarations` | change the registry |
+//! | `losses` | the losses of a leave |
 //! | `calls`, `defects`, `status` | routes of calls, defects of tables, and queries |
 
 mod batches;
@@ -31,6 +32,7 @@ mod incarnations;
 mod inputs;
 mod instances;
 mod lock;
+mod losses;
 mod messages;
 mod metadata;
 mod migration;
@@ -62,6 +64,7 @@ use crate::coordinator::defects::Defects;
 use crate::disk::{Disk, SavedState};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Kind, Member, NodeId};
+use crate::leave::Lost;
 use crate::membership::Membership;
 use crate::migration::Migrations;
 use crate::monitors::{EndReasons, Monitors, Watches};
@@ -99,6 +102,8 @@ pub struct Hub {
     failure_streaks: FailureStreaks,
     /// See [`HubOptions::move_after_failures`].
     move_after_failures: BTreeMap<Kind, u32>,
+    /// The losses that the node has yet to enter in its account. `None` unless the node leaves this hub.
+    losses: Option<Vec<Lost>>,
     // Work deferred to later steps:
     outbox: Outbox,
     work: Work,
@@ -175,6 +180,7 @@ impl Hub {
             watches: Watches::default(),
             ends: EndReasons::default(),
             move_after_failures: BTreeMap::new(),
+            losses: None,
             failure_streaks: FailureStreaks::default(),
             outbox: Outbox::of(config),
             work: Work::default(),

@@ -86,12 +86,16 @@ impl Hub {
         }
 
         self.finish(step, kinds);
+        self.collect_losses(step);
         StepScope::Whole
     }
 
-    /// Whether this node is ready, all members have confirmed the current view, and no child is moving.
+    /// Whether this node is ready and stays, all members have confirmed the current view, and no child is moving.
     fn is_steady(&self) -> bool {
-        self.site.phase == Phase::Ready && self.site.view.is_complete() && self.migrations.is_empty()
+        self.site.phase == Phase::Ready
+            && self.site.view.is_complete()
+            && self.migrations.is_empty()
+            && self.losses.is_none()
     }
 
     /// The phases that end a step. Any input can end any wait, so the waits are checked here and not by the inputs.

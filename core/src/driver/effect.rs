@@ -16,6 +16,7 @@ use super::Packet;
 use crate::driver::{Belongings, CallKey, DropCause, Reply, Trace};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{Addr, ChildId, HubId, Member, NodeId, Pid, RequestId, Token};
+use crate::leave::LeaveAccount;
 use crate::protocol::StateUse;
 use crate::saved::SavedState;
 use crate::spec::{ChildSpec, Role};
@@ -261,6 +262,19 @@ pub enum Effect {
         /// The number of messages.
         count: u64,
     },
+    /// Another member has left the hub with a loss. Needs no answer.
+    PeerLoss {
+        /// The hub.
+        hub: HubId,
+        /// The member.
+        node: NodeId,
+        /// The losses of its leave.
+        account: LeaveAccount,
+    },
+    /// The deadline of a leave has passed. Kill the hub's instances, return their mailboxes, report their unfinished
+    /// work, and then answer with `Input::Abandoned`. Emitted only under `Accounting::answers_abandon`.
+    #[doc(hidden)]
+    Abandon { hub: HubId },
 }
 
 /// Which queue of a link a message goes to.

@@ -167,6 +167,21 @@ pub enum Input {
         /// The number of messages.
         count: u64,
     },
+    /// The driver has ended a child's unfinished work. During a leave, the node enters this in its
+    /// [`LeaveAccount`](crate::LeaveAccount).
+    CutOff {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// How many callbacks were killed.
+        callbacks: u64,
+        /// How many tasks were cancelled.
+        tasks: u64,
+    },
+    /// The answer to [`Effect::Abandon`](super::Effect::Abandon).
+    #[doc(hidden)]
+    Abandoned { hub: HubId },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

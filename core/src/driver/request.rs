@@ -250,10 +250,10 @@ pub enum Reply {
     Cast(Result<(), CallError>),
     /// The answer to [`Request::ResetClusterSize`].
     Reset(Result<(), ResetError>),
-    /// The answer to [`Request::Leave`]: the number of children that still ran here when the deadline passed.
+    /// The answer to [`Request::Leave`]: the number of children that have not moved whole.
+    /// [`Node::leave_account`](crate::Node::leave_account) has all losses.
     Left(u64),
-    /// The answer to [`Request::LeaveHub`]: the number of the hub's children that still ran here when the deadline
-    /// passed.
+    /// The answer to [`Request::LeaveHub`]: the number of the hub's children that have not moved whole.
     HubLeft(Result<u64, LeaveHubError>),
     /// The answer to [`Request::Restore`].
     Restored(Result<(), RestoreError>),

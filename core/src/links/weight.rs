@@ -74,6 +74,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::BackOff { .. }
         | HubMessage::Load(_)
         | HubMessage::Bye
+        | HubMessage::LeaveAccount(_)
         | HubMessage::MailKept { .. }
         | HubMessage::Mail { .. }
         | HubMessage::Departure { .. }

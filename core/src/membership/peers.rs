@@ -89,6 +89,13 @@ impl Membership {
         }
     }
 
+    /// Records the newest protocol version that the relays to `to` carry.
+    pub(crate) fn note_relay_protocol(&mut self, to: &Member, version: u16) {
+        if let Some(peer) = self.topology.peers.of_mut(to) {
+            peer.channel.set_relay_protocol(version);
+        }
+    }
+
     /// Reports how far a peer has acknowledged. `could_own` reads the installed view, so a displaced member is
     /// reported before the next view.
     pub(super) fn report_end_of_acks(&self, update: &mut Update<'_, '_>, node: &NodeId) {

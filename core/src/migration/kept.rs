@@ -5,6 +5,7 @@ use smol_str::SmolStr;
 use crate::config::HubConfig;
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
+use crate::leave::Loss;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
 use crate::protocol::{RowState, StateUse};
 use crate::registry::{Key, Row};
@@ -19,6 +20,20 @@ impl Migrations {
 
     pub(crate) fn is_frozen(&self, sequence: u64) -> bool {
         self.source(sequence).is_some_and(|source| source.stage == Stage::Frozen)
+    }
+
+    /// Whether a migrating copy or a kept state has contents that no successor has taken. `None` for any other
+    /// instance.
+    pub(crate) fn has_unsent_state(&self, sequence: u64) -> Option<bool> {
+        let inherited = || self.taker(sequence)?.inherited_state.as_ref();
+        let source = self.source(sequence).or_else(inherited)?;
+        let is_empty = source.state().is_some_and(|state| state.is_empty());
+        Some(!source.is_committed() && !is_empty)
+    }
+
+    /// Whether this node keeps the snapshot of an instance when the instance ends.
+    pub(crate) fn outlives_copy(&self, sequence: u64) -> bool {
+        self.inherits(sequence) || self.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
     }
 
     /// Handles the exit of a copy. Returns true if it was frozen, and its successor has yet to get the snapshot.
@@ -74,6 +89,11 @@ impl Migrations {
 
     pub(crate) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, reason: &str) {
         self.lost_states += 1;
+        let sequence = site.registry.own_row(key).map(|row| row.sequence);
+        if sequence.is_none_or(|sequence| self.has_unsent_state(sequence) != Some(false)) {
+            step.losses.push((key.id.clone(), Loss::State));
+        }
+
         let node = site.successor(key).unwrap_or_else(|| site.me.node.clone());
         let reason = truncate_error(SmolStr::new(reason));
         step.emit_hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });

@@ -485,6 +485,16 @@ impl Migrations {
         let committed = source.is_committed();
 
         if source.stage_deadline.is_none_or(|until| until > now) {
+            if self.is_too_new_for_relays(site, sequence) {
+                // The receiver may have a part of this state, so the state alone goes to another standby.
+                if stage == Stage::Frozen {
+                    return self.abort_move(now, &site.view, sequence);
+                }
+                self.abort_sending(step, site.config(), sequence);
+                step.queue_reconcile(&key);
+                return None;
+            }
+
             self.send_chunks(step, site, sequence, Transmission::Repeat);
             return None;
         }

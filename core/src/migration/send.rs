@@ -4,6 +4,7 @@ use smol_str::SmolStr;
 
 use crate::config::{HubConfig, Partition};
 use crate::hook::HookEvent;
+use crate::leave::Loss;
 use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_INTERVAL, Sending, Stage};
 use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
@@ -60,7 +61,7 @@ impl Migrations {
             source.attempt = attempt;
         }
 
-        let takes_belongings = site.protocol_with(&to.0.node) >= WHOLE_MOVES_SINCE;
+        let takes_belongings = site.protocol_to(&to.0.node) >= WHOLE_MOVES_SINCE;
         let left_behind = if takes_belongings { None } else { source.take_belongings() };
 
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
@@ -118,6 +119,18 @@ impl Migrations {
         for part in parts {
             send_step(step, &key, sequence, attempt, &to, part);
         }
+    }
+
+    /// Whether a transfer cannot go on, because no relay to its receiver carries an offer with belongings.
+    pub(super) fn is_too_new_for_relays(&self, site: &Site, sequence: u64) -> bool {
+        let Some(source) = self.source(sequence) else { return false };
+        let receiver = source
+            .receiver()
+            .filter(|to| site.peers.of(to).is_some_and(|peer| peer.channel.relay_protocol().is_some()));
+
+        source.has_belongings()
+            && !source.is_committed()
+            && receiver.is_some_and(|to| site.protocol_to(&to.node) < WHOLE_MOVES_SINCE)
     }
 
     /// Whether an answer belongs to a transfer that is not committed yet.
@@ -193,6 +206,7 @@ impl Migrations {
                     }
                     _ => {
                         self.lost_states += 1;
+                        step.losses.push((key.id.clone(), Loss::State));
                         Some(HandoverAction::Release)
                     }
                 }

@@ -128,9 +128,14 @@ impl Source {
         self.sending.as_ref().map(|sending| &sending.to.0)
     }
 
+    /// Whether the snapshot ends with belongings.
+    pub(super) fn has_belongings(&self) -> bool {
+        self.identity.belongings != [0; 3]
+    }
+
     /// Removes the belongings from the snapshot, and returns them.
     pub(super) fn take_belongings(&mut self) -> Option<Belongings> {
-        if self.identity.belongings == [0; 3] {
+        if !self.has_belongings() {
             return None;
         }
 

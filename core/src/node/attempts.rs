@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
+use crate::leave::Company;
 use crate::node::{MemberState, Node};
 use crate::peers::departure::{NeededForQuorum, Stayed};
 use crate::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
@@ -79,7 +80,12 @@ impl Node {
     /// any node would take some, or if no other node stays.
     #[must_use]
     pub fn non_takers(&self, hub: &HubId) -> Vec<(NodeId, NotTaking)> {
-        let Some(hub) = self.hub(hub) else { return Vec::new() };
+        self.non_takers_unless_taken(hub).unwrap_or_default()
+    }
+
+    /// The nodes that stay without taking children, or `None` if a node takes some.
+    fn non_takers_unless_taken(&self, hub: &HubId) -> Option<Vec<(NodeId, NotTaking)>> {
+        let hub = self.hub(hub)?;
         let mut others = Vec::new();
         for info in self.members() {
             if info.member == *self.member() || !matches!(info.state, MemberState::Up | MemberState::Suspect) {
@@ -87,13 +93,21 @@ impl Node {
             }
 
             match hub.peers().takeover_ability(hub.config(), &info.member) {
-                TakeoverAbility::Able => return Vec::new(),
+                TakeoverAbility::Able => return None,
                 TakeoverAbility::Leaving => {}
                 TakeoverAbility::Unable(why) => others.push((info.member.node, why)),
             }
         }
 
-        others
+        Some(others)
+    }
+
+    pub(super) fn company(&self, hub: &HubId) -> Company {
+        match self.non_takers_unless_taken(hub) {
+            None => Company::Takers,
+            Some(others) if others.is_empty() => Company::Alone,
+            Some(_) => Company::NonTakers,
+        }
     }
 
     /// The children that would be lost if this node left a hub now, although other nodes stay. `None` if another node

@@ -88,6 +88,8 @@ impl Node {
             | Input::Persisted { hub, .. }
             | Input::Datagram { hub, .. }
             | Input::Dropped { hub, .. }
+            | Input::CutOff { hub, .. }
+            | Input::Abandoned { hub }
             | Input::HandlerLimits { hub, .. }
             | Input::CannotRun { hub, .. } => self.check_hub_input(hub, input),
             Input::Tick | Input::Message { .. } | Input::Frame { .. } | Input::Request { .. } | Input::Search(_) => {}

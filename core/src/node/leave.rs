@@ -41,6 +41,7 @@ impl Node {
         leaving.deadline = leaving.deadline.min(deadline);
 
         for hub in self.hubs.values_mut() {
+            hub.keep_losses();
             hub.end_successor_wait(Time(u64::MAX));
         }
         self.begin_leaves(effects);
@@ -67,6 +68,7 @@ impl Node {
         closing.deadline = closing.deadline.min(deadline);
 
         if let Some(hub) = self.hubs.get_mut(&hub) {
+            hub.keep_losses();
             hub.end_successor_wait(Time(u64::MAX));
         }
         self.hub_input(&hub, HubInput::Leave, effects);
@@ -113,27 +115,32 @@ impl Node {
 
     /// Closes each hub that this node is leaving, once the hub has finished leaving or its deadline has passed.
     pub(super) fn close_left_hubs(&mut self, effects: &mut Effects) {
-        while let Some(hub) = self.next_closed() {
+        for hub in self.hubs_due_to_close() {
+            if !self.prepare_account(&hub, effects) {
+                continue;
+            }
+
+            let account = self.settle_account(&hub, effects);
+            self.accounts.remove(&hub);
             let (Some(closing), Some(mut closed)) = (self.closing_hubs.remove(&hub), self.hubs.remove(&hub)) else {
                 continue;
             };
 
-            let left = closed.local_len() as u64;
             closed.step(self.now, HubInput::Close, effects);
             effects.push(Effect::HubClosed { hub: hub.clone() });
 
             for id in closing.callers {
-                effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(left)) });
+                effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(account.children())) });
             }
             self.closed_hubs.insert(hub);
         }
     }
 
-    fn next_closed(&self) -> Option<HubId> {
+    fn hubs_due_to_close(&self) -> Vec<HubId> {
         let over = |(hub, closing): &(&HubId, &Leaving)| {
             closing.deadline <= self.now || self.hubs.get(*hub).is_none_or(Hub::has_left)
         };
-        self.closing_hubs.iter().find(over).map(|(hub, _)| hub.clone())
+        self.closing_hubs.iter().filter(over).map(|(hub, _)| hub.clone()).collect()
     }
 
     /// Replies with `Bye` to a member that sends a message to a hub that this node has left.
@@ -150,43 +157,61 @@ impl Node {
             self.begin_leaves(effects);
         }
 
-        let Some(leaving) = &mut self.leaving else { return };
+        let Some(leaving) = &self.leaving else { return };
         if leaving.is_finished && leaving.callers.is_empty() {
             return;
         }
 
         let in_time = self.hubs.values().all(Hub::has_left);
-        if leaving.is_finished || leaving.deadline <= self.now || in_time {
-            let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
-            for hub in self.hubs.values_mut() {
+        if !(leaving.is_finished || leaving.deadline <= self.now || in_time) {
+            return;
+        }
+
+        let hubs: Vec<HubId> = self.hubs.keys().cloned().collect();
+        let mut is_prepared = true;
+        for hub in &hubs {
+            is_prepared &= self.prepare_account(hub, effects);
+        }
+        if !is_prepared {
+            return;
+        }
+
+        let mut children = 0;
+        for id in &hubs {
+            if let Some(hub) = self.hubs.get_mut(id) {
                 hub.end_monitors(self.now, effects);
-                hub.drop_backlogs(self.now, effects);
             }
+            children += self.settle_account(id, effects).children();
+        }
 
-            for id in mem::take(&mut leaving.callers) {
-                effects.push(Effect::Reply { id, reply: Reply::Left(left) });
-            }
+        let Some(leaving) = &mut self.leaving else { return };
+        for id in mem::take(&mut leaving.callers) {
+            effects.push(Effect::Reply { id, reply: Reply::Left(children) });
+        }
 
-            if !leaving.is_finished {
-                leaving.is_finished = true;
+        if !leaving.is_finished {
+            leaving.is_finished = true;
+            self.part(in_time, effects);
+        }
+    }
 
-                let mut has_closed = false;
-                for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.is_leaving_locked_hub()) {
-                    hub.step(self.now, HubInput::Close, effects);
-                    has_closed = true;
-                }
+    /// Closes the hubs whose members still wait for this node, and sends the goodbye.
+    fn part(&mut self, in_time: bool, effects: &mut Effects) {
+        let mut has_closed = false;
+        for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.is_leaving_locked_hub()) {
+            hub.step(self.now, HubInput::Close, effects);
+            has_closed = true;
+        }
 
-                let begin = effects.len();
-                self.with_detector(effects, |detector, now, facts| detector.leave(now, facts));
+        let begin = effects.len();
+        self.with_detector(effects, |detector, now, facts| detector.leave(now, facts));
 
-                // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the
-                // messages that the hubs sent as they closed.
-                if has_closed {
-                    for effect in effects.iter_mut_from(begin) {
-                        if let Effect::Send { lane, .. } = effect {
-                            *lane = Lane::Bulk;
-                        }
-                    }
+        // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the messages that
+        // the hubs sent as they closed.
+        if has_closed {
+            for effect in effects.iter_mut_from(begin) {
+                if let Effect::Send { lane, .. } = effect {
+                    *lane = Lane::Bulk;
                 }
             }
         }

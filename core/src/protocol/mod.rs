@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::driver::LoadSample;
 use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
+use crate::leave::LeaveAccount;
 use crate::monitor::EndReason;
 use crate::request::CallError;
 use crate::spec::ChildSpec;
@@ -445,6 +446,8 @@ pub enum HubMessage {
         /// The request.
         request: MailRequest,
     },
+    /// The losses of the sender's leave. Sent just before the sender goes, if there are any.
+    LeaveAccount(LeaveAccount),
 }
 
 impl HubMessage {

@@ -33,6 +33,8 @@ pub(crate) struct Channel {
     pub(super) round_trip: RoundTrip,
     /// Whether messages to the peer take an open link, and no relay.
     is_linked: bool,
+    /// The newest protocol version that the relays to the peer carry. `None` until a message has found no relay.
+    relay_protocol: Option<u16>,
     /// The link to the peer drops messages, so the stream to it is paused.
     congested: bool,
     /// When traffic with the peer last made progress towards its mark of the next view. The `barrier_timeout`, after
@@ -55,6 +57,7 @@ impl Channel {
             position_to_ack: None,
             round_trip: RoundTrip::default(),
             is_linked: false,
+            relay_protocol: None,
             congested: false,
             barrier_progress_at: advanced_at,
             slow: false,
@@ -88,6 +91,17 @@ impl Channel {
         if core::mem::replace(&mut self.is_linked, is_linked) && !is_linked {
             self.round_trip = RoundTrip::default();
         }
+        if is_linked {
+            self.relay_protocol = None;
+        }
+    }
+
+    pub(crate) fn relay_protocol(&self) -> Option<u16> {
+        self.relay_protocol
+    }
+
+    pub(crate) fn set_relay_protocol(&mut self, version: u16) {
+        self.relay_protocol = Some(version);
     }
 
     /// How long the peer takes to answer on its link, with the backlogs of both nodes. Zero without a link.

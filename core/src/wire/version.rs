@@ -105,6 +105,9 @@ pub(crate) const VOUCHING_SINCE: u16 = 8;
 /// A child moves with its mailbox and its belongings.
 pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
 
+/// A leaving node sends the account of its losses.
+pub(crate) const LEAVE_ACCOUNTS_SINCE: u16 = 9;
+
 /// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame can be decoded without
 /// knowing its link's version.
 pub const ENCODING: u8 = first_byte(PROTOCOL);
@@ -173,6 +176,7 @@ impl HubMessage {
             HubMessage::BackOff { .. } => BACK_OFFS_SINCE,
             HubMessage::Leavers { .. } => LEAVERS_SINCE,
             HubMessage::Watch { .. } | HubMessage::Ended { .. } => END_REASONS_SINCE,
+            HubMessage::LeaveAccount(_) => LEAVE_ACCOUNTS_SINCE,
         }
     }
 

@@ -53,6 +53,8 @@ impl Driver {
                 self.shared.stats.casts_dropped.add(count);
                 self.children.note_dropped(&hub, id, cause);
             }
+            Effect::Abandon { hub } => self.abandon(hub),
+            Effect::PeerLoss { hub, node, account } => self.report_peer_loss(now, &hub, &node, account),
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
             Effect::Hangup { member, reason } => {
@@ -150,8 +152,8 @@ impl Driver {
         deadline: Duration,
     ) {
         self.journal.record_pause_end(now, &self.children, &hub, sequence);
-        if why == StopReason::Leaving {
-            self.count_unplaced(now, &hub, &id);
+        if why == StopReason::Leaving && !self.is_stateless(&hub, &id) {
+            self.hubs_with_unplaced.insert(hub.clone());
         }
 
         if let Some(core) = self.node.hub(&hub)
@@ -387,15 +389,19 @@ impl Driver {
 
     fn reply(&mut self, id: RequestId, reply: Reply) {
         // Stop the driver once the node has left the cluster, even if the caller of the leave no longer waits.
-        self.stopping |= matches!(reply, Reply::Left(_));
+        if matches!(reply, Reply::Left(_))
+            && let Some(account) = self.node.leave_account()
+        {
+            self.stopping = true;
+            self.shared.leave_account.get_or_init(|| account);
+        }
+
         match (self.callers.remove(&id), reply) {
             // It is no error if the caller has stopped waiting, so failed sends are ignored.
-            (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
             (Some(Caller::Handle(answer)), reply @ (Reply::Call(_) | Reply::Cast(_))) => {
                 self.children.wakeups.reply(answer, reply);
             }
             (Some(Caller::Handle(answer) | Caller::GetOrStart(_, answer)), reply) => drop(answer.send(reply)),
-            (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
             (Some(Caller::Explain(hub, answer)), Reply::Explained(why)) => {
                 drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));
             }

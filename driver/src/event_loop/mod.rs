@@ -17,6 +17,7 @@
 //! | `metadata` | mirrors changes of metadata |
 //! | `messages` | passes the handles' messages, monitors and watches to the core |
 //! | `cancel` | cancels the get-or-starts whose callers are gone |
+//! | `abandon` | gives the core the facts for the account of a leave, and ends the instances at its deadline |
 //! | `handlers` | connects the core with the hook handlers that it waits for |
 //! | `id_map` | hash maps keyed by this node's counters |
 //! | `children/` | the table of the instances on this node |
@@ -24,6 +25,7 @@
 //! | `disk/` | saves and restores hubs |
 //! | `reporting/` | logs, metrics and findings |
 
+mod abandon;
 mod cancel;
 mod children;
 mod disk;
@@ -39,7 +41,7 @@ mod reporting;
 mod spawn;
 mod step;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +64,6 @@ use crate::event_loop::links::dialler::Dial;
 use crate::event_loop::links::queues::Links;
 use crate::event_loop::links::shortcuts::Shortcuts;
 use crate::event_loop::reporting::journal::Journal;
-use crate::event_loop::reporting::leave::LeaveLosses;
 #[cfg(feature = "metrics")]
 use crate::event_loop::reporting::measure::Meter;
 use crate::event_loop::reporting::mismatches::Mismatches;
@@ -131,8 +132,8 @@ struct Driver {
     /// Writes the small state that the node keeps on disk for each hub, such as operators' decisions. `None` unless the
     /// store supports such states.
     persister: Option<Persister>,
-    /// Counts the children that ended because this node left.
-    leave_losses: LeaveLosses,
+    /// The hubs in which a leave has stopped children that no node took. The account of that leave names them.
+    hubs_with_unplaced: BTreeSet<HubId>,
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
     trials: Trials,
@@ -149,8 +150,6 @@ struct Driver {
 /// The receiver of a reply from the core.
 enum Caller {
     Handle(oneshot::Sender<Reply>),
-    /// A handle that asked to leave this hub.
-    LeaveHub(HubId, oneshot::Sender<Reply>),
     Explain(HubId, oneshot::Sender<Reply>),
     GetOrStart(HubId, oneshot::Sender<Reply>),
     Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
@@ -209,7 +208,7 @@ impl Driver {
             restores: Restores::default(),
             saver: None,
             persister: None,
-            leave_losses: LeaveLosses::default(),
+            hubs_with_unplaced: BTreeSet::new(),
             mismatches: Mismatches::default(),
             trials: Default::default(),
             missing_peers: Default::default(),
@@ -530,6 +529,7 @@ impl Driver {
         options.move_after_failures = hub.shared().health.limits();
         options.reports_room = true;
         options.startup_nodes = hub.shared().startup_nodes;
+        options.accounting = self.accounting(&hub);
         let request = Request::OpenHub(hub.config().clone().into(), options);
 
         // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no

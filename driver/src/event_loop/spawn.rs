@@ -78,6 +78,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         has_cancelled: Default::default(),
         is_recall_asked: Default::default(),
         failure: Default::default(),
+        leave_account: Default::default(),
         map_seed: runtime.random_u64(),
         mailbox_capacity: options.mailbox_capacity,
         has_store: options.store.is_some(),

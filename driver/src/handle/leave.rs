@@ -11,9 +11,8 @@ use crate::shared::Hub;
 
 impl Hub {
     /// Moves this node's children of this hub to other nodes, and leaves the hub. The node stays in the cluster and its
-    /// other hubs. Returns how many children ended here: those still running at `deadline`, and those that no remaining
-    /// node could take. To rejoin the hub, restart the node. Running activities finish first, as in
-    /// [`NodeHandle::leave`](crate::NodeHandle::leave).
+    /// other hubs. To rejoin the hub, restart the node. As in [`NodeHandle::leave`](crate::NodeHandle::leave), running
+    /// activities finish first, and the result is the number of children that have not moved whole.
     ///
     /// Pending operations of this hub on this node end as if they had timed out. Later ones fail with `UnknownHub`, and
     /// lookups find nothing. This forces the leave, even if it ends the hub's quorum: prefer [`Hub::try_leave`].
@@ -38,13 +37,24 @@ impl Hub {
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
         let hub = Some(self.id().clone());
         let request = move |deadline| Request::TryLeave { hub: hub.clone(), deadline, guards_last_copies: true };
-        let refusal = match depart(&self.shared().node, vec![self.clone()], deadline, request).await? {
-            Reply::HubLeft(left) => return Ok(left?),
-            Reply::Stayed(Stayed::Quorum(mut needed)) => needed.pop().map(|it| LeaveHubError::Quorum(Box::new(it))),
-            Reply::Stayed(Stayed::LastCopies(mut last)) => last.pop().map(LeaveHubError::LastCopies),
+        match depart(&self.shared().node, vec![self.clone()], deadline, request).await? {
+            Reply::HubLeft(left) => Ok(left?),
+            Reply::Stayed(why) => Err(LeaveHubError::of_refusal(why)),
+            _ => Err(Closed.into()),
+        }
+    }
+}
+
+impl LeaveHubError {
+    /// The error for the core's refusal to leave one hub. Only for `process-hub-admin`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_refusal(why: Stayed) -> Self {
+        let refusal = match why {
+            Stayed::Quorum(mut needed) => needed.pop().map(|it| Self::Quorum(Box::new(it))),
+            Stayed::LastCopies(mut last) => last.pop().map(Self::LastCopies),
             _ => None,
         };
-
-        Err(refusal.unwrap_or(Closed.into()))
+        refusal.unwrap_or(Closed.into())
     }
 }

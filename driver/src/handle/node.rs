@@ -7,7 +7,7 @@ use std::time::Duration;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Addr, HubId, Member};
-use process_hub_core::{LastCopies, MemberInfo, Stayed};
+use process_hub_core::{LastCopies, LeaveAccount, MemberInfo, Stayed};
 
 use crate::checkup::Checkup;
 use crate::error::{Closed, LeaveError, NodeFailure};
@@ -93,10 +93,11 @@ impl NodeHandle {
         HubBuilder::new(self.0.clone(), config)
     }
 
-    /// Moves this node's children to other nodes, leaves the cluster and shuts down. Returns how many children ended
-    /// with the node: those still running here at `deadline`, and those that no remaining node could take. Children
-    /// that are saved in a store, and the children of a cluster's last node, are not counted; the node logs their
-    /// number as a warning.
+    /// Moves this node's children to other nodes, leaves the cluster and shuts down. Returns how many children have
+    /// not moved whole: those still running here at `deadline`, those that no remaining node could take, and those
+    /// whose states or casts were lost. If no node takes them, children that are saved in a store and the children of a
+    /// cluster's last node are not counted; the node logs their number as a warning.
+    /// [`leave_account`](Self::leave_account) has all losses.
     ///
     /// The running activities of durable children first get up to two thirds of `deadline` to finish.
     ///
@@ -111,6 +112,13 @@ impl NodeHandle {
             Reply::Left(remaining) => Ok(remaining),
             _ => Err(Closed),
         }
+    }
+
+    /// The children, states, casts, callbacks and tasks that this node's leave from the cluster has lost. `None` until
+    /// the node has left, and after a [shutdown](Self::shutdown) without a leave.
+    #[must_use]
+    pub fn leave_account(&self) -> Option<LeaveAccount> {
+        self.0.leave_account.get().copied()
     }
 
     /// The children, by hub, that would be lost if this node left now while other nodes stay, with the reason why those

@@ -76,6 +76,10 @@ impl CallbackProgress {
         self.0.store(IDLE, Relaxed);
     }
 
+    pub(crate) fn is_in_callback(&self) -> bool {
+        self.0.load(Relaxed) != IDLE
+    }
+
     /// The whole seconds since the running callback was first observed. `None` if no callback runs.
     pub(crate) fn observe(&self, uptime: Duration) -> Option<u32> {
         let now = u32::try_from(uptime.as_secs()).ok()?.saturating_add(OBSERVED);

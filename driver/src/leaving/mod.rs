@@ -137,12 +137,17 @@ pub enum SignalLeaveError {
         names(.0)
     )]
     QuorumEnded(Vec<HubId>),
-    /// The number of children that had not moved in time, or that no other node took.
+    /// The number of children that have not moved whole. [`NodeHandle::leave_account`] has all losses.
     #[error(
-        "{0} children have ended with this node: other nodes of the hub restart the children they know; start the rest \
-         yourself"
+        "{0} children have ended with this node, or lost their states or casts: other nodes of the hub restart the \
+         children they know; start the rest yourself"
     )]
     ChildrenEnded(u64),
+    /// All children have moved, but this many of their callbacks were killed.
+    #[error(
+        "{0} callbacks were killed as this node left: raise the timeout that the log names, or shorten the callbacks"
+    )]
+    CallbacksKilled(u64),
     /// The node failed before any signal.
     #[error(transparent)]
     Failed(NodeFailure),

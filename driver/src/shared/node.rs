@@ -37,6 +37,8 @@ pub(crate) struct NodeShared {
     pub(crate) is_recall_asked: AtomicBool,
     /// The failure that made the node shut itself down, if any.
     pub(crate) failure: OnceLock<NodeFailure>,
+    /// Set once the node has left the cluster.
+    pub(crate) leave_account: OnceLock<process_hub_core::LeaveAccount>,
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,
     pub(crate) has_store: bool,

@@ -62,6 +62,7 @@ fn node_without_driver(
         has_cancelled: Default::default(),
         is_recall_asked: Default::default(),
         failure: Default::default(),
+        leave_account: Default::default(),
         map_seed: 7,
         mailbox_capacity,
         has_store: false,

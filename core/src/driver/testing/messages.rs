@@ -8,6 +8,7 @@ use crate::StopReason;
 use crate::config::HubConfig;
 use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
+use crate::leave::LeaveAccount;
 use crate::monitor::EndReason;
 use crate::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage,
@@ -215,6 +216,11 @@ impl Draw<'_> {
         let id = self.child();
         let kind = self.spec(Vec::new()).kind;
         match self.below(5) {
+            0 if self.coin() => HubMessage::LeaveAccount(LeaveAccount {
+                casts: number,
+                is_failure: self.coin(),
+                ..LeaveAccount::default()
+            }),
             0 => HubMessage::MailKept { id },
             1 => HubMessage::Mail { number, id, request: MailRequest::Flush },
             2 => {

@@ -122,6 +122,14 @@ pub(crate) struct Abandoned {
     pub(crate) unhandled: Vec<QueuedMessage>,
 }
 
+/// The contents of an instance that was killed at the deadline of a leave.
+pub(crate) struct Remains {
+    pub(crate) sequence: u64,
+    pub(crate) unhandled: Vec<QueuedMessage>,
+    pub(crate) callbacks: u64,
+    pub(crate) tasks: u64,
+}
+
 /// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
 /// instance may need. Dropping takes longer than this only if a callback blocks its thread.
 const KILL_MARGIN: Duration = Duration::from_millis(50);
@@ -578,6 +586,30 @@ impl Children {
         }
 
         None
+    }
+
+    /// Kills every instance of a hub, and returns their contents.
+    pub(crate) fn kill_for_account(&mut self, node: &Node, hub: &HubId) -> Vec<Remains> {
+        let Some(local) = self.hubs.get_mut(hub) else { return Vec::new() };
+        // Sorted, so that every run of a simulation has the same order.
+        let mut sequences: Vec<u64> = local.instances.keys().copied().collect();
+        sequences.sort_unstable();
+
+        let mut all = Vec::new();
+        for sequence in sequences {
+            local.close_route(sequence);
+            let Some(instance) = local.instances.get(&sequence) else { continue };
+
+            // Before the kill, which ends the callback and the tasks.
+            let callbacks = u64::from(instance.mailbox.progress.is_in_callback());
+            let tasks = 0;
+            instance.mailbox.kill();
+
+            let unhandled = instance.drain(node, &local.hub, sequence);
+            all.push(Remains { sequence, unhandled, callbacks, tasks });
+        }
+
+        all
     }
 
     /// Kills every instance, without waiting for it to end.

@@ -1,0 +1,96 @@
+//! Reports the losses of a node that leaves this hub. The node keeps their account: see [`crate::leave`].
+
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::coordinator::Hub;
+use crate::driver::{Effects, StopReason};
+use crate::id::ChildId;
+use crate::leave::{LeaveAccount, Loss, Lost};
+use crate::protocol::{HubMessage, Phase, RowState};
+use crate::registry::Key;
+use crate::step::Step;
+use crate::time::Time;
+use crate::wire::version::LEAVE_ACCOUNTS_SINCE;
+
+impl Hub {
+    /// Keeps all losses from now on, for [`Hub::take_losses`].
+    pub(crate) fn keep_losses(&mut self) {
+        self.losses.get_or_insert_default();
+    }
+
+    pub(crate) fn take_losses(&mut self) -> Vec<Lost> {
+        self.losses.as_mut().map(mem::take).unwrap_or_default()
+    }
+
+    pub(crate) fn note_loss(&mut self, id: ChildId, loss: Loss) {
+        if let Some(losses) = &mut self.losses {
+            let kind = self.site.registry.winner(&Key::new(&id)).map(|start| start.spec.kind.clone());
+            losses.push(Lost { id, kind, loss });
+        }
+    }
+
+    /// Takes the losses that the parts have found in this step.
+    pub(super) fn collect_losses(&mut self, step: &mut Step<'_>) {
+        for (id, loss) in mem::take(&mut step.losses) {
+            self.note_loss(id, loss);
+        }
+    }
+
+    /// Notes the losses of a stop. Call it while the instance's row and its transfer are unchanged.
+    pub(super) fn note_losses_of_stop(&mut self, key: &Key, sequence: u64, why: StopReason) {
+        if self.losses.is_none() {
+            return;
+        }
+
+        let is_unplaced = why == StopReason::Leaving && !self.site.serves_elsewhere(key);
+        if is_unplaced {
+            self.note_loss(key.id.clone(), Loss::Unplaced);
+        }
+
+        // The other reasons lose no state that should live on, or a lock keeps the state.
+        let is_kept = self.migrations.outlives_copy(sequence);
+        if (is_unplaced || why == StopReason::Moved) && !is_kept && self.has_only_state(key, sequence) {
+            self.note_loss(key.id.clone(), Loss::State);
+        }
+    }
+
+    /// Ends the wait for everything that is still on this node, and notes its loss.
+    pub(crate) fn give_up_rest(&mut self, now: Time, effects: &mut Effects) {
+        let step = &mut Step::new(self.site.config().id.clone(), now, effects);
+        self.calls.abandon_backlogs(step);
+
+        for (sequence, local) in self.site.supervisor.iter() {
+            if !local.is_placeholder() {
+                step.losses.push((local.key.id.clone(), Loss::Running));
+            }
+            if self.has_only_state(&local.key, sequence) {
+                step.losses.push((local.key.id.clone(), Loss::State));
+            }
+        }
+        self.collect_losses(step);
+    }
+
+    /// Whether a local instance or its snapshot has a state that handover should carry, and that no other node has.
+    fn has_only_state(&self, key: &Key, sequence: u64) -> bool {
+        let is_running = self
+            .site
+            .registry
+            .own_row(key)
+            .is_some_and(|row| row.state == RowState::Running);
+        let unsent = self.migrations.has_unsent_state(sequence);
+        unsent.unwrap_or(is_running) && self.site.move_settings(key).hands_over
+    }
+
+    /// Sends the account to the members that stay, since this node's counters and findings end with it.
+    pub(crate) fn send_account(&self, now: Time, account: LeaveAccount, effects: &mut Effects) {
+        let step = &mut Step::new(self.site.config().id.clone(), now, effects);
+        for peer in self.site.peers.accepted() {
+            let stays = peer.phase() != Some(Phase::Leaving);
+            if stays && self.site.protocol_with(&peer.member.node) >= LEAVE_ACCOUNTS_SINCE {
+                // A full link may be the very cause of the loss, so the account must not wait in its queue.
+                step.send_priority(&peer.member, HubMessage::LeaveAccount(account));
+            }
+        }
+    }
+}

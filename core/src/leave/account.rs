@@ -1,0 +1,101 @@
+//! The account of a leave, and the driver's share in it.
+
+use alloc::collections::BTreeSet;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::Kind;
+
+/// The losses of a node's leave.
+///
+/// Some losses are expected, and only cause a warning: all losses of a hub's last node, those of children that no node
+/// takes but that return from a data directory, and cancelled tasks. They count in the totals, but neither in
+/// [`children`](Self::children) nor for [`is_failure`](Self::is_failure).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LeaveAccount {
+    pub(crate) children: u64,
+    pub(crate) states: u64,
+    pub(crate) casts: u64,
+    pub(crate) callbacks: u64,
+    pub(crate) tasks: u64,
+    pub(crate) is_failure: bool,
+}
+
+impl LeaveAccount {
+    /// How many children have not moved whole: they still ran at the deadline, no remaining node took them, or their
+    /// states or casts were lost. A leave returns this number.
+    #[must_use]
+    pub fn children(&self) -> u64 {
+        self.children
+    }
+
+    /// How many states were lost that handover should have carried.
+    #[must_use]
+    pub fn states(&self) -> u64 {
+        self.states
+    }
+
+    /// How many casts were lost. This includes the casts that were still on their way to the next node, which may yet
+    /// have handled them.
+    #[must_use]
+    pub fn casts(&self) -> u64 {
+        self.casts
+    }
+
+    /// How many callbacks were killed before they returned.
+    #[must_use]
+    pub fn callbacks(&self) -> u64 {
+        self.callbacks
+    }
+
+    /// How many tasks were cancelled before they finished.
+    #[must_use]
+    pub fn tasks(&self) -> u64 {
+        self.tasks
+    }
+
+    /// Whether the leave has lost nothing at all.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether a deployment should halt: a child has not moved whole, or a callback was killed while other nodes stay.
+    #[must_use]
+    pub fn is_failure(&self) -> bool {
+        self.is_failure
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            children: self.children.saturating_add(other.children),
+            states: self.states.saturating_add(other.states),
+            casts: self.casts.saturating_add(other.casts),
+            callbacks: self.callbacks.saturating_add(other.callbacks),
+            tasks: self.tasks.saturating_add(other.tasks),
+            is_failure: self.is_failure || other.is_failure,
+        }
+    }
+}
+
+impl fmt::Display for LeaveAccount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { children, states, casts, callbacks, tasks, .. } = self;
+        write!(f, "children={children} states={states} casts={casts} callbacks={callbacks} tasks={tasks}")
+    }
+}
+
+/// The facts about a driver that an exact account needs. Only for the drivers of this workspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Accounting {
+    /// The kinds whose children keep everything in a store, and so lose nothing when no node takes them.
+    pub stored_kinds: BTreeSet<Kind>,
+    /// The kinds whose snapshots are always empty.
+    pub kinds_without_handover: BTreeSet<Kind>,
+    /// Whether the declared children return with the node. A hub with a disk assumes so.
+    pub saves_children: bool,
+    /// Whether the driver answers [`Effect::Abandon`](crate::driver::Effect::Abandon).
+    pub answers_abandon: bool,
+}
