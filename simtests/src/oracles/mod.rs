@@ -13,6 +13,7 @@ pub(crate) mod ledger;
 mod liveness;
 mod moves;
 mod needless_loss;
+mod offers;
 pub(crate) mod outage;
 mod outcome;
 pub(crate) mod payload;

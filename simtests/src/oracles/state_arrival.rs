@@ -8,6 +8,7 @@ use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
 
 use super::ledger::version;
+use super::offers::Offers;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
@@ -26,6 +27,7 @@ pub(super) struct StateArrives {
     failure_reported: BTreeSet<Key>,
     /// Running copies that were asked for their states since they last began to serve.
     snapshot_requested: BTreeSet<Key>,
+    offers: Offers,
 }
 
 impl StateArrives {
@@ -42,10 +44,12 @@ impl Oracle for StateArrives {
 
     fn wants(&self) -> u32 {
         let of_copies = kind::MOVE | kind::SERVING | kind::ENDED | kind::CHILD_EFFECT;
-        of_copies | kind::HOOK | kind::ROW | kind::DIED | kind::PHASE
+        let of_relays = kind::SENT | kind::MESSAGE | kind::OTHER_INPUT;
+        of_copies | of_relays | kind::HOOK | kind::ROW | kind::DIED | kind::PHASE
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        self.offers.see(seen, verdict);
         if !truth.bounds.all_hand_over {
             self.unadopted_states.clear();
             return;

@@ -245,3 +245,26 @@ fn last_staying_node_ends_only_copy() {
     bench.end(0, 1, StopReason::Leaving);
     bench.assert_fired("LAST");
 }
+
+#[test]
+fn offers_that_never_take_the_relay_fire() {
+    use process_hub_core::driver::{Lane, Packet, StateUse};
+    use process_hub_core::internals::{HandoverStep, HubMessage, Message};
+
+    let send = |message| Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) };
+    let step = HandoverStep::Offer { len: 1, checksum: 1, why: StateUse::Handover };
+    let offer = HubMessage::Handover { id: child(), source: 1, to: 1, attempt: 1, step };
+
+    for has_relay in [false, true] {
+        let mut bench = bench(cold);
+        if has_relay {
+            let body = HubMessage::Resync { epoch: 1 };
+            bench.effect(0, &send(Message::Relay { to: member(1), hub: hub_id(), body }));
+        }
+
+        for _ in 0..3 {
+            bench.effect(0, &send(Message::Hub { hub: hub_id(), body: offer.clone() }));
+        }
+        assert_eq!(bench.fired().contains(&"HANDOVER"), has_relay, "{:?}", bench.watch.violations);
+    }
+}
