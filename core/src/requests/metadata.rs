@@ -29,6 +29,12 @@ struct OpenChange {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     Requested(MetadataChange),
+    /// This node did not know the child, and has asked all members to acknowledge operation `op`. Each acknowledgement
+    /// follows the starts that its sender has made.
+    Probed {
+        change: MetadataChange,
+        op: u64,
+    },
     /// This node has changed the start `dot`, and last broadcast its metadata as operation `op`.
     Applied {
         dot: Dot,
@@ -84,7 +90,7 @@ impl OpenChange {
         let start = site.registry.winner(&self.key);
         let not_found = || MetadataError::NotFound(self.key.id.clone());
         match &self.stage {
-            Stage::Requested(change) => {
+            Stage::Requested(change) | Stage::Probed { change, .. } => {
                 refusal(site, &self.key).map_or_else(|| check_protocols(site), Err)?;
                 let start = start.ok_or_else(not_found)?;
                 Ok((start.dot, start.metadata_after(change, &site.me.node, site.protocol())?))
@@ -142,7 +148,17 @@ impl MetadataChanges {
         outbox: &mut Outbox,
     ) -> Option<(Key, Dot, VersionedMetadata)> {
         let number = self.queued.pop_first()?;
-        let decided = self.open.get(&number)?.decide(site);
+        let open = self.open.get_mut(&number)?;
+        let decided = open.decide(site);
+        if let (Err(MetadataError::NotFound(_)), Stage::Requested(change)) = (&decided, &open.stage)
+            && site.phase == Phase::Ready
+        {
+            let op = outbox.probe(Phase::Ready);
+            open.stage = Stage::Probed { change: change.clone(), op };
+            self.sent.insert(op, number);
+            return None;
+        }
+
         let (dot, metadata) = decided.map_err(|error| self.answer(step, number, |_| Err(error))).ok()?;
 
         // Unchanged metadata stays in the form that older releases can read.
@@ -169,9 +185,18 @@ impl MetadataChanges {
         self.sent.keys().next().copied()
     }
 
-    /// Answers the change of the [awaited](Self::awaited) operation.
+    /// Answers the change of the [awaited](Self::awaited_op) operation, or queues it again after its probe.
     pub(crate) fn confirm(&mut self, step: &mut Step<'_>, registry: &Registry) {
         let Some((_, number)) = self.sent.pop_first() else { return };
+        if self
+            .open
+            .get(&number)
+            .is_some_and(|open| matches!(open.stage, Stage::Probed { .. }))
+        {
+            self.queued.insert(number);
+            return;
+        }
+
         self.answer(step, number, |open| match open.stage {
             Stage::Applied { dot, .. } if registry.start(&open.key, dot).is_some() => Ok(()),
             _ => Err(MetadataError::NotFound(open.key.id)),
@@ -183,7 +208,7 @@ impl MetadataChanges {
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) else { return };
             self.answer(step, number, |open| match open.stage {
-                Stage::Requested(_) => {
+                Stage::Requested(_) | Stage::Probed { .. } => {
                     Err(refusal(site, &open.key).unwrap_or_else(|| MetadataError::Busy(site.config().id.clone())))
                 }
                 Stage::Applied { .. } => Err(MetadataError::Unconfirmed(open.key.id)),
@@ -201,7 +226,7 @@ impl MetadataChanges {
         self.queued.remove(&number);
         self.deadlines.remove(&(open.deadline, number));
 
-        if let Stage::Applied { op, .. } = open.stage {
+        if let Stage::Applied { op, .. } | Stage::Probed { op, .. } = open.stage {
             self.sent.remove(&op);
         }
         step.fx

@@ -116,6 +116,18 @@ fn the_sides_of_a_partition_merge_key_by_key() {
 }
 
 #[test]
+fn a_change_waits_for_a_start_that_has_yet_to_reach_its_node() {
+    let mut world = World::new(&NODES);
+    world.held_links.insert(direction("n1", "n3"));
+    world.request("n1", crate::world::build::start(vec![spec("c").metadata(tag("red"))]));
+    let request = begin(&mut world, "n3", set("tag", "blue"));
+
+    world.release();
+    assert_eq!(answer(&mut world, request), Ok(()));
+    assert_eq!(agreed(&world), tag("blue"));
+}
+
+#[test]
 fn a_change_neither_revives_a_stopped_child_nor_reaches_its_next_start() {
     let mut world = cluster();
     world.partition(&["n3"], &["n1", "n2"]);
