@@ -100,6 +100,9 @@ gateway:
 leaveTimeout: 120
 # Seconds for which a leaving node still serves, until the Service has dropped it.
 leaveDelay: 5
+# Seconds for which a new pod must stay ready before an upgrade replaces the next one. A node may find only after its first
+# readiness that it cannot read the states. Raise this if your children start slowly, or put their moves off.
+minReadySeconds: 15
 
 podDisruptionBudget:
   enabled: true

@@ -18,6 +18,8 @@ spec:
   serviceName: {{ $name }}-nodes
   # No pod gets ready without a quorum, so they must start together. Updates still replace one at a time.
   podManagementPolicy: Parallel
+  {{- /* An upgrade with --reuse-values may lack the value. */}}
+  minReadySeconds: {{ int (ternary .Values.minReadySeconds 15 (hasKey .Values "minReadySeconds")) }}
   selector:
     matchLabels: {{- include "process-hub.selector" . | nindent 6 }}
   # Nothing below depends on `replicas`, so scaling restarts no pod.
