@@ -75,6 +75,17 @@ pub enum Error {
     },
 }
 
+/// The fields of a value that its reader has skipped.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IgnoredFields {
+    /// The first 32 distinct names.
+    pub names: Vec<String>,
+    /// The size of all skipped values.
+    pub bytes: usize,
+}
+
 /// Encodes a message or a reply.
 ///
 /// # Errors
@@ -138,7 +149,7 @@ pub fn has_mark(bytes: &[u8]) -> bool {
 /// # Errors
 /// When `bytes` are not exactly one value of the type `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    read::<T, MAX_PAYLOAD_IN_MEMORY>(bytes)
+    read::<T, MAX_PAYLOAD_IN_MEMORY>(bytes, None)
 }
 
 /// Decodes a child's state, in any form. A state may be larger than the values that [`decode`] accepts.
@@ -146,7 +157,19 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 /// # Errors
 /// As [`decode`].
 pub fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    read::<T, MAX_STATE_IN_MEMORY>(bytes)
+    read::<T, MAX_STATE_IN_MEMORY>(bytes, None)
+}
+
+/// Like [`decode_state`], and also returns the fields that `T` has ignored, at any depth. Serde hides
+/// those of a flattened struct, and of an enum with `tag` or `untagged`.
+///
+/// # Errors
+/// As [`decode`].
+#[doc(hidden)]
+pub fn decode_state_with_ignored<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, IgnoredFields), Error> {
+    let mut ignored = IgnoredFields::default();
+    let value = read::<T, MAX_STATE_IN_MEMORY>(bytes, Some(&mut ignored))?;
+    Ok((value, ignored))
 }
 
 fn check_size(bytes: Vec<u8>, limit: usize) -> Result<Bytes, Error> {
@@ -203,7 +226,10 @@ fn sealed<T: Serialize + DeserializeOwned>(value: &T) -> Option<Vec<u8>> {
     Some([&PACK_PREFIX[..], &SEAL_HEADER, &fingerprint.to_be_bytes(), &body].concat())
 }
 
-fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Error> {
+fn read<T: DeserializeOwned, const LIMIT: usize>(
+    bytes: &[u8],
+    ignored: Option<&mut IgnoredFields>,
+) -> Result<T, Error> {
     let config = bincode::config::standard().with_limit::<LIMIT>();
     let failed = |why: &str| Error::Decode(format!("read as bincode, which needs the very type that wrote it: {why}"));
     if let Some(body) = bytes.strip_prefix(&PACK_PREFIX) {
@@ -219,9 +245,9 @@ fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Erro
             };
         }
 
-        match pack::read(body) {
+        match pack::read(body, ignored) {
             Ok(value) => return Ok(value),
-            Err(error) if pack::read::<IgnoredAny>(body).is_ok() => return Err(Error::Decode(error.to_string())),
+            Err(error) if pack::read::<IgnoredAny>(body, None).is_ok() => return Err(Error::Decode(error.to_string())),
             // The bytes are not MessagePack at all, so treat them as bincode that happens to begin with `PACK_PREFIX`.
             Err(_) => {}
         }

@@ -9,23 +9,32 @@ use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, MAX_NAME_LEN, SOME_NIL, TABLE, U128};
+use crate::IgnoredFields;
 use crate::stack::Stack;
 
 type Read<T> = Result<T, Error>;
 
-/// Reads one value, which must take up all of `bytes`.
-pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
+/// The most names of ignored fields that one value reports.
+const MAX_IGNORED: usize = 32;
+
+/// Reads one value, which must take up all of `bytes`. Sets `ignored` to the fields that `T` has skipped.
+pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8], ignored: Option<&mut IgnoredFields>) -> Read<T> {
     let mut reader = Reader::new(bytes, Stack::here());
+    reader.ignored = ignored.is_some().then(IgnoredFields::default);
     if let Some(dense) = bytes.strip_prefix(&TABLE) {
         reader.rest = dense;
         reader.read_table()?;
     }
 
     let value = T::deserialize(&mut reader)?;
-    match reader.rest.len() {
-        0 => Ok(value),
-        left => Err(Error::new(format_args!("{left} bytes are left over"))),
+    if !reader.rest.is_empty() {
+        return Err(Error::new(format_args!("{} bytes are left over", reader.rest.len())));
     }
+
+    if let Some(ignored) = ignored {
+        *ignored = reader.ignored.unwrap_or_default();
+    }
+    Ok(value)
 }
 
 struct Reader<'de> {
@@ -39,6 +48,10 @@ struct Reader<'de> {
     /// Options entered since the last token. `Some` takes no bytes, so without this count a type that is an option of
     /// itself would recurse forever.
     option_depth: u8,
+    /// The last name of a field, and the length of `rest` at which that field's value begins.
+    field: (&'de str, usize),
+    /// `None` unless the caller wants to know.
+    ignored: Option<IgnoredFields>,
 }
 
 /// A scalar, or the header of an array or a map.
@@ -75,7 +88,20 @@ impl<'de> Reader<'de> {
             names: Vec::new(),
             lists: Vec::new(),
             option_depth: 0,
+            field: ("", usize::MAX),
+            ignored: None,
         }
+    }
+
+    /// Notes that the next value is skipped. Returns the notes, which stay aside while the value's own fields pass.
+    fn begin_to_ignore(&mut self) -> Option<IgnoredFields> {
+        let mut ignored = self.ignored.take()?;
+        let (name, value_at) = self.field;
+        let is_new = ignored.names.len() < MAX_IGNORED && !ignored.names.iter().any(|known| known == name);
+        if value_at == self.rest.len() && is_new {
+            ignored.names.push(name.to_owned());
+        }
+        Some(ignored)
     }
 
     fn read_table(&mut self) -> Read<()> {
@@ -322,6 +348,23 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         entry.close(value)
     }
 
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        let token = self.token()?;
+        if let Token::Text(name) = token {
+            self.field = (name, self.rest.len());
+        }
+        self.visit(token, visitor)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        let ignored = self.begin_to_ignore();
+        let before = self.rest.len();
+        let value = self.deserialize_any(visitor);
+        let skipped = before.saturating_sub(self.rest.len());
+        self.ignored = ignored.map(|ignored| IgnoredFields { bytes: ignored.bytes + skipped, ..ignored });
+        value
+    }
+
     integers! {
         deserialize_u8 => visit_u8,
         deserialize_u16 => visit_u16,
@@ -336,7 +379,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool f32 f64 char str string bytes byte_buf unit unit_struct tuple_struct map struct identifier ignored_any
+        bool f32 f64 char str string bytes byte_buf unit unit_struct tuple_struct map struct
     }
 }
 
@@ -433,7 +476,9 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
         let Some(key) = self.keys.next() else { return self.next_element_seed(seed) };
         self.left = self.keys.len();
-        seed.deserialize(BorrowedStrDeserializer::new(self.reader.names[key])).map(Some)
+        let name = self.reader.names[key];
+        self.reader.field = (name, self.reader.rest.len());
+        seed.deserialize(BorrowedStrDeserializer::new(name)).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<S::Value> {

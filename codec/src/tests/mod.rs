@@ -378,3 +378,29 @@ fn a_state_that_fits_only_as_bincode_is_written() {
     let bytes = encode_state(&state).unwrap();
     assert_eq!(bytes, plain(&state));
 }
+
+#[test]
+fn both_forms_name_their_ignored_fields_once() {
+    #[derive(Serialize)]
+    struct Old {
+        kept: u8,
+        gone: Inner,
+    }
+
+    #[derive(Serialize)]
+    struct Inner {
+        deeper: u8,
+    }
+
+    #[derive(Debug, serde::Deserialize)]
+    struct New {
+        kept: u8,
+    }
+
+    let old = [1, 2].map(|kept| Old { kept, gone: Inner { deeper: 0 } });
+    let prefix = || crate::PACK_PREFIX.to_vec();
+    for bytes in [crate::pack::write(&old, prefix()), crate::pack::write_dense(&old, prefix())] {
+        let (new, ignored) = crate::decode_state_with_ignored::<[New; 2]>(&bytes.unwrap()).unwrap();
+        assert_eq!((new.map(|it| it.kept), ignored.names), ([1, 2], vec!["gone".to_owned()]));
+    }
+}
