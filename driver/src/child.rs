@@ -83,7 +83,7 @@ pub trait Child: Sized + Send + 'static {
     /// How many messages the mailbox holds. Default: `None`, for the node's `mailbox_capacity`. Values below 2 count as 2.
     const MAILBOX_CAPACITY: Option<u32> = None;
     /// The hub removes a child that has had no message for this long, whatever its restart rule. That happens up to a
-    /// quarter later, and not while the child owes a reply, has a [named timer](Context::set_timer) or
+    /// quarter later, and not while the child owes a reply, has a [deadline](Context::set_timer) or
     /// [defers its move](Child::defer_move). The child's own timers and tasks do not count as messages. Default:
     /// `None`, so the child stays.
     ///

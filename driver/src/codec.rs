@@ -136,6 +136,13 @@ pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Codec
     codec::decode_state(bytes).map_err(from_codec)
 }
 
+/// Decodes a child's state, and names the fields that `T` has ignored.
+pub(crate) fn decode_state_with_ignored<T: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<(T, codec::IgnoredFields), CodecError> {
+    codec::decode_state_with_ignored(bytes).map_err(from_codec)
+}
+
 /// Fails if a state of `len` bytes is too large to be handed over.
 pub(crate) fn check_state(len: usize) -> Result<(), CodecError> {
     if len > limits::STATE {

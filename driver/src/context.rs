@@ -14,7 +14,7 @@ use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
 use crate::clock::Clock;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::reply::{DeferredReplies, Responder};
-use crate::instance::timers::{TimerKey, Timers};
+use crate::instance::timers::{MIN_PERIOD, TimerKey, Timers};
 use crate::resources::MissingResource;
 use crate::shared::{Hub, Report};
 use crate::witness::Narrator;
@@ -168,7 +168,8 @@ impl<C: Child> Context<C> {
     }
 
     /// Sends this instance a new message every `period`, first after one period. Periods missed because the child was
-    /// busy are skipped. A period below 1 ms counts as 1 ms.
+    /// busy are skipped. A period below 1 ms counts as 1 ms. The timer ends with the instance: for a period that
+    /// continues through a move, use [`Context::set_interval`].
     pub fn interval(&mut self, period: Duration, mut make: impl FnMut() -> C::Message + Send + 'static) -> TimerKey {
         self.every(period, move || Event::Message(make()))
     }
@@ -190,7 +191,7 @@ impl<C: Child> Context<C> {
     }
 
     fn every(&mut self, period: Duration, make: impl FnMut() -> Event<C> + Send + 'static) -> TimerKey {
-        let period = period.max(Duration::from_millis(1));
+        let period = period.max(MIN_PERIOD);
         let now = self.now();
         self.timers().every(now, period, Box::new(make))
     }
@@ -293,6 +294,11 @@ impl<C: Child> Context<C> {
 
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
+    }
+
+    /// Whether the instance has yet to serve. The belongings that it makes until then count as those of its `start`.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.next_serve_cause == Some(ServeCause::Started)
     }
 
     pub(crate) fn is_ending(&self) -> bool {

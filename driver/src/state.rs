@@ -1,10 +1,10 @@
 //! The state that a child hands over to its successor.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use process_hub_codec::IgnoredFields;
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,8 +21,17 @@ use crate::codec::{self, Encoding};
 #[derive(Clone)]
 pub struct State {
     bytes: Bytes,
-    /// For a received state: whether its last decoding has failed. A callback's error cannot tell, since it is any text.
-    is_undecodable: Option<Arc<AtomicBool>>,
+    /// Only a received state has this.
+    decoding: Option<Arc<Mutex<Decoding>>>,
+}
+
+/// What has happened to a state in a callback. The callback's result cannot tell, since an error is any text.
+#[derive(Default)]
+struct Decoding {
+    /// Whether the last decoding has failed.
+    has_failed: bool,
+    /// The ignored fields of the read that has skipped least. A callback may look at a part of the state first.
+    ignored: Option<IgnoredFields>,
 }
 
 impl PartialEq for State {
@@ -56,7 +65,7 @@ impl State {
     /// # Errors
     /// As [`State::of`].
     pub fn encoded<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<State, ChildError> {
-        Ok(State { bytes: codec::encode_state(value, encoding)?, is_undecodable: None })
+        Ok(State { bytes: codec::encode_state(value, encoding)?, decoding: None })
     }
 
     /// Uses these bytes as a state, without copying them.
@@ -66,7 +75,7 @@ impl State {
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<State, ChildError> {
         let bytes = bytes.into();
         codec::check_state(bytes.len())?;
-        Ok(State { bytes, is_undecodable: None })
+        Ok(State { bytes, decoding: None })
     }
 
     /// Decodes the state.
@@ -74,7 +83,15 @@ impl State {
     /// # Errors
     /// When the state is not exactly one value of that type.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, ChildError> {
-        self.note_decoding(codec::decode_state(&self.bytes).map_err(ChildError::from))
+        let decoded = codec::decode_state_with_ignored(&self.bytes).map_err(ChildError::from);
+        let (value, ignored) = self.note_decoding(decoded)?;
+        if let Some(mut decoding) = self.decoding()
+            && decoding.ignored.as_ref().is_none_or(|before| ignored.bytes < before.bytes)
+        {
+            decoding.ignored = Some(ignored);
+        }
+
+        Ok(value)
     }
 
     /// The encoded state.
@@ -91,18 +108,28 @@ impl State {
 
     /// Wraps a state received from another copy. Its size has already been checked.
     pub(crate) fn received(bytes: Bytes) -> State {
-        State { bytes, is_undecodable: Some(Arc::default()) }
+        State { bytes, decoding: Some(Arc::default()) }
     }
 
     pub(crate) fn note_decoding<T>(&self, result: Result<T, ChildError>) -> Result<T, ChildError> {
-        if let Some(flag) = &self.is_undecodable {
-            flag.store(result.is_err(), Ordering::Relaxed);
+        if let Some(mut decoding) = self.decoding() {
+            decoding.has_failed = result.is_err();
         }
         result
     }
 
     pub(crate) fn is_undecodable(&self) -> bool {
-        self.is_undecodable.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
+        self.decoding().is_some_and(|decoding| decoding.has_failed)
+    }
+
+    pub(crate) fn ignored_fields(&self) -> Vec<String> {
+        self.decoding()
+            .and_then(|decoding| Some(decoding.ignored.as_ref()?.names.clone()))
+            .unwrap_or_default()
+    }
+
+    fn decoding(&self) -> Option<MutexGuard<'_, Decoding>> {
+        Some(self.decoding.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

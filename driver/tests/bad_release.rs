@@ -108,9 +108,12 @@ impl Child for Bell {
     type Message = Order;
     type Reply = ();
 
-    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        ctx.set_timer("ring", MINUTE, Order::Retired);
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
         Ok(Self)
+    }
+
+    async fn begin_serving(&mut self, _: driver::ServeCause, ctx: &mut Context<Self>) {
+        ctx.set_timer("ring", MINUTE, Order::Retired);
     }
 
     async fn handle(&mut self, _: Order, _: &mut Context<Self>) {}

@@ -24,7 +24,9 @@ impl Child for Tally {
     }
 
     async fn begin_serving(&mut self, _: driver::ServeCause, ctx: &mut Context<Self>) {
-        ctx.send_after(HOUR, ());
+        if ctx.id().as_str() == "eager" {
+            ctx.send_after(HOUR, ());
+        }
     }
 
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) {
@@ -60,6 +62,13 @@ fn only_a_one_shot_timer_that_was_set_later_gets_a_warning() {
         tally.hand_over().unwrap();
         assert_eq!(log::about("a move has dropped a timer").len(), warnings);
     }
+}
+
+#[test]
+fn a_one_shot_timer_of_begin_serving_gets_the_warning() {
+    log::listen();
+    TestChild::<Tally>::start("eager", ()).hand_over().unwrap();
+    assert_eq!(log::about("a move has dropped a timer").len(), 1);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Watches follow a name across the moves of either side.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use driver::core::spec::Restart;
@@ -277,4 +278,138 @@ async fn a_moved_watch_waits_for_another_hub_that_opens_late() {
     other.stop_child(id("c")).await.unwrap().unwrap();
     sleep(SECOND * 3).await;
     assert_eq!(learned(hub, "w").await, [EndReason::Stopped]);
+}
+
+/// The room of the manual, or one of its guests.
+struct Member(BTreeSet<ChildId>);
+
+#[derive(Serialize, Deserialize)]
+enum Visit {
+    Enter(ChildAddress<Member>),
+    Count,
+    Sleep(Duration),
+    Panic,
+}
+
+impl Child for Member {
+    const KIND: &'static str = "member";
+    type Args = ();
+    type Message = Visit;
+    type Reply = usize;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Self(BTreeSet::new()))
+    }
+
+    async fn begin_serving(&mut self, _: driver::ServeCause, ctx: &mut Context<Self>) {
+        if ctx.id().as_str().starts_with("guest") {
+            let room = ctx.hub().child_ref::<Self>("room").unwrap();
+            room.call(Visit::Enter(ctx.address())).await.unwrap();
+        }
+    }
+
+    async fn handle(&mut self, visit: Visit, ctx: &mut Context<Self>) -> usize {
+        match visit {
+            Visit::Enter(guest) => {
+                ctx.watch(&guest.open(ctx.hub()).unwrap());
+                self.0.insert(guest.id().clone());
+            }
+            Visit::Count => {}
+            Visit::Sleep(span) => ctx.sleep(span).await,
+            Visit::Panic => panic!("asked to"),
+        }
+
+        self.0.len()
+    }
+
+    async fn watch_ended(&mut self, guest: ChildId, _: EndReason, _: &mut Context<Self>) {
+        self.0.remove(&guest);
+    }
+}
+
+async fn room_with_ten_guests() -> (Vec<(NodeHandle, Hub)>, ChildRef<Member>, Vec<ChildRef<Member>>) {
+    let mut nodes = cluster_of::<Member>(&Network::slow(Duration::from_millis(2)), 3, config()).await;
+    let host = nodes[0].1.get_or_start::<Member>("room", ()).await.unwrap().pid().unwrap().node;
+    nodes.sort_by_key(|(_, hub)| hub.member().node != host);
+
+    let hub = &nodes[0].1;
+    let mut guests = Vec::new();
+    for number in 0..10 {
+        guests.push(hub.get_or_start::<Member>(format!("guest{number}"), ()).await.unwrap());
+    }
+
+    let room = hub.child_ref("room").unwrap();
+    (nodes, room, guests)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_room_keeps_the_guests_that_restart_and_enter_again() {
+    let (nodes, room, guests) = room_with_ten_guests().await;
+    for busy in [Duration::ZERO, SECOND, Duration::from_millis(5)] {
+        room.cast(Visit::Sleep(busy)).await.unwrap();
+        for guest in &guests {
+            guest.cast(Visit::Panic).await.unwrap();
+        }
+
+        sleep(SECOND * 30).await;
+        assert_eq!(room.call(Visit::Count).await, Ok(10), "busy for {busy:?}");
+    }
+
+    // The watches are still open.
+    nodes[0].1.stop_children(guests.iter().map(|it| it.id().clone())).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(room.call(Visit::Count).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_room_keeps_the_guests_that_are_started_again_or_taken_over() {
+    let (nodes, room, guests) = room_with_ten_guests().await;
+    let hub = &nodes[0].1;
+    room.cast(Visit::Sleep(SECOND)).await.unwrap();
+    hub.stop_children(guests.iter().map(|it| it.id().clone())).await.unwrap();
+    hub.start_children(guests.iter().map(|it| ChildSpec::of::<Member>(it.id(), ()).unwrap()))
+        .await
+        .unwrap();
+    sleep(SECOND * 5).await;
+    assert_eq!(room.call(Visit::Count).await, Ok(10));
+
+    assert!(guests.iter().any(|guest| guest.pid().unwrap().node == nodes[2].1.member().node));
+    nodes[2].0.shutdown().await;
+    sleep(SECOND * 30).await;
+    assert_eq!(room.call(Visit::Count).await, Ok(10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn watching_again_keeps_the_report_unless_a_newer_instance_runs() {
+    let watch_twice = || vec![Act::Watch("t".into()), Act::Sleep(1_000), Act::Watch("t".into())];
+    for (restart, backoff, expected) in [
+        (Restart::Temporary, Duration::ZERO, vec![fate(7)]),
+        (Restart::Permanent, SECOND * 10, vec![fate(7)]),
+        (Restart::Permanent, Duration::ZERO, vec![]),
+    ] {
+        let mut config = config();
+        if !backoff.is_zero() {
+            config.max_restarts = 0;
+            config.restart_window = backoff;
+        }
+
+        let nodes = cluster_of::<Actor>(&Network::slow(Duration::from_millis(2)), 3, config).await;
+        let hub = &nodes[0].1;
+        hub.start_children([spec("w", []), spec("t", []).restart(restart)])
+            .await
+            .unwrap();
+        sleep(SECOND).await;
+
+        actor(hub, "w").cast(watch_twice()).await.unwrap();
+        actor(hub, "t").cast(vec![Act::EndSoon(7)]).await.unwrap();
+        sleep(SECOND * 4).await;
+        assert_eq!(learned(hub, "w").await, expected, "{restart:?} after {backoff:?}");
+
+        // A report that was made does not come back.
+        if restart == Restart::Permanent {
+            actor(hub, "w").call(watch_twice()).await.unwrap();
+            sleep(SECOND * 20).await;
+            assert_eq!(learned(hub, "w").await, expected);
+        }
+    }
 }

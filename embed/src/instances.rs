@@ -191,7 +191,7 @@ impl<C> Instances<C> {
                 let result = match why {
                     StateUse::Handover => children
                         .load(child, &state)
-                        .and_then(|()| belongings.map_or(Ok(()), |it| self.adopt(&key, id, &it))),
+                        .and_then(|()| belongings.map_or(Ok(()), |it| self.adopt(&key, id, &it, !state.is_empty()))),
                     StateUse::Merge { .. } => children.merge(child, &state),
                 };
 
@@ -397,8 +397,8 @@ impl<C> Instances<C> {
     }
 
     /// Continues a predecessor's watches. An embedded child has no timers, so those count as dropped.
-    fn adopt(&mut self, key: &Key, id: ChildId, belongings: &Belongings) -> Result<(), BoxError> {
-        self.watches.unpack(key, &belongings.watches)?;
+    fn adopt(&mut self, key: &Key, id: ChildId, belongings: &Belongings, has_state: bool) -> Result<(), BoxError> {
+        self.watches.unpack(key, &belongings.watches, has_state)?;
         if !belongings.timers.is_empty() {
             self.inputs
                 .push_back(Input::Dropped { hub: key.0.clone(), id, cause: DropCause::Unsupported, count: 1 });

@@ -18,7 +18,8 @@ type Name = (HubId, ChildId);
 pub struct WatchChanges(pub(crate) Vec<(ChildId, bool)>);
 
 impl WatchChanges {
-    /// Follows a child of the same hub by its name. Does nothing if the name is watched already.
+    /// Follows a child of the same hub by its name. Watching the name again discards an end that is yet to be reported
+    /// if, and only if, a newer instance runs or is being started.
     pub fn watch(&mut self, id: ChildId) {
         self.0.push((id, true));
     }
@@ -53,23 +54,28 @@ impl Watches {
             if is_starting {
                 list.from_start.insert(name.clone());
             }
-            if is_wanted != list.open.contains_key(&name) {
-                self.replace(key, name, is_wanted.then_some(WatchFrom::Now));
-            }
+
+            let from = list.open.get(&name).map_or(WatchFrom::Now, |(_, id, _)| WatchFrom::Again(*id));
+            self.replace(key, name, is_wanted.then_some(from));
         }
     }
 
     fn replace(&mut self, key: &Key, name: Name, from: Option<WatchFrom>) {
         let open = &mut self.watchers.entry(key.clone()).or_default().list.open;
-        if let Some((hub, id, _)) = open.remove(&name) {
+        let mut beginning = from;
+        if let Some((hub, id, earlier)) = open.remove(&name) {
             self.requests.remove(&id);
-            self.inputs.push_back(Input::Cancel { hub, id });
+            match from {
+                // The node ends the earlier request itself. That request's id means nothing to a successor.
+                Some(WatchFrom::Again(_)) => beginning = Some(earlier),
+                _ => self.inputs.push_back(Input::Cancel { hub, id }),
+            }
         }
 
-        let Some(from) = from else { return };
+        let Some((from, beginning)) = from.zip(beginning) else { return };
         let id = RequestId(u64::MAX - self.issued);
         self.issued += 1;
-        open.insert(name.clone(), (name.0.clone(), id, from));
+        open.insert(name.clone(), (name.0.clone(), id, beginning));
         self.requests.insert(id, (key.clone(), name.clone()));
 
         let (hub, child) = name;
@@ -106,8 +112,9 @@ impl Watches {
         list.pack(|(hub, id, from)| node.hub(hub).and_then(|hub| hub.watch_mark(*id)).map_or(*from, WatchFrom::Mark))
     }
 
-    pub(crate) fn unpack(&mut self, key: &Key, bytes: &[u8]) -> Result<(), &'static str> {
-        for (name, from) in WatchList::<()>::unpack(bytes)? {
+    pub(crate) fn unpack(&mut self, key: &Key, bytes: &[u8], has_state: bool) -> Result<(), &'static str> {
+        let own = self.watchers.get(key).map(|watcher| &watcher.list);
+        for (name, from) in WatchList::inherited(own, WatchList::<()>::unpack(bytes)?, has_state) {
             self.replace(key, name, from);
         }
         Ok(())

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::id::{ChildId, HubId, Token};
+use crate::id::{ChildId, HubId, RequestId, Token};
 #[doc(hidden)]
 pub use crate::monitors::list::WatchList;
 
@@ -18,6 +18,9 @@ pub enum WatchFrom {
     Start,
     /// Where an earlier watch began, on any node: see [`Hub::watch_mark`](crate::Hub::watch_mark).
     Mark(WatchMark),
+    /// In place of this earlier watch of the same child on this node, whose answer the caller then ignores. If a newer
+    /// instance runs or is being started, the watch begins there. Otherwise it reports the earlier watch's end.
+    Again(RequestId),
 }
 
 /// The oldest instance that a watch concerns, by the order of the fencing tokens.

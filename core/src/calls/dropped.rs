@@ -53,6 +53,6 @@ fn is_loss_of_move(cause: DropCause) -> bool {
         // A child that stays would lose these casts too.
         DropCause::Ended | DropCause::MailboxFull => false,
         // These causes count belongings, and no casts.
-        DropCause::Unsupported | DropCause::Timer => false,
+        DropCause::Unsupported | DropCause::Timer | DropCause::Watch => false,
     }
 }

@@ -209,7 +209,12 @@ impl Hub {
     /// Applies the parts of a batch that describe its sender.
     fn apply_peer_state(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
+        let was_listed = peer.channel.inbound().has_complete_listing();
         let older = peer.channel.end_listing(batch);
+        if !was_listed && peer.channel.inbound().has_complete_listing() {
+            self.watches.member_listed(from, peer.pid_boot());
+        }
+
         let member = peer.member.clone();
         for replaced in older {
             self.hide_host_rows(replaced, &member);

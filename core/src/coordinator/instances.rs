@@ -18,7 +18,7 @@ use crate::supervision::{LocalInstance, announce_started, announce_superseded, e
 
 impl Hub {
     /// Starts an instance from the child's winning start, as `act` specifies, and returns its sequence number. Its row
-    /// is broadcast when it is up, or before this node announces its next view.
+    /// is broadcast when it is up, or before this node announces its next view. A restart's row is broadcast at once.
     pub(super) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.site.registry.record(key)?;
         let winner = record.winner()?;
@@ -52,6 +52,10 @@ impl Hub {
         let pid = self.site.registry.pid(&row);
         let token = self.site.registry.token(&row);
         self.site.registry.put_row(key, row);
+        if reserved.is_some() {
+            // The published row says that no instance runs. A watcher that this instance calls must know better.
+            self.publish_row(key);
+        }
 
         if self.site.registry.host_row_count(ME) > limits::ROWS {
             let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";

@@ -126,6 +126,9 @@ pub enum DropCause {
     /// Named timers were pending in an instance that ended without a handover, or whose state was merged.
     #[error("named timers ended with their instance: give the hub's migration handover, and use a quorum")]
     Timer,
+    /// Watches or subscriptions ended although their child goes on. Each counts as one message.
+    #[error("watches or subscriptions did not follow their child: use handover, and subscribe in `begin_serving`")]
+    Watch,
 }
 
 impl DropCause {
@@ -143,6 +146,7 @@ impl DropCause {
             Self::Encoding => "encoding",
             Self::Unsupported => "unsupported",
             Self::Timer => "timer",
+            Self::Watch => "watch",
         }
     }
 }

@@ -5,6 +5,7 @@
 //! and new settings go into [`HubOptions`](crate::config::HubOptions). The [crate's page](crate) shows the loop.
 
 mod effect;
+mod held;
 mod input;
 mod mail;
 mod packet;
@@ -12,6 +13,8 @@ mod request;
 mod trace;
 
 pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
+#[doc(hidden)]
+pub use held::Held;
 pub use input::{
     CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, QueuedMessage, SearchEvent,
 };

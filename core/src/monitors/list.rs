@@ -1,11 +1,11 @@
 //! One child's watches, and the form in which they travel. The typed driver and embedded nodes share both.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bincode::config::standard;
 use bytes::Bytes;
 
+use crate::driver::Held;
 use crate::id::{ChildId, HubId};
 use crate::monitor::WatchFrom;
 
@@ -15,30 +15,13 @@ type Packed = (Name, Option<WatchFrom>);
 /// The bound on an entry, so that a damaged length allocates little.
 const MAX_ENTRY_BYTES: usize = 4_096;
 
-/// The watches of one instance. `T` is the driver's handle of an open watch.
-#[derive(Debug)]
-pub struct WatchList<T> {
-    /// The watches that have not reported to the child.
-    pub open: BTreeMap<Name, T>,
-    /// The names that the instance has watched before it served. Its successor will watch them again, and must learn
-    /// which of these watches are over.
-    pub from_start: BTreeSet<Name>,
-}
-
-impl<T> Default for WatchList<T> {
-    fn default() -> Self {
-        Self { open: BTreeMap::new(), from_start: BTreeSet::new() }
-    }
-}
+/// The watches of one instance. A watch is open until it has reported to the child.
+pub type WatchList<T> = Held<Name, T>;
 
 impl<T> WatchList<T> {
     /// The bytes for [`Belongings::watches`](crate::driver::Belongings::watches).
     pub fn pack(&self, beginning: impl Fn(&T) -> WatchFrom) -> Bytes {
-        let over = self
-            .from_start
-            .iter()
-            .filter(|name| !self.open.contains_key(name))
-            .map(|name| (name, None));
+        let over = self.ended().map(|name| (name, None));
         let all = self.open.iter().map(|(name, watch)| (name, Some(beginning(watch)))).chain(over);
 
         // Names and numbers always encode.
@@ -46,7 +29,7 @@ impl<T> WatchList<T> {
             .collect()
     }
 
-    /// Reads a predecessor's watches. Each entry replaces the successor's own watch of that name.
+    /// Reads a predecessor's watches, for [`inherited`](Self::inherited).
     ///
     /// # Errors
     /// When the bytes are not from [`pack`](Self::pack).

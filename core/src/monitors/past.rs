@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::id::{ChildId, Pid};
+use crate::id::{Boot, ChildId, NodeId, Pid};
 use crate::monitor::{EndReason, WatchMark};
 use crate::time::Time;
 
@@ -17,7 +17,7 @@ const MAX_AGE: Duration = Duration::from_secs(300);
 pub(super) struct End {
     pub(super) pid: Pid,
     pub(super) mark: WatchMark,
-    /// False if the instance has only gone from view with its node.
+    /// False if the instance has only gone from view with its node, and that node has not returned.
     pub(super) is_confirmed: bool,
 }
 
@@ -49,6 +49,15 @@ impl PastEnds {
         {
             self.index.remove(&(id, self.first));
             self.first += 1;
+        }
+    }
+
+    /// Lets no end on this node count as a loss. Each of its instances is listed again, or the node has removed it.
+    pub(super) fn disprove_loss(&mut self, node: &NodeId, boot: Boot) {
+        for (.., end) in &mut self.ends {
+            if !end.is_confirmed && end.pid.node == *node && end.pid.boot == boot {
+                end.is_confirmed = true;
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use super::past::{End, PastEnds};
 use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, next_action};
 use crate::config::limits;
 use crate::driver::{Effect, Reply};
-use crate::id::{ChildId, Pid, RequestId};
+use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
 use crate::monitor::{EndReason, MonitorError, WatchFrom, WatchMark};
 use crate::protocol::{Phase, RowState};
 use crate::registry::{Key, Record, Row};
@@ -71,6 +71,16 @@ fn is_spare(site: &Site, key: &Key, row: &Row) -> bool {
         })
 }
 
+/// Whether the child has an instance, or its owner is starting one. A node lists a first instance only once it is up.
+fn runs(site: &Site, key: &Key) -> bool {
+    let Some(record) = site.registry.record(key).filter(|record| record.is_declared()) else { return false };
+    if record.rows().iter().any(|row| site.registry.is_visible(row.host)) {
+        rows(site, key).next().is_some()
+    } else {
+        site.owner_without_copy(key).is_some()
+    }
+}
+
 fn callers<T: Ord + Clone>(index: &BTreeSet<(T, RequestId)>, of: &T) -> Vec<RequestId> {
     if index.is_empty() {
         return Vec::new();
@@ -83,6 +93,19 @@ fn callers<T: Ord + Clone>(index: &BTreeSet<(T, RequestId)>, of: &T) -> Vec<Requ
 }
 
 impl Watch {
+    fn new(key: Key, mark: WatchMark, ends: VecDeque<End>) -> Self {
+        Self {
+            key,
+            mark,
+            ends,
+            reason: None,
+            last_resort: None,
+            awaits_start: false,
+            absent_since: None,
+            due: None,
+        }
+    }
+
     /// Judges the first end, and returns the report if that end is real. `reason` is `None` if the instance is back.
     fn judge(&mut self, reason: Option<EndReason>) -> Option<EndReason> {
         self.reason = None;
@@ -111,36 +134,56 @@ impl Watches {
 
         self.cancel(step, caller);
         let key = Key::new(id);
-        let past = self.past.0.of(step.now, id);
-        let (mark, ends) = if let WatchFrom::Mark(mark) = from {
-            // An instance that has come back into view has several ends, of which the last one holds.
-            let mut seen = BTreeSet::new();
-            let mut ends: VecDeque<_> = past
-                .rev()
-                .filter(|end| end.mark >= mark && seen.insert(end.pid.clone()))
-                .cloned()
-                .collect();
-            ends.make_contiguous().reverse();
-            (mark, ends)
-        } else {
-            let oldest = rows(site, &key).map(|row| WatchMark(row.lineage, row.token)).min();
-            let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
-            (oldest.or_else(after_past).unwrap_or(WatchMark(0, 0)), VecDeque::new())
+        let watch = match from {
+            WatchFrom::Mark(mark) => self.catch_up(step.now, key, mark),
+            WatchFrom::Again(earlier) => self.repeat(step, site, key, earlier),
+            WatchFrom::Now => self.begin(step.now, site, key),
+            WatchFrom::Start => Watch { awaits_start: true, ..self.begin(step.now, site, key) },
         };
 
-        let watch = Watch {
-            key,
-            mark,
-            ends,
-            reason: None,
-            last_resort: None,
-            awaits_start: from == WatchFrom::Start,
-            absent_since: None,
-            due: None,
-        };
         self.open.insert(caller, watch);
         self.by_child.insert((id.clone(), caller));
         self.review_at(step.now, caller);
+    }
+
+    /// A watch that no past end concerns.
+    fn begin(&mut self, now: Time, site: &Site, key: Key) -> Watch {
+        let past = self.past.0.of(now, &key.id);
+        let oldest = rows(site, &key).map(|row| WatchMark(row.lineage, row.token)).min();
+        let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
+        let mark = oldest.or_else(after_past).unwrap_or(WatchMark(0, 0));
+        Watch::new(key, mark, VecDeque::new())
+    }
+
+    /// A watch that first judges the ends since `mark`.
+    fn catch_up(&mut self, now: Time, key: Key, mark: WatchMark) -> Watch {
+        // An instance that has come back into view has several ends, of which the last one holds.
+        let mut seen = BTreeSet::new();
+        let past = self.past.0.of(now, &key.id).rev();
+        let mut ends: VecDeque<_> = past
+            .filter(|end| end.mark >= mark && seen.insert(end.pid.clone()))
+            .cloned()
+            .collect();
+        ends.make_contiguous().reverse();
+        Watch::new(key, mark, ends)
+    }
+
+    /// A watch in place of `earlier`. If that one is not open, it has reported an end that its caller has withheld.
+    fn repeat(&mut self, step: &mut Step<'_>, site: &Site, key: Key, earlier: RequestId) -> Watch {
+        let unanswered = self.open.get(&earlier).filter(|watch| watch.key == key).cloned();
+        if unanswered.is_some() {
+            self.cancel(step, earlier);
+        }
+
+        if runs(site, &key) {
+            return self.begin(step.now, site, key);
+        }
+        if let Some(watch) = unanswered {
+            return Watch { due: None, ..watch };
+        }
+
+        let last = self.past.0.of(step.now, &key.id).next_back().map(|end| end.mark);
+        self.catch_up(step.now, key, last.unwrap_or(WatchMark(0, 0)))
     }
 
     pub(crate) fn cancel(&mut self, step: &mut Step<'_>, caller: RequestId) {
@@ -164,6 +207,11 @@ impl Watches {
             }
         }
         self.past.0.push(now, &key.id, end);
+    }
+
+    /// Handles a member's complete list of its instances, which disproves that they were lost with the member.
+    pub(crate) fn member_listed(&mut self, node: &NodeId, pid_boot: Boot) {
+        self.past.0.disprove_loss(node, pid_boot);
     }
 
     pub(crate) fn start_removed(&mut self, now: Time, id: &ChildId) {

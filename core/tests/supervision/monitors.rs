@@ -10,7 +10,7 @@ use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom};
 use process_hub_core::request::Target;
 use process_hub_core::steering::Steer;
 
-use crate::world::build::{balanced, direction, steer};
+use crate::world::build::{balanced, direction, handing_over, steer};
 use crate::world::log::warnings_during;
 use crate::world::{World, hub_id, id};
 
@@ -239,4 +239,56 @@ fn a_moved_watch_passes_over_the_loss_of_an_instance_that_came_back() {
 
     world.stop("n1", &[&child]);
     assert_eq!(reason(&world, watch), Some(EndReason::Stopped));
+}
+
+#[test]
+fn a_heal_disproves_the_loss_of_an_instance_that_later_moves_in_order() {
+    let mut world = World::with(&["n1", "n2", "n3"], handing_over());
+    world.states = Some(Default::default());
+    let started = world.start_ok("n1", 30).started;
+    let on_n2 = started.iter().filter(|(_, pids)| pids[0].node.as_str() == "n2");
+    let mark = |child| (&world.hubs["n1"].registry().lookup(child).unwrap().placements[0].token).into();
+    let marks = Vec::from_iter(on_n2.map(|(child, _)| (child.clone(), mark(child))));
+    assert!(!marks.is_empty());
+
+    world.partition(&["n3"], &["n1", "n2"]);
+    world.run_for(3_000);
+    world.heal();
+    world.run_for(3_000);
+    world.input("n2", HubInput::Leave);
+    world.run_for(3_000);
+    world.crash("n2");
+
+    for (child, mark) in marks {
+        let watch =
+            world.request("n3", Request::Watch { hub: hub_id(), id: child.clone(), from: WatchFrom::Mark(mark) });
+        world.run_for(3_000);
+        assert_eq!(reason(&world, watch), None, "{child}");
+
+        world.stop("n1", &[child.as_str()]);
+        assert_eq!(reason(&world, watch), Some(EndReason::Stopped));
+    }
+}
+
+#[test]
+fn watching_again_withdraws_an_answer_only_while_a_newer_instance_runs() {
+    let (mut world, child, _) = pair(8);
+    let watch = |world: &mut World, from| world.request("n1", Request::Watch { hub: hub_id(), id: id(&child), from });
+    let first = watch(&mut world, WatchFrom::Now);
+    world.start_duration = Duration::from_secs(10);
+    world.exit("n2", &child, ExitReason::Error("broken".into()));
+    world.run_for(3_000);
+    assert_eq!(reason(&world, first), Some(EndReason::Failed("broken".into())));
+
+    // The newer instance is still starting.
+    let second = watch(&mut world, WatchFrom::Again(first));
+    let third = watch(&mut world, WatchFrom::Again(second));
+    world.run_for(10_000);
+    assert_eq!(world.replies[&second], Reply::Ended(Err(MonitorError::Cancelled)));
+    assert_eq!(reason(&world, third), None);
+
+    world.stop("n1", &[&child]);
+    let fourth = watch(&mut world, WatchFrom::Again(third));
+    world.run_for(100);
+    assert_eq!([third, fourth].map(|it| reason(&world, it)), [Some(EndReason::Stopped), Some(EndReason::Stopped)]);
 }

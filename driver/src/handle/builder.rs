@@ -250,7 +250,7 @@ impl HubBuilder {
             }),
             extensions: extensions.clone(),
             stateless_kinds: self.stateless_kinds,
-            kinds_with_dropped_timers: Default::default(),
+            warned: Default::default(),
             placement_changed: watch::Sender::new(()),
             services: Default::default(),
             #[cfg(feature = "streams")]

@@ -3,18 +3,24 @@
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use process_hub_core::StateUse;
 use process_hub_core::driver::{Belongings, ChildEvent};
 use process_hub_core::state_trials::Trial;
+use process_hub_core::{StateUse, Time};
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, has_begin_serving};
 use crate::context::Context;
+use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
+use crate::layer::{Layer, Symptom};
 use crate::shared::Report;
 use crate::state::State;
+
+const IGNORED_FIELDS_LAST: Duration = Duration::from_secs(3_600);
 
 /// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
 pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -> Option<Freeze> {
@@ -86,10 +92,14 @@ pub(super) async fn accept_state<C: Child>(
     take: AcceptState,
 ) -> Outcome {
     let AcceptState { state, belongings, why, until } = take;
-    if why != StateUse::Handover {
-        super::timers::moving::report_unmerged(ctx, belongings.as_deref());
+    if why != StateUse::Handover
+        && let Some(belongings) = &belongings
+    {
+        belongings::report_unmerged(ctx, belongings);
     }
 
+    // The other half of the time is for `accept_handover`.
+    let hubs_until = ctx.now() + until.since(ctx.now()) / 2;
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, interruption) = match why {
         StateUse::Handover => {
@@ -98,7 +108,7 @@ pub(super) async fn accept_state<C: Child>(
             }
 
             let state = State::received(state);
-            let adopted = adopt(child, ctx, state.clone(), belongings.as_deref());
+            let adopted = adopt(child, ctx, state.clone(), belongings.as_deref(), hubs_until);
             let (result, interruption) = split_result(guarded_until(mailbox, until, adopted).await);
             let trial = match &result {
                 Ok(Some(())) if !state.bytes().is_empty() || belongings.is_some_and(|it| !it.timers.is_empty()) => {
@@ -131,25 +141,52 @@ pub(super) async fn accept_state<C: Child>(
     outcome(ctx, interruption)
 }
 
-/// Gives a successor its predecessor's state and belongings.
+/// Gives a successor its predecessor's state and belongings. Until `hubs_until`, waits for the hubs that those need.
 pub(super) async fn adopt<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
     state: State,
     belongings: Option<&Belongings>,
+    hubs_until: Time,
 ) -> Result<(), ChildError> {
-    if !state.bytes().is_empty() {
-        #[cfg(feature = "streams")]
-        if let Some(belongings) = belongings {
-            state.note_decoding(ctx.unpack_events(&belongings.events))?;
-        }
-        child.accept_handover(state.clone(), ctx).await?;
+    let has_state = !state.bytes().is_empty();
+    let mut inheritance = match belongings {
+        Some(belongings) => Some(Box::new(state.note_decoding(Inheritance::decode(belongings, has_state))?)),
+        None => None,
+    };
+    if let Some(inheritance) = &mut inheritance {
+        inheritance.prepare(ctx, hubs_until).await;
     }
 
-    if let Some(belongings) = belongings {
-        state.note_decoding(belongings::unpack(ctx, belongings))?;
+    if has_state {
+        child.accept_handover(state.clone(), ctx).await?;
+        report_ignored_fields(ctx, &state.ignored_fields());
     }
-    Ok(())
+
+    match inheritance {
+        Some(inheritance) => state.note_decoding(inheritance.apply(ctx)),
+        None => Ok(()),
+    }
+}
+
+/// A release may remove a field on purpose, so the move goes on.
+fn report_ignored_fields<C: Child>(ctx: &Context<C>, fields: &[String]) {
+    if fields.is_empty() {
+        return;
+    }
+
+    let hub = ctx.hub();
+    let problem = format!("{} `{}` has ignored these fields of its state: {}", C::KIND, ctx.id(), fields.join(", "));
+    let remedy = "unless this release has removed them on purpose, halt the rollout; give a renamed field \
+                  `#[serde(alias)]`";
+    // Finding `fields_ignored` (warning): for an hour after a successor has
+    //   [ignored a field](../children/types.md#states) of the state that it was handed
+    let symptom = Symptom::new("fields_ignored", C::KIND, &problem, remedy);
+    if hub.shared().is_first_warning("fields_ignored", C::KIND) {
+        let problem = symptom.message.as_str();
+        tracing::warn!(hub = %hub.id(), problem, remedy, "a move has dropped fields that this release does not know");
+    }
+    Layer::of(hub).vitals().report(ctx.now(), IGNORED_FIELDS_LAST, symptom);
 }
 
 /// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.

@@ -26,7 +26,7 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
             .as_ref()
             .is_some_and(|background| background.streamed_replies > 0);
         let owes_replies = streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
-        mailbox.count_idle_tick(owes_replies || ctx.named_timer_count() > 0);
+        mailbox.count_idle_tick(owes_replies || ctx.has_deadline());
 
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);

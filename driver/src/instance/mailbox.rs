@@ -29,6 +29,8 @@ use process_hub_core::{CallKey, StateUse, StopReason, Time};
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::direct::remote::SharedShortcut;
 use crate::instance::catch_panic;
+use crate::instance::current::CurrentInstance;
+use crate::instance::own_casts::OwnCasts;
 use crate::instance::progress::{Blocking, CallbackProgress};
 
 /// After this many direct casts to one mailbox, the sender yields, so that the child gets a chance to run even if both
@@ -140,6 +142,7 @@ pub(crate) struct Mailbox {
     idle_ticks: AtomicU8,
     pub(crate) progress: CallbackProgress,
     pub(crate) blocking: Blocking,
+    pub(crate) own_casts: OwnCasts,
 }
 
 #[derive(Debug, Default)]
@@ -231,6 +234,10 @@ impl Mailbox {
         let mut state = self.state();
         if state.queue.len() >= cast_capacity(state.capacity(capacity)) {
             return PushedCast::HalfFull(cast);
+        }
+
+        if CurrentInstance::get() == Some(CurrentInstance::of(self)) {
+            self.own_casts.note_sent(state.queue.len());
         }
 
         state.queue.push_back(MailboxEntry::Cast(cast, trace));
@@ -459,6 +466,7 @@ impl Mailbox {
 
         if serving && let Some(entry) = state.queue.pop_front() {
             self.idle_ticks.store(0, Ordering::Relaxed);
+            self.own_casts.note_taken();
             if let MailboxEntry::Call(call, _) = &entry {
                 state.current_call = Some(call.clone());
             }

@@ -49,12 +49,13 @@
 //! | its end | removes the instance | `Unhandled`, and then the end |
 
 pub(crate) mod background;
-mod belongings;
+pub(crate) mod belongings;
 pub(crate) mod current;
 pub(crate) mod deferral;
 mod handover;
 mod idle;
 pub(crate) mod mailbox;
+pub(crate) mod own_casts;
 pub(crate) mod progress;
 pub(crate) mod reply;
 mod retry;
@@ -246,7 +247,8 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
 
 /// Drops an instance and its timers, and only then reports its end: a successor may need the resources that they hold.
 fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
-    let Some(LiveInstance { child, mut ctx, .. }) = alive else { return };
+    let Some(LiveInstance { child, mut ctx, mailbox, .. }) = alive else { return };
+    mailbox.own_casts.warn_if_restarting(&ctx, &reason);
     serving::report_dropped_results(&mut ctx);
     let hub = ctx.hub().clone();
     let sequence = ctx.sequence();
@@ -455,7 +457,7 @@ impl<C: Child> LiveInstance<C> {
 
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
-    timers::moving::report_left_behind(ctx, &cause);
+    belongings::report_left_behind(ctx, mailbox, &cause);
     let is_requested = matches!(cause, StopCause::Told(_));
     let reason = match &cause {
         StopCause::Told(_) => ExitReason::Shutdown,

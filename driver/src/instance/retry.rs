@@ -126,6 +126,9 @@ async fn retry<C: Child>(
 async fn rebuild<C: Child>(ctx: &mut Context<C>, snapshot: &Snapshot) -> Result<C, ChildError> {
     let args = codec::decode_args::<C>(&ctx.spec().args)?;
     let mut child = C::start(args, ctx).await?;
-    handover::adopt(&mut child, ctx, State::received(snapshot.state.clone()), snapshot.belongings.as_deref()).await?;
+    let state = State::received(snapshot.state.clone());
+    // The first try has waited for other hubs.
+    let hubs_until = ctx.now();
+    handover::adopt(&mut child, ctx, state, snapshot.belongings.as_deref(), hubs_until).await?;
     Ok(child)
 }

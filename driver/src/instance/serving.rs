@@ -125,11 +125,11 @@ pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
         );
     }
 
-    if !ctx.is_ending() {
-        child.begin_serving(cause, ctx).await;
-    }
     if let (ServeCause::Started, Some(background)) = (cause, &mut ctx.background) {
         background.timers.mark_started();
+    }
+    if !ctx.is_ending() {
+        child.begin_serving(cause, ctx).await;
     }
 }
 

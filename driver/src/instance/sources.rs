@@ -101,9 +101,10 @@ impl<E> Sources<E> {
         TaskKey(key)
     }
 
-    pub(super) fn cancel(&mut self, key: TaskKey) {
-        self.open.remove(&key.0);
+    /// The source yields no more events. Its task runs until the caller drops the result.
+    pub(super) fn cancel(&mut self, key: TaskKey) -> Option<Source<E>> {
         self.woken.keys().remove(&key.0);
+        self.open.remove(&key.0).map(|(source, _)| source)
     }
 
     pub(super) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &Context<'_>) -> Poll<E> {

@@ -36,6 +36,8 @@ impl<M> TimerKind<M> {
     }
 }
 
+pub(crate) const MIN_PERIOD: Duration = Duration::from_millis(1);
+
 /// The most timers that a cancellation scans.
 const MAX_SCANNED: usize = 16;
 
@@ -52,7 +54,7 @@ pub(crate) struct Timers<M> {
     /// index.
     index: Option<Box<DueTimeIndex>>,
     next: u64,
-    /// The first number after the first `begin_serving`. A successor sets the earlier timers again.
+    /// The first number after `start`. A successor sets the earlier timers again.
     first_late: u64,
     named: Option<Box<NamedTimers<M>>>,
     sleep: Option<(Time, BoxFuture<()>)>,
@@ -93,7 +95,7 @@ impl<M> Timers<M> {
         self.first_late = self.next;
     }
 
-    fn has_late_one_shot(&self) -> bool {
+    pub(super) fn has_late_one_shot(&self) -> bool {
         let late = self.first_late..IDLE_TIMER;
         self.due
             .iter()
@@ -171,18 +173,20 @@ impl<M> Timers<M> {
 
         match due {
             TimerKind::Once(message) => message,
-            TimerKind::Named(name) => self.remove_named(&name).expect("the timer is pending"),
+            TimerKind::Named(name) => self.fire_named(name, now).expect("the timer is pending"),
             TimerKind::Every(period, mut make) => {
                 let message = make();
-                // Schedule the timer for the next multiple of its period that lies in the future. Missed ticks are
-                // skipped.
-                let missed = now.since(at).as_micros() / period.as_micros();
-                let ahead = u32::try_from(missed + 1).unwrap_or(u32::MAX);
-                self.schedule(at + period.saturating_mul(ahead), number, TimerKind::Every(period, make));
+                self.schedule(at + to_next_tick(at, period, now), number, TimerKind::Every(period, make));
                 message
             }
         }
     }
+}
+
+/// The span from the tick `at` to the first tick after `now`. Missed ticks are skipped.
+fn to_next_tick(at: Time, period: Duration, now: Time) -> Duration {
+    let missed = now.since(at).as_micros() / period.as_micros();
+    period.saturating_mul(u32::try_from(missed + 1).unwrap_or(u32::MAX))
 }
 
 impl<M> fmt::Debug for Timers<M> {

@@ -1,127 +1,128 @@
 //! The watches of a child, which follow the child to its next instance.
 
 use std::future::pending;
-use std::sync::{Arc, OnceLock, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use process_hub_core::id::{ChildId, HubId};
+use process_hub_core::driver::DropCause;
+use process_hub_core::id::{ChildId, HubId, RequestId};
 use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom, WatchList, WatchMark};
 
-use crate::child::{Child, ChildError, ServeCause};
+use crate::child::Child;
 use crate::instance::background::Event;
+use crate::instance::belongings::{HUB_TIMEOUT, await_hub};
 use crate::instance::mailbox::Mailbox;
 use crate::instance::{Outcome, guarded, outcome};
+use crate::shared::Report;
 use crate::witness::Narrator;
-use crate::{ChildRef, Context, Hub, TaskKey};
+use crate::{ChildRef, Context, TaskKey};
 
-type Name = (HubId, ChildId);
-/// Each open watch has a task, and a mark once that is known.
-pub(crate) type Watches = WatchList<(TaskKey, Arc<OnceLock<WatchMark>>)>;
+pub(super) type Name = (HubId, ChildId);
+pub(crate) type Watches = WatchList<OpenWatch>;
 pub(crate) type WatchReport = Box<(Name, EndReason)>;
 
+/// A watch that has not reported to the child.
+pub(crate) struct OpenWatch {
+    task: TaskKey,
+    /// The watch's beginning, until the core has named a mark.
+    from: WatchFrom,
+    /// The task's request and its mark, once the core has the request.
+    opened: Arc<OnceLock<(RequestId, Option<WatchMark>)>>,
+}
+
+impl OpenWatch {
+    fn beginning(&self) -> WatchFrom {
+        self.opened.get().and_then(|(_, mark)| *mark).map_or(self.from, WatchFrom::Mark)
+    }
+}
+
 impl<C: Child> Context<C> {
-    /// Follows `other` by its name, as [`Hub::watch`] does, and calls [`Child::watch_ended`] once.
-    /// Does nothing if this child watches that name already.
+    /// Follows `other` by its name, as [`Hub::watch`](crate::Hub::watch) does, and calls [`Child::watch_ended`] once.
+    /// With handover, the watch moves with this child.
     ///
-    /// With handover, the watch moves with this child. If a watch from [`Child::start`] has reported or was cancelled,
-    /// the node discards the same watch from the successor's `start`, so that no end is reported twice.
+    /// A child has one watch for each name. Watching the name again discards an end that is yet to be reported if, and
+    /// only if, a newer instance runs or is being started.
     pub fn watch<D: Child>(&mut self, other: &ChildRef<D>) {
         let name = (other.hub.id().clone(), other.id().clone());
-        if matches!(self.next_serve_cause, Some(ServeCause::Started)) {
+        if self.is_starting() {
             self.watches().from_start.insert(name.clone());
         }
 
-        if !self.watches().open.contains_key(&name) {
-            // The instance that serves now may end before the core hears of the watch.
-            let copies = other
-                .hub
-                .child(other.id())
-                .lookup()
-                .map(|found| found.placements)
-                .unwrap_or_default();
-            let oldest = copies.iter().map(|copy| WatchMark::from(&copy.token)).min();
-            self.open_watch(name, oldest.map_or(WatchFrom::Now, WatchFrom::Mark));
-        }
+        // The instance that serves now may end before the core hears of the watch.
+        let view = &other.hub.shared().view;
+        let copies = view.lookup(other.id()).map(|found| found.placements).unwrap_or_default();
+        let serving = copies.iter().map(|copy| WatchMark::from(&copy.token)).min();
+
+        // The core decides whatever the view cannot show. Needless requests are spared, since each delays the report.
+        let from = match (self.watches().open.get(&name), serving) {
+            (Some(open), Some(mark)) if matches!(open.beginning(), WatchFrom::Mark(own) if own >= mark) => return,
+            (_, Some(mark)) => WatchFrom::Mark(mark),
+            (None, None) => WatchFrom::Now,
+            (Some(open), None) => match open.opened.get() {
+                Some((request, _)) if view.declared(other.id()).is_some() => WatchFrom::Again(*request),
+                _ => return,
+            },
+        };
+        self.replace_watch(name, Some(from));
     }
 
     /// Ends the watch of `other`, if there is one. No report follows, even if `other` has ended already.
     pub fn unwatch<D: Child>(&mut self, other: &ChildRef<D>) {
-        self.close_watch(&(other.hub.id().clone(), other.id().clone()));
+        self.replace_watch((other.hub.id().clone(), other.id().clone()), None);
     }
 
     fn watches(&mut self) -> &mut Watches {
         self.background.get_or_insert_default().watches.get_or_insert_default()
     }
 
-    fn close_watch(&mut self, name: &Name) {
-        if let Some((task, _)) = self.watches().open.remove(name) {
-            self.cancel_task(task);
-        }
-    }
+    /// Ends the watch of this name, and opens one that begins at `from`, if that is given.
+    pub(super) fn replace_watch(&mut self, name: Name, from: Option<WatchFrom>) {
+        let earlier = self.watches().open.remove(&name);
+        let earlier_task = earlier.as_ref().and_then(|earlier| self.sources().cancel(earlier.task));
+        let Some(from) = from else { return };
 
-    fn open_watch(&mut self, name: Name, from: WatchFrom) {
         Narrator::of(self).note(format_args!("watches {}", name.1));
         let own = self.hub().clone();
-        let is_own = *self.hub().id() == name.0;
-        let mark = Arc::new(if let WatchFrom::Mark(mark) = from {
-            OnceLock::from(mark)
-        } else {
-            OnceLock::new()
-        });
+        let sequence = self.sequence();
+        let loss = Report::Dropped(self.id().clone(), DropCause::Watch, 1);
+        let hub = await_hub(&own, name.0.clone(), self.now() + HUB_TIMEOUT);
+        let opened = Arc::<OnceLock<_>>::default();
 
         let key = name.clone();
-        let shared_mark = mark.clone();
+        let shared = opened.clone();
         let ended = async move {
-            let hub = if is_own { Some(own) } else { other_hub(&own, &name.0).await };
-            let opened = match hub {
+            let watch = match hub.await {
                 Some(hub) => hub.watch_from(&name.1, from).await,
                 None => Err(MonitorError::UnknownHub(name.0.clone())),
             };
-            let reason = match opened {
+            // Not sooner: the core would take a cancelled request for one that it has answered.
+            drop(earlier_task);
+
+            let reason = match watch {
                 Ok(watch) => {
-                    if let Some(known) = watch.mark {
-                        _ = mark.set(known);
-                    }
+                    _ = shared.set((watch.end.request, watch.mark));
                     watch.await
                 }
                 // The watcher ends with its hub, or runs in a unit test.
-                Err(MonitorError::UnknownHub(_)) if is_own => pending().await,
+                Err(MonitorError::UnknownHub(hub)) if hub == *own.id() => pending().await,
                 Err(error) => {
                     tracing::warn!(hub = %name.0, id = %name.1, error = error.to_string(), "a watch is refused, and reports `Lost`");
+                    own.shared().report(sequence, loss);
                     EndReason::Lost
                 }
             };
 
             Event::WatchEnded(Box::new((name, reason)))
         };
+
         let task = self.keyed_task(ended, false);
-        self.watches().open.insert(key, (task, shared_mark));
+        // A request's id means nothing to a successor.
+        let from = match earlier {
+            Some(earlier) if matches!(from, WatchFrom::Again(_)) => earlier.beginning(),
+            _ => from,
+        };
+        self.watches().open.insert(key, OpenWatch { task, from, opened });
     }
-}
-
-/// Waits 30 s for another hub of this node, since a watcher may move in while a new node still starts its hubs.
-async fn other_hub(own: &Hub, id: &HubId) -> Option<Hub> {
-    for _ in 0..300 {
-        let hub = own
-            .shared()
-            .node
-            .hubs
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(id)
-            .cloned();
-
-        if hub.is_some() {
-            return hub;
-        }
-
-        own.runtime()
-            .sleep_until(own.runtime().now() + Duration::from_millis(100))
-            .await;
-    }
-
-    None
 }
 
 /// Runs [`Child::watch_ended`]. Until now the watch was open, and so would have travelled.
@@ -133,7 +134,7 @@ pub(super) async fn report<C: Child>(
 ) -> Outcome {
     let (name, reason) = *report;
     Narrator::of(ctx).note(format_args!("ends its watch of {} with {reason:?}", name.1));
-    ctx.close_watch(&name);
+    ctx.replace_watch(name.clone(), None);
 
     let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await })
         .await
@@ -143,16 +144,5 @@ pub(super) async fn report<C: Child>(
 
 pub(super) fn pack<C: Child>(ctx: &Context<C>) -> Bytes {
     let Some(watches) = ctx.background.as_ref().and_then(|it| it.watches.as_ref()) else { return Bytes::new() };
-    watches.pack(|(_, mark)| mark.get().copied().map_or(WatchFrom::Now, WatchFrom::Mark))
-}
-
-pub(super) fn unpack<C: Child>(ctx: &mut Context<C>, bytes: &[u8]) -> Result<(), ChildError> {
-    for (name, from) in Watches::unpack(bytes).map_err(ChildError::new)? {
-        ctx.close_watch(&name);
-        if let Some(from) = from {
-            ctx.open_watch(name, from);
-        }
-    }
-
-    Ok(())
+    watches.pack(OpenWatch::beginning)
 }

@@ -70,8 +70,8 @@ pub(crate) struct HubShared {
     pub(crate) extensions: Vec<Arc<dyn crate::layer::Extension>>,
     /// The kinds of children that an extension starts. These children have no state to lose.
     pub(crate) stateless_kinds: Vec<&'static str>,
-    /// The kinds for which the log has warned that a move has dropped a timer.
-    pub(crate) kinds_with_dropped_timers: Mutex<std::collections::BTreeSet<&'static str>>,
+    /// The topics and kinds of the warnings that the log has once for each kind.
+    pub(crate) warned: Mutex<std::collections::BTreeSet<(&'static str, &'static str)>>,
     /// Signals a change of the members, of the lock, or of a child of these kinds.
     pub(crate) placement_changed: watch::Sender<()>,
     pub(crate) services: crate::services::Services,
@@ -104,6 +104,11 @@ impl HubShared {
         // view.
         fence(Ordering::Acquire);
         any
+    }
+
+    /// Whether the log has yet to warn of this topic for this kind. Only the first call returns true.
+    pub(crate) fn is_first_warning(&self, topic: &'static str, kind: &'static str) -> bool {
+        self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((topic, kind))
     }
 
     pub(crate) fn is_stateless(&self, spec: &crate::ChildSpec) -> bool {

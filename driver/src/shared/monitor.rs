@@ -21,7 +21,7 @@ pub(crate) struct OpenedWatch {
 #[derive(Debug)]
 pub(crate) struct AwaitedEnd {
     hub: Hub,
-    request: RequestId,
+    pub(crate) request: RequestId,
     reply: oneshot::Receiver<Reply>,
     reason: Option<EndReason>,
 }

@@ -1,6 +1,7 @@
 //! The events and subscriptions that travel with a child's state.
 
 use bytes::Bytes;
+use process_hub_core::driver::Held;
 use process_hub_core::id::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ use super::inbox::{Bookmark, Key};
 use super::logs::{CAPACITY_BYTES, History};
 use super::wire::{Address, Body, LOGS_PORT, Position};
 use super::{lock, port, with_logs};
-use crate::child::{Child, ChildError, ServeCause};
+use crate::child::{Child, ChildError};
 use crate::codec::{self, Encoding};
 use crate::context::Context;
 
@@ -23,6 +24,38 @@ struct Packed {
     subscriptions: Vec<(Key, Bookmark)>,
     /// The subscriptions from `start` that the child has ended.
     closed: Vec<Key>,
+}
+
+/// The recent events of a predecessor on the node `from`.
+pub(crate) struct Published {
+    from: NodeId,
+    history: History,
+}
+
+/// A predecessor's events, and the subscriptions that it holds or has ended.
+#[derive(Default)]
+pub(crate) struct CarriedEvents {
+    pub(crate) published: Option<Published>,
+    pub(crate) subscriptions: Vec<(Key, Option<Bookmark>)>,
+}
+
+impl CarriedEvents {
+    /// Events and positions describe the state. Without that state, subscribers and subscriptions begin with a gap.
+    pub(crate) fn decode(bytes: &[u8], has_state: bool) -> Result<Self, ChildError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+
+        let Packed { from, published, subscriptions, closed } = codec::decode_state(bytes)?;
+        let position = |bookmark| if has_state { bookmark } else { Bookmark::default() };
+        let open = subscriptions.into_iter().map(|(key, bookmark)| (key, Some(position(bookmark))));
+        let ended = closed.into_iter().map(|key| (key, None));
+        let published = if has_state { published } else { None };
+        Ok(Self {
+            published: published.map(|history| Published { from, history }),
+            subscriptions: open.chain(ended).collect(),
+        })
+    }
 }
 
 impl<C: Child> Context<C> {
@@ -42,11 +75,7 @@ impl<C: Child> Context<C> {
             .flat_map(|all| &all.open)
             .map(|(key, it)| (key.clone(), it.bookmark(&mut room)))
             .collect();
-        let closed: Vec<_> = all
-            .into_iter()
-            .flat_map(|all| all.from_start.iter().filter(|key| !all.open.contains_key(*key)))
-            .cloned()
-            .collect();
+        let closed: Vec<_> = all.into_iter().flat_map(Held::ended).cloned().collect();
         if published.is_none() && subscriptions.is_empty() && closed.is_empty() {
             return Ok(Bytes::new());
         }
@@ -55,25 +84,12 @@ impl<C: Child> Context<C> {
         Ok(codec::encode_state(&packed, Encoding::MessagePack)?)
     }
 
-    /// Runs before [`Child::accept_handover`], so that the events of that callback follow the inherited ones.
-    pub(crate) fn unpack_events(&mut self, bytes: &[u8]) -> Result<(), ChildError> {
-        if bytes.is_empty() {
-            return Ok(());
-        }
-
-        let Packed { from, published, subscriptions, closed } = codec::decode_state(bytes)?;
-        for (key, bookmark) in subscriptions {
-            self.resume_subscription(key, bookmark);
-        }
-        for key in &closed {
-            drop(self.close_inbox(key));
-        }
-
-        let Some(history) = published else { return Ok(()) };
+    /// Continues a predecessor's events and their numbers.
+    pub(crate) fn inherit_events(&mut self, Published { from, history }: Published) {
         // Subscribers may have seen the numbers of an instance that has served.
-        if self.next_serve_cause != Some(ServeCause::Started) {
+        if !self.is_starting() {
             self.publish_gap();
-            return Ok(());
+            return;
         }
 
         let epoch = self.stream_epoch();
@@ -84,7 +100,7 @@ impl<C: Child> Context<C> {
             if with_logs(self.hub(), |logs, _, _| logs.last_number(epoch)) != Some(head.number) {
                 self.publish_gap();
             }
-            return Ok(());
+            return;
         }
 
         if let Some(observer) = &self.hub().0.streams.observer {
@@ -94,6 +110,5 @@ impl<C: Child> Context<C> {
 
         let notice = Body::Continued { epoch: head.epoch, by: self.pid() };
         port::send(self.hub(), LOGS_PORT, &Address { node: from, port: LOGS_PORT }, notice);
-        Ok(())
     }
 }

@@ -1,35 +1,34 @@
 //! The subscriptions of a child. Each has a follower of its own, because its position moves with the child.
 
 use std::any::type_name;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::FutureExt;
+use futures_util::stream::{self, BoxStream};
 use process_hub_core::Time;
+use process_hub_core::driver::{DropCause, Held};
 use process_hub_core::id::{ChildId, HubId};
 use serde::{Deserialize, Serialize};
 
 use super::follow::{Cursor, Follower, Input, InstanceFollower, Output};
 use super::logs::{CAPACITY, CAPACITY_BYTES};
-use super::ring::Reader;
 use super::{Publisher, Update, feed, lock};
 use crate::instance::background::Event;
+use crate::instance::belongings::{HUB_TIMEOUT, await_hub, count_lost, find_hub};
 use crate::instance::sources::{Source, TaskKey};
 use crate::witness::Narrator;
-use crate::{Child, ChildRef, Context, Hub, NodeHandle, ServeCause, codec};
+use crate::{Child, ChildRef, Context, Hub, codec};
 
 /// Identifies a publisher.
-pub(super) type Key = (HubId, ChildId);
+pub(crate) type Key = (HubId, ChildId);
 /// An event with its number, or `None` for a gap.
 type Item = Option<(u64, Bytes)>;
 type Handler<C> = Arc<Mutex<dyn FnMut(&mut C, Item, &mut Context<C>) + Send>>;
 
-pub(crate) struct Subscriptions<C: Child> {
-    pub(super) open: BTreeMap<Key, Subscribed<C>>,
-    pub(super) from_start: BTreeSet<Key>,
-}
+pub(crate) type Subscriptions<C> = Held<Key, Subscribed<C>>;
 
 /// A child's subscription to one publisher.
 pub(crate) struct Subscribed<C: Child> {
@@ -37,13 +36,11 @@ pub(crate) struct Subscribed<C: Child> {
     /// `None` from a handover until the successor subscribes.
     handler: Option<Handler<C>>,
     source: TaskKey,
-    /// Keeps the feed running.
-    _feed: Reader,
 }
 
 /// The part of a subscription that follows the child to its next instance.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Bookmark {
+pub(crate) struct Bookmark {
     cursor: Option<Cursor>,
     unread: VecDeque<Item>,
 }
@@ -125,9 +122,9 @@ impl<C: Child> Context<C> {
     /// Runs `then` on this child with each update of `publisher`, between two messages. The first update is an
     /// [`Update::Gap`], which marks the beginning: every later event arrives, or another gap does.
     ///
-    /// Call this in [`Child::start`] or [`Child::begin_serving`], since a closure cannot move. With handover, the
-    /// subscription then continues after the last update that the previous instance has handled. Subscribing to the
-    /// same publisher again only replaces `then`.
+    /// Call this in [`Child::start`] or [`Child::begin_serving`], since a closure cannot move. If a state is handed
+    /// over, the subscription then continues after the last update that the previous instance has handled. Subscribing
+    /// to the same publisher again only replaces `then`.
     pub fn subscribe<P: Child + Publisher>(
         &mut self,
         publisher: &ChildRef<P>,
@@ -151,13 +148,13 @@ impl<C: Child> Context<C> {
         }));
 
         let key = key_of(publisher);
-        if self.next_serve_cause == Some(ServeCause::Started) {
+        if self.is_starting() {
             self.subscriptions().from_start.insert(key.clone());
         }
 
         match self.subscriptions().open.get_mut(&key) {
             Some(subscribed) => subscribed.handler = Some(handler),
-            None => self.open_inbox(&publisher.hub, key.1, Bookmark::default(), Some(handler)),
+            None => self.open_inbox(Some(&publisher.hub), key, Bookmark::default(), Some(handler)),
         }
     }
 
@@ -166,39 +163,39 @@ impl<C: Child> Context<C> {
         self.close_inbox(&key_of(publisher));
     }
 
-    /// Continues a predecessor's subscription, with the closure that `start` has given, if any.
-    pub(super) fn resume_subscription(&mut self, key: Key, bookmark: Bookmark) {
-        let own = Some(self.hub().clone()).filter(|hub| *hub.id() == key.0);
-        let other = || NodeHandle::from_shared(self.hub().shared().node.clone()).get_hub(&key.0);
-        let Some(hub) = own.or_else(other) else { return };
+    /// Ends this instance's subscription, or continues the predecessor's with the closure that `start` has given, if any.
+    pub(crate) fn inherit_subscription(&mut self, key: Key, bookmark: Option<Bookmark>) {
         let handler = self.close_inbox(&key);
-        self.open_inbox(&hub, key.1, bookmark, handler);
+        if let Some(bookmark) = bookmark {
+            let hub = find_hub(self.hub(), &key.0);
+            self.open_inbox(hub.as_ref(), key, bookmark, handler);
+        }
     }
 
     fn subscriptions(&mut self) -> &mut Subscriptions<C> {
-        let new = || Box::new(Subscriptions { open: BTreeMap::new(), from_start: BTreeSet::new() });
-        self.background.get_or_insert_default().subscriptions.get_or_insert_with(new)
+        self.background.get_or_insert_default().subscriptions.get_or_insert_default()
     }
 
-    fn open_inbox(&mut self, hub: &Hub, publisher: ChildId, bookmark: Bookmark, handler: Option<Handler<C>>) {
-        Narrator::of(self).note(format_args!("subscribes to {publisher}"));
+    /// `hub` is the publisher's hub, unless this node has yet to open it.
+    fn open_inbox(&mut self, hub: Option<&Hub>, key: Key, bookmark: Bookmark, handler: Option<Handler<C>>) {
+        Narrator::of(self).note(format_args!("subscribes to {}", key.1));
         let Bookmark { cursor, unread } = bookmark;
         let follower = InstanceFollower::resume(cursor);
         let bytes = unread.iter().map(size).sum();
         let inbox = Arc::new(Mutex::new(Inbox { follower, unread, bytes, waker: None }));
-        let feed = feed::start_private(hub, publisher.clone(), Box::new(inbox.clone()));
-        let key = (hub.id().clone(), publisher);
-        let polled = inbox.clone();
+
         let from = key.clone();
-        let updates = stream::poll_fn(move |cx| {
-            let item = std::task::ready!(lock(&polled).poll_next(cx.waker()));
-            let from = from.clone();
-            Poll::Ready(Some(Event::<C>::Run(Box::new(move |child, ctx| ctx.handle_update(child, &from, item)))))
-        });
-        let source = self.sources().insert(Source::Subscription(Box::pin(updates)));
-        self.subscriptions()
-            .open
-            .insert(key, Subscribed { inbox, handler, source, _feed: feed });
+        let updates = match hub {
+            Some(hub) => updates(hub, from, inbox.clone()),
+            None => {
+                let opened = await_hub(self.hub(), key.0.clone(), self.now() + HUB_TIMEOUT);
+                let inbox = inbox.clone();
+                Box::pin(opened.map(|hub| updates_or_loss(hub, from, inbox)).flatten_stream())
+            }
+        };
+
+        let source = self.sources().insert(Source::Subscription(updates));
+        self.subscriptions().open.insert(key, Subscribed { inbox, handler, source });
     }
 
     pub(super) fn close_inbox(&mut self, key: &Key) -> Option<Handler<C>> {
@@ -213,13 +210,41 @@ impl<C: Child> Context<C> {
             return (*then)(child, item, self);
         }
 
+        self.lose_subscription(key, "subscribe in `begin_serving`");
+    }
+
+    fn lose_subscription(&mut self, key: &Key, remedy: &str) {
         let (_, publisher) = key;
-        Narrator::of(self).note(format_args!("loses its subscription to {publisher}: subscribe in `begin_serving`"));
+        Narrator::of(self).note(format_args!("loses its subscription to {publisher}: {remedy}"));
         tracing::warn!(
             hub = %self.hub().id(), id = %self.id(), publisher = %publisher,
-            "a subscription has ended with its child's move: subscribe in `begin_serving`"
+            "a subscription has ended with its child's move: {remedy}"
         );
+        count_lost(self, DropCause::Watch, 1);
         self.close_inbox(key);
+    }
+}
+
+/// Starts the feed that fills `inbox`. The feed runs until the stream is dropped.
+fn updates<C: Child>(hub: &Hub, key: Key, inbox: Arc<Mutex<Inbox>>) -> BoxStream<'static, Event<C>> {
+    let feed = feed::start_private(hub, key.1.clone(), Box::new(inbox.clone()));
+    Box::pin(stream::poll_fn(move |cx| {
+        let _running = &feed;
+        let item = std::task::ready!(lock(&inbox).poll_next(cx.waker()));
+        let key = key.clone();
+        Poll::Ready(Some(Event::<C>::Run(Box::new(move |child, ctx| ctx.handle_update(child, &key, item)))))
+    }))
+}
+
+fn updates_or_loss<C: Child>(hub: Option<Hub>, key: Key, inbox: Arc<Mutex<Inbox>>) -> BoxStream<'static, Event<C>> {
+    match hub {
+        Some(hub) => updates(&hub, key, inbox),
+        None => {
+            let lose = move |_: &mut C, ctx: &mut Context<C>| {
+                ctx.lose_subscription(&key, "open the publisher's hub on this node");
+            };
+            Box::pin(stream::iter([Event::Run(Box::new(lose))]))
+        }
     }
 }
 

@@ -38,6 +38,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use process_hub_core::Time;
 use process_hub_core::id::{ChildId, NodeId};
 
+pub(crate) use self::handover::CarriedEvents;
 pub(crate) use self::inbox::Subscriptions;
 use self::logs::{Answers, Logs, RETENTION};
 use self::observer::Observer;

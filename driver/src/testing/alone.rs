@@ -57,7 +57,7 @@ impl DriverlessHub {
             obstacles: Default::default(),
             extensions: Vec::new(),
             stateless_kinds: Vec::new(),
-            kinds_with_dropped_timers: Default::default(),
+            warned: Default::default(),
             placement_changed: watch::Sender::new(()),
             services: Default::default(),
             events: broadcast::channel(8).0,

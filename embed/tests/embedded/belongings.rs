@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::Node;
 use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Reply, Request, StateUse};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId, Token};
-use process_hub_core::monitor::{EndReason, MonitorError};
+use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_embed::{BoxError, Children, Instance, Instances, WatchChanges};
 
@@ -97,7 +97,7 @@ fn open_watches_travel_and_timers_count_as_dropped() {
         hub: hub(),
         id: id(),
         sequence: 2,
-        state: Default::default(),
+        state: "a state".into(),
         why: StateUse::Handover,
         deadline,
     });
@@ -128,4 +128,25 @@ fn refused_watch_is_reported_in_the_next_run() {
 
     host.1.run(&mut host.2, 1);
     assert_eq!(host.2.0, ["a"]);
+}
+
+#[test]
+fn a_second_watch_replaces_the_first_and_its_answer() {
+    let mut host = Host(crate::fuzz::setup("n", 1).node_and_links().unwrap().0, Instances::new(8), Watchers(vec![]));
+    let pid: Pid = "n/1/1".parse().unwrap();
+    let token = Token { lineage: 0, counter: 1, node: pid.node.clone(), boot: pid.boot };
+    let spec = ChildSpec::new("w".parse().unwrap(), "k".parse().unwrap(), []).into();
+    let start = Effect::Start { hub: "n".parse().unwrap(), spec, pid, token, role: Role::Active, standby: false };
+    let first = watches(&host.apply(start));
+
+    // The child watches `a` again when it learns of the end of `b`.
+    host.1.serving().for_each(|(_, wanted)| wanted.push("a"));
+    let inputs = host.apply(Effect::Reply { id: first[1], reply: Reply::Ended(Ok(EndReason::Stopped)) });
+    let [Input::Request { id, request: Request::Watch { from, .. } }] = &inputs[..] else { panic!("{inputs:?}") };
+    assert_eq!(*from, WatchFrom::Again(first[0]));
+
+    host.answer(first[0]);
+    assert_eq!(host.2.0, ["b"]);
+    host.answer(*id);
+    assert_eq!(host.2.0, ["b", "a"]);
 }

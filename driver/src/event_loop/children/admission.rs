@@ -39,6 +39,11 @@ impl Children {
 
         let capacity = local.hub.shared().node.mailbox_capacity;
         let is_early = !instance.has_served();
+        instance.mailbox.own_casts.note_sent(instance.mailbox.len());
+        if is_early {
+            instance.mailbox.own_casts.note_sent_by_start();
+        }
+
         let must_wait = match to {
             Target::Child(_) => is_early || instance.stop_deadlines.is_some(),
             Target::Pid(_, pid) => is_early && pid.sequence == sequence && pid.member() == *local.hub.member(),

@@ -1,30 +1,49 @@
-//! Carries named timers to a successor, and reports the timers that stay behind.
+//! The form in which named timers travel to a successor.
 //!
 //! Each conversion to another node's clock delays a timer by the flight of one message. So a timer remembers its due
 //! time on the nodes that it has passed, and a return to one of them undoes the delays since.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use process_hub_core::driver::{Belongings, DropCause};
-use process_hub_core::{StopReason, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::Belongings;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::named::{Trail, UsedNames};
-use crate::child::{Child, ChildError, ServeCause, StopCause};
+use super::named::{Sends, Trail};
+use crate::child::{Child, ChildError};
 use crate::instance::background::Event;
-use crate::shared::Report;
 use crate::{Context, State, codec};
 
 const MAX_TRAIL: usize = 8;
+
+/// A timer's name, due time on the sender's clock, message and trail.
+type PackedTimer = (SmolStr, u64, Bytes, Trail);
 
 /// The content of [`Belongings::timers`]. Other releases read this type.
 #[derive(Serialize, Deserialize)]
 struct Packed {
     clock: u64,
-    /// Each timer's name, due time on `clock`, message and trail, in the order of firing.
-    pending: Vec<(SmolStr, u64, Bytes, Trail)>,
-    used: UsedNames,
+    /// In the order of firing.
+    pending: Vec<PackedTimer>,
+    /// The timers from `start` that have ended. A build of protocol 8 lists all names that it remembers.
+    #[serde(rename = "used")]
+    ended: Vec<SmolStr>,
+    /// A build of protocol 8 ignores these. In `pending`, it would fire each once, and then pass its name on as ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    intervals: Vec<(PackedTimer, Duration)>,
+}
+
+/// A predecessor's timer.
+pub(crate) struct CarriedTimer {
+    /// The due time on this node's clock.
+    at: Time,
+    period: Option<Duration>,
+    message: Bytes,
+    /// Ends with the predecessor's clock.
+    trail: Trail,
 }
 
 /// Identifies this node's clock. The seed is random, since a restarted node may have the same name and boot.
@@ -33,114 +52,144 @@ fn clock_id<C: Child>(ctx: &Context<C>) -> u64 {
     xxh3_64_with_seed(node.member.node.as_str().as_bytes(), node.map_seed ^ node.member.boot.0)
 }
 
-fn unfit(name: &str, error: &ChildError) -> ChildError {
+pub(super) fn unfit(name: &str, error: &ChildError) -> ChildError {
     ChildError::new(format!("the message of its timer `{name}` cannot move: {error}"))
 }
 
 pub(crate) fn pack<C: Child>(ctx: &Context<C>) -> Result<Bytes, ChildError> {
-    let Some(named) = ctx.named_timers() else { return Ok(Bytes::new()) };
-    let mut timers = Vec::from_iter(&named.pending);
+    let named = ctx.named_timers();
+    let Some(named) = named.filter(|it| !it.open.is_empty() || !it.from_start.is_empty()) else {
+        return Ok(Bytes::new());
+    };
+    let mut timers = Vec::from_iter(&named.open);
     timers.sort_unstable_by_key(|(_, timer)| (timer.at, timer.number));
 
-    let mut pending = Vec::with_capacity(timers.len());
+    let mut packed = Packed {
+        clock: clock_id(ctx),
+        pending: Vec::new(),
+        ended: named.ended().cloned().collect(),
+        intervals: Vec::new(),
+    };
     for (name, timer) in timers {
-        let Event::Message(message) = &timer.message else { continue };
-        let message = State::encoded(message, C::ENCODING).map_err(|error| unfit(name, &error))?;
-        pending.push((name.clone(), timer.at.0, message.into_bytes(), timer.trail.clone()));
+        let with = |message| (name.clone(), timer.at.0, message, timer.trail.clone());
+        match &timer.sends {
+            Sends::Once(Event::Message(message)) => {
+                let message = State::encoded(message, C::ENCODING).map_err(|error| unfit(name, &error))?;
+                packed.pending.push(with(message.into_bytes()));
+            }
+            Sends::Every { period, encoded, .. } => packed.intervals.push((with(encoded.clone()), *period)),
+            Sends::Once(_) => {}
+        }
     }
 
-    Ok(codec::encode_named(
-        &Packed { clock: clock_id(ctx), pending, used: named.used.clone() },
-        State::MAX_LEN,
-    )?)
+    Ok(codec::encode_named(&packed, State::MAX_LEN)?)
 }
 
-pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) -> Result<(), ChildError> {
+/// The ended names come first, since a build of protocol 8 also lists its pending timers among them.
+pub(crate) fn decode(belongings: &Belongings) -> Result<Vec<(SmolStr, Option<CarriedTimer>)>, ChildError> {
     if belongings.timers.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
 
-    let Packed { clock, pending, used } = codec::decode_state(&belongings.timers)?;
-    let here = clock_id(ctx);
-    let now = ctx.now();
-    let timers = ctx.timers();
-    let repeated = Vec::from_iter(timers.named_mut().pending.keys().filter(|name| used.may_contain(name)).cloned());
-    for name in repeated {
-        timers.remove_named(&name);
-    }
-
-    for name in &used.0 {
-        timers.named_mut().used.insert(name);
-    }
-
-    for (name, due, message, mut trail) in pending {
-        let message = State::received(message)
-            .read::<C::Message>()
-            .map_err(|error| unfit(&name, &error))?;
-        let mut at = belongings.local_time(Time(due));
+    let Packed { clock, pending, ended, intervals } = codec::decode_state(&belongings.timers)?;
+    let carried = |(name, due, message, mut trail): PackedTimer, period| {
         trail.push((clock, due));
+        let at = belongings.local_time(Time(due));
+        (name, Some(CarriedTimer { at, period, message, trail }))
+    };
 
-        if let Some(visit) = trail.iter().position(|(clock, _)| *clock == here) {
-            let (_, due_here) = trail[visit];
-            at = at.min(Time(due_here));
-            trail.truncate(visit);
-        } else if trail.len() > MAX_TRAIL {
-            trail.remove(0);
-        }
+    let ended = ended.into_iter().map(|name| (name, None));
+    let pending = pending.into_iter().map(|timer| carried(timer, None));
+    let intervals = intervals.into_iter().map(|(timer, period)| carried(timer, Some(period)));
+    Ok(ended.chain(pending).chain(intervals).collect())
+}
 
-        timers
-            .narrator
-            .note(format_args!("inherits timer {name:?}, due in {:?}", at.since(now)));
-        timers.set_named(name, at, Event::Message(message), trail);
+/// Ends this instance's timer of that name, or replaces it with the predecessor's.
+pub(crate) fn inherit<C: Child>(
+    ctx: &mut Context<C>,
+    name: SmolStr,
+    timer: Option<CarriedTimer>,
+) -> Result<(), ChildError> {
+    let Some(CarriedTimer { mut at, period, message, mut trail }) = timer else {
+        ctx.timers().remove_named(&name);
+        return Ok(());
+    };
+
+    let decoded = codec::decode_state::<C::Message>(&message).map_err(|error| unfit(&name, &error.into()))?;
+    let sends = match period {
+        None => Sends::Once(Event::Message(decoded)),
+        Some(period) => Sends::every(period, message),
+    };
+
+    let here = clock_id(ctx);
+    if let Some(visit) = trail.iter().position(|(clock, _)| *clock == here) {
+        let (_, due_here) = trail[visit];
+        at = at.min(Time(due_here));
+        trail.truncate(visit);
+    } else if trail.len() > MAX_TRAIL {
+        trail.remove(0);
     }
 
+    let left = at.since(ctx.now());
+    let timers = ctx.timers();
+    timers.narrator.note(format_args!("inherits timer {name:?}, due in {left:?}"));
+    timers.set_named(name, at, sends, trail);
     Ok(())
 }
 
-/// Counts the timers of a merged duplicate that are not pending in the survivor.
-pub(crate) fn report_unmerged<C: Child>(ctx: &Context<C>, belongings: Option<&Belongings>) {
-    if let Some(Ok(packed)) = belongings.map(|it| codec::decode_state::<Packed>(&it.timers)) {
-        count_lost(ctx, packed.pending.iter().filter(|(name, ..)| ctx.time_left(name).is_none()).count());
-    }
+/// A deadline counts even if the successor's `start` sets its name again, because its time is lost.
+pub(crate) fn lost_without_handover<C: Child>(ctx: &Context<C>) -> usize {
+    let Some(named) = ctx.named_timers() else { return 0 };
+    let deadlines = named.open.values().filter(|timer| timer.is_deadline());
+    let intervals = named.made_later().filter(|(_, timer)| !timer.is_deadline());
+    deadlines.count() + intervals.count()
 }
 
-/// Reports the timers that end with an instance whose child goes on. Call this before the instance ceases to serve.
-pub(crate) fn report_left_behind<C: Child>(ctx: &Context<C>, cause: &StopCause) {
-    use StopReason::{Leaving, Locked, Moved, Superseded};
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
 
-    let StopCause::Told(why @ (Moved | Leaving | Locked | Superseded)) = cause else { return };
-    match ctx.next_serve_cause {
-        // The timers of a standby have never run.
-        Some(ServeCause::Started) => return,
-        // The named timers of a frozen instance are in its snapshot.
-        Some(ServeCause::Resumed) => {}
-        None => count_lost(ctx, ctx.named_timer_count()),
+    use super::*;
+
+    type Timer8 = (SmolStr, u64, Bytes, Vec<(u64, u64)>);
+
+    /// The type that builds of protocol 8 read and write.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Packed8 {
+        clock: u64,
+        pending: Vec<Timer8>,
+        used: UsedNames,
     }
 
-    if *why == Moved
-        && ctx
-            .background
-            .as_ref()
-            .is_some_and(|background| background.timers.has_late_one_shot())
-        && ctx
-            .hub()
-            .shared()
-            .kinds_with_dropped_timers
-            .lock()
-            .is_ok_and(|mut kinds| kinds.insert(C::KIND))
-    {
-        crate::witness::Narrator::of(ctx).note(format_args!("loses an unnamed timer in its move: use `set_timer`"));
-        tracing::warn!(
-            hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
-            "a move has dropped a timer of `send_after` or `run_after`: use `set_timer`, in a hub with handover"
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct UsedNames(BTreeSet<SmolStr>);
+
+    #[test]
+    fn timers_travel_to_and_from_protocol_8() {
+        let timer = |name: &str| (SmolStr::new(name), 5, Bytes::from_static(b"m"), vec![(2, 3)]);
+        let old = |used: &[&str]| Packed8 {
+            clock: 1,
+            pending: vec![timer("close")],
+            used: UsedNames(used.iter().map(SmolStr::new).collect()),
+        };
+
+        let new = Packed {
+            clock: 1,
+            pending: vec![timer("close")],
+            ended: vec!["load".into()],
+            intervals: vec![(timer("tick"), Duration::from_secs(1))],
+        };
+        let sent = codec::encode_named(&new, State::MAX_LEN).unwrap();
+        assert_eq!(codec::decode_state(&sent), Ok(old(&["load"])));
+
+        let mut belongings = Belongings::default();
+        belongings.timers = codec::encode_named(&old(&["close", "load"]), State::MAX_LEN).unwrap();
+        let entries = decode(&belongings).unwrap();
+        let due = Vec::from_iter(
+            entries
+                .iter()
+                .map(|(name, timer)| (name.as_str(), timer.as_ref().map(|it| it.at))),
         );
-    }
-}
-
-fn count_lost<C: Child>(ctx: &Context<C>, count: usize) {
-    if count > 0 {
-        ctx.hub()
-            .shared()
-            .report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Timer, count as u64));
+        assert_eq!(due, [("close", None), ("load", None), ("close", Some(Time(5)))]);
     }
 }

@@ -1,86 +1,133 @@
 //! Timers with a name, which can follow their child to its next instance.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use process_hub_core::Time;
-use serde::{Deserialize, Serialize};
+use process_hub_core::driver::Held;
 use smol_str::SmolStr;
 
-use super::{TimerKind, Timers};
+use super::{MIN_PERIOD, TimerKind, Timers, to_next_tick};
 use crate::instance::background::Event;
-use crate::{Child, Context};
-
-const MAX_USED_NAMES: usize = 256;
-
-/// The names that a child has ever set. A successor's `start` must not bring their timers back.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct UsedNames(pub(super) BTreeSet<SmolStr>);
-
-impl UsedNames {
-    pub(super) fn insert(&mut self, name: &SmolStr) {
-        if !self.may_contain(name) {
-            self.0.insert(name.clone());
-        }
-    }
-
-    /// Once the set is full, every name counts as used.
-    pub(super) fn may_contain(&self, name: &str) -> bool {
-        self.0.len() >= MAX_USED_NAMES || self.0.contains(name)
-    }
-}
+use crate::{Child, ChildError, Context, codec};
 
 /// The clocks of the nodes that a timer has passed, oldest first: the id of each, and the due time in its microseconds.
 pub(super) type Trail = Vec<(u64, u64)>;
 
-pub(super) struct NamedTimer<M> {
+pub(crate) type NamedTimers<M> = Held<SmolStr, NamedTimer<M>>;
+
+pub(crate) struct NamedTimer<M> {
     pub(super) at: Time,
     pub(super) number: u64,
-    pub(super) message: M,
+    pub(super) sends: Sends<M>,
     pub(super) trail: Trail,
 }
 
-pub(super) struct NamedTimers<M> {
-    pub(super) pending: BTreeMap<SmolStr, NamedTimer<M>>,
-    pub(super) used: UsedNames,
+pub(super) enum Sends<M> {
+    Once(M),
+    /// A message need not be `Clone`, so each tick decodes its own.
+    Every {
+        period: Duration,
+        encoded: Bytes,
+        decode: fn(&[u8]) -> M,
+    },
+}
+
+impl<C: Child> Sends<Event<C>> {
+    pub(super) fn every(period: Duration, encoded: Bytes) -> Self {
+        let decode = |encoded: &[u8]| match codec::decode_state(encoded) {
+            Ok(message) => Event::Message(message),
+            Err(error) => Event::Run(Box::new(move |_, ctx: &mut Context<C>| {
+                ctx.fail(ChildError::new(format!("the message of an interval cannot be decoded: {error}")));
+            })),
+        };
+        Self::Every { period: period.max(MIN_PERIOD), encoded, decode }
+    }
+}
+
+impl<M> NamedTimer<M> {
+    pub(super) fn is_deadline(&self) -> bool {
+        matches!(self.sends, Sends::Once(_))
+    }
 }
 
 impl<M> Timers<M> {
-    pub(super) fn named_mut(&mut self) -> &mut NamedTimers<M> {
-        self.named
-            .get_or_insert_with(|| Box::new(NamedTimers { pending: BTreeMap::new(), used: UsedNames::default() }))
-    }
-
-    pub(super) fn set_named(&mut self, name: SmolStr, at: Time, message: M, trail: Trail) {
+    pub(super) fn set_named(&mut self, name: SmolStr, at: Time, sends: Sends<M>, trail: Trail) {
         self.remove_named(&name);
         let number = self.insert(at, TimerKind::Named(name.as_str().into())).number;
-        let named = self.named_mut();
-        named.used.insert(&name);
-        named.pending.insert(name, NamedTimer { at, number, message, trail });
+        let timer = NamedTimer { at, number, sends, trail };
+        self.named.get_or_insert_default().open.insert(name, timer);
     }
 
-    pub(super) fn remove_named(&mut self, name: &str) -> Option<M> {
-        let timer = self.named.as_mut()?.pending.remove(name)?;
+    pub(super) fn remove_named(&mut self, name: &str) -> Option<Sends<M>> {
+        let timer = self.named.as_mut()?.open.remove(name)?;
         self.due.remove(&(timer.at, timer.number));
         if let Some(index) = &mut self.index {
             index.0.remove(&timer.number);
         }
-        Some(timer.message)
+        Some(timer.sends)
+    }
+
+    /// Returns the message of a timer that has just left `due`, and schedules the next tick of an interval.
+    pub(super) fn fire_named(&mut self, name: Box<str>, now: Time) -> Option<M> {
+        let timer = self.named.as_mut()?.open.get_mut(&*name)?;
+        let Sends::Every { period, encoded, decode } = &timer.sends else {
+            let Sends::Once(message) = self.remove_named(&name)? else { return None };
+            return Some(message);
+        };
+        let message = decode(encoded);
+
+        let ahead = to_next_tick(timer.at, *period, now);
+        timer.at += ahead;
+        for (_, due) in &mut timer.trail {
+            *due = (Time(*due) + ahead).0;
+        }
+
+        let NamedTimer { at, number, .. } = *timer;
+        self.schedule(at, number, TimerKind::Named(name));
+        Some(message)
     }
 }
 
 impl<C: Child> Context<C> {
     /// Sends `message` to this child once, after `span`. Replaces a pending timer of this name.
     ///
-    /// In a hub with handover the timer follows the child, and keeps its deadline. If the successor's [`Child::start`]
-    /// sets the name again, that has no effect, even after the timer has fired or was cancelled. A pending timer keeps an
-    /// idle child alive. A restart or a crash ends the timer.
+    /// In a hub with handover the timer follows the child, and keeps its deadline. If a state is handed over, the
+    /// successor's [`Child::start`] neither restarts the timer, nor revives one that the predecessor's `start` has set. A
+    /// pending timer keeps an idle child alive. A restart or a crash ends the timer.
     pub fn set_timer(&mut self, name: impl AsRef<str>, span: Duration, message: C::Message) {
+        let name = name.as_ref();
+        self.timers().narrator.note(format_args!("sets timer {name:?} for {span:?}"));
+        self.set_named_timer(name, span, Sends::Once(Event::Message(message)));
+    }
+
+    /// Like [`Context::set_timer`], but sends `message` every `period`, first after one period, until
+    /// [`Context::cancel_timer`]. A move does not begin the period again.
+    ///
+    /// Periods missed because the child was busy or moving are skipped. A period below 1 ms counts as 1 ms. The timer
+    /// keeps no idle child alive. If `message` cannot be encoded and decoded, the instance fails.
+    pub fn set_interval(&mut self, name: impl AsRef<str>, period: Duration, message: C::Message) {
+        let name = name.as_ref();
+        let encoded = match codec::encode_state(&message, C::ENCODING) {
+            Ok(encoded) => encoded,
+            Err(error) => return self.fail(super::moving::unfit(name, &error.into())),
+        };
+
+        self.timers()
+            .narrator
+            .note(format_args!("sets timer {name:?} for every {period:?}"));
+        self.set_named_timer(name, period.max(MIN_PERIOD), Sends::every(period, encoded));
+    }
+
+    fn set_named_timer(&mut self, name: &str, span: Duration, sends: Sends<Event<C>>) {
         let name = SmolStr::new(name);
         let at = self.now() + span;
+        let is_starting = self.is_starting();
         let timers = self.timers();
-        timers.narrator.note(format_args!("sets timer {name:?} for {span:?}"));
-        timers.set_named(name, at, Event::Message(message), Trail::new());
+        if is_starting {
+            timers.named.get_or_insert_default().from_start.insert(name.clone());
+        }
+        timers.set_named(name, at, sends, Trail::new());
     }
 
     /// Cancels a named timer, even if it is due. Returns whether the timer was pending.
@@ -94,14 +141,16 @@ impl<C: Child> Context<C> {
     #[must_use]
     pub fn time_left(&self, name: impl AsRef<str>) -> Option<Duration> {
         let name: &str = name.as_ref();
-        Some(self.named_timers()?.pending.get(name)?.at.since(self.now()))
+        Some(self.named_timers()?.open.get(name)?.at.since(self.now()))
     }
 
-    pub(crate) fn named_timer_count(&self) -> usize {
-        self.named_timers().map_or(0, |named| named.pending.len())
+    /// Whether a timer of [`Context::set_timer`] is pending.
+    pub(crate) fn has_deadline(&self) -> bool {
+        self.named_timers()
+            .is_some_and(|named| named.open.values().any(NamedTimer::is_deadline))
     }
 
-    pub(super) fn named_timers(&self) -> Option<&NamedTimers<Event<C>>> {
+    pub(crate) fn named_timers(&self) -> Option<&NamedTimers<Event<C>>> {
         self.background.as_ref()?.timers.named.as_deref()
     }
 }
