@@ -72,7 +72,7 @@ async fn failed_starts_report_their_reason() {
     let mut unknown = ChildSpec::of::<Counter>("odd", 1).unwrap();
     unknown.kind = "clock".parse().unwrap();
     let failure = hub.start_child(unknown).await.unwrap().unwrap_err();
-    let expected = "unknown kind `clock`, this node knows: `counter`";
+    let expected = "unknown kind `clock` on node `n1`, which knows: `counter`";
     assert!(matches!(&failure.reason, ChildFailure::StartFailed(why) if why == expected), "{failure:?}");
 
     let batch = counters(0..5).chain([refused]);

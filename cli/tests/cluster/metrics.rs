@@ -282,7 +282,7 @@ async fn start_failure_is_logged_and_explained() {
     // node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
     let program = if cfg!(target_os = "linux") { ", `program`" } else { "" };
-    let cause = format!("unknown kind `foreign`, this node knows: `counter`, `echo`{program}");
+    let cause = format!("unknown kind `foreign` on node `n1`, which knows: `counter`, `echo`{program}");
     let cause = cause.as_str();
     n1.logs(&[" WARN ", "cannot read a child's spec", cause]);
     n1.ready();

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use litemap::LiteMap;
-use process_hub_core::id::Kind;
+use process_hub_core::id::{Kind, NodeId};
 use process_hub_core::spec::Restart;
 use smol_str::{SmolStr, format_smolstr};
 
@@ -101,10 +101,12 @@ impl Kinds {
         self.0.get(kind).map(Arc::as_ref)
     }
 
-    /// Like [`Kinds::get`], but an unknown kind is an error that lists the known kinds.
-    pub(crate) fn find(&self, kind: &Kind) -> Result<&dyn AnyKind, SmolStr> {
-        self.get(kind)
-            .ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.format_known()))
+    /// Like [`Kinds::get`], but an unknown kind is an error that lists the known kinds. The error names `node`, since
+    /// callers on other nodes read it.
+    pub(crate) fn find(&self, kind: &Kind, node: &NodeId) -> Result<&dyn AnyKind, SmolStr> {
+        self.get(kind).ok_or_else(|| {
+            format_smolstr!("unknown kind `{kind}` on node `{node}`, which knows: {}", self.format_known())
+        })
     }
 
     /// The index of a kind in the order of names, for [`Kinds::at`]. An unknown kind gets the index after the last.

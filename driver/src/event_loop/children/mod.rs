@@ -268,7 +268,7 @@ impl Children {
             return Err(format_smolstr!("this node is not in hub `{id}`"));
         };
         let shared = local.hub.shared().clone();
-        shared.kinds.find(&spec.kind)?;
+        shared.kinds.find(&spec.kind, &pid.node)?;
 
         let mailbox = Arc::new(Mailbox::default());
         let sequence = pid.sequence;

@@ -22,7 +22,8 @@ pub(crate) enum Unfit {
 /// Returns why this node cannot run `spec`, if it cannot.
 pub(crate) fn check(hub: &Hub, spec: &ChildSpec) -> Option<Unfit> {
     let shared = hub.shared();
-    let unfit = match shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)) {
+    let kind = shared.kinds.find(&spec.kind, &hub.member().node);
+    let unfit = match kind.and_then(|kind| kind.check_args(&spec.args)) {
         Err(reason) => Unfit::Unreadable(reason),
         Ok(()) => Unfit::Precondition(shared.health.check(spec).err()?),
     };
