@@ -6,7 +6,7 @@
 //! # async fn sleep(_: std::time::Duration) {}
 //!
 //! async fn test<T: Transport + Default>(runtime: impl Runtime) -> Result<(), conformance::Violations> {
-//!     conformance::run_with_threads(runtime, sleep, |_node| (T::default(), "127.0.0.1:0")).await
+//!     conformance::run(runtime, sleep, |_node| (T::default(), "127.0.0.1:0")).await
 //! }
 //! ```
 
@@ -85,14 +85,16 @@ where
     suite.finish()
 }
 
-/// Like [`run`], and then uses the runtime and a node's handles from threads that have no executor.
+/// Like [`run`], and then uses the runtime and a node's handles from threads that have no executor. Pass the
+/// standard library's `thread::spawn` as `spawn_thread`.
 ///
 /// # Errors
 /// As [`run`]. The threads run only if all other duties pass.
-pub async fn run_with_threads<R, T, A, S>(
+pub async fn run_with_threads<R, T, A, S, H>(
     runtime: R,
     sleep: impl Fn(Duration) -> S + Send + Sync + 'static,
     node: impl Fn(&'static str) -> (T, A),
+    spawn_thread: impl Fn(Box<dyn FnOnce() + Send>) -> H + Sync,
 ) -> Result<(), Violations>
 where
     R: Runtime,
@@ -106,7 +108,7 @@ where
     let end = (transport, Addr::new(addr));
     run(runtime.clone(), move |span| timer.sleep(span), node).await?;
 
-    threads::check(&mut suite, &runtime, end).await;
+    threads::check(&mut suite, &runtime, end, &|work| drop(spawn_thread(work))).await;
     suite.finish()
 }
 

@@ -1,9 +1,8 @@
 //! The duty of a [`Runtime`] towards callers on other threads.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::task::{self, Poll, Wake};
-use std::thread::{self, Thread};
 use std::time::Duration;
 
 use process_hub_core::id::Addr;
@@ -15,6 +14,9 @@ use crate::{Cookie, NodeHandle, NodeId, NodeOptions, Runtime, Transport};
 
 /// A call's timeout. It is long enough that the hub's one timer watches the call, and not a timer of the caller.
 const TIMEOUT: Duration = crate::direct::watchdog::PERIOD.saturating_mul(2);
+
+/// Runs a closure on a new thread. The driver itself starts no threads.
+pub(super) type SpawnThread<'a> = &'a (dyn Fn(Box<dyn FnOnce() + Send>) + Sync);
 
 /// Answers after the time that its message names.
 struct Sleeper;
@@ -34,13 +36,18 @@ impl Child for Sleeper {
     }
 }
 
-pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, runtime: &impl Runtime, end: (T, Addr)) {
+pub(super) async fn check<T: Transport>(
+    suite: &mut DutyRunner,
+    runtime: &impl Runtime,
+    end: (T, Addr),
+    spawn: SpawnThread<'_>,
+) {
     let timer = suite.timer.clone();
     let mut node = None;
     let test = async {
-        on_thread(use_runtime(runtime.clone(), timer)).await?;
+        on_thread(spawn, use_runtime(runtime.clone(), timer)).await?;
         let node = node.insert(start_node(runtime, end).await?);
-        use_handles(node).await
+        use_handles(node, spawn).await
     };
     suite
         .check_duty("threads", "the runtime and a node's handles must work on any thread", test)
@@ -75,9 +82,9 @@ async fn start_node<T: Transport>(runtime: &impl Runtime, (transport, addr): (T,
     Ok(crate::start(options, runtime.clone(), transport).await?)
 }
 
-async fn use_handles(node: &NodeHandle) -> DutyResult {
+async fn use_handles(node: &NodeHandle, spawn: SpawnThread<'_>) -> DutyResult {
     let builder = node.hub(HubConfig::new(HubId::new("conformance")?)).child::<Sleeper>();
-    let hub = on_thread(async {
+    let hub = on_thread(spawn, async {
         let hub = builder.start().await?;
         time_out(&hub, "first").await?;
         Ok(hub)
@@ -99,27 +106,31 @@ async fn time_out(hub: &Hub, id: &str) -> DutyResult {
 }
 
 /// Runs `work` on a new thread that has no executor.
-async fn on_thread<T: Send + 'static>(work: impl Future<Output = DutyResult<T>> + Send + 'static) -> DutyResult<T> {
+async fn on_thread<T: Send + 'static>(
+    spawn: SpawnThread<'_>,
+    work: impl Future<Output = DutyResult<T>> + Send + 'static,
+) -> DutyResult<T> {
     let (done, outcome) = oneshot::channel();
-    thread::Builder::new().spawn(move || _ = done.send(block_on(work)))?;
+    spawn(Box::new(move || _ = done.send(block_on(work))));
     outcome.await.map_err(|_| "a thread without an executor has panicked")?
 }
 
 fn block_on<F: Future>(work: F) -> F::Output {
-    struct Unpark(Thread);
+    struct Notify(mpsc::SyncSender<()>);
 
-    impl Wake for Unpark {
+    impl Wake for Notify {
         fn wake(self: Arc<Self>) {
-            self.0.unpark();
+            let _ = self.0.try_send(());
         }
     }
 
-    let waker = Arc::new(Unpark(thread::current())).into();
+    let (wake, woken) = mpsc::sync_channel(1);
+    let waker = Arc::new(Notify(wake)).into();
     let mut work = pin!(work);
     loop {
         match work.as_mut().poll(&mut task::Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
-            Poll::Pending => thread::park(),
+            Poll::Pending => _ = woken.recv(),
         }
     }
 }

@@ -68,7 +68,7 @@ async fn tokio_conforms_under_paused_time() -> Result<(), conformance::Violation
 #[tokio::test]
 async fn a_runtime_that_is_looked_up_from_the_thread_fails_on_other_threads() {
     let runtime = Flawed { flaw: "none", origin: Instant::now(), turn: Arc::default() };
-    let violations = conformance::run_with_threads(runtime, sleep, network("none"))
+    let violations = conformance::run_with_threads(runtime, sleep, network("none"), std::thread::spawn)
         .await
         .unwrap_err();
     assert_eq!(Vec::from_iter(violations.duties()), ["threads"]);

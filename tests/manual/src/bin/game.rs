@@ -33,7 +33,9 @@ async fn play(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().collect();
-    let [_, name, listen, join] = &args[..] else { return Err("give NAME LISTEN JOIN".into()) };
+    let [_, name, listen, join] = &args[..] else {
+        return Err("give a name, an address to listen at, and an address to join".into());
+    };
 
     // On SIGTERM or ctrl-c, `run` hands this node's children to the other nodes.
     Node::builder(name).listen(listen).join([join]).run(play).await
