@@ -231,6 +231,7 @@ impl EffectTracker {
             Input::Child { hub, sequence, event } => {
                 let effect = match event {
                     ChildEvent::State { .. } | ChildEvent::TracedState { .. } => Awaited::TakeState,
+                    ChildEvent::SnapshotPending { is_busy: true, .. } => Awaited::TakeState,
                     ChildEvent::StateTaken { .. } => Awaited::GiveState,
                     ChildEvent::Altered { .. } => Awaited::Alter,
                     ChildEvent::MayMove => Awaited::BeforeMove,

@@ -4,7 +4,8 @@ use crate::config::{Migration, MoveSettings, Redundancy};
 use crate::id::{Member, NodeId, Token};
 use crate::membership::Membership;
 use crate::migration::InstanceRef;
-use crate::protocol::RowState;
+use crate::peers::peer::Peer;
+use crate::protocol::{Phase, RowState};
 use crate::registry::{Key, Record, Registry, Row};
 use crate::requests::finishing::FinishingInstances;
 use crate::supervision::Supervisor;
@@ -82,6 +83,20 @@ impl Site {
     pub(crate) fn serves_elsewhere(&self, key: &Key) -> bool {
         let serves = |row: &Row| row.state == RowState::Running;
         self.registry.peer_rows(key).any(serves)
+    }
+
+    /// Whether this node leaves, and no other node takes children or is about to.
+    pub(crate) fn leaves_without_taker(&self) -> bool {
+        let may_join = |peer: &Peer| matches!(peer.phase(), None | Some(Phase::Joining));
+        self.phase == Phase::Leaving && !self.has_taker() && !self.peers.values().any(may_join)
+    }
+
+    /// Whether no copy of a child will serve again before this node has left.
+    pub(crate) fn has_ended_for_good(&self, key: &Key) -> bool {
+        let may_serve = |row: &Row| row.state == RowState::Running || !self.view.is_leaving(self.registry.node_of(row));
+        self.leaves_without_taker()
+            && !self.registry.peer_rows(key).any(may_serve)
+            && self.registry.own_row(key).is_none_or(|row| row.state != RowState::Running)
     }
 
     /// Whether other members already have as many copies of the child as are wanted, as they may after a partition.

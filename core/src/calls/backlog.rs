@@ -90,6 +90,11 @@ impl Backlog {
         self.older.bytes() + self.new_bytes()
     }
 
+    /// The number of messages that came straight from their senders, without the waiters.
+    pub(super) fn new_len(&self) -> usize {
+        self.newer.len()
+    }
+
     /// The bytes of the messages that came straight from their senders.
     pub(super) fn new_bytes(&self) -> usize {
         self.newer.bytes() + self.waiters.bytes()

@@ -68,6 +68,14 @@ impl Backlogs {
         lent.new_bytes() == 0 || bytes <= MAX_NEW_BYTES_PER_CHILD && self.new_bytes + bytes <= MAX_NEW_BYTES
     }
 
+    /// Whether a child's backlog takes one of the few messages whose senders could also wait.
+    pub(super) fn has_room_for_few(&self, key: &Key, bytes: usize) -> bool {
+        let is_short = |backlog: &Backlog| {
+            backlog.new_len() < limits::WAITING_MESSAGES && backlog.new_bytes() + bytes <= MAX_NEW_BYTES_PER_CHILD
+        };
+        self.get(key).is_none_or(is_short) && self.new_bytes + bytes <= MAX_NEW_BYTES
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(at, _)| *at)
     }

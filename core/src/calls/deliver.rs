@@ -1,5 +1,7 @@
 //! The child's side of a call: passes a message to a local instance's mailbox, or to the backlog in front of it.
 
+use bytes::Bytes;
+
 use super::backlog::Backlog;
 use super::copies::kind_of;
 use super::keep::{Receiver, Released};
@@ -89,7 +91,8 @@ impl Calls {
             }
 
             // A pause is not the senders' fault, so only the limit on bytes applies to a message that it delays.
-            let is_delayed = receiver == Receiver::Frozen || backlog.awaits_flush() || terms.wait != Wait::Never;
+            let is_paused = routes.migrations.source(sequence).is_some();
+            let is_delayed = is_paused || backlog.awaits_flush() || terms.wait != Wait::Never;
             let outruns_child = !is_delayed && backlog.is_overrun();
             if outruns_child || !calls.backlogs.has_room_for(backlog, &message) {
                 admitted = Err(CallError::Overloaded(key.id.clone()));
@@ -110,8 +113,8 @@ impl Calls {
         Delivery { admitted, released }
     }
 
-    /// Handles a member's message that was not delivered. A call gets the error. A cast has no caller to send it again,
-    /// so this node keeps the cast if only its instance has gone.
+    /// Handles a member's message that was not delivered. A call gets the error. A plain cast has no caller to send it
+    /// again, so this node keeps the cast if only its instance has gone.
     pub(super) fn refuse(
         &mut self,
         step: &mut Step<'_>,
@@ -125,6 +128,13 @@ impl Calls {
         match (&message.call, error) {
             (None, CallError::NotFound(_)) => return self.keep_late_cast(step, routes, key, call.kind, message),
             (None, _) => self.count_dropped(step, &key.id, DropCause::MailboxFull, 1),
+            (Some(caller), CallError::NotFound(_))
+                if call.terms.form == Form::Cast
+                    && self.takes_cast_for_successor(routes.site, key, call.kind, call.payload.len()) =>
+            {
+                self.reply(step, routes.site, caller, Ok(Bytes::new()));
+                return self.keep_for_successor(step, routes, key, QueuedMessage { call: None, ..message });
+            }
             (Some(caller), error) => {
                 self.note_pinned(&message, call.terms);
                 self.reply(step, routes.site, caller, Err(error));

@@ -2,7 +2,7 @@
 //!
 //! | the local instance | casts | calls, and messages that wait for room |
 //! |---|---|---|
-//! | serves | enter the mailbox as it has room | the same |
+//! | serves, or takes a while to give its snapshot | enter the mailbox as it has room | the same |
 //! | is frozen for a handover | stay | stay |
 //! | has ended, or does not serve yet | follow the child in `parcels` | return to their callers, who keep the deadlines |
 
@@ -14,11 +14,12 @@ use super::backlog::{AwaitedRoom, Backlog, Turn};
 use super::queue::{Queue, size_of};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, DropCause, Effect, QueuedMessage};
+use crate::driver::{CallKey, DropCause, Effect, QueuedMessage, StopReason};
 use crate::id::Kind;
 use crate::protocol::{Form, MailRequest, RowState};
 use crate::registry::Key;
 use crate::request::CallError;
+use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 
@@ -57,6 +58,7 @@ impl Receiver {
         let Some(row) = row else { return Self::Absent };
 
         match routes.migrations.source(row.sequence) {
+            Some(source) if source.has_open_mailbox() => Self::Active(row.sequence),
             Some(source) if source.holds_calls() => Self::Frozen,
             Some(_) => Self::Stuck,
             None if row.role == Role::Active => Self::Active(row.sequence),
@@ -111,6 +113,33 @@ impl Calls {
             } else {
                 calls.count_dropped(step, &key.id, DropCause::MailboxFull, 1);
             }
+        })
+    }
+
+    /// Whether this node takes a cast whose sender waits, although the child's instance here is stopping. The successor
+    /// starts only after that instance's last callback, which may in turn be waiting for the sender.
+    pub(super) fn takes_cast_for_successor(&self, site: &Site, key: &Key, kind: Option<&Kind>, bytes: usize) -> bool {
+        let Some(row) = site.registry.own_row(key).filter(|row| row.state == RowState::Stopping) else { return false };
+        let Some(start) = site.registry.winner(key).filter(|start| start.dot == row.dot()) else { return false };
+        let stop_reason = site.supervisor.get(row.sequence).and_then(|local| local.stop_reason);
+
+        stop_reason == Some(StopReason::Moved)
+            && kind.is_none_or(|kind| *kind == start.spec.kind)
+            && !site.serves_elsewhere(key)
+            && self.backlogs.has_room_for_few(key, bytes)
+    }
+
+    /// Keeps a cast that [`Calls::takes_cast_for_successor`] has admitted.
+    pub(super) fn keep_for_successor(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        cast: QueuedMessage,
+    ) -> Released {
+        self.change_backlog(step, routes, key, |_, _, backlog| {
+            let is_delayed = true;
+            backlog.message_arrived(cast, is_delayed);
         })
     }
 

@@ -72,10 +72,9 @@ impl Calls {
         let row = record.and_then(|record| call.next_copy(record, &site.registry));
         let Some((record, row)) = record.zip(row) else {
             if is_by_name && expects_copy(site, record, call) {
-                self.enqueue(step, key, number);
-            } else {
-                self.fail(step, number, CallError::NotFound);
+                return self.await_copy(step, routes, number, key);
             }
+            self.fail(step, number, CallError::NotFound);
             return None;
         };
 
@@ -108,6 +107,21 @@ impl Calls {
             self.send_remotely(step, site, number, key, record, row);
         }
         None
+    }
+
+    /// Lets a message wait for the child's next copy, unless this node can keep it for that copy at once.
+    fn await_copy(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64, key: Key) -> Option<LocalSend> {
+        let Call { payload, options, .. } = &**self.open.get(&number)?;
+        let kind = options.kind.as_ref();
+        if options.is_call || !self.takes_cast_for_successor(routes.site, &key, kind, payload.len()) {
+            self.enqueue(step, key, number);
+            return None;
+        }
+
+        let cast = QueuedMessage::new(None, payload.clone(), options.trace.clone());
+        let released = self.keep_for_successor(step, routes, &key, cast);
+        let outcome = LocalOutcome { number, stays_open: false, admitted: Ok(()) };
+        Some(LocalSend { key, outcome, released })
     }
 
     fn send_locally(
@@ -222,7 +236,7 @@ impl Calls {
 /// Whether a copy that can take `call` may yet come up.
 fn expects_copy(site: &Site, record: Option<&Record>, call: &Call) -> bool {
     match record.and_then(Record::winner) {
-        Some(start) => call.accepts(&start.spec.kind),
+        Some(start) => call.accepts(&start.spec.kind) && !site.has_ended_for_good(&call.key),
         // A joining node does not yet know which children are declared, so it assumes that this child may be.
         None => site.phase == Phase::Joining,
     }

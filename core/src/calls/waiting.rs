@@ -8,6 +8,7 @@ use super::backlog::Backlog;
 use crate::config::limits;
 use crate::registry::{Key, Record, Registry};
 use crate::request::CallError;
+use crate::site::Site;
 use crate::step::Step;
 
 /// A pass over a child's waiting messages, at the message that it has sent last.
@@ -69,6 +70,23 @@ impl Calls {
         let undeclared: Vec<Key> = self.waiting_for_copy.keys().filter(|key| !is_declared(key)).cloned().collect();
 
         for key in &undeclared {
+            self.reject_waiting(step, key);
+        }
+    }
+
+    /// Rejects the messages that wait for a successor which cannot come. Their senders may be stopping children.
+    pub(crate) fn reject_without_successor(&mut self, step: &mut Step<'_>, site: &Site) {
+        if self.waiting_for_copy.is_empty() || !site.leaves_without_taker() {
+            return;
+        }
+
+        let ended: Vec<Key> = self
+            .waiting_for_copy
+            .keys()
+            .filter(|key| site.has_ended_for_good(key))
+            .cloned()
+            .collect();
+        for key in &ended {
             self.reject_waiting(step, key);
         }
     }

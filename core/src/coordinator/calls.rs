@@ -63,6 +63,14 @@ impl Hub {
         self.site.registry.own_row(&Key::new(id)).map(|row| row.sequence)
     }
 
+    /// Whether a move of the child completes only after the running callback of its instance has ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn move_awaits_callback(&self, id: &ChildId) -> bool {
+        let key = Key::new(id);
+        self.site.move_settings(&key).hands_over || self.site.moves_cold(&key)
+    }
+
     pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
         if self.site.presence().incarnations().is_past(shortcut.peer()) {
             return false;

@@ -43,6 +43,9 @@ impl Hub {
             ChildEvent::Belongings { attempt, belongings } => {
                 self.migrations.belongings_reported(sequence, attempt, belongings)
             }
+            ChildEvent::SnapshotPending { attempt, is_busy } => self
+                .migrations
+                .snapshot_is_pending(step, &self.site, sequence, attempt, is_busy),
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
             ChildEvent::Idle => self.child_is_idle(step, sequence),

@@ -84,6 +84,7 @@ impl Hub {
         queued: Vec<QueuedMessage>,
     ) {
         let Some(key) = self.site.supervisor.key_of(sequence) else { return };
+        self.migrations.close_mailbox(sequence, attempt);
         self.take_mailbox_back(step, sequence, queued, false);
         if !self.migrations.awaits_snapshot(sequence, attempt) {
             reached!(SnapshotTooLate);

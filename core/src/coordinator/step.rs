@@ -182,6 +182,8 @@ impl Hub {
             self.answer_requests(step);
         }
 
+        self.calls.reject_without_successor(step, &self.site);
+
         // Last, because a get-or-start waits for the answer to its start.
         self.advance_get_or_starts(step);
     }

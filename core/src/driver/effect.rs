@@ -82,7 +82,8 @@ pub enum Effect {
         sequence: u64,
         /// The attempt number, which the driver echoes in its answer.
         attempt: u32,
-        /// How long the core waits for the answer before it resumes the instance.
+        /// How long the core waits for the answer before it resumes the instance. A busy instance can get more time
+        /// through [`crate::driver::ChildEvent::SnapshotPending`].
         deadline: Duration,
     },
     /// Pass another copy's state to an instance. A standby (the new instance in a move) receives its predecessor's

@@ -451,6 +451,15 @@ pub enum ChildEvent {
         /// The data, which counts towards the state's limit.
         belongings: Box<Belongings>,
     },
+    /// The answer to [`crate::driver::Effect::TakeState`] takes a while. A driver need not send this event. One that
+    /// does must report room, and must take messages into the mailbox until it sends [`ChildEvent::State`].
+    SnapshotPending {
+        /// The attempt number, copied from the effect.
+        attempt: u32,
+        /// Whether the instance still finishes earlier work. The move then waits without a timeout. Repeat the event
+        /// with `false` when the snapshot begins: the effect's `deadline` counts from then.
+        is_busy: bool,
+    },
 }
 
 impl ChildEvent {

@@ -12,6 +12,7 @@ use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
 use crate::migration::locked::stop_after_snapshot;
 use crate::migration::send::{Transmission, merges_by_id, send_step};
+use crate::migration::source::PendingSnapshot;
 use crate::migration::{
     HandoverAction, InstanceRef, Migrations, MoveBudget, RETRY_BACKOFF, Sending, Source, Stage, StateIdentity,
     emit_serve,
@@ -188,6 +189,33 @@ impl Migrations {
     pub(crate) fn awaits_snapshot(&self, sequence: u64, attempt: u32) -> bool {
         self.source(sequence)
             .is_some_and(|source| source.awaits_snapshot() && source.attempt == attempt)
+    }
+
+    /// Handles the driver's report that a snapshot takes a while. The snapshot's time begins once the copy is not busy.
+    pub(crate) fn snapshot_is_pending(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site,
+        sequence: u64,
+        attempt: u32,
+        is_busy: bool,
+    ) {
+        let is_asked = |source: &&mut Source| source.stage == Stage::Freezing && source.attempt == attempt;
+        let Some(source) = self.source_mut(sequence).filter(is_asked) else { return };
+
+        if source.is_busy() && !is_busy {
+            source.frozen_since = step.now;
+            source.stage_deadline = Some(step.now + site.move_settings(&source.key).query_timeout);
+        }
+        source.pending = Some(if is_busy { PendingSnapshot::Busy } else { PendingSnapshot::Begun });
+        step.queue_reconcile(&source.key);
+    }
+
+    /// Records that the driver has emptied a copy's mailbox for this attempt's snapshot.
+    pub(crate) fn close_mailbox(&mut self, sequence: u64, attempt: u32) {
+        if let Some(source) = self.source_mut(sequence).filter(|source| source.attempt == attempt) {
+            source.pending = None;
+        }
     }
 
     /// Keeps a copy's belongings for the snapshot that follows.
@@ -510,6 +538,12 @@ impl Migrations {
 
         let source = self.source_mut(sequence)?;
         match stage {
+            // An abort would not shorten the callback, and would let the copy begin its next one. Only a duplicate
+            // must end on time.
+            Stage::Freezing if source.is_busy() && !source.has_lost_conflict => {
+                source.stage_deadline = Some(now + site.move_settings(&key).query_timeout);
+                None
+            }
             Stage::Freezing => {
                 report_failed(step, site, &key, "it did not give its state in time");
                 self.abort_move(step.now, &site.view, sequence)

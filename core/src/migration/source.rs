@@ -30,13 +30,22 @@ pub(crate) enum Stage {
     Kept,
 }
 
+/// The driver's last report on a copy whose snapshot takes a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum PendingSnapshot {
+    /// The copy finishes earlier work, such as a callback that ran when the move began.
+    Busy,
+    Begun,
+}
+
 /// The sending side of a handover: a migrating copy of a child, or the state that was kept after the copy ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Source {
     pub(super) key: Key,
     pub(super) attempt: u32,
     pub(super) stage: Stage,
-    /// When the copy was asked for its snapshot.
+    pub(super) pending: Option<PendingSnapshot>,
+    /// When the copy was asked for its snapshot, or has ceased to be busy.
     pub(super) frozen_since: Time,
     /// The deadline of the current stage, if it has one.
     pub(super) stage_deadline: Option<Time>,
@@ -69,6 +78,7 @@ impl Source {
             key,
             attempt,
             stage: Stage::Freezing,
+            pending: None,
             frozen_since: now,
             stage_deadline: Some(now + limit),
             has_successor_started: false,
@@ -99,6 +109,17 @@ impl Source {
     /// Whether the copy has yet to return its snapshot.
     pub(crate) fn awaits_snapshot(&self) -> bool {
         matches!(self.stage, Stage::Freezing | Stage::Saving)
+    }
+
+    /// Whether the move waits for the copy's earlier work.
+    pub(super) fn is_busy(&self) -> bool {
+        self.stage == Stage::Freezing && self.pending == Some(PendingSnapshot::Busy)
+    }
+
+    /// Whether the copy's mailbox still takes messages, which then return with the snapshot. A sender that waited for
+    /// the successor instead might be the very callback that the snapshot waits for.
+    pub(crate) fn has_open_mailbox(&self) -> bool {
+        self.stage == Stage::Freezing && self.pending.is_some()
     }
 
     pub(crate) fn state(&self) -> Option<&Bytes> {

@@ -139,8 +139,8 @@ impl Sources {
             .collect()
     }
 
-    /// Returns the totals over all sources, except frozen copies and kept states that have lost a conflict with a
-    /// remote copy. If `ending` is true, counts only the sources that are freezing or ending.
+    /// Returns the totals over all sources, except busy copies, and frozen copies and kept states that have lost a
+    /// conflict with a remote copy. If `ending` is true, counts only the sources that are freezing or ending.
     pub(super) fn tally(&self, ending: bool) -> Tally {
         let mut ends = self.ending;
         let mut moves = self.moving;
@@ -160,7 +160,10 @@ impl Sources {
 }
 
 fn tally_of<'a>(source: &Source, ending: &'a mut Tally, moving: &'a mut Tally) -> Option<&'a mut Tally> {
-    if is_ending(source) {
+    if source.is_busy() {
+        // A few long callbacks would otherwise hold up all other moves, whose children would begin new work meanwhile.
+        None
+    } else if is_ending(source) {
         Some(ending)
     } else {
         (!source.has_lost_conflict).then_some(moving)

@@ -24,6 +24,14 @@ pub(super) struct Leaving {
 }
 
 impl Node {
+    /// When this node's leave from a hub ends at the latest, if that leave has begun.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leave_deadline(&self, hub: &HubId) -> Option<Time> {
+        let leaves = self.leaving.iter().chain(self.closing_hubs.get(hub));
+        leaves.map(|leaving| leaving.deadline).min()
+    }
+
     pub(super) fn leave(&mut self, id: RequestId, deadline: Time, effects: &mut Effects) {
         if self.leaving.is_none() && self.hubs.values().any(Hub::would_lose_registry) {
             // A restarted member may be running although it has not found this node yet.

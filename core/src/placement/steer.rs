@@ -76,16 +76,17 @@ impl Site {
             return Err(SteerError::Draining);
         }
 
+        if self.has_taker() { Ok(()) } else { Err(SteerError::NoTargetNodes) }
+    }
+
+    /// Whether another member takes children.
+    pub(crate) fn has_taker(&self) -> bool {
         let by_weight = self.config().distribution == Distribution::ConsistentHashing;
         let takes = |(node, seat): (&NodeId, &ViewMember)| {
             let share = !by_weight || seat.attributes.weight > 0;
             *node != self.me.node && seat.can_own() && !seat.attributes.cordoned && share
         };
-        if !self.view.members().iter().any(takes) {
-            return Err(SteerError::NoTargetNodes);
-        }
-
-        Ok(())
+        self.view.members().iter().any(takes)
     }
 }
 

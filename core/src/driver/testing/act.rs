@@ -64,9 +64,10 @@ impl Draw<'_> {
 
     /// Draws a driver's report about a mailbox or about belongings, which the node may not expect.
     fn mail_input(&mut self) -> Input {
-        let event = match self.below(3) {
+        let event = match self.below(4) {
             0 => return Input::Dropped { hub: hub(), id: self.child(), cause: DropCause::Ended, count: self.number() },
             1 => ChildEvent::Room { free: self.short() },
+            2 => ChildEvent::SnapshotPending { attempt: self.short(), is_busy: self.below(2) == 0 },
             _ => {
                 let belongings = Belongings { timers: self.raw(4).into(), ..Belongings::default() }.into();
                 ChildEvent::Belongings { attempt: self.short(), belongings }
