@@ -84,8 +84,8 @@ pub trait Child: Sized + Send + 'static {
     const MAILBOX_CAPACITY: Option<u32> = None;
     /// The hub removes a child that has had no message for this long, whatever its restart rule. That happens up to a
     /// quarter later, and not while the child owes a reply, has a [deadline](Context::set_timer) or
-    /// [defers its move](Child::defer_move). The child's own timers and tasks do not count as messages. Default:
-    /// `None`, so the child stays.
+    /// [defers its move](Child::defer_move). An event of a subscription counts as a message, but the child's own
+    /// timers and tasks do not. Default: `None`, so the child stays.
     ///
     /// A handle from [`Hub::get_or_start`](crate::Hub::get_or_start) starts such a child again for its next message.
     const IDLE_TIMEOUT: Option<Duration> = None;
@@ -161,9 +161,10 @@ pub trait Child: Sized + Send + 'static {
         None
     }
 
-    /// How long a handover waits for replies that were deferred with [`Context::reply_later`]. The wait is at most half
-    /// of the migration's `state_query_timeout`. Timers and the results of tasks are handled meanwhile; new messages
-    /// wait for the successor.
+    /// How long a handover waits for replies that were deferred with [`Context::reply_later`], and for the tasks of
+    /// [`Context::spawn`]. The wait is at most half of the migration's `state_query_timeout`, and of the time that a
+    /// leave has left. The results of tasks are handled meanwhile, and while a reply is owed, so are timers and streams.
+    /// New messages wait for the successor.
     const REPLY_GRACE: Duration = Duration::from_secs(1);
 
     /// Returns the state for the instance that is about to replace this one. After this call the instance handles no

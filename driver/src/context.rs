@@ -13,6 +13,9 @@ use process_hub_core::{ExitReason, Time};
 use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
 use crate::clock::Clock;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
+use crate::instance::current::CurrentInstance;
+use crate::instance::mailbox::Mailbox;
+use crate::instance::progress::OpenTask;
 use crate::instance::reply::{DeferredReplies, Responder};
 use crate::instance::timers::{MIN_PERIOD, TimerKey, Timers};
 use crate::resources::MissingResource;
@@ -23,6 +26,7 @@ use crate::witness::Narrator;
 pub struct Context<C: Child> {
     spec: Arc<ChildSpec>,
     hub: Hub,
+    pub(crate) mailbox: Arc<Mailbox>,
     sequence: u64,
     token: Token,
     role: Role,
@@ -39,6 +43,7 @@ pub struct Context<C: Child> {
 impl<C: Child> Context<C> {
     pub(crate) fn new(
         hub: Hub,
+        mailbox: Arc<Mailbox>,
         spec: Arc<ChildSpec>,
         sequence: u64,
         token: Token,
@@ -48,6 +53,7 @@ impl<C: Child> Context<C> {
         Self {
             spec,
             hub,
+            mailbox,
             sequence,
             token,
             role,
@@ -62,8 +68,15 @@ impl<C: Child> Context<C> {
     /// Makes this the context for a retry of the same instance, and returns the old one. The parts stay that others know
     /// under the instance's id: its deferral and its log of events.
     pub(crate) fn reset(&mut self) -> Self {
-        let mut new =
-            Self::new(self.hub.clone(), self.spec.clone(), self.sequence, self.token.clone(), self.role, self.cause);
+        let mut new = Self::new(
+            self.hub.clone(),
+            self.mailbox.clone(),
+            self.spec.clone(),
+            self.sequence,
+            self.token.clone(),
+            self.role,
+            self.cause,
+        );
         new.may_retry = true;
 
         if let Some(old) = &mut self.background {
@@ -214,8 +227,9 @@ impl<C: Child> Context<C> {
     /// Results arrive in the order in which their tasks finish.
     ///
     /// The task is dropped when the instance ends, before the hub learns that the instance has ended. A panic in the
-    /// task fails the instance. The task also runs in a standby and during a handover, and a result that comes after
-    /// the snapshot is lost. For a connection, use [`Context::attach_stream`] or [`Context::attach_task`].
+    /// task fails the instance. The task also runs in a standby. A handover waits up to [`Child::REPLY_GRACE`] for the
+    /// result, and the node reports a task that a move cuts off. For a connection or an endless loop, use
+    /// [`Context::attach_stream`] or [`Context::attach_task`].
     pub fn spawn<T: Send + 'static>(
         &mut self,
         work: impl Future<Output = T> + Send + 'static,
@@ -233,14 +247,16 @@ impl<C: Child> Context<C> {
     }
 
     fn spawn_event(&mut self, work: impl Future<Output = Event<C>> + Send + 'static) {
-        let task = self.tasks().task(work);
+        let open = OpenTask::new(&self.mailbox);
+        let task = self.tasks().task(open, work);
         self.hub.runtime().spawn(task);
     }
 
     /// Returns a handle through which a task can send closures to run on this instance. Use it for a task with many
     /// results. The reader of a socket belongs in [`Context::attach_stream`], which loses no item in a handover.
     pub fn self_sender(&mut self) -> SelfSender<C> {
-        self.tasks().sender()
+        let instance = CurrentInstance::of(&self.mailbox);
+        self.tasks().sender(instance)
     }
 
     pub(crate) fn tasks(&mut self) -> &Tasks<C> {

@@ -18,6 +18,17 @@ use crate::resources::MissingResource;
 #[error("this node was shut down: start a new one")]
 pub struct Closed;
 
+/// A callback awaits an operation that can finish only after that callback. The operation goes on; only the wait ends.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a callback of child `{id}` awaits something that needs the callback's own end: return from the callback, or wait in a task outside the child"
+)]
+#[non_exhaustive]
+pub struct SelfWait {
+    /// The child whose callback waits.
+    pub id: ChildId,
+}
+
 /// A node could not be started. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -108,6 +119,9 @@ pub enum StartError {
     /// [`Distributor::children_init`](crate::Distributor::children_init) has refused the batch, for this reason.
     #[error("the hub's distribution refused the start: {0}")]
     Distribution(String),
+    /// A callback awaits the start of its own child. The start goes on.
+    #[error(transparent)]
+    SelfWait(#[from] SelfWait),
 }
 
 /// A request to stop children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the
@@ -125,6 +139,9 @@ pub enum StopError {
     /// unless the node has no store at all.
     #[error(transparent)]
     NotSaved(#[from] SaveError),
+    /// A callback awaits the stop of its own child. The whole stop goes on.
+    #[error(transparent)]
+    SelfWait(#[from] SelfWait),
 }
 
 /// An operator's command or query, such as a drain or `explain`, was rejected, did not finish, or cannot be answered.
@@ -137,6 +154,9 @@ pub enum SteerError {
     /// The node was shut down. An operation in progress may continue without this node.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// A callback awaits the move of its own child, or the drain of its own node. The move or the drain goes on.
+    #[error(transparent)]
+    SelfWait(#[from] SelfWait),
 }
 
 /// A request to reset the cluster size that the quorum is based on has failed. Nothing changed.
@@ -164,6 +184,9 @@ pub enum LeaveError {
     /// These hubs still needed the node for their quorums when its wait to leave timed out.
     #[error("{}: start another node first, or leave anyway", Sentences(.0))]
     Quorum(Vec<NeededForQuorum>),
+    /// A callback of one of the node's children awaits the leave. The attempt to leave goes on.
+    #[error(transparent)]
+    SelfWait(#[from] SelfWait),
 }
 
 struct Sentences<'a, T>(&'a [T]);
@@ -193,6 +216,9 @@ pub enum LeaveHubError {
     /// The hub still needed the node for its quorum when the node's wait to leave timed out.
     #[error("{0}: start another node first, or leave anyway")]
     Quorum(Box<NeededForQuorum>),
+    /// A callback of one of the hub's children on this node awaits the leave. The leave goes on.
+    #[error(transparent)]
+    SelfWait(#[from] SelfWait),
 }
 
 /// A message was not delivered, or no reply came back.
@@ -231,6 +257,11 @@ pub enum CallError {
         /// Why the start failed.
         reason: String,
     },
+    /// The child has ended, because this node leaves and no other node takes children. The message was not handled.
+    #[error(
+        "child `{0}` has no successor, because this node leaves and no other takes children: send the message before the leave, or start another node first"
+    )]
+    NoSuccessor(ChildId),
 }
 
 impl CallError {
@@ -240,7 +271,7 @@ impl CallError {
         match self {
             Self::Refused(why) => why.may_have_been_handled(),
             Self::Codec(CodecError::Encode(_) | CodecError::TooLarge { .. }) | Self::SelfCall(_) => false,
-            Self::OtherKind { .. } | Self::StartFailed { .. } => false,
+            Self::OtherKind { .. } | Self::StartFailed { .. } | Self::NoSuccessor(_) => false,
             Self::Codec(CodecError::Decode(_)) | Self::Closed(_) => true,
         }
     }
@@ -295,6 +326,9 @@ pub enum GetOrStartError {
     /// The node was shut down or has left the hub. The child may have been registered in the hub all the same.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// A callback awaits an instance of its own child, as in `start` or `stop`. The request is cancelled.
+    #[error(transparent)]
+    SelfWait(#[from] SelfWait),
 }
 
 /// A spec could not be built.

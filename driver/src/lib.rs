@@ -125,7 +125,7 @@ pub use distributor::Distributor;
 pub use error::JsonError;
 pub use error::{
     CallError, Closed, GetOrStartError, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SaveError,
-    SpecError, StartError, StartNodeError, SteerError, StopError,
+    SelfWait, SpecError, StartError, StartNodeError, SteerError, StopError,
 };
 pub use events::{Events, HubEvent};
 pub use group::{Gathered, Group, GroupError};

@@ -113,6 +113,11 @@ counters! {
     /// Casts that were dropped without their senders' knowledge.
     // Manual: `doctor` names the [causes](../children/messaging.md#dropped-casts)
     casts_dropped,
+    // Manual: See [work that is cut off](../children/children.md#work-that-is-cut-off)
+    /// Callbacks that were killed, because their instances had to end.
+    callbacks_killed,
+    /// Tasks of children whose results a move or a leave has cut off.
+    tasks_cut_off,
 }
 
 #[derive(Debug, Default)]

@@ -10,6 +10,7 @@ mod bad_release;
 mod before_action;
 mod belongings;
 mod blocked;
+mod busy_children;
 mod changed_types;
 mod cluster;
 mod compat;

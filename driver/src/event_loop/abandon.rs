@@ -1,6 +1,7 @@
 //! The driver's share in the account of a leave: the kinds that have no state to lose, and the contents of the
 //! instances that still run at the deadline.
 
+use process_hub_core::Time;
 use process_hub_core::driver::{ChildEvent, Input};
 use process_hub_core::id::HubId;
 use process_hub_core::leave::Accounting;
@@ -27,23 +28,14 @@ impl Driver {
     }
 
     /// Carries out `Effect::Abandon`. The answers are follow-ups, so no other input comes between them.
-    pub(super) fn abandon(&mut self, hub: HubId) {
+    pub(super) fn abandon(&mut self, now: Time, hub: HubId) {
         for remains in self.children.kill_for_account(&self.node, &hub) {
             let sequence = remains.sequence;
             let event = ChildEvent::unhandled(remains.unhandled);
             self.follow_ups.push_back(Input::Child { hub: hub.clone(), sequence, event });
-
-            if let Some(id) = self.node.hub(&hub).and_then(|core| core.local_child(sequence)) {
-                let cut_off = Input::CutOff {
-                    hub: hub.clone(),
-                    id: id.clone(),
-                    callbacks: remains.callbacks,
-                    tasks: remains.tasks,
-                };
-                self.follow_ups.push_back(cut_off);
-            }
         }
 
+        self.report_cut_off(now);
         self.follow_ups.push_back(Input::Abandoned { hub });
     }
 }

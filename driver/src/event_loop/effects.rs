@@ -18,7 +18,7 @@ use crate::error::OpenHubError;
 use crate::event_loop::children::{NewInstance, unfit};
 use crate::event_loop::{Caller, Driver};
 use crate::events::HubEvent;
-use crate::instance::mailbox::{AcceptState, Envelope};
+use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
 use crate::layer::Layer;
 use crate::shared::HubSlot;
 use crate::view::{ReadView, RowChange};
@@ -53,7 +53,7 @@ impl Driver {
                 self.shared.stats.casts_dropped.add(count);
                 self.children.note_dropped(&hub, id, cause);
             }
-            Effect::Abandon { hub } => self.abandon(hub),
+            Effect::Abandon { hub } => self.abandon(now, hub),
             Effect::PeerLoss { hub, node, account } => self.report_peer_loss(now, &hub, &node, account),
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
@@ -64,7 +64,7 @@ impl Driver {
             }
             Effect::TakeState { hub, sequence, attempt, deadline, .. } => {
                 self.journal.record_handover_pause(now, &hub, sequence);
-                self.children.freeze(&hub, sequence, attempt, now + deadline);
+                self.freeze(now, hub, sequence, attempt, deadline);
             }
             Effect::GiveState { hub, sequence, state, why, deadline, .. } => {
                 self.journal.record_state_received(&hub, sequence, state.len(), &why);
@@ -139,6 +139,17 @@ impl Driver {
                 sequence: pid.sequence,
                 event: ChildEvent::StartFailed { reason },
             });
+        }
+    }
+
+    fn freeze(&mut self, now: Time, hub: HubId, sequence: u64, attempt: u32, timeout: Duration) {
+        let leave_by = self.node.leave_deadline(&hub);
+        self.children
+            .freeze(&hub, sequence, Freeze { attempt, until: now + timeout, timeout, leave_by });
+
+        // The last snapshot of a locked hub gets no more time, so a report would only mislead the task.
+        if self.node.hub(&hub).is_some_and(|core| !core.is_locked()) {
+            self.children.watch_snapshot(now, hub, sequence, timeout);
         }
     }
 

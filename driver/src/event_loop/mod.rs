@@ -419,6 +419,8 @@ impl Driver {
     /// Passes an instance's event to the core. [`Children::apply_event`] first adds the mailbox's messages to a state.
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
         let Some(unhandled) = self.children.apply_event(&self.node, &hub, sequence, &mut event) else { return };
+        self.report_cut_off(now);
+        self.run_follow_ups(now);
         self.return_unhandled(now, &hub, sequence, unhandled);
         if Journal::needs_event(&event)
             && let Some(core) = self.node.hub(&hub)
@@ -444,10 +446,19 @@ impl Driver {
         self.children.start_due_takeovers(now);
 
         for _ in 0..limits::PASS {
-            let Some(abandoned) = self.children.kill_overdue(&self.node, now) else { break };
-            let Abandoned { hub, sequence, event, unhandled } = abandoned;
+            let abandoned = self.children.kill_overdue(&self.node, now);
+            self.report_cut_off(now);
+            self.run_follow_ups(now);
+
+            let Some(Abandoned { hub, sequence, event, unhandled }) = abandoned else { break };
             self.return_unhandled(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
+        }
+
+        // Before the core's timers, one of which may be the timeout that the report suspends.
+        for _ in 0..limits::PASS {
+            let Some(report) = self.children.next_pending_snapshot(now) else { break };
+            self.handle(now, report);
         }
 
         if self.next_timeout().is_some_and(|at| at <= now) {
@@ -479,6 +490,7 @@ impl Driver {
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::Monitor { hub, id, pid, answer } => drop(answer.send(self.monitor(now, hub, id, pid))),
             Command::Watch { hub, id, from, answer } => drop(answer.send(self.watch(now, hub, id, from))),
+            Command::CheckWait { waiter, awaited, answer } => _ = answer.send(self.check_wait(waiter, &awaited)),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
             Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
             Command::Instance { hub, sequence, answer } => _ = answer.send(self.children.checkup(now, &hub, sequence)),

@@ -6,10 +6,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::Time;
 use process_hub_core::driver::{Reply, Request, SendOptions};
 use process_hub_core::id::{ChildId, Kind, Pid};
 use process_hub_core::request::{CallError as Refusal, Target};
+use process_hub_core::{Phase, Time};
 use tokio::sync::oneshot;
 
 use crate::child::Child;
@@ -289,6 +289,7 @@ impl Hub {
         ticket: Option<Ticket>,
     ) -> Result<Bytes, CallError> {
         let kind = options.kind.clone();
+        let is_by_name = matches!(to, Target::Child(_));
         let direct = if options.is_call {
             self.0.call_remote(&to, &payload, &options)
         } else {
@@ -315,6 +316,11 @@ impl Hub {
             && let Some(kind) = kind
         {
             self.expect_kind(id, kind.as_str())?;
+
+            // Otherwise a message by name waits for a declared child.
+            if is_by_name && *self.0.phase.borrow() == Some(Phase::Leaving) && self.0.view.declared(id).is_some() {
+                return Err(CallError::NoSuccessor(id.clone()));
+            }
         }
 
         Ok(result?)

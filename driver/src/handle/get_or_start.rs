@@ -12,7 +12,7 @@ use crate::child::Child;
 use crate::error::{Closed, GetOrStartError, SpecError};
 use crate::handle::ChildRef;
 use crate::handle::resend::ResendPolicy;
-use crate::shared::{Hub, ask};
+use crate::shared::{Awaited, Hub, ask};
 use crate::spec::SpecExt;
 
 /// How long a caller waits before it asks an overloaded node again.
@@ -83,7 +83,9 @@ impl Hub {
             // Declare the guard before the request, so that on cancellation it sets the flag only after the reply's
             // receiver has been dropped.
             let mut guard = CancelOnDrop(Some(&self.0.node.has_cancelled));
-            let reply = ask(self.commands(), Request::GetOrStart { hub, spec: spec.clone(), timeout }).await?;
+            let awaited = Awaited::Children(hub.clone(), vec![id.clone()]);
+            let reply = ask(self.commands(), Request::GetOrStart { hub, spec: spec.clone(), timeout });
+            let reply = awaited.guard(self.commands(), reply).await??;
             guard.0.take();
 
             match reply {

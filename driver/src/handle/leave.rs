@@ -7,9 +7,21 @@ use process_hub_core::driver::{Reply, Request};
 
 use crate::error::{Closed, LeaveHubError};
 use crate::handle::departure::depart;
-use crate::shared::Hub;
+use crate::shared::{Awaited, Hub};
 
 impl Hub {
+    async fn depart(
+        &self,
+        deadline: Duration,
+        request: impl Fn(Duration) -> Request + Send + 'static,
+    ) -> Result<Reply, LeaveHubError> {
+        let hub = self.clone();
+        let steps = async move { depart(&hub.shared().node, vec![hub.clone()], deadline, request).await };
+        Ok(Awaited::Hub(self.id().clone())
+            .guard_steps(&self.shared().node, steps)
+            .await??)
+    }
+
     /// Moves this node's children of this hub to other nodes, and leaves the hub. The node stays in the cluster and its
     /// other hubs. To rejoin the hub, restart the node. As in [`NodeHandle::leave`](crate::NodeHandle::leave), running
     /// activities finish first, and the result is the number of children that have not moved whole.
@@ -22,7 +34,7 @@ impl Hub {
     pub async fn leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
         let hub = self.id().clone();
         let request = move |deadline| Request::LeaveHub { hub: hub.clone(), deadline };
-        match depart(&self.shared().node, vec![self.clone()], deadline, request).await? {
+        match self.depart(deadline, request).await? {
             Reply::HubLeft(left) => Ok(left?),
             _ => Err(Closed.into()),
         }
@@ -37,7 +49,7 @@ impl Hub {
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
         let hub = Some(self.id().clone());
         let request = move |deadline| Request::TryLeave { hub: hub.clone(), deadline, guards_last_copies: true };
-        match depart(&self.shared().node, vec![self.clone()], deadline, request).await? {
+        match self.depart(deadline, request).await? {
             Reply::HubLeft(left) => Ok(left?),
             Reply::Stayed(why) => Err(LeaveHubError::of_refusal(why)),
             _ => Err(Closed.into()),

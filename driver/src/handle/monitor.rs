@@ -8,7 +8,7 @@ use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
-use crate::shared::{AwaitedEnd, Command, Hub, await_answer};
+use crate::shared::{Awaited, AwaitedEnd, Command, Hub, await_answer};
 use crate::wait::unless;
 use crate::witness::Narrator;
 use crate::{Child, ChildRef, Context, TaskKey};
@@ -36,7 +36,8 @@ impl Future for Monitor {
     type Output = EndReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<EndReason> {
-        self.end.poll(cx)
+        let Self { pid, end } = &mut *self;
+        end.poll(cx, |hub| Awaited::Instance(hub, pid.clone()))
     }
 }
 
@@ -111,6 +112,6 @@ impl<C: Child> Context<C> {
             ended
         };
 
-        self.spawn_cancellable(ended, then)
+        self.spawn_helper(ended, then)
     }
 }

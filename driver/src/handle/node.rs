@@ -13,7 +13,7 @@ use crate::checkup::Checkup;
 use crate::error::{Closed, LeaveError, NodeFailure};
 use crate::handle::departure::depart;
 use crate::handle::{HubBuilder, WatchMembers};
-use crate::shared::{Command, Hub, NodeShared, last_copies};
+use crate::shared::{Awaited, Command, Hub, NodeShared, last_copies};
 use crate::stats::StatsSnapshot;
 
 /// One node of a cluster. Cheap to clone; the node runs until it leaves or is shut down, even if all handles are
@@ -104,14 +104,31 @@ impl NodeHandle {
     /// This forces the leave, even if it ends a hub's quorum: prefer [`NodeHandle::try_leave`].
     ///
     /// # Errors
-    /// When the node was shut down before or meanwhile.
+    /// When the node was shut down before or meanwhile. A callback of one of this node's children gets this error at
+    /// once, because the leave needs the callback's end; the leave goes on.
     pub async fn leave(&self, deadline: Duration) -> Result<u64, Closed> {
-        let left = depart(&self.0, self.hubs(), deadline, |deadline| Request::Leave { deadline }).await?;
-        self.shutdown().await;
-        match left {
-            Reply::Left(remaining) => Ok(remaining),
+        match self.depart(deadline, |deadline| Request::Leave { deadline }).await {
+            Ok(Reply::Left(remaining)) => Ok(remaining),
             _ => Err(Closed),
         }
+    }
+
+    /// Asks to leave, and shuts the node down once it has left.
+    async fn depart(
+        &self,
+        deadline: Duration,
+        request: impl Fn(Duration) -> Request + Send + 'static,
+    ) -> Result<Reply, LeaveError> {
+        let node = self.clone();
+        let steps = async move {
+            let reply = depart(&node.0, node.hubs(), deadline, request).await?;
+            if matches!(reply, Reply::Left(_)) {
+                node.shutdown().await;
+            }
+            Ok(reply)
+        };
+
+        Ok(Awaited::Node.guard_steps(&self.0, steps).await??)
     }
 
     /// The children, states, casts, callbacks and tasks that this node's leave from the cluster has lost. `None` until
@@ -149,11 +166,8 @@ impl NodeHandle {
     /// before or during the call.
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveError> {
         let request = |deadline| Request::TryLeave { hub: None, deadline, guards_last_copies: true };
-        match depart(&self.0, self.hubs(), deadline, request).await? {
-            Reply::Left(remaining) => {
-                self.shutdown().await;
-                Ok(remaining)
-            }
+        match self.depart(deadline, request).await? {
+            Reply::Left(remaining) => Ok(remaining),
             Reply::Stayed(Stayed::Quorum(needed)) => Err(LeaveError::Quorum(needed)),
             Reply::Stayed(Stayed::LastCopies(last)) => Err(LeaveError::LastCopies(last)),
             _ => Err(Closed.into()),
@@ -164,7 +178,7 @@ impl NodeHandle {
     /// close after their queues are sent. To other nodes this looks like a crash.
     pub async fn shutdown(&self) {
         if self.0.commands.send(Command::Shutdown).await.is_ok() {
-            self.closed().await;
+            self.0.commands.closed().await;
         }
     }
 
@@ -176,6 +190,7 @@ impl NodeHandle {
 
     /// Waits until the node has ended. If it ended by itself, [`NodeHandle::failure`] returns the reason.
     pub async fn closed(&self) {
+        Awaited::warn_in_callback(&self.0.commands, || Awaited::Node);
         self.0.commands.closed().await;
     }
 

@@ -11,7 +11,7 @@ use process_hub_core::{Lock, Margin, Mismatch};
 
 use crate::error::{Closed, ResetError, SteerError};
 use crate::layer::Layer;
-use crate::shared::{Hub, ask};
+use crate::shared::{Awaited, Hub, ask};
 
 impl Hub {
     /// Commands and queries for operators: migrate, drain, pause, explain, change settings.
@@ -49,7 +49,9 @@ impl Operator<'_> {
     /// nothing changed. `Unanswered`: the child stays where it is. `Timeout`: the move continues. `Superseded`: another
     /// decision about the child won meanwhile.
     pub async fn migrate(self, id: &ChildId, to: &NodeId, timeout: Duration) -> Result<Pid, SteerError> {
-        match self.steer(Steer::Migrate { id: id.clone(), to: to.clone(), timeout }).await? {
+        let moved = self.steer(Steer::Migrate { id: id.clone(), to: to.clone(), timeout });
+        let awaited = Awaited::Move(self.hub.id().clone(), id.clone());
+        match awaited.guard(self.hub.commands(), moved).await?? {
             Steered::Migrated(pid) => Ok(pid),
             _ => Err(Closed.into()),
         }
@@ -86,7 +88,9 @@ impl Operator<'_> {
     /// `NoTargetNodes`, `Draining`, `Leaving`, `Locked`: nothing changed.
     pub async fn drain(self, deadline: Duration) -> Result<u64, SteerError> {
         let until = self.hub.runtime().now() + deadline;
-        let Steered::Drained(mut left) = self.steer(Steer::Drain { deadline }).await? else {
+        let drained = self.steer(Steer::Drain { deadline });
+        let awaited = Awaited::Hub(self.hub.id().clone());
+        let Steered::Drained(mut left) = awaited.guard(self.hub.commands(), drained).await?? else {
             return Err(Closed.into());
         };
         for extension in &self.hub.shared().extensions {

@@ -104,6 +104,7 @@ impl PendingSend<'_> {
             Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub).into()),
             Err(GetOrStartError::OtherKind { id, found, .. }) => Err(CallError::OtherKind { id, found }),
             Err(GetOrStartError::Failed { id, reason }) => Err(CallError::StartFailed { id, reason }),
+            Err(GetOrStartError::SelfWait(self_wait)) => Err(CallError::SelfCall(self_wait.id)),
             Err(GetOrStartError::Timeout(id)) => {
                 let reason = "it did not come up in time; try again, or ask `explain` why".to_owned();
                 Err(CallError::StartFailed { id, reason })

@@ -7,9 +7,9 @@ use std::time::Duration;
 use process_hub_core::driver::{Reply, Request};
 use tokio::sync::oneshot;
 
-use crate::error::{Closed, SaveError};
+use crate::error::{Closed, SaveError, SelfWait};
 use crate::handle::Pending;
-use crate::shared::{Command, Hub, await_answer, submit};
+use crate::shared::{Awaited, Command, Hub, await_answer, submit};
 use crate::wait::unless;
 
 impl Hub {
@@ -60,12 +60,13 @@ impl SaveWait {
 pub(super) async fn submit_durably<T, E>(
     hub: Hub,
     request: Request,
+    awaited: Awaited,
     save_wait: Result<SaveWait, SaveError>,
     outcome: fn(Reply) -> Result<T, E>,
 ) -> Result<Pending<T, E>, Closed>
 where
     T: Send + Sync + 'static,
-    E: From<SaveError> + From<Closed> + 'static,
+    E: From<SaveError> + From<Closed> + From<SelfWait> + 'static,
 {
     let save_wait = match save_wait {
         Ok(save_wait) => save_wait,
@@ -73,7 +74,7 @@ where
     };
     let reply = submit(hub.commands(), request).await?;
     Ok(Pending::new(async move {
-        let reply = await_answer(hub.commands(), reply).await?;
+        let reply = awaited.guard(hub.commands(), await_answer(hub.commands(), reply)).await??;
         let result = outcome(reply)?;
         save_wait.wait(&hub).await?;
         Ok(result)

@@ -16,7 +16,7 @@ use crate::error::{Closed, SaveError, StartError};
 use crate::handle::save::{SaveWait, submit_durably};
 use crate::handle::{ChildWatch, Pending};
 use crate::runtime::BoxFuture;
-use crate::shared::{Hub, ask};
+use crate::shared::{Awaited, Hub, ask};
 
 /// A request to start children. Await it to get the outcome, call [`StartChildren::submit`] to await the outcome later,
 /// or call [`StartChildren::initiate`] to return without waiting until the children run. The request does nothing until
@@ -157,8 +157,9 @@ impl StartChildren {
             return Ok(Pending::new(async { Err(refusal) }));
         }
 
+        let awaited = self.awaited();
         let (hub, request) = self.request();
-        submit_durably(hub, request, save_wait, outcome).await
+        submit_durably(hub, request, awaited, save_wait, outcome).await
     }
 
     /// Awaits the start, and returns a [watch](Hub::watch) for each child in [`StartResult::started`], in that order.
@@ -184,6 +185,11 @@ impl StartChildren {
     async fn check(&mut self) -> Result<(), StartError> {
         self.options.timeout = self.hub.check_start(&self.children, self.options.timeout).await?;
         Ok(())
+    }
+
+    fn awaited(&self) -> Awaited {
+        let ids = self.children.iter().map(|child| child.id.clone());
+        Awaited::Children(self.hub.id().clone(), ids.collect())
     }
 
     fn save_wait(&self) -> Result<SaveWait, SaveError> {
@@ -250,7 +256,8 @@ impl IntoFuture for StartChildren {
             let save_wait = self.save_wait()?;
             self.check().await?;
 
-            let result = outcome(self.ask().await?)?;
+            let awaited = self.awaited();
+            let result = outcome(awaited.guard(hub.commands(), self.ask()).await??)?;
             if !silent {
                 for failure in &result.errors {
                     log_failure(&hub, failure, result.rollback);

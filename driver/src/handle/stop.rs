@@ -11,7 +11,7 @@ use crate::error::{Closed, SaveError, StopError};
 use crate::handle::Pending;
 use crate::handle::save::{SaveWait, submit_durably};
 use crate::runtime::BoxFuture;
-use crate::shared::{Hub, ask};
+use crate::shared::{Awaited, Hub, ask};
 
 /// A request to stop children. Await it to get the outcome, call [`StopChildren::submit`] to await the outcome later,
 /// or call [`StopChildren::initiate`] to return without waiting until the children have ended. The request does nothing
@@ -74,8 +74,9 @@ impl StopChildren {
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StopResult, StopError>, Closed> {
         let save_wait = self.save_wait();
+        let awaited = Awaited::Children(self.hub.id().clone(), self.ids.clone());
         let (hub, request) = self.build_request();
-        submit_durably(hub, request, save_wait, outcome).await
+        submit_durably(hub, request, awaited, save_wait, outcome).await
     }
 
     fn save_wait(&self) -> Result<SaveWait, SaveError> {

@@ -7,7 +7,7 @@ use process_hub_core::id::ChildId;
 use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom, WatchMark};
 use tokio::sync::oneshot;
 
-use crate::shared::{AwaitedEnd, Command, Hub, OpenedWatch, await_answer};
+use crate::shared::{Awaited, AwaitedEnd, Command, Hub, OpenedWatch, await_answer};
 
 /// A future for the real end of a child, from [`Hub::watch`]. Dropping this value ends the watch.
 ///
@@ -32,7 +32,8 @@ impl Future for ChildWatch {
     type Output = EndReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<EndReason> {
-        self.end.poll(cx)
+        let Self { id, end, .. } = &mut *self;
+        end.poll(cx, |hub| Awaited::Children(hub, vec![id.clone()]))
     }
 }
 

@@ -13,8 +13,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use crate::child::Child;
 use crate::context::Context;
 use crate::instance::catch_panic;
+use crate::instance::current::CurrentInstance;
 use crate::instance::deferral::MoveDeferral;
 use crate::instance::mailbox::Freeze;
+use crate::instance::progress::{OpenTask, OpenTasks};
 use crate::instance::reply::DeferredReplies;
 use crate::instance::sources::Sources;
 use crate::instance::timers::Timers;
@@ -41,7 +43,7 @@ pub(crate) struct Background<C: Child> {
     pub(crate) sources: Option<Box<Sources<Event<C>>>>,
     pub(crate) watches: Option<Box<Watches>>,
     pub(crate) deferred: Option<Arc<DeferredReplies<C>>>,
-    /// A handover that waits for deferred replies, and the timer that limits the wait.
+    /// A handover that waits for deferred replies and tasks, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
     pub(crate) deferral: Option<Box<MoveDeferral>>,
     #[cfg(feature = "streams")]
@@ -109,21 +111,42 @@ impl<C: Child> Background<C> {
         Poll::Pending
     }
 
-    /// Takes the waiting handover once all deferred replies are sent or the wait has timed out.
-    pub(crate) fn due_handover(&mut self, cx: &mut task::Context<'_>) -> Option<Freeze> {
-        let deferred = self.deferred.as_ref()?;
+    /// Polls only for the results and closures of spawned tasks.
+    pub(crate) fn poll_task_result(&mut self, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        if let Some(tasks) = &mut self.tasks
+            && let Poll::Ready(Some((event, _))) = tasks.events.poll_recv(cx)
+        {
+            return Poll::Ready(event);
+        }
+
+        self.sources
+            .as_mut()
+            .map_or(Poll::Pending, |sources| sources.poll_open_task(cx))
+    }
+
+    /// Takes the waiting handover once all deferred replies are sent and no task is open, or the wait has timed out.
+    /// Only the instance's own actions close a task, so the count needs no waker.
+    pub(crate) fn due_handover(&mut self, tasks: &OpenTasks, cx: &mut task::Context<'_>) -> Option<Freeze> {
+        let deferred = self.deferred.as_ref();
         let due = self.handover.take_if(|waiting| {
             let (_, timeout) = &mut **waiting;
-            deferred.poll_answered(cx).is_ready() || timeout.as_mut().poll(cx).is_ready()
+            let is_answered = deferred.is_none_or(|deferred| deferred.poll_answered(cx).is_ready());
+            is_answered && tasks.count() == 0 || timeout.as_mut().poll(cx).is_ready()
         });
         let (freeze, _) = *due?;
         Some(freeze)
     }
 }
 
-/// A closure from a [`SelfSender`] holds a permit while it is queued. A task's result needs none: each task has only
-/// one, and a handover would miss a result that waited for room.
-type Queued<C> = (Event<C>, Option<OwnedSemaphorePermit>);
+type Queued<C> = (Event<C>, Hold);
+
+/// What an event holds while it is queued.
+pub(super) enum Hold {
+    /// A closure from a [`SelfSender`] takes room, unless the instance's own callback has sent it.
+    Room { _permit: Option<OwnedSemaphorePermit> },
+    /// A task's result takes none: each task has only one, and a handover would miss a result that waited for room.
+    Task { _open: OpenTask },
+}
 
 /// The tasks that an instance has spawned. Dropping this cancels them.
 pub(crate) struct Tasks<C: Child> {
@@ -140,19 +163,19 @@ impl<C: Child> Tasks<C> {
         Self { sender, room, events, running: TaskCounter::default() }
     }
 
-    pub(crate) fn sender(&self) -> SelfSender<C> {
-        SelfSender(self.sender.clone(), AssertUnwindSafe(self.room.clone()))
+    pub(crate) fn sender(&self, instance: CurrentInstance) -> SelfSender<C> {
+        SelfSender(self.sender.clone(), AssertUnwindSafe(self.room.clone()), instance)
     }
 
     /// A task that runs `work` and sends its result to the instance.
-    pub(crate) fn task(&self, work: impl Future<Output = Event<C>> + Send + 'static) -> BoxFuture<()> {
+    pub(crate) fn task(&self, open: OpenTask, work: impl Future<Output = Event<C>> + Send + 'static) -> BoxFuture<()> {
         let sender = self.sender.clone();
         let running = self.running.enter();
         Box::pin(async move {
             let mut work = pin!(Some(work));
             let polled = poll_fn(|cx| poll_caught(work.as_mut(), cx));
             let unsent = match unless(sender.closed(), polled).await {
-                Ok(event) => sender.send((event, None)).err(),
+                Ok(event) => sender.send((event, Hold::Task { _open: open })).err(),
                 Err(()) => None,
             };
 
@@ -201,7 +224,7 @@ impl TaskCounter {
 }
 
 /// Runs closures on one instance from other tasks: see [`Context::self_sender`]. Cheap to clone.
-pub struct SelfSender<C: Child>(mpsc::UnboundedSender<Queued<C>>, AssertUnwindSafe<Arc<Semaphore>>);
+pub struct SelfSender<C: Child>(mpsc::UnboundedSender<Queued<C>>, AssertUnwindSafe<Arc<Semaphore>>, CurrentInstance);
 
 /// The instance has ended. The closure was not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -210,23 +233,28 @@ pub struct InstanceEnded;
 
 impl<C: Child> SelfSender<C> {
     /// Queues a closure, which the instance runs between two messages. Waits while `mailbox_capacity` closures are
-    /// queued.
+    /// queued, except in the instance's own callbacks.
     ///
     /// # Errors
     /// When the instance has ended. Closures that are still queued when it ends are dropped.
     pub async fn send(&self, run: impl FnOnce(&mut C, &mut Context<C>) + Send + 'static) -> Result<(), InstanceEnded> {
-        let Ok(Ok(permit)) = unless(self.0.closed(), self.1.clone().acquire_owned()).await else {
-            return Err(InstanceEnded);
+        // Only the instance makes room, so its own callback would wait for ever.
+        let permit = if CurrentInstance::get() == Some(self.2) {
+            None
+        } else {
+            let acquired = unless(self.0.closed(), self.1.clone().acquire_owned()).await;
+            Some(acquired.ok().and_then(Result::ok).ok_or(InstanceEnded)?)
         };
+
         self.0
-            .send((Event::Run(Box::new(run)), Some(permit)))
+            .send((Event::Run(Box::new(run)), Hold::Room { _permit: permit }))
             .map_err(|_| InstanceEnded)
     }
 }
 
 impl<C: Child> Clone for SelfSender<C> {
     fn clone(&self) -> Self {
-        Self(self.0.clone(), AssertUnwindSafe(self.1.clone()))
+        Self(self.0.clone(), AssertUnwindSafe(self.1.clone()), self.2)
     }
 }
 

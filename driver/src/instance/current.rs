@@ -1,4 +1,4 @@
-//! The instance whose callback this thread is polling. A call that the callback awaits must not go to that instance.
+//! The instance whose callback this thread is polling. The callback must await nothing that needs its own end.
 
 use std::cell::Cell;
 

@@ -22,16 +22,24 @@ use crate::state::State;
 
 const IGNORED_FIELDS_LAST: Duration = Duration::from_secs(3_600);
 
-/// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
-pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -> Option<Freeze> {
-    if ctx.deferred_replies().is_none() {
+/// Delays a handover until the child has sent its deferred replies, and has handled the results of its tasks. Returns
+/// `freeze` if there is no need to wait.
+pub(super) fn begin_grace<C: Child>(ctx: &mut Context<C>, mut freeze: Freeze) -> Option<Freeze> {
+    if ctx.deferred_replies().is_none() && ctx.mailbox.open_tasks.count() == 0 {
         return Some(freeze);
     }
 
-    // Wait at most half of the remaining time; the other half is for `prepare_handover`.
-    let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.until.since(ctx.now()) / 2));
+    renew_if_busy(ctx, &mut freeze);
+    let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.spare_time(ctx.now())));
     ctx.background.get_or_insert_default().handover = Some(Box::new((freeze, Box::pin(wait))));
     None
+}
+
+/// The core's timeout does not run while the instance is busy, so neither does the task's.
+fn renew_if_busy<C: Child>(ctx: &Context<C>, freeze: &mut Freeze) {
+    if ctx.mailbox.snapshot.is_busy() {
+        freeze.until = ctx.now() + freeze.timeout;
+    }
 }
 
 /// Ends the attached work, calls [`Child::prepare_handover`], and reports the state. The driver then attaches the
@@ -40,17 +48,25 @@ pub(super) async fn prepare<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
     mailbox: &Mailbox,
-    freeze: Freeze,
+    mut freeze: Freeze,
 ) -> Outcome {
+    renew_if_busy(ctx, &mut freeze);
     let mut until = ctx.hub().runtime().sleep_until(freeze.until);
     let prepared = match guarded_until(mailbox, &mut until, serving::detach(ctx)).await {
         Ok(Some(())) => {
             // The deadline does not cut these handlers short, because the instance may yet resume.
             if ctx.background.is_some() {
-                let ended = Box::pin(serving::drain(child, ctx, mailbox, freeze.until)).await;
+                let spare_time = freeze.spare_time(ctx.now());
+                let ended = Box::pin(serving::drain(child, ctx, mailbox, spare_time)).await;
                 if let Some(ended) = ended {
                     return ended;
                 }
+            }
+
+            let was_busy = mailbox.snapshot.begin();
+            if was_busy {
+                until = ctx.hub().runtime().sleep_until(ctx.now() + freeze.timeout);
+                report(ctx, ChildEvent::SnapshotPending { attempt: freeze.attempt, is_busy: false });
             }
 
             let snapshot = async {

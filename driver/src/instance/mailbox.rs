@@ -19,6 +19,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::{Belongings, QueuedMessage, Trace};
@@ -31,7 +32,7 @@ use crate::direct::remote::SharedShortcut;
 use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
 use crate::instance::own_casts::OwnCasts;
-use crate::instance::progress::{Blocking, CallbackProgress};
+use crate::instance::progress::{Blocking, CallbackProgress, OpenTasks, SnapshotProgress};
 
 /// After this many direct casts to one mailbox, the sender yields, so that the child gets a chance to run even if both
 /// share a thread.
@@ -94,10 +95,23 @@ pub(crate) enum NextAction {
 }
 
 /// A command to prepare the child's state for a handover, by the deadline `until`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Freeze {
     pub(crate) attempt: u32,
     pub(crate) until: Time,
+    /// The snapshot's time, which begins again if the instance is [busy](SnapshotProgress).
+    pub(crate) timeout: Duration,
+    /// The deadline of the node's leave.
+    pub(crate) leave_by: Option<Time>,
+}
+
+impl Freeze {
+    /// How long other work may delay the snapshot: half of the time that remains, also of a leave. The other half is
+    /// for the state.
+    pub(super) fn spare_time(&self, now: Time) -> Duration {
+        let end = self.leave_by.map_or(self.until, |leave_by| leave_by.min(self.until));
+        end.since(now) / 2
+    }
 }
 
 /// A command to adopt or merge another copy's state, by the deadline `until`.
@@ -143,6 +157,8 @@ pub(crate) struct Mailbox {
     pub(crate) progress: CallbackProgress,
     pub(crate) blocking: Blocking,
     pub(crate) own_casts: OwnCasts,
+    pub(crate) snapshot: SnapshotProgress,
+    pub(crate) open_tasks: OpenTasks,
 }
 
 #[derive(Debug, Default)]
@@ -299,6 +315,7 @@ impl Mailbox {
 
     /// Makes the instance prepare its state after the current callback, and handle no more messages.
     pub(crate) fn freeze(&self, freeze: Freeze) {
+        self.snapshot.ask();
         self.command(|commands| commands.freeze = Some(freeze));
     }
 
@@ -395,6 +412,12 @@ impl Mailbox {
 
     pub(super) fn set_capacity(&self, capacity: u32) {
         self.state().capacity = NonZeroU32::new(capacity.max(MIN_CAPACITY));
+    }
+
+    /// Begins the idle time again, for activity that does not pass through the queue.
+    #[cfg(feature = "streams")]
+    pub(crate) fn note_activity(&self) {
+        self.idle_ticks.store(0, Ordering::Relaxed);
     }
 
     /// Counts a period of the idle timer.

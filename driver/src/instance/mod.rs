@@ -26,7 +26,7 @@
 //! | standby | handles no messages, and awaits its predecessor's state | `Serve` | serving |
 //! | serving | handles messages, timers and the results of tasks | `Freeze` | frozen |
 //! | | | the child's own wish to end | stopping |
-//! | frozen | awaits its deferred replies, runs `prepare_handover`, and reports `State` | `Serve` | serving |
+//! | frozen | awaits deferred replies and tasks, runs `prepare_handover`, and reports `State` | `Serve` | serving |
 //! | rebuilding | starts again from its snapshot, because its first `begin_serving` failed | success | standby |
 //! | | | the last failure, or a stop | ended |
 //! | stopping | runs `stop` | the callback's return | ended |
@@ -200,7 +200,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
     }
 
     let args = catch_panic(|| codec::decode_args::<C>(&spec.args));
-    let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
+    let mut ctx = Context::<C>::new(hub, mailbox.clone(), spec, sequence, token, role, cause);
     let started = match args {
         Ok(Ok(args)) => {
             let start = async {
@@ -237,6 +237,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
         }
     };
 
+    mailbox.progress.callback_ends();
     let hub = ctx.hub().clone();
     let sequence = ctx.sequence();
     let tasks = ctx.tasks_ended();
@@ -248,8 +249,11 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
 /// Drops an instance and its timers, and only then reports its end: a successor may need the resources that they hold.
 fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
     let Some(LiveInstance { child, mut ctx, mailbox, .. }) = alive else { return };
+    mailbox.progress.callback_ends();
+    mailbox.open_tasks.seal();
     mailbox.own_casts.warn_if_restarting(&ctx, &reason);
     serving::report_dropped_results(&mut ctx);
+
     let hub = ctx.hub().clone();
     let sequence = ctx.sequence();
     let tasks = ctx.tasks_ended();
@@ -363,7 +367,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping. After that,
     /// messages alternate with the child's own events (timers and task results). While `is_serving` is false, neither
-    /// messages nor events are handled, except that events still run while a handover waits for deferred replies.
+    /// messages nor events are handled, except that events still run during the grace of a handover.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self {
             ctx, mailbox, is_serving, last_was_message, callbacks_since_yield, should_park, ..
@@ -390,12 +394,21 @@ impl<C: Child> LiveInstance<C> {
         }
 
         if let Some(background) = &mut ctx.background {
-            if let Some(freeze) = background.due_handover(cx) {
+            if let Some(freeze) = background.due_handover(&mailbox.open_tasks, cx) {
                 return Poll::Ready(Todo::Prepare(freeze));
             }
-            if (*is_serving || background.handover.is_some())
-                && let Poll::Ready(event) = ctx.poll_event(cx)
-            {
+
+            // A deferred reply may depend on any event. Without one, the grace begins no new work.
+            let is_in_grace = background.handover.is_some();
+            let owes_replies = || background.deferred.as_ref().is_some_and(|deferred| deferred.owes_replies());
+            let polled = if *is_serving || is_in_grace && owes_replies() {
+                ctx.poll_event(cx)
+            } else if is_in_grace {
+                background.poll_task_result(cx)
+            } else {
+                Poll::Pending
+            };
+            if let Poll::Ready(event) = polled {
                 return Poll::Ready(Todo::Background(event));
             }
         }
@@ -434,7 +447,7 @@ impl<C: Child> LiveInstance<C> {
             }
             Todo::Inbox(NextAction::Freeze(freeze)) => {
                 *is_serving = false;
-                match handover::wait_for_replies(ctx, freeze) {
+                match handover::begin_grace(ctx, freeze) {
                     Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
                     None => Box::pin(ready(Outcome::Done)),
                 }

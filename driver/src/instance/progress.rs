@@ -1,12 +1,16 @@
-//! The age of an instance's running callback. The instance's task reads no clock for this: the task only sets a flag,
-//! and the first observer of that flag replaces it with the time.
+//! The work that an instance has under way, as the loop sees it without the task's help: a callback, a snapshot, tasks.
+//!
+//! The task reads no clock for the age of a callback. It only sets a flag, and the first observer of that flag replaces
+//! it with the time.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32};
 use std::time::Duration;
 
 use process_hub_core::id::{ChildId, HubId};
 
+use crate::instance::mailbox::Mailbox;
 use crate::spans::Callback;
 use crate::{Child, Context};
 
@@ -88,6 +92,75 @@ impl CallbackProgress {
             UNOBSERVED => self.0.compare_exchange(UNOBSERVED, now, Relaxed, Relaxed).ok().map(|_| 0),
             since => Some(now.saturating_sub(since)),
         }
+    }
+}
+
+/// Whether an instance that was asked for its snapshot still does other work. The loop reports such an instance as busy,
+/// and the task then owes the report that the snapshot has begun.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotProgress(AtomicU8);
+
+impl SnapshotProgress {
+    const NOT_AWAITED: u8 = 0;
+    const ASKED: u8 = 1;
+    const BUSY: u8 = 2;
+
+    pub(super) fn ask(&self) {
+        self.0.store(Self::ASKED, Relaxed);
+    }
+
+    /// Marks the instance as busy. Returns false if the snapshot has begun.
+    pub(crate) fn mark_busy(&self) -> bool {
+        self.0.compare_exchange(Self::ASKED, Self::BUSY, Relaxed, Relaxed).is_ok()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.0.load(Relaxed) == Self::BUSY
+    }
+
+    /// Returns whether the instance was marked as busy.
+    pub(super) fn begin(&self) -> bool {
+        self.0.swap(Self::NOT_AWAITED, Relaxed) == Self::BUSY
+    }
+}
+
+/// Counts the child's spawned tasks whose results the instance has yet to take.
+#[derive(Debug, Default)]
+pub(crate) struct OpenTasks(AtomicU32);
+
+impl OpenTasks {
+    /// The bit that keeps the count from falling.
+    const SEALED: u32 = 1 << 31;
+
+    pub(crate) fn count(&self) -> u32 {
+        self.0.load(Relaxed) & !Self::SEALED
+    }
+
+    /// Takes the count of an instance that is ending, so that no task is reported twice.
+    pub(crate) fn take(&self) -> u32 {
+        self.0.swap(Self::SEALED, Relaxed) & !Self::SEALED
+    }
+
+    /// Keeps the present count for the loop, because the instance's end is about to drop the tasks.
+    pub(super) fn seal(&self) {
+        self.0.fetch_or(Self::SEALED, Relaxed);
+    }
+}
+
+/// Counts as one of the [`OpenTasks`] until the task's result is taken, or the task is cancelled.
+pub(crate) struct OpenTask(Arc<Mailbox>);
+
+impl OpenTask {
+    pub(crate) fn new(mailbox: &Arc<Mailbox>) -> Self {
+        mailbox.open_tasks.0.fetch_add(1, Relaxed);
+        Self(mailbox.clone())
+    }
+}
+
+impl Drop for OpenTask {
+    fn drop(&mut self) {
+        let lower = |count: u32| (count & OpenTasks::SEALED == 0).then(|| count - 1);
+        let _ = self.0.open_tasks.0.fetch_update(Relaxed, Relaxed, lower);
     }
 }
 

@@ -2,6 +2,7 @@
 //! until `Effect::TakeState` or `Effect::Stop`.
 
 use std::future::ready;
+use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
 use tokio::sync::oneshot;
@@ -10,8 +11,20 @@ use crate::child::{Child, ServeCause, has_begin_serving};
 use crate::context::Context;
 use crate::instance::background::{Event, cancellable};
 use crate::instance::mailbox::Mailbox;
+use crate::instance::progress::OpenTask;
 use crate::instance::sources::{Source, Sources, Task, TaskKey};
 use crate::instance::{Interruption, Outcome, catch_panic, handle_message, outcome};
+
+/// How a move treats a task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TaskRole {
+    /// A handover waits for the task, and a move that cuts it off is reported.
+    Work,
+    /// The task is dropped before the snapshot.
+    Attached,
+    /// The task ends with its instance, as a watch does.
+    Helper,
+}
 
 impl<C: Child> Context<C> {
     /// Reads `stream` while this instance serves, and runs `then` on the child with each item, and with `None` if the
@@ -47,7 +60,7 @@ impl<C: Child> Context<C> {
         work: impl Future<Output = T> + Send + 'static,
         then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,
     ) -> TaskKey {
-        self.keyed_task(async { run(work.await, then) }, true)
+        self.keyed_task(async { run(work.await, then) }, TaskRole::Attached)
     }
 
     /// Like [`Context::spawn`], and returns a key for [`Context::cancel_task`]. Results arrive in no certain order.
@@ -56,7 +69,18 @@ impl<C: Child> Context<C> {
         work: impl Future<Output = T> + Send + 'static,
         then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,
     ) -> TaskKey {
-        self.keyed_task(async { run(work.await, then) }, false)
+        self.keyed_task(async { run(work.await, then) }, TaskRole::Work)
+    }
+
+    /// Like [`Context::spawn_cancellable`], for a task that is meant to end with its instance. A move neither waits for
+    /// the task nor reports it. Only for the crates of this project.
+    #[doc(hidden)]
+    pub fn spawn_helper<T: Send + 'static>(
+        &mut self,
+        work: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,
+    ) -> TaskKey {
+        self.keyed_task(async { run(work.await, then) }, TaskRole::Helper)
     }
 
     /// Drops a stream at once, or a task at its current `await`. Its `then` runs no more, even if the task has finished.
@@ -70,8 +94,9 @@ impl<C: Child> Context<C> {
     pub(super) fn keyed_task(
         &mut self,
         work: impl Future<Output = Event<C>> + Send + 'static,
-        is_attached: bool,
+        role: TaskRole,
     ) -> TaskKey {
+        let is_attached = role == TaskRole::Attached;
         let (keep, cancelled) = oneshot::channel();
         let (finish, result) = oneshot::channel();
         let counted = (self.tasks().running.enter(), is_attached.then(|| self.sources().attached_tasks.enter()));
@@ -82,7 +107,8 @@ impl<C: Child> Context<C> {
             drop(counted);
         });
 
-        let mut task = Task { unspawned: None, cancel_guard: Some(keep), result, is_attached };
+        let open = (role == TaskRole::Work).then(|| OpenTask::new(&self.mailbox));
+        let mut task = Task { unspawned: None, cancel_guard: Some(keep), result, is_attached, open };
         if is_attached {
             task.unspawned = Some(body);
         } else {
@@ -145,15 +171,15 @@ pub(super) async fn detach<C: Child>(ctx: &mut Context<C>) {
 
 /// Handles the closures and results that wait at this moment. Returns an outcome if one of them ends the instance.
 ///
-/// Results without a key get half of the time to `deadline`. A long queue would otherwise abort every attempt to move,
-/// and so cost the whole state at the end of a leave.
+/// Results without a key get only `spare_time`. A long queue would otherwise cost the whole state at the end of a
+/// leave.
 pub(super) async fn drain<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
     mailbox: &Mailbox,
-    deadline: process_hub_core::Time,
+    spare_time: Duration,
 ) -> Option<Outcome> {
-    let until = ctx.now() + deadline.since(ctx.now()) / 2;
+    let until = ctx.now() + spare_time;
     let finished: Vec<_> = ctx
         .used_sources()
         .map(|it| it.finished().map(Some).collect())

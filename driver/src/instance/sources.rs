@@ -13,6 +13,7 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::oneshot;
 
 use crate::instance::background::TaskCounter;
+use crate::instance::progress::OpenTask;
 use crate::runtime::{AnyRuntime, BoxFuture};
 
 /// Identifies a task or a stream of an instance, for [`Context::cancel_task`](crate::Context::cancel_task).
@@ -35,6 +36,7 @@ pub(crate) struct Task<E> {
     pub(super) cancel_guard: Option<oneshot::Sender<()>>,
     pub(super) result: oneshot::Receiver<E>,
     pub(super) is_attached: bool,
+    pub(super) open: Option<OpenTask>,
 }
 
 pub(crate) struct Sources<E> {
@@ -138,6 +140,30 @@ impl<E> Sources<E> {
             }
 
             if let Some(event) = event {
+                return Poll::Ready(event);
+            }
+        }
+
+        Poll::Pending
+    }
+
+    /// Polls only the tasks that a handover waits for. The other sources stay woken.
+    pub(super) fn poll_open_task(&mut self, cx: &Context<'_>) -> Poll<E> {
+        self.woken.instance.register(cx.waker());
+
+        let woken: Vec<u64> = self.woken.keys().iter().copied().collect();
+        for key in woken {
+            let Some((Source::Task(task), waker)) = self.open.get_mut(&key) else { continue };
+            if task.open.is_none() {
+                continue;
+            }
+
+            self.woken.keys().remove(&key);
+            let Poll::Ready(result) = Pin::new(&mut task.result).poll(&mut Context::from_waker(waker)) else {
+                continue;
+            };
+            self.open.remove(&key);
+            if let Ok(event) = result {
                 return Poll::Ready(event);
             }
         }

@@ -12,6 +12,7 @@ use crate::child::Child;
 use crate::instance::background::Event;
 use crate::instance::belongings::{HUB_TIMEOUT, await_hub};
 use crate::instance::mailbox::Mailbox;
+use crate::instance::serving::TaskRole;
 use crate::instance::{Outcome, guarded, outcome};
 use crate::shared::Report;
 use crate::witness::Narrator;
@@ -115,7 +116,7 @@ impl<C: Child> Context<C> {
             Event::WatchEnded(Box::new((name, reason)))
         };
 
-        let task = self.keyed_task(ended, false);
+        let task = self.keyed_task(ended, TaskRole::Helper);
         // A request's id means nothing to a successor.
         let from = match earlier {
             Some(earlier) if matches!(from, WatchFrom::Again(_)) => earlier.beginning(),

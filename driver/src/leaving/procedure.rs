@@ -184,6 +184,8 @@ async fn try_leave(node: &NodeHandle, deadline: Duration) -> Result<Event, Close
         Err(LeaveError::Quorum(needed)) => Ok(Event::Stayed(Stayed::Quorum(needed))),
         Err(LeaveError::LastCopies(last)) => Ok(Event::Stayed(Stayed::LastCopies(last))),
         Err(LeaveError::Closed(closed)) => Err(closed),
+        // As for a forced leave: the attempt goes on without the callback that awaits it.
+        Err(LeaveError::SelfWait(_)) => Err(Closed),
     }
 }
 

@@ -7,10 +7,10 @@ use process_hub_core::{LastCopies, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
-use crate::error::{CallError, Closed, SaveError};
+use crate::error::{CallError, Closed, SaveError, SelfWait};
 use crate::hooks::{Change, HookError};
 use crate::instance::current::CurrentInstance;
-use crate::shared::{AwaitedEnd, Hub, OpenedWatch};
+use crate::shared::{Awaited, AwaitedEnd, Hub, OpenedWatch};
 use crate::wait::unless;
 
 /// A command from a handle to the driver.
@@ -31,6 +31,8 @@ pub(crate) enum Command {
     Monitor { hub: HubId, id: ChildId, pid: Pid, answer: oneshot::Sender<Result<AwaitedEnd, MonitorError>> },
     /// Opens a watch.
     Watch { hub: HubId, id: ChildId, from: WatchFrom, answer: oneshot::Sender<Result<OpenedWatch, MonitorError>> },
+    /// Check whether the running callback of `waiter` holds up what it awaits.
+    CheckWait { waiter: CurrentInstance, awaited: Awaited, answer: oneshot::Sender<Option<SelfWait>> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// Open a new hub on this node.

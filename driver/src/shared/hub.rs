@@ -9,6 +9,7 @@ use litemap::LiteMap;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{HubId, Member};
 use process_hub_core::{NotReady, Phase};
+use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc};
 
 use crate::direct::Routes;
@@ -71,7 +72,7 @@ pub(crate) struct HubShared {
     /// The kinds of children that an extension starts. These children have no state to lose.
     pub(crate) stateless_kinds: Vec<&'static str>,
     /// The topics and kinds of the warnings that the log has once for each kind.
-    pub(crate) warned: Mutex<std::collections::BTreeSet<(&'static str, &'static str)>>,
+    pub(crate) warned: Mutex<std::collections::BTreeSet<(&'static str, SmolStr)>>,
     /// Signals a change of the members, of the lock, or of a child of these kinds.
     pub(crate) placement_changed: watch::Sender<()>,
     pub(crate) services: crate::services::Services,
@@ -107,8 +108,11 @@ impl HubShared {
     }
 
     /// Whether the log has yet to warn of this topic for this kind. Only the first call returns true.
-    pub(crate) fn is_first_warning(&self, topic: &'static str, kind: &'static str) -> bool {
-        self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((topic, kind))
+    pub(crate) fn is_first_warning(&self, topic: &'static str, kind: &str) -> bool {
+        self.warned
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert((topic, kind.into()))
     }
 
     pub(crate) fn is_stateless(&self, spec: &crate::ChildSpec) -> bool {

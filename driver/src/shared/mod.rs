@@ -6,6 +6,7 @@ mod hub;
 mod monitor;
 mod node;
 mod report;
+mod self_wait;
 
 pub use hub::{Hub, OnBlocked};
 
@@ -14,3 +15,4 @@ pub(crate) use hub::{HubShared, HubSlot, ReadinessObstacles};
 pub(crate) use monitor::{AwaitedEnd, OpenedWatch};
 pub(crate) use node::NodeShared;
 pub(crate) use report::{ChildReport, ChildReports, Report};
+pub(crate) use self_wait::Awaited;

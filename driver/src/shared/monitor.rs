@@ -4,11 +4,11 @@ use std::pin::Pin;
 use std::task::{self, Poll};
 
 use process_hub_core::driver::Reply;
-use process_hub_core::id::RequestId;
+use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::monitor::{EndReason, MonitorError, WatchMark};
 use tokio::sync::oneshot;
 
-use crate::shared::{Hub, Report};
+use crate::shared::{Awaited, Hub, Report};
 
 /// The driver's answer to [`Command::Watch`](super::Command::Watch).
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub(crate) struct AwaitedEnd {
     pub(crate) request: RequestId,
     reply: oneshot::Receiver<Reply>,
     reason: Option<EndReason>,
+    /// Whether the loop has checked that no callback awaits its own end.
+    is_checked: bool,
 }
 
 impl AwaitedEnd {
@@ -34,10 +36,14 @@ impl AwaitedEnd {
         } else {
             None
         };
-        Ok(Self { hub, request, reply, reason })
+        Ok(Self { hub, request, reply, reason, is_checked: false })
     }
 
-    pub(crate) fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<EndReason> {
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut task::Context<'_>,
+        awaited: impl FnOnce(HubId) -> Awaited,
+    ) -> Poll<EndReason> {
         if self.reason.is_none()
             && let Poll::Ready(reply) = Pin::new(&mut self.reply).poll(cx)
         {
@@ -48,6 +54,9 @@ impl AwaitedEnd {
             });
         }
 
+        if self.reason.is_none() && !self.is_checked {
+            self.is_checked = Awaited::warn_in_callback(self.hub.commands(), || awaited(self.hub.id().clone()));
+        }
         self.reason.clone().map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -134,7 +134,10 @@ impl<C: Child> Context<C> {
         let mut has_warned = false;
         let handler: Handler<C> = Arc::new(Mutex::new(move |child: &mut C, item: Item, ctx: &mut Self| {
             let update = match item.map(|(number, event)| (number, codec::decode::<P::Event>(&event))) {
-                Some((number, Ok(event))) => Update::Event(number, Arc::new(event)),
+                Some((number, Ok(event))) => {
+                    ctx.mailbox.note_activity();
+                    Update::Event(number, Arc::new(event))
+                }
                 Some((_, Err(error))) if !has_warned => {
                     has_warned = true;
                     let expected = type_name::<P::Event>();

@@ -266,7 +266,9 @@ impl<C: Child> TestChild<C> {
     fn snapshot(&mut self) -> Result<State, ChildError> {
         self.host.settle();
         self.host.belongings = None;
-        self.instance.mailbox.freeze(Freeze { attempt: 0, until: self.host.deadline() });
+        self.instance
+            .mailbox
+            .freeze(Freeze { attempt: 0, until: self.host.deadline(), ..Freeze::default() });
         self.host.wait(self.instance.sequence, |answer| match answer? {
             ChildEvent::State { state, .. } => Some(state.map(State::received).map_err(ChildError::new)),
             _ => None,

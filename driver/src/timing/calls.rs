@@ -115,7 +115,7 @@ fn error_index(error: &CallError) -> usize {
         CallError::Refused(Refusal::Gone(_)) => 4,
         CallError::Refused(Refusal::Locked(_)) => 6,
         CallError::Codec(_) => 7,
-        CallError::Refused(Refusal::UnknownHub(_)) | CallError::Closed(_) => 8,
+        CallError::Refused(Refusal::UnknownHub(_)) | CallError::Closed(_) | CallError::NoSuccessor(_) => 8,
         CallError::Refused(_) | CallError::SelfCall(_) | CallError::OtherKind { .. } => 5,
     }
 }

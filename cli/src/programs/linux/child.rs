@@ -147,7 +147,7 @@ impl Program {
             self.stop.subscribe(),
         );
 
-        ctx.spawn(task, |this, (ran, outcome), ctx| {
+        ctx.spawn_helper(task, |this, (ran, outcome), ctx| {
             this.shared
                 .backoff()
                 .record_exit(ctx.now(), ctx.id(), this.last_restart_delay, ran);

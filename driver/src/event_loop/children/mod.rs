@@ -10,23 +10,25 @@
 //! | `unfit` | checks that this node can run a new spec |
 //! | `start_cause` | derives why an instance starts |
 //! | `takeovers` | delays a start while a lost node may return |
-//! | `admission` | handles the messages that an instance sends to itself |
+//! | `self_waits` | finds the waits of a callback that need its own end |
+//! | `snapshots` | reports the snapshots that take a while |
 //! | `room` | reports the room in a mailbox to the core |
 //! | `blocked` | remembers the instances that did not end when they were killed |
 //! | `inspection` | finds hanging callbacks, full mailboxes and unused handover callbacks |
 //! | `sabotage` | a deliberate bug, which a unit test must catch |
 
-mod admission;
 mod blocked;
 mod inspection;
 mod room;
 #[cfg(test)]
 pub(super) mod sabotage;
+mod self_waits;
+mod snapshots;
 pub(super) mod start_cause;
 mod takeovers;
 pub(super) mod unfit;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ use crate::child::StartCause;
 use crate::event_loop::children::blocked::BlockedInstances;
 use crate::event_loop::children::takeovers::Takeovers;
 use crate::event_loop::id_map::IdMap;
+use crate::event_loop::reporting::cut_off::{CutOff, Work};
 use crate::events::HubEvent;
 use crate::hooks::Dispatcher;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
@@ -60,6 +63,9 @@ pub(crate) struct Children {
     pub(super) wakeups: Wakeups,
     /// The mailboxes in which awaited room may have appeared.
     room_checks: VecDeque<(HubId, u64)>,
+    snapshot_checks: BTreeSet<(Time, HubId, u64)>,
+    /// The work that kills and ends have cut off. The loop reports it before the core learns of those ends.
+    pub(super) cut_off: VecDeque<CutOff>,
 }
 
 #[derive(Debug)]
@@ -86,6 +92,10 @@ struct Instance {
     token_counter: u64,
     /// The number of the handover attempt for which the instance is frozen. Cleared when the instance serves again.
     frozen_attempt: Option<u32>,
+    /// Whether the core has had no report on the snapshot of that attempt.
+    is_snapshot_unreported: bool,
+    /// Whether the instance was asked to stop for a move or a leave, so that its child was meant to go on.
+    is_moving: bool,
     /// Set once the instance was asked to stop.
     stop_deadlines: Option<StopDeadlines>,
 }
@@ -126,8 +136,6 @@ pub(crate) struct Abandoned {
 pub(crate) struct Remains {
     pub(crate) sequence: u64,
     pub(crate) unhandled: Vec<QueuedMessage>,
-    pub(crate) callbacks: u64,
-    pub(crate) tasks: u64,
 }
 
 /// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
@@ -148,6 +156,22 @@ fn spawn(wakeups: &mut Wakeups, hub: &Hub, job: Job) {
 impl Instance {
     fn has_served(&self) -> bool {
         self.has_started && !self.is_standby
+    }
+
+    /// The callback that a kill would cut off.
+    fn running_callback(&self) -> Option<Work> {
+        (!self.mailbox.is_killed() && self.mailbox.progress.is_in_callback()).then_some(Work::Callback)
+    }
+
+    /// The tasks that end with the instance. A standby's do not count, since the next instance spawns its own.
+    fn take_open_tasks(&self) -> Option<Work> {
+        let count = self.mailbox.open_tasks.take();
+        (count > 0 && self.has_served()).then_some(Work::Tasks(count))
+    }
+
+    fn cut_off(&self, node: &Node, hub: &HubId, sequence: u64, work: Work) -> Option<CutOff> {
+        let id = node.hub(hub)?.local_child(sequence)?.clone();
+        Some(CutOff { hub: hub.clone(), id, kind_index: self.kind_index, work })
     }
 
     /// Empties the mailbox, and reports the casts that cannot go on. Before an instance serves, only its own `start`
@@ -202,6 +226,8 @@ impl Children {
             deadlines: BTreeMap::new(),
             wakeups: Wakeups::new(runtime),
             room_checks: VecDeque::new(),
+            snapshot_checks: BTreeSet::new(),
+            cut_off: VecDeque::new(),
         }
     }
 
@@ -279,6 +305,8 @@ impl Children {
             is_standby: standby,
             token_counter: token.counter,
             frozen_attempt: None,
+            is_snapshot_unreported: false,
+            is_moving: false,
             stop_deadlines: None,
         };
         let replaced = local.instances.insert(sequence, instance);
@@ -322,6 +350,7 @@ impl Children {
             let margin = KILL_MARGIN.min(within / 4);
             let kill_at = now + (within - margin);
             instance.stop_deadlines = Some(StopDeadlines { next_at: kill_at, abandon_at: now + within });
+            instance.is_moving = matches!(why, StopReason::Moved | StopReason::Leaving);
 
             let waker = instance.mailbox.stop(why);
             self.wakeups.wake(waker);
@@ -344,9 +373,8 @@ impl Children {
         }
     }
 
-    /// Freezes an instance for a handover, so that it handles no more messages, and asks it to supply its state by
-    /// `until`.
-    pub(crate) fn freeze(&mut self, hub: &HubId, sequence: u64, attempt: u32, until: Time) {
+    /// Freezes an instance for a handover, so that it handles no more messages, and asks it for its state.
+    pub(crate) fn freeze(&mut self, hub: &HubId, sequence: u64, freeze: Freeze) {
         #[cfg(test)]
         let closes = !sabotage::OPEN_WHILE_FROZEN.get();
         #[cfg(not(test))]
@@ -356,8 +384,9 @@ impl Children {
         }
 
         if let Some(instance) = self.instance(hub, sequence) {
-            instance.frozen_attempt = Some(attempt);
-            instance.mailbox.freeze(Freeze { attempt, until });
+            instance.frozen_attempt = Some(freeze.attempt);
+            instance.is_snapshot_unreported = true;
+            instance.mailbox.freeze(freeze);
         }
     }
 
@@ -531,6 +560,7 @@ impl Children {
             // are all the unhandled messages, because `freeze` has closed the direct route, and the core delivers no
             // more after this event. The core takes them back in `Hub::receive_snapshot`.
             ChildEvent::State { attempt, state, .. } => {
+                instance.is_snapshot_unreported = false;
                 let queued = instance.drain(node, &local.hub, sequence);
                 *event = ChildEvent::state(*attempt, state.clone(), queued);
             }
@@ -543,10 +573,13 @@ impl Children {
         Some(Vec::new())
     }
 
-    /// The earliest stop deadline or delayed takeover.
+    /// The earliest stop deadline, delayed takeover or check of a snapshot.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         let takeovers = self.hubs.values().filter_map(|local| local.takeovers.deadline());
-        takeovers.chain(self.next_stop_deadline()).min()
+        takeovers
+            .chain(self.next_stop_deadline())
+            .chain(self.next_snapshot_check())
+            .min()
     }
 
     fn next_stop_deadline(&self) -> Option<Time> {
@@ -560,16 +593,22 @@ impl Children {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
             let Some(ending) = &mut instance.stop_deadlines else { continue };
-            instance.mailbox.kill();
+            let StopDeadlines { next_at, abandon_at } = *ending;
+            ending.next_at = abandon_at;
 
-            if ending.next_at < ending.abandon_at {
-                let abandon_at = ending.abandon_at;
-                ending.next_at = abandon_at;
+            let has_started = instance.has_started;
+            let cut_off = instance
+                .running_callback()
+                .and_then(|work| instance.cut_off(node, &hub, sequence, work));
+            instance.mailbox.kill();
+            self.cut_off.extend(cut_off);
+
+            if next_at < abandon_at {
                 self.deadlines.insert((abandon_at, hub, sequence), id);
                 continue;
             }
 
-            let event = if instance.has_started {
+            let event = if has_started {
                 ChildEvent::Exited { reason: ExitReason::Killed }
             } else {
                 ChildEvent::StartFailed { reason: KILLED_EARLY }
@@ -601,12 +640,13 @@ impl Children {
             let Some(instance) = local.instances.get(&sequence) else { continue };
 
             // Before the kill, which ends the callback and the tasks.
-            let callbacks = u64::from(instance.mailbox.progress.is_in_callback());
-            let tasks = 0;
+            for work in [instance.running_callback(), instance.take_open_tasks()].into_iter().flatten() {
+                self.cut_off.extend(instance.cut_off(node, hub, sequence, work));
+            }
             instance.mailbox.kill();
 
             let unhandled = instance.drain(node, &local.hub, sequence);
-            all.push(Remains { sequence, unhandled, callbacks, tasks });
+            all.push(Remains { sequence, unhandled });
         }
 
         all
@@ -654,6 +694,12 @@ impl Children {
         }
         if let Some(StopDeadlines { next_at, .. }) = instance.stop_deadlines {
             self.deadlines.remove(&(next_at, hub.clone(), sequence));
+        }
+
+        if instance.is_moving
+            && let Some(work) = instance.take_open_tasks()
+        {
+            self.cut_off.extend(instance.cut_off(node, hub, sequence, work));
         }
 
         unhandled

@@ -1,15 +1,65 @@
-//! Handles the messages that an instance's callback sends to that instance, and would otherwise wait for.
+//! Finds the waits of a callback that need the callback's own end: messages to its own instance, and operations that
+//! [await](Awaited) that instance. `docs/children/children.md` lists all waits.
 
 use process_hub_core::Node;
+use process_hub_core::config::Redundancy;
 use process_hub_core::driver::Request;
+use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::Target;
 
 use super::Children;
-use crate::error::CallError;
+use crate::error::{CallError, SelfWait};
+use crate::event_loop::{Driver, LOG};
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::{Envelope, Usage};
+use crate::shared::Awaited;
+
+impl Driver {
+    /// The error for a callback that holds up what it awaits. The log has it too, once for each kind, because some
+    /// waits cannot return an error.
+    pub(in crate::event_loop) fn check_wait(&mut self, waiter: CurrentInstance, awaited: &Awaited) -> Option<SelfWait> {
+        let (hub, sequence) = self.children.find_awaited(&self.node, waiter, awaited)?;
+        let id = self.node.hub(&hub)?.local_child(sequence)?.clone();
+        let kind_index = self.children.instance(&hub, sequence)?.kind_index;
+        let shared = self.children.hub(&hub)?.shared();
+        let (kind, _) = shared.kinds.at(kind_index)?;
+
+        let error = SelfWait { id };
+        if shared.is_first_warning("self_wait", kind.as_str()) {
+            tracing::warn!(target: LOG, %hub, id = %error.id, "{error}");
+        }
+        Some(error)
+    }
+}
 
 impl Children {
+    /// The hub and the sequence number of `waiter`, if it is one of the awaited instances.
+    fn find_awaited(&self, node: &Node, waiter: CurrentInstance, awaited: &Awaited) -> Option<(HubId, u64)> {
+        let among = |hub: &HubId, sequences: &mut dyn Iterator<Item = u64>| {
+            let instances = &self.hubs.get(hub)?.instances;
+            let is_waiter = |at: &u64| instances.get(at).is_some_and(|it| CurrentInstance::of(&it.mailbox) == waiter);
+            sequences.filter(is_waiter).last().map(|sequence| (hub.clone(), sequence))
+        };
+        let among_children = |hub: &HubId, ids: &[ChildId]| {
+            let core = node.hub(hub)?;
+            among(hub, &mut ids.iter().filter_map(|id| core.local_instance(id)))
+        };
+        let in_hub = |hub: &HubId| among(hub, &mut self.hubs.get(hub)?.instances.keys().copied());
+
+        match awaited {
+            Awaited::Children(hub, ids) => among_children(hub, ids),
+            Awaited::Move(hub, id) if node.hub(hub)?.move_awaits_callback(id) => {
+                among_children(hub, std::slice::from_ref(id))
+            }
+            Awaited::Instance(hub, pid) if pid.member() == *self.hub(hub)?.member() => {
+                among(hub, &mut std::iter::once(pid.sequence))
+            }
+            Awaited::Move(..) | Awaited::Instance(..) => None,
+            Awaited::Hub(hub) => in_hub(hub),
+            Awaited::Node => self.hubs.keys().find_map(in_hub),
+        }
+    }
+
     /// Returns the outcome of a message that must not reach the core. `sender` awaits that outcome in a callback.
     pub(crate) fn intercept_self_send(
         &mut self,
@@ -34,7 +84,14 @@ impl Children {
         let is_receiver = core.local_receiver(to) == Some(sequence);
         let refusal = CallError::SelfCall(to.id().clone());
         if options.is_call {
-            return is_receiver.then_some(Err(refusal));
+            // A successor serves only after `accept_handover`, and in a cold move only after its predecessor's `stop`.
+            let view = &local.hub.shared().view;
+            let is_adopting = instance.is_standby && instance.has_started && instance.stop_deadlines.is_none();
+            let awaits_successor = matches!(to, Target::Child(_))
+                && core.config().redundancy == Redundancy::Singularity
+                && view.declared(to.id()).is_some()
+                && (is_adopting || view.pid(to.id()).is_none());
+            return (is_receiver || awaits_successor).then_some(Err(refusal));
         }
 
         let capacity = local.hub.shared().node.mailbox_capacity;

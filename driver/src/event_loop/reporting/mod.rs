@@ -8,6 +8,7 @@
 //! | `journal/` | the events in the hubs, as log lines and counters |
 //! | `measure` | the metrics |
 //! | `checkup` | the node's health, for `process-hub doctor` |
+//! | `cut_off` | killed callbacks, and the tasks that moves cut off |
 //! | `quorum` | each quorum's margin, and why a hub is locked |
 //! | `settings` | the shared settings, and pending changes |
 //! | `mismatches` | members whose settings conflict with this node's, and a hub that no other member runs |
@@ -16,6 +17,7 @@
 //! | `leave` | the children that end because this node leaves; a request to leave passes through here |
 
 mod checkup;
+pub(super) mod cut_off;
 pub(super) mod journal;
 pub(super) mod leave;
 #[cfg(feature = "metrics")]

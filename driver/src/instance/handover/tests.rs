@@ -107,7 +107,7 @@ fn soon() -> Time {
 }
 
 fn freeze(mailbox: &Mailbox, attempt: u32) {
-    mailbox.freeze(Freeze { attempt, until: soon() });
+    mailbox.freeze(Freeze { attempt, until: soon(), ..Freeze::default() });
 }
 
 fn handover(mailbox: &Mailbox, state: &Bytes) {
@@ -138,7 +138,7 @@ async fn late_task_gives_its_state_before_a_lock_stops_it() {
         let mailbox = alone.run::<Sum>(1, behaviour);
         assert_eq!(alone.event().await, Started);
 
-        mailbox.freeze(Freeze { attempt: 7, until: Time::ZERO });
+        mailbox.freeze(Freeze { attempt: 7, until: Time::ZERO, ..Freeze::default() });
         assert!(mailbox.stop(StopReason::Locked).is_none(), "the freeze has woken the task");
         assert_eq!(alone.event().await, prepared(7, state));
         assert_eq!(alone.event().await, Exited { reason: ExitReason::Shutdown });
