@@ -315,15 +315,17 @@ mod alone {
 
     #[test]
     fn only_attached_tasks_end_with_an_aborted_move() {
+        const AFTER_GRACE: Duration = Idle::REPLY_GRACE.saturating_mul(2);
+
         let mut child = idle();
         child.with(|_, ctx| {
             let clock = ctx.clock();
-            ctx.attach_task(clock.sleep(TICK), |idle, (), _| idle.items.push(Some(1)));
-            ctx.spawn_cancellable(async move { clock.timeout(TICK, pending()).await.ok() }, Idle::push);
+            ctx.attach_task(clock.sleep(AFTER_GRACE), |idle, (), _| idle.items.push(Some(1)));
+            ctx.spawn_cancellable(async move { clock.timeout(AFTER_GRACE, pending()).await.ok() }, Idle::push);
         });
 
         child.abort_handover().unwrap();
-        child.advance(TICK);
+        child.advance(AFTER_GRACE);
         assert_eq!(items(&mut child), [None]);
     }
 
