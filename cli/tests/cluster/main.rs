@@ -15,6 +15,7 @@ mod backup;
 mod bad_input;
 mod behind_a_proxy;
 mod blackbox;
+mod busy_rolls;
 mod changing;
 mod children;
 mod cli;
