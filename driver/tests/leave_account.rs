@@ -238,3 +238,45 @@ async fn the_last_node_only_warns() {
     let lines = log::about("have ended with this node");
     assert!(matches!(&lines[..], [line] if line.starts_with("WARN") && line.contains("states=3")), "{lines:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn traffic_does_not_delay_the_last_node() {
+    let cluster = Cluster::alone(&Network::default(), "cold:handover", 1).await;
+    let child = cluster.hub.child_ref::<Worker>("c0").unwrap();
+    let traffic = tokio::spawn(async move {
+        loop {
+            let _ = child.call(Job { time: SECOND / 10, load: Bytes::new() }).await;
+            sleep(SECOND / 100).await;
+        }
+    });
+    sleep(SECOND).await;
+
+    let began = tokio::time::Instant::now();
+    assert_eq!(leave_without_signals(&cluster.leaver, TIMEOUT).await, Ok(()));
+    assert!(began.elapsed() < 2 * SECOND, "{:?}", began.elapsed());
+    traffic.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_nodes_that_leave_together_lose_nothing() {
+    let network = Network::slow(SECOND / 100);
+    let cluster = Cluster::with_taker(&network, "cold:handover", 20).await;
+    let (_n3, last) = open(&network, "n3", "cold:handover", &cluster.workshop).await;
+    until("it is ready", || last.readiness().is_ok()).await;
+    cluster.cast(20, SECOND / 10, 0).await;
+
+    let second = &cluster.taker.as_ref().unwrap().0;
+    let (first_left, second_left) = tokio::join!(cluster.leave(TIMEOUT), leave_without_signals(second, TIMEOUT));
+    assert_eq!((first_left, second_left), ((Ok(()), LeaveAccount::default()), Ok(())));
+    assert_eq!(second.leave_account(), Some(LeaveAccount::default()));
+    assert_eq!((last.children().local().running().len(), cluster.finished()), (20, 20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_below_the_stop_timeout_counts_the_unfinished_stop() {
+    let cluster = Cluster::with_taker(&Network::default(), "hot:handover", 1).await;
+    cluster.workshop.lock().unwrap().stop_time = 4 * SECOND;
+
+    let (_, account) = cluster.leave(2 * SECOND).await;
+    assert_eq!(account.to_string(), "children=1 states=0 casts=0 callbacks=1 tasks=0");
+}
