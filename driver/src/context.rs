@@ -22,7 +22,22 @@ use crate::resources::MissingResource;
 use crate::shared::{Hub, Report};
 use crate::witness::Narrator;
 
-/// A child's view of itself and its hub, handed to every callback.
+/// A child's view of itself and its hub. A call or a callback gets it by taking `ctx: &mut Context<Self>` as its last
+/// parameter.
+///
+/// | to | usually call | or call |
+/// |---|---|---|
+/// | [know itself](#the-child-and-its-hub) | [`id`](Self::id), [`hub`](Self::hub), [`resource`](Self::resource) | [`start_cause`](Self::start_cause) to tell a first start from a move, and [`token`](Self::token) to fence writes |
+/// | [read a clock](#clocks) | [`now`](Self::now) | [`wall_clock`](Self::wall_clock) for a date, and [`clock`](Self::clock) inside a task |
+/// | [set a deadline](#named-timers) | [`set_timer`](Self::set_timer), which follows a move | [`send_after`](Self::send_after) or [`run_after`](Self::run_after), if the timer should end with the instance |
+/// | [repeat work](#named-timers) | [`set_interval`](Self::set_interval), which follows a move | [`interval`](Self::interval) or [`run_every`](Self::run_every), if each instance has its own period |
+/// | [do slow work](#tasks) | [`spawn`](Self::spawn) | [`spawn_message`](Self::spawn_message) if handling the result must `await`, [`spawn_cancellable`](Self::spawn_cancellable) to cancel the task, and [`self_sender`](Self::self_sender) for many results |
+/// | [read a connection](#connections) | [`attach_stream`](Self::attach_stream) | [`attach_messages`](Self::attach_messages) if handling an item must `await`, and [`attach_task`](Self::attach_task) for a loop of your own |
+/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, and [`stream`](#method.stream) for a reply of many items |
+/// | [learn of another child's end](#watches) | [`watch`](Self::watch), which passes over moves | [`monitor`](Self::monitor) for one instance |
+/// | [share events](#publishing) | [`publish`](#method.publish), [`subscribe`](#method.subscribe) | |
+/// | [end](#ending) | [`stop`](Self::stop) | [`fail`](Self::fail) after an error |
+#[cfg_attr(not(doctest), doc = include_str!("./examples/context.md"))]
 pub struct Context<C: Child> {
     spec: Arc<ChildSpec>,
     hub: Hub,
@@ -88,7 +103,10 @@ impl<C: Child> Context<C> {
 
         std::mem::replace(self, new)
     }
+}
 
+/// # The child and its hub
+impl<C: Child> Context<C> {
     /// The child's name.
     #[must_use]
     pub fn id(&self) -> &ChildId {
@@ -147,7 +165,10 @@ impl<C: Child> Context<C> {
     pub fn resource<T: Any + Send + Sync>(&self) -> Result<Arc<T>, MissingResource> {
         self.hub.shared().resources.get(C::KIND)
     }
+}
 
+/// # Clocks
+impl<C: Child> Context<C> {
     /// The runtime's monotonic clock; virtual in a simulation. Each node has its own, so keep no such time in a state.
     #[must_use]
     pub fn now(&self) -> Time {
@@ -172,7 +193,10 @@ impl<C: Child> Context<C> {
         let runtime = self.hub.runtime();
         runtime.sleep_until(runtime.now() + span)
     }
+}
 
+/// # Timers of one instance
+impl<C: Child> Context<C> {
     /// Sends `message` to this instance after `span`. The timer ends with the instance: for a deadline that survives a
     /// move, use [`Context::set_timer`].
     pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
@@ -222,7 +246,10 @@ impl<C: Child> Context<C> {
             background.timers.cancel(timer);
         }
     }
+}
 
+/// # Tasks
+impl<C: Child> Context<C> {
     /// Runs `work` as a task of the hub's runtime, then runs `then` on the child with its result, between two messages.
     /// Results arrive in the order in which their tasks finish.
     ///
@@ -230,6 +257,7 @@ impl<C: Child> Context<C> {
     /// task fails the instance. The task also runs in a standby. A handover waits up to [`Child::REPLY_GRACE`] for the
     /// result, and the node reports a task that a move cuts off. For a connection or an endless loop, use
     /// [`Context::attach_stream`] or [`Context::attach_task`].
+    #[cfg_attr(not(doctest), doc = include_str!("./examples/spawn.md"))]
     pub fn spawn<T: Send + 'static>(
         &mut self,
         work: impl Future<Output = T> + Send + 'static,
@@ -266,7 +294,10 @@ impl<C: Child> Context<C> {
             .tasks
             .get_or_insert_with(|| Tasks::new(capacity))
     }
+}
 
+/// # Replies
+impl<C: Child> Context<C> {
     /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped,
     /// and the caller waits for the responder while the child handles other messages. See also [`Child::REPLY_GRACE`].
     ///
@@ -278,7 +309,10 @@ impl<C: Child> Context<C> {
             .get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence)))
             .responder()
     }
+}
 
+/// # Ending
+impl<C: Child> Context<C> {
     /// Ends this instance normally after the current callback. A permanent child is restarted; any other is removed
     /// from the hub. The messages in its mailbox go to the next instance, or fail with `NotFound` if there is none.
     pub fn stop(&mut self) {
@@ -307,7 +341,9 @@ impl<C: Child> Context<C> {
             hub.report(self.sequence, Report::Ending(reason, hub.unapplied_endings.clone()));
         }
     }
+}
 
+impl<C: Child> Context<C> {
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
     }

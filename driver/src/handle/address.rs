@@ -60,6 +60,7 @@ impl<C: Child> From<&ChildRef<C>> for ChildAddress<C> {
     }
 }
 
+/// # The child's address
 impl<C: Child> Context<C> {
     /// This child's address, to send to others. The address stays valid when the child restarts or moves.
     #[must_use]

@@ -81,6 +81,7 @@ impl Hub {
     }
 }
 
+/// # Monitors
 impl<C: Child> Context<C> {
     /// Watches the instance that `other` addresses now, and runs `then` on this child once that instance has ended.
     /// If no instance serves, waits for the next one. To pass over moves, use [`Context::watch`].

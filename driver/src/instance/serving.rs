@@ -26,6 +26,7 @@ pub(super) enum TaskRole {
     Helper,
 }
 
+/// # Connections
 impl<C: Child> Context<C> {
     /// Reads `stream` while this instance serves, and runs `then` on the child with each item, and with `None` if the
     /// stream ends by itself. Call this in [`Child::begin_serving`].

@@ -37,12 +37,14 @@ impl OpenWatch {
     }
 }
 
+/// # Watches
 impl<C: Child> Context<C> {
     /// Follows `other` by its name, as [`Hub::watch`](crate::Hub::watch) does, and calls [`Child::watch_ended`] once.
     /// With handover, the watch moves with this child.
     ///
     /// A child has one watch for each name. Watching the name again discards an end that is yet to be reported if, and
     /// only if, a newer instance runs or is being started.
+    #[cfg_attr(not(doctest), doc = include_str!("../examples/watch.md"))]
     pub fn watch<D: Child>(&mut self, other: &ChildRef<D>) {
         let name = (other.hub.id().clone(), other.id().clone());
         if self.is_starting() {

@@ -118,6 +118,7 @@ impl<C: Child> Subscribed<C> {
     }
 }
 
+/// # Subscriptions
 impl<C: Child> Context<C> {
     /// Runs `then` on this child with each update of `publisher`, between two messages. The first update is an
     /// [`Update::Gap`], which marks the beginning: every later event arrives, or another gap does.
@@ -125,6 +126,7 @@ impl<C: Child> Context<C> {
     /// Call this in [`Child::start`] or [`Child::begin_serving`], since a closure cannot move. If a state is handed
     /// over, the subscription then continues after the last update that the previous instance has handled. Subscribing
     /// to the same publisher again only replaces `then`.
+    #[cfg_attr(not(doctest), doc = include_str!("../examples/context_subscribe.md"))]
     pub fn subscribe<P: Child + Publisher>(
         &mut self,
         publisher: &ChildRef<P>,

@@ -73,6 +73,7 @@ impl Drop for PublishGuard {
     }
 }
 
+/// # Publishing
 impl<C: Child> Context<C> {
     /// Publishes an event to the child's subscribers, and returns its number. The numbers begin at 1, and continue
     /// through a handover. This never waits, however slow a subscriber is.

@@ -89,12 +89,14 @@ impl<M> Timers<M> {
     }
 }
 
+/// # Named timers
 impl<C: Child> Context<C> {
     /// Sends `message` to this child once, after `span`. Replaces a pending timer of this name.
     ///
     /// In a hub with handover the timer follows the child, and keeps its deadline. If a state is handed over, the
     /// successor's [`Child::start`] neither restarts the timer, nor revives one that the predecessor's `start` has set. A
     /// pending timer keeps an idle child alive. A restart or a crash ends the timer.
+    #[cfg_attr(not(doctest), doc = include_str!("../../examples/set_timer.md"))]
     pub fn set_timer(&mut self, name: impl AsRef<str>, span: Duration, message: C::Message) {
         let name = name.as_ref();
         self.timers().narrator.note(format_args!("sets timer {name:?} for {span:?}"));

@@ -23,6 +23,7 @@ use crate::streams::wire::{Address, Body, MAX_EVENT};
 const MAX_PART_ITEMS: usize = 256;
 const MAX_PART_BYTES: usize = 64 << 10;
 
+/// # Streamed replies
 impl<C: Child> Context<C> {
     /// Makes a reply whose items follow as a stream, while the child handles other messages. The caller gets the items
     /// from [`ChildRef::stream`](crate::ChildRef::stream) or [`Streamed::open`]. Each encoded item may be up to 256
