@@ -83,6 +83,8 @@ mod disk;
 pub mod driver;
 mod founding;
 pub mod hashing;
+#[doc(hidden)]
+pub mod host;
 #[cfg(feature = "internals")]
 pub mod internals;
 #[doc(hidden)]

@@ -11,6 +11,7 @@ use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{
     Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
 };
+use process_hub_core::host::room::{RoomWait, Usage};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::ChildSpec;
@@ -45,7 +46,8 @@ pub struct Instances<C> {
     watches: Watches,
     /// The instances whose watches the node has refused. They wait for `run`, since a child may watch again at once.
     refused_watchers: BTreeSet<Key>,
-    room_waits: BTreeMap<Key, RoomWait>,
+    /// The node's waits for room, each with the capacity of its mailbox.
+    room_waits: BTreeMap<Key, (RoomWait, usize)>,
     /// The awaited mailboxes that may have room.
     room_checks: BTreeSet<Key>,
     idle: IdleTimers,
@@ -63,16 +65,6 @@ struct Running<C> {
     is_scheduled: bool,
     /// How often the idle timer has fired since the last message.
     idle_checks: u8,
-}
-
-/// The node's wait for room in one mailbox.
-#[derive(Debug)]
-struct RoomWait {
-    capacity: usize,
-    /// The part of the mailbox that the node's messages may fill.
-    share: usize,
-    /// The messages from before the wait. Later ones do not count, or steady calls would keep waiting senders out.
-    ahead: usize,
 }
 
 /// How often an idle timer fires within the idle time. So handling a message needs no clock.
@@ -204,9 +196,7 @@ impl<C> Instances<C> {
                 let key = (hub, sequence);
                 let running = self.all.get(&key)?;
                 let capacity = children.mailbox_capacity(&running.child).unwrap_or(self.capacity);
-                let share = if is_half { (capacity / 2).max(1) } else { capacity };
-                self.room_waits
-                    .insert(key.clone(), RoomWait { capacity, share, ahead: running.mailbox.len() });
+                self.room_waits.insert(key.clone(), (RoomWait::new(is_half), capacity));
                 self.room_checks.insert(key);
             }
             Effect::Reply { id, reply: Reply::Ended(outcome) } if self.watches.has_issued(id) => {
@@ -272,8 +262,7 @@ impl<C> Instances<C> {
                 .map_err(text);
             self.watches.change(&key, watch_changes(children, &mut running.child), false);
 
-            if let Some(wait) = self.room_waits.get_mut(&key) {
-                wait.ahead = wait.ahead.saturating_sub(1);
+            if self.room_waits.contains_key(&key) {
                 self.room_checks.insert(key.clone());
             }
 
@@ -318,11 +307,8 @@ impl<C> Instances<C> {
     fn next_room(&mut self) -> Option<Input> {
         loop {
             let key = self.room_checks.pop_first()?;
-            let Some((wait, running)) = self.room_waits.get(&key).zip(self.all.get(&key)) else { continue };
-            let free = wait
-                .share
-                .saturating_sub(wait.ahead)
-                .min(wait.capacity.saturating_sub(running.mailbox.len()));
+            let Some(((wait, capacity), running)) = self.room_waits.get(&key).zip(self.all.get(&key)) else { continue };
+            let free = wait.free(Usage { queued: running.mailbox.len(), capacity: *capacity });
             if free > 0 {
                 self.room_waits.remove(&key);
                 let event = ChildEvent::Room { free: free.try_into().unwrap_or(u32::MAX) };
@@ -418,7 +404,13 @@ impl<C> Instances<C> {
 
     fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: QueuedMessage) {
         let Some(running) = self.all.get_mut(&key) else { return self.return_undeliverable(key, message) };
-        if running.mailbox.len() < children.mailbox_capacity(&running.child).unwrap_or(self.capacity) {
+        let capacity = children.mailbox_capacity(&running.child).unwrap_or(self.capacity);
+        let usage = Usage { queued: running.mailbox.len(), capacity };
+        let wait = self.room_waits.get_mut(&key).map(|(wait, _)| wait);
+        if usage.queued < capacity && !wait.as_ref().is_some_and(|wait| wait.reserves_rest(usage)) {
+            if let Some(wait) = wait {
+                wait.note_entry();
+            }
             running.mailbox.push_back(message);
             return self.schedule(key);
         }

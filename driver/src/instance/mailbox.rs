@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::{Belongings, QueuedMessage, Trace};
+use process_hub_core::host::room::{Usage, cast_capacity};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
 use process_hub_core::{CallKey, StateUse, StopReason, Time};
@@ -45,11 +46,6 @@ const MIN_CAPACITY: u32 = 2;
 /// that receives one message at a time does not allocate for each.
 const MAX_IDLE_SLOTS: usize = 4;
 
-/// How far direct casts and the core's backlog fill a mailbox. The rest is left for messages that cannot wait.
-pub(crate) fn cast_capacity(capacity: usize) -> usize {
-    (capacity / 2).max(1)
-}
-
 /// An entry of the queue: an encoded message from the driver or a link, or a [direct](crate::direct) call or cast.
 #[derive(Debug)]
 pub(crate) enum MailboxEntry {
@@ -66,13 +62,6 @@ pub(crate) struct Envelope {
     pub(crate) trace: Option<Trace>,
     /// The shortcut that has delivered the call, and may take its reply.
     pub(crate) shortcut: Option<Arc<SharedShortcut>>,
-}
-
-/// How many messages are queued in a mailbox, and how many fit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Usage {
-    pub(crate) queued: usize,
-    pub(crate) capacity: usize,
 }
 
 /// The next action for an instance's task.

@@ -95,7 +95,7 @@ impl World {
                 self.deliver(host, id, sequence, Queued { call, payload })
             }
             Effect::AwaitRoom { sequence, is_half, .. } => {
-                self.hosts[host].children.await_room(sequence, self.mailbox_capacity, is_half);
+                self.hosts[host].children.await_room(sequence, is_half);
                 self.check_room(host, sequence);
             }
             Effect::Dropped { id, count, .. } => {
@@ -158,7 +158,7 @@ impl World {
     }
 
     pub(super) fn report_room(&mut self, host: HostId, sequence: u64) {
-        if let Some(event) = self.hosts[host].children.report_room(sequence) {
+        if let Some(event) = self.hosts[host].children.report_room(sequence, self.mailbox_capacity) {
             self.step(host, Input::Child { hub: hub_id(), sequence, event });
         }
     }

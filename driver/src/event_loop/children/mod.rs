@@ -35,6 +35,7 @@ use std::time::Duration;
 use litemap::LiteMap;
 use process_hub_core::driver::{ChildEvent, DropCause, QueuedMessage};
 use process_hub_core::hook::HookEvent;
+use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
@@ -75,7 +76,7 @@ struct HubInstances {
     instances: IdMap<u64, Instance>,
     /// The instances that have an open direct route.
     routed: IdMap<u64, ChildId>,
-    room_waits: IdMap<u64, room::RoomWait>,
+    room_waits: IdMap<u64, RoomWait>,
     blocked: BlockedInstances,
     takeovers: Takeovers,
     inspection: inspection::Inspection,
@@ -429,7 +430,7 @@ impl Children {
             Some(wait) => {
                 let pushed = instance.mailbox.push(envelope, capacity);
                 if pushed.is_ok() {
-                    wait.overtakers += 1;
+                    wait.note_entry();
                 }
                 pushed
             }

@@ -1,42 +1,19 @@
 //! Reports the room in mailboxes for which the core keeps messages.
 
 use process_hub_core::driver::{ChildEvent, Input};
+use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::HubId;
 
 use super::Children;
-use crate::instance::mailbox::{Usage, cast_capacity};
-
-/// The core's wait for room in one mailbox. The direct route is closed meanwhile, so the driver sees every delivery.
-#[derive(Debug)]
-pub(super) struct RoomWait {
-    is_half: bool,
-    /// The messages that have entered since the wait began. They do not lengthen the wait, or steady calls would keep
-    /// all waiting senders out.
-    pub(super) overtakers: usize,
-}
-
-impl RoomWait {
-    /// How many of the core's messages may enter now.
-    pub(super) fn free(&self, Usage { queued, capacity }: Usage) -> usize {
-        let share = if self.is_half { cast_capacity(capacity) } else { capacity };
-        share
-            .saturating_sub(queued.saturating_sub(self.overtakers))
-            .min(capacity.saturating_sub(queued))
-    }
-
-    /// Whether another message would take the last place, which is due to the core's messages.
-    pub(super) fn reserves_rest(&self, usage: Usage) -> bool {
-        usage.queued + 1 == usage.capacity && self.free(usage) > 0
-    }
-}
 
 impl Children {
     pub(crate) fn await_room(&mut self, hub: HubId, sequence: u64, is_half: bool) {
         let Some(local) = self.hubs.get_mut(&hub).filter(|local| local.instances.contains_key(&sequence)) else {
             return;
         };
+        // The wait must see every delivery.
         local.close_route(sequence);
-        local.room_waits.insert(sequence, RoomWait { is_half, overtakers: 0 });
+        local.room_waits.insert(sequence, RoomWait::new(is_half));
         self.check_room(hub, sequence);
     }
 

@@ -4,6 +4,7 @@
 use process_hub_core::Node;
 use process_hub_core::config::Redundancy;
 use process_hub_core::driver::Request;
+use process_hub_core::host::room::Usage;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::Target;
 
@@ -11,7 +12,7 @@ use super::Children;
 use crate::error::{CallError, SelfWait};
 use crate::event_loop::{Driver, LOG};
 use crate::instance::current::CurrentInstance;
-use crate::instance::mailbox::{Envelope, Usage};
+use crate::instance::mailbox::Envelope;
 use crate::shared::Awaited;
 
 impl Driver {

@@ -2,6 +2,7 @@
 
 use process_hub_core::Queued;
 use process_hub_core::driver::{ChildEvent, DropCause};
+use process_hub_core::host::room::{RoomWait, Usage};
 use process_hub_core::id::ChildId;
 
 use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, Stage};
@@ -24,26 +25,35 @@ impl Children {
     }
 
     pub(crate) fn deliver(&mut self, sequence: u64, message: Queued, capacity: usize) -> Result<(), DropCause> {
-        let mailbox = &mut self.up(sequence).ok_or(DropCause::Ended)?.mailbox;
-        (mailbox.len() < capacity)
-            .then(|| mailbox.push_back(message))
-            .ok_or(DropCause::MailboxFull)
+        let it = self.up(sequence).ok_or(DropCause::Ended)?;
+        let usage = Usage { queued: it.mailbox.len(), capacity };
+        if usage.queued >= capacity || it.room_wait.as_ref().is_some_and(|wait| wait.reserves_rest(usage)) {
+            return Err(DropCause::MailboxFull);
+        }
+
+        it.mailbox.push_back(message);
+        if let Some(wait) = &mut it.room_wait {
+            wait.note_entry();
+        }
+        Ok(())
     }
 
     /// The node waits until the mailbox is not full, or less than half full.
-    pub(crate) fn await_room(&mut self, sequence: u64, capacity: usize, is_half: bool) {
-        let share = if is_half { (capacity / 2).max(1) } else { capacity };
-        self.instances.entry(sequence).and_modify(|it| it.awaited_share = Some(share));
+    pub(crate) fn await_room(&mut self, sequence: u64, is_half: bool) {
+        self.instances
+            .entry(sequence)
+            .and_modify(|it| it.room_wait = Some(RoomWait::new(is_half)));
     }
 
     pub(crate) fn is_room_awaited(&self, sequence: u64) -> bool {
-        self.instances.get(&sequence).is_some_and(|it| it.awaited_share.is_some())
+        self.instances.get(&sequence).is_some_and(|it| it.room_wait.is_some())
     }
 
     /// Ends the node's wait, if the mailbox has the awaited room.
-    pub(crate) fn report_room(&mut self, sequence: u64) -> Option<ChildEvent> {
+    pub(crate) fn report_room(&mut self, sequence: u64, capacity: usize) -> Option<ChildEvent> {
         let it = self.up(sequence)?;
-        let free = it.awaited_share.take_if(|share| *share > it.mailbox.len())? - it.mailbox.len();
+        let usage = Usage { queued: it.mailbox.len(), capacity };
+        let free = it.room_wait.take_if(|wait| wait.free(usage) > 0)?.free(usage);
         Some(ChildEvent::Room { free: u32::try_from(free).unwrap_or(u32::MAX) })
     }
 

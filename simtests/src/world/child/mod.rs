@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent;
+use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::ChildId;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Queued};
@@ -92,8 +93,8 @@ struct Instance {
     /// The operations that went into the state.
     operations: Vec<u64>,
     mailbox: VecDeque<Queued>,
-    /// The node waits until the mailbox holds fewer messages than this.
-    awaited_share: Option<usize>,
+    /// The node's wait for room in the mailbox.
+    room_wait: Option<RoomWait>,
     /// The instance is handling the first message of its mailbox.
     is_handling: bool,
     /// The instance is a standby and does not serve yet.
@@ -187,7 +188,7 @@ impl Children {
             handled_count: 0,
             operations: Vec::new(),
             mailbox: VecDeque::new(),
-            awaited_share: None,
+            room_wait: None,
             is_handling: false,
             standby,
             frozen: false,
