@@ -11,6 +11,7 @@ use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{
     Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
 };
+use process_hub_core::host::idle;
 use process_hub_core::host::room::{RoomWait, Usage};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::EndReason;
@@ -66,9 +67,6 @@ struct Running<C> {
     /// How often the idle timer has fired since the last message.
     idle_checks: u8,
 }
-
-/// How often an idle timer fires within the idle time. So handling a message needs no clock.
-const CHECKS_PER_IDLE_TIME: u8 = 4;
 
 /// The timers of the instances that have an idle time.
 #[derive(Debug, Default)]
@@ -279,10 +277,10 @@ impl<C> Instances<C> {
         for _ in 0..most {
             let Some(key) = self.idle.fire(now) else { break };
             let Some(running) = self.all.get_mut(&key) else { continue };
-            let is_quiet = running.serves && running.mailbox.is_empty() && !children.is_busy(&running.child);
-            running.idle_checks = if is_quiet { running.idle_checks.saturating_add(1) } else { 0 };
+            let is_busy = !running.serves || children.is_busy(&running.child);
+            running.idle_checks = idle::count_tick(running.idle_checks, is_busy);
 
-            if running.idle_checks > CHECKS_PER_IDLE_TIME {
+            if idle::is_over(running.idle_checks, running.mailbox.len()) {
                 self.report(key, ChildEvent::Idle);
             }
         }
@@ -364,8 +362,7 @@ impl<C> Instances<C> {
         }
 
         if let Some(timeout) = children.idle_timeout(&child) {
-            self.idle
-                .set(now, &key, (timeout / CHECKS_PER_IDLE_TIME.into()).max(Duration::from_millis(1)));
+            self.idle.set(now, &key, idle::period(timeout));
         }
 
         let running = Running {

@@ -3,21 +3,18 @@
 //! A timer looks at the mailbox several times within that span, so that handling a message needs no clock.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use process_hub_core::driver::ChildEvent;
+use process_hub_core::host::idle;
 
 use crate::instance::background::Event;
 use crate::instance::mailbox::Mailbox;
 use crate::{Child, Context};
 
-/// How many periods of the timer make up the idle time.
-pub(super) const IDLE_TICKS: u8 = 4;
-
 /// Sets the next timer, if the kind has an idle time. Like all timers, it waits while a callback runs.
 pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) {
     let Some(timeout) = C::IDLE_TIMEOUT else { return };
-    let period = (timeout / IDLE_TICKS.into()).max(Duration::from_millis(1));
+    let period = idle::period(timeout);
     let mailbox = mailbox.clone();
     let at = ctx.now() + period;
     let tick = move |_: &mut C, ctx: &mut Context<C>| {

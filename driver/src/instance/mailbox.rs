@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::{Belongings, QueuedMessage, Trace};
+use process_hub_core::host::idle;
 use process_hub_core::host::room::{Usage, cast_capacity};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
@@ -413,18 +414,14 @@ impl Mailbox {
     pub(super) fn count_idle_tick(&self, is_busy: bool) {
         // Without the lock, this count could overwrite the reset of `set_role`.
         let _state = self.state();
-        let ticks = if is_busy {
-            0
-        } else {
-            self.idle_ticks.load(Ordering::Relaxed).saturating_add(1)
-        };
+        let ticks = idle::count_tick(self.idle_ticks.load(Ordering::Relaxed), is_busy);
         self.idle_ticks.store(ticks, Ordering::Relaxed);
     }
 
     /// Whether the kind's idle time has passed since the last message, and no message waits.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state();
-        state.queue.is_empty() && self.idle_ticks.load(Ordering::Relaxed) > super::idle::IDLE_TICKS
+        idle::is_over(self.idle_ticks.load(Ordering::Relaxed), state.queue.len())
     }
 
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.

@@ -318,7 +318,7 @@ fn a_minimal_child_is_small() {
 #[test]
 fn a_new_role_begins_the_idle_time_again() {
     let mailbox = super::mailbox::Mailbox::default();
-    for _ in 0..=super::idle::IDLE_TICKS {
+    for _ in 0..=process_hub_core::host::idle::TICKS {
         mailbox.count_idle_tick(false);
     }
     assert!(mailbox.is_idle());
