@@ -119,7 +119,6 @@ impl<C> Embedded<C> {
             SocketEvent::Secured(link, exporter, names) => links.secured(link, exporter, names.map(<[_]>::to_vec)),
             SocketEvent::Untrusted(link, why) => links.untrusted(link, why),
         });
-        self.resends.resume(now, inputs);
 
         // The node goes first. If its lease has run out since the last pump, the children must handle nothing more.
         let mut rest = Vec::new();
@@ -168,9 +167,9 @@ impl<C> Embedded<C> {
     fn advance(&mut self, now: Time, children: &mut impl Children<Child = C>, rest: &mut Vec<Effect>) {
         let mut ticks = (0..MAX_TICKS).map(|_| Input::Tick);
         let is_due = |node: &Node| node.next_timeout().is_some_and(|due| due <= now);
-        while let Some(mut input) = self.next_input().or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
-            let Self { node, links, instances, disk, effects, left_at, resends, inputs, .. } = self;
-            resends.note(now, &mut input);
+        while let Some(input) = self.next_input(now).or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
+            let Self { node, links, instances, disk, effects, left_at, resends, .. } = self;
+            resends.note(now, &input);
             node.step(now, input, effects);
 
             for effect in effects.drain() {
@@ -184,7 +183,7 @@ impl<C> Embedded<C> {
                 if let Some(Effect::Reply { reply: Reply::Left(_), .. }) = effect {
                     left_at.get_or_insert(now);
                 }
-                effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some(), inputs));
+                effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some()));
 
                 // The first request is the start-up's own.
                 rest.extend(
@@ -194,9 +193,12 @@ impl<C> Embedded<C> {
         }
     }
 
-    fn next_input(&mut self) -> Option<Input> {
+    fn next_input(&mut self, now: Time) -> Option<Input> {
         let answer = self.instances.next_input().or_else(|| self.disk.as_mut()?.0.next_input());
-        answer.or_else(|| self.inputs.pop_front()).or_else(|| self.links.next_input())
+        answer
+            .or_else(|| self.resends.next_input(now))
+            .or_else(|| self.inputs.pop_front())
+            .or_else(|| self.links.next_input())
     }
 
     /// When to pump again even if no socket has an event. A time in the past means at once. A loop with short frames

@@ -1,26 +1,23 @@
 //! Calls that start their child. Each alternates between a get-or-start and a call, under one request id. Only a
 //! message that was certainly not handled is sent again.
 
-use alloc::collections::{BTreeMap, VecDeque};
-use core::time::Duration;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::host::resend::Attempts;
 use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 
-/// The pause between two attempts, in which the removal can reach this node's registry.
-const PAUSE: Duration = Duration::from_millis(5);
-
 pub(crate) struct Resends {
     hub: HubId,
-    /// Each of these is paused, or is a request that the core limits.
+    /// Each of these is in `due`, in the node's queue of requests, or in the core. All three have a limit.
     open: BTreeMap<RequestId, OpenCall>,
-    /// When each pause ends. All pauses are equally long, so the first entry is the earliest.
-    paused: VecDeque<(Time, RequestId)>,
+    /// The calls whose next request is for this part to make, each with its time.
+    due: BTreeSet<(Time, RequestId)>,
 }
 
 struct OpenCall {
@@ -28,51 +25,44 @@ struct OpenCall {
     payload: Bytes,
     /// Set when the node takes the first request, because the time is unknown between pumps.
     deadline: Option<Time>,
+    /// Whether a get-or-start has found the child since the last attempt.
+    is_found: bool,
     is_cancelled: bool,
-}
-
-impl OpenCall {
-    fn request(&self, hub: &HubId, now: Time) -> Request {
-        Request::Call {
-            hub: hub.clone(),
-            to: Target::Child(self.spec.id.clone()),
-            payload: self.payload.clone(),
-            timeout: self.time_left(now),
-        }
-    }
-
-    fn time_left(&self, now: Time) -> Duration {
-        self.deadline.unwrap_or(now).since(now)
-    }
+    sent_at: Time,
+    attempts: Attempts,
 }
 
 impl Resends {
     pub(crate) fn new(hub: HubId) -> Self {
-        Self { hub, open: BTreeMap::new(), paused: VecDeque::new() }
+        Self { hub, open: BTreeMap::new(), due: BTreeSet::new() }
     }
 
     /// Lets a call follow the get-or-start `id`.
     pub(crate) fn add(&mut self, id: RequestId, spec: ChildSpec, payload: Bytes) {
-        self.open
-            .insert(id, OpenCall { spec, payload, deadline: None, is_cancelled: false });
+        let call = OpenCall {
+            spec,
+            payload,
+            deadline: None,
+            is_found: false,
+            is_cancelled: false,
+            sent_at: Time::ZERO,
+            attempts: Attempts::default(),
+        };
+        self.open.insert(id, call);
     }
 
-    /// The node is about to take this input. A cancelled call starts no further child, and makes one last attempt.
-    pub(crate) fn note(&mut self, now: Time, input: &mut Input) {
+    /// The node is about to take this input.
+    pub(crate) fn note(&mut self, now: Time, input: &Input) {
         match input {
             Input::Cancel { id, .. } => {
                 if let Some(call) = self.open.get_mut(id) {
                     call.is_cancelled = true;
                 }
             }
-            Input::Request { id, request } => {
-                let Request::GetOrStart { timeout, .. } = *request else { return };
-                let Some(call) = self.open.get_mut(id) else { return };
-
+            Input::Request { id, request: Request::GetOrStart { timeout, .. } } => {
                 // Later attempts keep the deadline of the first.
-                call.deadline.get_or_insert(now + timeout);
-                if call.is_cancelled {
-                    *request = call.request(&self.hub, now);
+                if let Some(call) = self.open.get_mut(id) {
+                    call.deadline.get_or_insert(now + *timeout);
                 }
             }
             _ => {}
@@ -80,27 +70,26 @@ impl Resends {
     }
 
     /// Takes a reply after which its call goes on, and hands all other effects back.
-    pub(crate) fn apply(
-        &mut self,
-        now: Time,
-        effect: Effect,
-        has_left: bool,
-        inputs: &mut VecDeque<Input>,
-    ) -> Option<Effect> {
+    pub(crate) fn apply(&mut self, now: Time, effect: Effect, has_left: bool) -> Option<Effect> {
         let Effect::Reply { id, reply } = effect else { return Some(effect) };
-        let Some(call) = self.open.get(&id) else { return Some(Effect::Reply { id, reply }) };
+        let Some(call) = self.open.get_mut(&id) else { return Some(Effect::Reply { id, reply }) };
 
-        let child = call.spec.id.clone();
-        let may_resend = !call.is_cancelled && call.time_left(now) > PAUSE && self.paused.len() < limits::OPEN_REQUESTS;
+        let has_room = self.due.len() < limits::OPEN_REQUESTS;
         let reply = match reply {
-            Reply::GetOrStart(_) if has_left => Reply::Call(Err(CallError::Gone(child))),
+            Reply::GetOrStart(_) if has_left => Reply::Call(Err(CallError::Gone(call.spec.id.clone()))),
             Reply::GetOrStart(Ok(_)) => {
-                inputs.push_back(Input::Request { id, request: call.request(&self.hub, now) });
+                call.is_found = true;
+                self.due.insert((now, id));
                 return None;
             }
-            Reply::Call(Err(CallError::NotFound(_))) if may_resend => {
-                self.paused.push_back((now + PAUSE, id));
-                return None;
+            Reply::Call(Err(CallError::NotFound(_))) if has_room && !call.is_cancelled => {
+                call.attempts.note_duration(now.since(call.sent_at));
+                if let Some(pause) = call.attempts.next_pause(now, call.deadline.unwrap_or(now)) {
+                    call.is_found = false;
+                    self.due.insert((now + pause, id));
+                    return None;
+                }
+                reply
             }
             last => last,
         };
@@ -109,43 +98,75 @@ impl Resends {
         Some(Effect::Reply { id, reply })
     }
 
-    /// Begins the attempts whose pause is over.
-    pub(crate) fn resume(&mut self, now: Time, inputs: &mut VecDeque<Input>) {
-        while let Some((_, id)) = self.paused.pop_front_if(|(at, _)| *at <= now) {
-            let Some(call) = self.open.get(&id) else { continue };
-            let request =
-                Request::GetOrStart { hub: self.hub.clone(), spec: call.spec.clone(), timeout: call.time_left(now) };
-            inputs.push_back(Input::Request { id, request });
-        }
+    /// The next request that is due. A cancelled call starts no further child, and makes one last attempt.
+    pub(crate) fn next_input(&mut self, now: Time) -> Option<Input> {
+        self.next_timeout().filter(|at| *at <= now)?;
+        let (_, id) = self.due.pop_first()?;
+        let call = self.open.get_mut(&id)?;
+
+        let hub = self.hub.clone();
+        let timeout = call.deadline.unwrap_or(now).since(now);
+        let request = if call.is_found || call.is_cancelled {
+            call.sent_at = now;
+            Request::Call {
+                hub,
+                to: Target::Child(call.spec.id.clone()),
+                payload: call.payload.clone(),
+                timeout,
+            }
+        } else {
+            Request::GetOrStart { hub, spec: call.spec.clone(), timeout }
+        };
+        Some(Input::Request { id, request })
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Time> {
-        self.paused.front().map(|(at, _)| *at)
+        self.due.first().map(|(at, _)| *at)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use core::time::Duration;
+
+    use process_hub_core::request::GetOrStartOutcome;
+
     use super::*;
+
+    const ID: RequestId = RequestId(1);
+
+    /// A call with a deadline of 50 ms that was sent at time 0, and the reply that it has found no child.
+    fn sent_call() -> (Resends, Effect) {
+        let hub = HubId::new("h").unwrap();
+        let spec = ChildSpec::new("c".parse().unwrap(), "k".parse().unwrap(), []);
+        let missed = Effect::Reply { id: ID, reply: Reply::Call(Err(CallError::NotFound(spec.id.clone()))) };
+        let mut resends = Resends::new(hub.clone());
+        resends.add(ID, spec.clone(), Bytes::new());
+
+        let request = Request::GetOrStart { hub, spec, timeout: Duration::from_millis(50) };
+        resends.note(Time::ZERO, &Input::Request { id: ID, request });
+        let found = Effect::Reply { id: ID, reply: Reply::GetOrStart(Ok(GetOrStartOutcome::Found)) };
+        assert!(resends.apply(Time::ZERO, found, false).is_none());
+        assert!(matches!(resends.next_input(Time::ZERO), Some(Input::Request { request: Request::Call { .. }, .. })));
+        (resends, missed)
+    }
 
     #[test]
     fn cancelled_call_starts_no_child() {
-        let hub = HubId::new("h").unwrap();
-        let id = RequestId(1);
-        let mut inputs = VecDeque::new();
-        let spec = ChildSpec::new("c".parse().unwrap(), "k".parse().unwrap(), []);
-        let missed = Effect::Reply { id, reply: Reply::Call(Err(CallError::NotFound(spec.id.clone()))) };
-        let mut resends = Resends::new(hub.clone());
-        resends.add(id, spec.clone(), Bytes::new());
-        let request = Request::GetOrStart { hub: hub.clone(), spec, timeout: PAUSE * 10 };
-        resends.note(Time::ZERO, &mut Input::Request { id, request });
-        assert!(resends.apply(Time::ZERO, missed.clone(), false, &mut inputs).is_none());
+        let (mut resends, missed) = sent_call();
+        assert!(resends.apply(Time::ZERO, missed.clone(), false).is_none());
 
-        let now = Time::ZERO + PAUSE;
-        resends.resume(now, &mut inputs);
-        resends.note(now, &mut Input::Cancel { hub, id });
-        resends.note(now, &mut inputs[0]);
-        assert!(matches!(inputs[0], Input::Request { request: Request::Call { .. }, .. }));
-        assert!(resends.apply(now, missed, false, &mut inputs).is_some());
+        resends.note(Time::ZERO, &Input::Cancel { hub: resends.hub.clone(), id: ID });
+        assert!(matches!(resends.next_input(Time::ZERO), Some(Input::Request { request: Request::Call { .. }, .. })));
+        assert!(resends.apply(Time::ZERO, missed, false).is_some());
+    }
+
+    #[test]
+    fn no_attempt_begins_that_is_likely_to_time_out() {
+        let is_repeated = [10, 20].map(|took| {
+            let (mut resends, missed) = sent_call();
+            resends.apply(Time::from_millis(took), missed, false).is_none()
+        });
+        assert_eq!(is_repeated, [true, false]);
     }
 }

@@ -2,4 +2,5 @@
 //! them, and report only facts. They are no public promise.
 
 pub mod idle;
+pub mod resend;
 pub mod room;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_core::config::limits;
 use process_hub_core::driver::SendOptions;
+use process_hub_core::host::resend::Attempts;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
@@ -25,10 +26,6 @@ pub(crate) const OFFER_SERVICE: &str = "offer";
 
 /// How long such a cast waits here. An offer does not say when its sender gives up.
 const OFFER_WAIT: Duration = Duration::from_millis(250);
-
-/// The second attempt follows at once. Then the pause doubles between these values.
-const MIN_BACKOFF: Duration = Duration::from_millis(1);
-const MAX_BACKOFF: Duration = Duration::from_millis(16);
 
 /// The refusals after which a handle sends a message again.
 #[derive(Clone, Debug, Default)]
@@ -51,8 +48,7 @@ impl PendingSend<'_> {
     /// Returns the reply to a call. At the deadline, returns the last refusal.
     pub(super) async fn run<C: Child>(self, hub: &Hub, mut ticket: Option<Ticket>) -> Result<Bytes, CallError> {
         let runtime = hub.runtime();
-        let mut pause = Duration::ZERO;
-        let mut slowest = Duration::ZERO;
+        let mut attempts = Attempts::default();
         loop {
             let began = runtime.now();
             let ticket = ticket.take();
@@ -72,7 +68,7 @@ impl PendingSend<'_> {
                     hub.offer(&node, to, payload, options).await.map(|()| Bytes::new())
                 }
             };
-            slowest = slowest.max(runtime.now().since(began));
+            attempts.note_duration(runtime.now().since(began));
 
             let may_repeat = match &sent {
                 Err(CallError::Refused(Refusal::Overloaded(_))) => self.resend.waits_for_room || !self.is_call,
@@ -80,15 +76,14 @@ impl PendingSend<'_> {
                 _ => false,
             };
 
-            // An attempt that times out would leave the caller in doubt, so begin none that is likely to.
-            if !may_repeat || runtime.now() + pause + slowest * 2 >= self.deadline {
+            if !may_repeat {
                 return sent;
             }
 
+            let Some(pause) = attempts.next_pause(runtime.now(), self.deadline) else { return sent };
             if !pause.is_zero() {
                 runtime.sleep_until(runtime.now() + pause).await;
             }
-            pause = (pause * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
         }
     }
 
