@@ -6,11 +6,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Debug;
-use core::time::Duration;
 
 use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::config::{HubConfig, HubOptions};
 use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::host::saves::{File, pause_after};
 use process_hub_core::id::{HubId, NodeId, RequestId};
 use process_hub_core::saved::files::{self, BadFile};
 use process_hub_core::saved::{SavedPart, SavedState, Saving};
@@ -19,11 +19,6 @@ use process_hub_core::{Hub, Node, Time};
 
 use crate::files::Writer;
 use crate::{EmbedError, Files};
-
-/// The shortest pause between two saves of the declared children.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before a failed write of the state is repeated. Votes for a quorum wait for that write.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Saves one hub, in the same files as the data directory of the program `process-hub`.
 ///
@@ -49,6 +44,7 @@ pub struct Disk {
     /// The save that is being encoded, one part in each turn.
     saving: Option<(Saving, Vec<u8>)>,
     saves: u64,
+    save_began_at: Time,
     next_save_at: Time,
     has_left: bool,
 }
@@ -99,13 +95,14 @@ impl Disk {
             hub: hub.clone(),
             loaded: Some((state, parts.unwrap_or_default())),
             restoring: BTreeSet::new(),
-            state: Writer::new(state_name, RETRY_DELAY),
+            state: Writer::new(state_name, File::State),
             confirmed: None,
-            children: Writer::new(children_name, SAVE_INTERVAL),
+            children: Writer::new(children_name, File::Children),
             saved_digest: None,
             has_changed: false,
             saving: None,
             saves: 0,
+            save_began_at: Time::ZERO,
             next_save_at: Time::ZERO,
             has_left: false,
         })
@@ -191,6 +188,7 @@ impl Disk {
             Some(unfinished) => unfinished,
             None if self.has_changed && self.save_at() <= now => {
                 self.saved_digest = print;
+                self.save_began_at = now;
                 self.has_changed = false;
                 (hub.begin_saving(), files::begin_children(&self.cluster)?)
             }
@@ -201,7 +199,7 @@ impl Disk {
 
         if part.is_last() {
             self.saves += 1;
-            self.next_save_at = now + SAVE_INTERVAL;
+            self.next_save_at = now + pause_after(now.since(self.save_began_at));
             self.children.set(self.saves, content);
         } else {
             self.saving = Some((saving, content));

@@ -8,12 +8,13 @@ use core::time::Duration;
 use bytes::Bytes;
 use process_hub_core::Time;
 use process_hub_core::causes::{MAX_LEN, with_causes};
+use process_hub_core::host::saves::{Due, File, Write};
+use process_hub_core::log_backoff::Trouble;
 
 use crate::BoxError;
 
-/// How often a write in progress is checked, and how long it may take before an error is logged.
+/// How often a write in progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-const HANG_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// The files of one node. No other node may use them.
 pub trait Files {
@@ -50,18 +51,25 @@ impl<F: Files + ?Sized> Files for Box<F> {
 #[derive(Debug)]
 pub(crate) struct Writer {
     name: String,
-    retry_delay: Duration,
+    file: File,
     /// The newest content with its number, until it is written.
     pending: Option<(u64, Bytes)>,
-    /// The number of the write in progress, and when that write is logged as hung.
-    writing: Option<(u64, Option<Time>)>,
+    /// The write that is in progress or has failed, with its number.
+    write: Option<(u64, Write)>,
     due: Time,
-    failures: u64,
+    trouble: Trouble,
 }
 
 impl Writer {
-    pub(crate) fn new(name: String, retry_delay: Duration) -> Self {
-        Self { name, retry_delay, pending: None, writing: None, due: Time::ZERO, failures: 0 }
+    pub(crate) fn new(name: String, file: File) -> Self {
+        Self {
+            name,
+            file,
+            pending: None,
+            write: None,
+            due: Time::ZERO,
+            trouble: Trouble::default(),
+        }
     }
 
     pub(crate) fn set(&mut self, number: u64, content: Vec<u8>) {
@@ -76,52 +84,43 @@ impl Writer {
     /// Advances the writes. Returns the number of a content that has just become durable.
     pub(crate) fn poll(&mut self, now: Time, files: &mut dyn Files) -> Option<u64> {
         let written = self.finish(now, files);
-        if let Some((number, content)) = self.pending.as_ref()
-            && self.writing.is_none()
-            && self.due <= now
-        {
-            files.replace(&self.name, content.clone());
-            self.writing = Some((*number, Some(now + HANG_THRESHOLD)));
+        let job = self.write.as_mut().map_or(Some(Due::Repeat), |(_, write)| write.poll(now));
+        match (job, &self.pending) {
+            (Some(Due::Repeat), Some((number, content))) => {
+                files.replace(&self.name, content.clone());
+                self.write = Some((*number, Write::begin(now, self.file)));
+            }
+            (Some(Due::LogHang), _) if self.trouble.happened(now).is_some() => {
+                tracing::error!(file = self.name, "a file is not saved: its disk hangs, or is too slow");
+            }
+            _ => {}
         }
 
-        if self.writing.is_some() {
-            self.due = now + POLL_INTERVAL;
-        }
-
+        self.due = match &self.write {
+            Some((_, write)) if write.has_failed() => write.due_at(),
+            Some(_) => now + POLL_INTERVAL,
+            None => now,
+        };
         written
     }
 
     fn finish(&mut self, now: Time, files: &mut dyn Files) -> Option<u64> {
         let file = &self.name;
-        let (number, hangs_at) = self.writing.as_mut()?;
+        let (number, write) = self.write.as_mut().filter(|(_, write)| !write.has_failed())?;
         let number = *number;
-        let outcome = files.outcome(file);
-        if outcome.is_none() && hangs_at.take_if(|at| *at <= now).is_some() {
-            tracing::error!(file, "a file is not saved: its disk hangs, or is too slow");
-        }
-
-        let outcome = outcome?;
-        self.writing = None;
-        if let Err(error) = outcome {
-            self.due = now + self.retry_delay;
-            self.failures += 1;
-            if self.failures.is_power_of_two() {
-                tracing::error!(
-                    file,
-                    error = with_causes(&*error, MAX_LEN),
-                    times = self.failures,
-                    "a file is not saved; retrying"
-                );
+        if let Err(error) = files.outcome(file)? {
+            write.fail(now);
+            if let Some(times) = self.trouble.happened(now) {
+                tracing::error!(file, error = with_causes(&*error, MAX_LEN), times, "a file is not saved; retrying");
             }
             return None;
         }
 
-        if self.failures > 0 {
+        if self.trouble.over(now).is_some() {
             tracing::info!(file, "the file is saved again");
         }
 
-        self.due = now;
-        self.failures = 0;
+        self.write = None;
         self.pending.take_if(|(newest, _)| *newest == number);
         Some(number)
     }

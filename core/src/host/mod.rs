@@ -4,3 +4,4 @@
 pub mod idle;
 pub mod resend;
 pub mod room;
+pub mod saves;

@@ -7,6 +7,7 @@ use litemap::LiteMap;
 use process_hub_core::Time;
 use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::Input;
+use process_hub_core::host::saves::{Due, File, Write};
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::saved::SavedState;
 use tokio::sync::mpsc;
@@ -18,10 +19,6 @@ use crate::saved::{SavedStateStore, StateWrite, Store, WriteResult};
 
 const LOG: &str = "process_hub::driver::persisting";
 
-/// The delay before a failed write is repeated.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long the store may leave a write unanswered before an error is logged.
-const HANG_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node that is shutting down waits for a write that is still in progress and has not failed.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,9 +34,7 @@ pub(crate) struct Persister {
 struct UnconfirmedWrite {
     number: u64,
     state: Box<SavedState>,
-    /// If true, the write has failed and is repeated at `due_at`. If false, the store counts as hung from `due_at` on.
-    has_failed: bool,
-    due_at: Time,
+    schedule: Write,
 }
 
 impl Persister {
@@ -64,7 +59,7 @@ impl Persister {
 
     pub(crate) fn write(&mut self, now: Time, number: u64, state: Box<SavedState>) {
         let Some(states) = self.store.0.states() else { return };
-        let write = UnconfirmedWrite { number, state: state.clone(), has_failed: false, due_at: now + HANG_TIMEOUT };
+        let write = UnconfirmedWrite { number, state: state.clone(), schedule: Write::begin(now, File::State) };
         self.unconfirmed.insert(state.hub().clone(), write);
         states.save_state(StateWrite { state, number, results: self.results.clone() });
     }
@@ -78,8 +73,7 @@ impl Persister {
         let latest = self.unconfirmed.get_mut(&hub).filter(|latest| latest.number == number);
         if let Err(error) = result {
             if let Some(latest) = latest {
-                latest.has_failed = true;
-                latest.due_at = now + RETRY_DELAY;
+                latest.schedule.fail(now);
             }
 
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
@@ -100,24 +94,28 @@ impl Persister {
 
     /// When `retry_due` next has work to do.
     pub(crate) fn next_due(&self) -> Option<Time> {
-        self.unconfirmed.values().map(|write| write.due_at).min()
+        self.unconfirmed.values().map(|write| write.schedule.due_at()).min()
     }
 
     /// Repeats the writes that have failed, and logs those that hang.
     pub(crate) fn retry_due(&mut self, now: Time) {
-        let due = self.unconfirmed.iter().filter(|(_, write)| write.due_at <= now);
-        for hub in due.map(|(hub, _)| hub.clone()).collect::<Vec<_>>() {
-            let Some(write) = self.unconfirmed.remove(&hub) else { continue };
-            if write.has_failed {
-                self.write(now, write.number, write.state);
-                continue;
+        let due = self
+            .unconfirmed
+            .iter_mut()
+            .filter_map(|(hub, write)| Some((hub.clone(), write.schedule.poll(now)?)));
+        for (hub, job) in due.collect::<Vec<_>>() {
+            match job {
+                Due::Repeat => {
+                    if let Some(write) = self.unconfirmed.remove(&hub) {
+                        self.write(now, write.number, write.state);
+                    }
+                }
+                Due::LogHang => {
+                    if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
+                        tracing::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
+                    }
+                }
             }
-
-            if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
-                tracing::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
-            }
-            self.unconfirmed
-                .insert(hub, UnconfirmedWrite { due_at: now + HANG_TIMEOUT, ..write });
         }
     }
 
@@ -130,7 +128,8 @@ impl Persister {
                 self.write_finished(now, result);
             }
 
-            let is_given_up = |write: &UnconfirmedWrite| now >= if write.has_failed { retry_until } else { until };
+            let is_given_up =
+                |write: &UnconfirmedWrite| now >= if write.schedule.has_failed() { retry_until } else { until };
             if self.unconfirmed.values().all(is_given_up) {
                 break;
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use litemap::LiteMap;
+use process_hub_core::host::saves::{File, MIN_SAVE_PAUSE, pause_after};
 use process_hub_core::id::HubId;
 use process_hub_core::saved::{SavedPart, Saving};
 use process_hub_core::{Hub, Node, Time};
@@ -15,12 +16,8 @@ use crate::saved::{Outcome, Store};
 
 const LOG: &str = "process_hub::driver::saving";
 
-/// The shortest pause between two saves of a hub. The pause is also at least four times as long as the last save.
-const MIN_SAVE_PAUSE: Duration = Duration::from_secs(1);
 /// The delay before retrying a part that the store had no room for.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long the store may make no progress before an error is logged.
-const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// After each part, the saver pauses for this multiple of the time that the part took, to limit its share of the
 /// driver's time.
 const PAUSE_FACTOR: u32 = 5;
@@ -169,7 +166,7 @@ impl Saver {
                         now + RETRY_DELAY
                     }
                     PartOfferResult::Taken => now + runtime.now().since(now) * PAUSE_FACTOR,
-                    PartOfferResult::Complete => now + MIN_SAVE_PAUSE.max(kept.end(now) * 4),
+                    PartOfferResult::Complete => now + pause_after(kept.end(now)),
                 },
             };
 
@@ -267,7 +264,7 @@ impl HubSaveState {
             return;
         }
 
-        if now.since(*self.stalled_since.get_or_insert(now)) < HANG_TIMEOUT {
+        if now.since(*self.stalled_since.get_or_insert(now)) < File::Children.hang_timeout() {
             return;
         }
 
