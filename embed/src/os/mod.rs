@@ -1,6 +1,7 @@
 //! The operating system's sockets and files.
 
 mod dir;
+pub mod private;
 mod tcp;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
