@@ -81,7 +81,8 @@ impl Setup {
 
         let node = Node::new(self.node.clone(), self.boot, stable_hash(&self.seed))?;
         let handshake = HandshakeConfig::new(node.member().clone(), &self.node.advertise, &self.cluster, &self.cookie)?;
-        Ok((node, Links::new(handshake.versions(versions_up_to(self.options.max_protocol)?), self.seed)))
+        let links = Links::new(handshake.versions(versions_up_to(self.options.max_protocol)?), self.seed);
+        Ok((node, links.with_seeds(&self.node.join)))
     }
 }
 

@@ -8,6 +8,9 @@
 //! [`Opening`], [`Table`] and [`SendQueue`].
 
 mod bulk;
+#[doc(hidden)]
+pub mod choice;
+mod names;
 mod opening;
 mod pulse;
 mod queue;
@@ -39,6 +42,8 @@ use crate::id::{Addr, Member, NodeId, Pid};
 use crate::log_backoff::Troubles;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Phase, Time};
+use choice::Listener;
+use names::Names;
 use stream::{Progress, Stage, Stream};
 
 /// The limit on queued outgoing bytes for one peer.
@@ -50,7 +55,8 @@ const CANNOT_JOIN: &str = "the node there cannot be joined";
 /// The driver's next job on its sockets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Socket {
-    /// Connect to this address. Call [`Links::refused`] or [`Links::closed`] if that fails.
+    /// Connect to this address. Call [`Links::refused`] or [`Links::closed`] if that fails. Answer a host name with
+    /// [`Links::resolved`].
     Connect(LinkId, Addr),
     /// Close the connection, if it is open.
     Close(LinkId),
@@ -72,10 +78,15 @@ pub struct Links {
     streams: BTreeMap<LinkId, Stream>,
     table: Table<()>,
     events: VecDeque<Event>,
+    /// The inputs that one event has become. They precede all events.
+    translated: VecDeque<Input>,
     jobs: VecDeque<Socket>,
     failures: Troubles,
     /// Kept apart, so that strangers cannot crowd the failed dials out of the log.
     rejections: Troubles,
+    names: Names,
+    /// Whether the node was ready in all its hubs at the latest look-up.
+    was_ready: bool,
     survey: Survey,
     /// The time of the survey's next dial, or of its end.
     survey_at: Option<Time>,
@@ -118,13 +129,66 @@ impl Links {
             next_link_id: 0,
             streams: BTreeMap::new(),
             events: VecDeque::new(),
+            translated: VecDeque::new(),
             jobs: VecDeque::new(),
             failures: Troubles::default(),
             rejections: Troubles::default(),
+            names: Names::default(),
+            was_ready: false,
             survey: Survey::default(),
             survey_at: None,
             now: Time::ZERO,
         }
+    }
+
+    /// Names the addresses to join. Those that turn out to be host names, by [`resolved`](Self::resolved), are dialled
+    /// again now and then, since their records may change.
+    #[must_use]
+    pub fn with_seeds(mut self, seeds: &[Addr]) -> Self {
+        self.names.set_seeds(seeds);
+        self
+    }
+
+    /// Answers a [`Socket::Connect`] to a host name with all of the name's addresses, in place of a connection. Each
+    /// address that leads to neither this node nor a linked member then gets its own `Connect`. So nodes that share one
+    /// name form one cluster.
+    pub fn resolved(&mut self, now: Time, node: &Node, link: LinkId, found: &[Addr]) {
+        let Some(name) = self.streams.get(&link).and_then(|stream| stream.dialled.clone()) else { return };
+        self.streams.remove(&link);
+        self.jobs.push_back(Socket::Close(link));
+        self.was_ready = node.hubs().all(|hub| hub.readiness().is_ok());
+        self.survey.resolved(&name, found);
+
+        let Self { names, table, config, nonces, .. } = self;
+        let listener = |at: &Addr| match names.listener(at) {
+            _ if at == config.addr() => Some(Listener::Myself),
+            Some(member) if member.node == *config.node() => Some(Listener::Myself),
+            Some(member) => table.named(&member.node).map(|_| Listener::Linked),
+            None => None,
+        };
+        let mut found = found.to_vec();
+        found.sort_unstable();
+        found.dedup();
+        let (chosen, failure) = choice::choose(found, listener, || nonces.next_u64());
+
+        if chosen.is_empty() {
+            self.events.push_back(Event::Input(Input::Link(failure.event(name.clone()))));
+        }
+        self.names.begin(now, name, chosen.clone(), failure);
+        for at in chosen {
+            self.dial(now, at);
+        }
+    }
+
+    /// A dial or a look-up has failed with an error of this node's system, such as a lack of descriptors. Logs `why`
+    /// with a back-off.
+    pub fn failed(&mut self, link: LinkId, why: &str) {
+        if let Some(addr) = self.streams.get_mut(&link).and_then(|stream| stream.dialled.take()) {
+            self.warn(&addr, "no connection can be opened to this address", why);
+            let failed = LinkEvent::Failed { addr, reason: DialFailure::Unreachable, node: None };
+            self.events.push_back(Event::Input(Input::Link(failed)));
+        }
+        self.closed(link);
     }
 
     /// Registers an accepted connection. Returns `None` if too many handshakes are in progress; the driver must then
@@ -187,14 +251,15 @@ impl Links {
                     let dialled = stream.dialled.take();
                     let queue = SendQueue::new(MAX_OUTBOUND_BYTES);
                     stream.stage = Stage::Open { peer: peer.clone(), frames, queue };
-                    self.dial_answered(node, dialled.as_ref().filter(|at| **at != peer.addr));
+                    self.dial_answered(node, dialled.as_ref(), &peer.addr);
                     self.events.push_back(Event::Authenticated(link, peer, dialled));
                 }
                 Err(error) => {
                     stream.is_closing = true;
                     let dialled = stream.dialled.take();
                     if matches!(error, OpenError::Handshake(HandshakeError::Myself)) {
-                        self.dial_answered(node, dialled.as_ref().filter(|at| *at != self.config.addr()));
+                        self.note_listener(dialled.as_ref(), node.member());
+                        self.dial_answered(node, dialled.as_ref(), &self.config.addr().clone());
                     }
                     return self.rejected(dialled, &error);
                 }
@@ -224,20 +289,29 @@ impl Links {
     /// The next input for the node.
     pub fn next_input(&mut self) -> Option<Input> {
         loop {
-            match self.events.pop_front()? {
+            if let Some(input) = self.translated.pop_front() {
+                return Some(input);
+            }
+
+            let event = match self.events.pop_front()? {
+                Event::Input(Input::Link(event)) => Some(event),
                 Event::Input(input) => return Some(input),
                 Event::OnLink(link, member, input) if self.table.is_open(link, &member) => return Some(input),
                 Event::Down(link, member) if self.table.is_open(link, &member) => {
                     self.table.remove(&member);
-                    return Some(Input::Link(LinkEvent::Down { member }));
+                    Some(LinkEvent::Down { member })
                 }
-                Event::Authenticated(link, peer, dialled) => {
-                    if let Some(event) = self.offer(link, peer, dialled) {
-                        return Some(Input::Link(event));
-                    }
-                }
-                Event::OnLink(..) | Event::Down(..) => {}
+                Event::Authenticated(link, peer, dialled) => self.offer(link, peer, dialled),
+                Event::OnLink(..) | Event::Down(..) => None,
+            };
+
+            let Some(event) = event else { continue };
+            if matches!(event, LinkEvent::Up { .. } | LinkEvent::Down { .. }) {
+                let Self { names, table, config, .. } = self;
+                let is_linked = |member: &Member| table.named(&member.node).is_some_and(|it| it.member == *member);
+                names.keep_listeners(|member| member.node == *config.node() || is_linked(member));
             }
+            self.translated.extend(self.names.translate(event).into_iter().flatten());
         }
     }
 
@@ -272,6 +346,9 @@ impl Links {
         self.now = now;
         if self.survey_at.take_if(|at| *at <= now).is_some() {
             self.continue_survey(now);
+        }
+        for name in self.names.take_due(now, !self.was_ready || self.table.links().len() == 0) {
+            self.dial(now, name);
         }
 
         let mut ended = Vec::new();
@@ -315,12 +392,13 @@ impl Links {
     /// When the driver must run its loop again even without an event. A time in the past means at once.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
-        let at_once = (!self.events.is_empty() || !self.jobs.is_empty()).then_some(Time::ZERO);
+        let is_idle = self.events.is_empty() && self.translated.is_empty() && self.jobs.is_empty();
+        let at_once = (!is_idle).then_some(Time::ZERO);
         let deadlines = self
             .streams
             .values()
             .filter_map(|stream| stream.silent_at().or(stream.deadline()));
-        at_once.or_else(|| deadlines.chain(self.survey_at).min())
+        at_once.or_else(|| deadlines.chain(self.survey_at).chain(self.names.next_timeout()).min())
     }
 
     /// The configuration and a fresh nonce for one handshake. The driver's clock starts with its process, so `now` also
@@ -343,12 +421,22 @@ impl Links {
         }
     }
 
-    /// A handshake has reached a node. If that node does not advertise the dialled address, which is then `indirect`, a
-    /// joining node looks for further nodes there.
-    fn dial_answered(&mut self, node: &Node, indirect: Option<&Addr>) {
+    /// Remembers the member at one of a name's addresses, so that later look-ups skip the address.
+    fn note_listener(&mut self, dialled: Option<&Addr>, member: &Member) {
+        if let Some(at) = dialled.filter(|at| self.names.name_of(at).is_some()) {
+            self.names.record_listener(at.clone(), member.clone());
+        }
+    }
+
+    /// A handshake has reached a node. If that node advertises neither the dialled address nor its name, a joining node
+    /// looks for further nodes there.
+    fn dial_answered(&mut self, node: &Node, dialled: Option<&Addr>, advertised: &Addr) {
+        let name = dialled.and_then(|at| self.names.name_of(at));
+        let is_direct = name.is_some_and(|name| name == advertised || !self.names.is_seed(name));
+        let indirect = dialled.filter(|at| *at != advertised && !is_direct);
         if node.hubs().all(|hub| hub.phase() != Phase::Joining) {
             self.survey = Survey::default();
-        } else if indirect.is_some_and(|at| self.survey.answered_indirectly(at, at, true)) {
+        } else if indirect.is_some_and(|at| self.survey.answered_indirectly(name.unwrap_or(at), at, true)) {
             self.survey_at = Some(Time::ZERO);
             self.events
                 .push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: true })));
@@ -375,7 +463,17 @@ impl Links {
 
     fn offer(&mut self, link: LinkId, peer: Peer, dialled: Option<Addr>) -> Option<LinkEvent> {
         let Peer { member, addr, known, .. } = peer;
-        let Ok(replaced) = self.table.offer(link, &member, dialled.is_some(), ()) else {
+        self.note_listener(dialled.as_ref(), &member);
+        self.names.record_listener(addr.clone(), member.clone());
+
+        // A look-up must not replace a link that works.
+        let is_from_look_up = dialled.as_ref().is_some_and(|at| self.names.name_of(at).is_some());
+        let offered = if is_from_look_up && self.table.to(&member).is_some() {
+            Err(())
+        } else {
+            self.table.offer(link, &member, dialled.is_some(), ())
+        };
+        let Ok(replaced) = offered else {
             self.close_when_written(link);
             return dialled.map(|addr| LinkEvent::Failed {
                 addr,

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use litemap::LiteMap;
 use process_hub_core::id::{Addr, Member, NodeId};
+use process_hub_core::links::choice::Listener;
 
 use crate::session::LinkId;
 
@@ -22,13 +23,6 @@ struct State {
     links: LiteMap<LinkId, Member>,
     listeners: LiteMap<Addr, Member>,
     running_lookups: BTreeSet<Addr>,
-}
-
-/// Why an address need not be dialled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Listener {
-    Myself,
-    Linked,
 }
 
 impl Addresses {

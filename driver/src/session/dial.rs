@@ -7,8 +7,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::causes::{MAX_LEN, with_causes};
-use process_hub_core::driver::{DialFailure, LinkEvent, SearchEvent};
+use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
+pub(crate) use process_hub_core::links::choice::NoLinkReason;
+use process_hub_core::links::choice::{choose, look_up_period};
 use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::HandshakeError;
 use tokio::sync::{Notify, mpsc};
@@ -16,49 +18,12 @@ use tracing::Instrument;
 
 use crate::runtime::Runtime;
 use crate::session::accept::Links;
-use crate::session::addresses::Listener;
 use crate::session::handshake::{self, Refusal};
 use crate::session::{Dialled, SessionEvent};
 use crate::transport::{ConnectError, Connection, Transport};
 use crate::wait::{unless, within};
 
 const CANNOT_JOIN_TEXT: &str = "the node there cannot be joined";
-
-/// How often the host name of a seed is resolved again. Its DNS records may appear late, and may change.
-const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
-/// Replaces `RESOLVE_PERIOD` while this node has no links, or is not ready.
-const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
-/// The most addresses dialled per look-up. The rest are dialled after a later look-up, or learned from peers.
-const MAX_DIALS: usize = 32;
-
-/// Why a dial gave no link. When a name resolves to several addresses, the last of their reasons in this order is
-/// reported: an existing link, or else the failure that most suggests that a node is there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NoLinkReason {
-    Myself,
-    Refused,
-    Unreachable,
-    /// The connection was accepted, and then closed or fell silent during the handshake.
-    Unanswered,
-    Rejected,
-    Duplicate,
-}
-
-impl NoLinkReason {
-    /// The event that ends the core's dial of `addr`.
-    pub(crate) fn event(self, addr: Addr) -> LinkEvent {
-        let reason = match self {
-            Self::Myself => DialFailure::Myself,
-            Self::Refused => DialFailure::Refused,
-            Self::Unreachable => DialFailure::Unreachable,
-            Self::Unanswered => return LinkEvent::Unanswered { addr },
-            Self::Rejected => DialFailure::Rejected,
-            Self::Duplicate => DialFailure::Duplicate,
-        };
-
-        LinkEvent::Failed { addr, reason, node: None }
-    }
-}
 
 /// Tries once to open a link to `addr`, and runs it. Reports success or failure to the driver. If `addr` resolves to
 /// several nodes, dials each one that has no link yet.
@@ -157,32 +122,13 @@ fn choose_addresses<R: Runtime, T: Transport>(
     addr: &Addr,
     found: Vec<Addr>,
 ) -> (Vec<Addr>, NoLinkReason) {
-    let mut failure = if found.is_empty() {
-        NoLinkReason::Unreachable
-    } else {
-        NoLinkReason::Myself
-    };
-    let mut strangers = Vec::new();
-    for at in found {
-        match links.addresses.listener(&at) {
-            Some(Listener::Myself) => {}
-            Some(Listener::Linked) => failure = NoLinkReason::Duplicate,
-            None => strangers.push(at),
-        }
-    }
+    let (strangers, failure) = choose(found, |at| links.addresses.listener(at), || links.runtime.random_u64());
 
     // Nodes often share one list of names to join, so a name that resolves only to this node is normal once the node
     // has links. Log it only if there are none.
     let is_alone = failure == NoLinkReason::Myself && strangers.is_empty() && !links.addresses.has_link();
     if is_alone && links.count_failure(addr, ONLY_SELF_TEXT).is_some() {
         tracing::info!(%addr, "{ONLY_SELF_TEXT}");
-    }
-
-    // Begin at a random address, so that later look-ups reach the others even if the first ones never answer.
-    if strangers.len() > MAX_DIALS {
-        let first = links.runtime.random_u64() % strangers.len() as u64;
-        strangers.rotate_left(usize::try_from(first).unwrap_or_default());
-        strangers.truncate(MAX_DIALS);
     }
 
     (strangers, failure)
@@ -372,7 +318,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     /// How often the node looks for nodes to which it has no link.
     pub(super) fn search_period(&self) -> Duration {
-        if self.is_searching() { RESOLVE_PERIOD_ALONE } else { RESOLVE_PERIOD }
+        look_up_period(self.is_searching())
     }
 
     /// Names an address to join at which a lone node finds no process. The first node of a cluster does so too, so the
