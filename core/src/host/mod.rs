@@ -5,3 +5,4 @@ pub mod idle;
 pub mod resend;
 pub mod room;
 pub mod saves;
+pub mod tcp;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::Packet;
+use process_hub_core::host::tcp::LINGER;
 use process_hub_core::id::Member;
 use process_hub_core::wire::FrameReader;
 use process_hub_core::{Lane, Time};
@@ -34,8 +35,6 @@ const MAX_BUFFER_BYTES: usize = 256 << 10;
 /// If a large write takes this long, the link counts as slow for [`SLOW_MODE_DURATION`], and sends large messages in parts.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(20);
 const SLOW_MODE_DURATION: Duration = Duration::from_secs(60);
-/// How long a link that this node has closed keeps reading, while it waits for the peer to close it too.
-const LINGER: Duration = Duration::from_millis(500);
 
 /// The state that a link's reader and writer share.
 pub(crate) struct Link<R> {

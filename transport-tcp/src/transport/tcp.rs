@@ -5,9 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::Poll;
-use std::time::Duration;
 
 use driver::{Channel, ConnectError, Connection, Listener, Peer, Transport};
+use process_hub_core::host::tcp::{NEXT_ADDRESS_DELAY, repeat_delay};
 use process_hub_core::id::Addr;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
@@ -91,9 +91,6 @@ impl Listener for TcpIncoming {
     }
 }
 
-/// The delay before the next address is tried in parallel, as RFC 8305 (Happy Eyeballs) recommends.
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-
 /// A connection to the first of these addresses that answers.
 async fn connect_first(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut tries = JoinSet::new();
@@ -105,7 +102,7 @@ async fn connect_first(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Resul
             None => {}
         }
 
-        match timeout(ATTEMPT_DELAY, tries.join_next()).await {
+        match timeout(NEXT_ADDRESS_DELAY, tries.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => failed = error,
             _ => {}
@@ -113,20 +110,12 @@ async fn connect_first(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Resul
     }
 }
 
-/// The interval and the number of quick extra attempts to reach a silent address. Further attempts are made once a
-/// second.
-const QUICK_ATTEMPTS: (Duration, u32) = (Duration::from_millis(150), 10);
-
-/// Connects to `addr`. The kernel repeats a lost SYN only after a second or more, by which time the node's lease (its
-/// time-limited permission to serve) may have expired. So a second attempt runs alongside the first, and is restarted
-/// at short intervals.
+/// Connects to `addr`, with a second attempt alongside the first: see [`repeat_delay`].
 async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
-    let (interval, quick) = QUICK_ATTEMPTS;
     let repeated = async {
-        sleep(interval).await;
-        for attempt in 0_u32.. {
-            let wait = if attempt < quick { interval } else { Duration::from_secs(1) };
-            if let Ok(connected) = timeout(wait, TcpStream::connect(addr)).await {
+        sleep(repeat_delay(0)).await;
+        for attempt in 1_u32.. {
+            if let Ok(connected) = timeout(repeat_delay(attempt), TcpStream::connect(addr)).await {
                 return connected;
             }
         }
@@ -146,10 +135,9 @@ async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
 fn connection(stream: TcpStream, peer: Peer) -> io::Result<Connection<TcpStream>> {
     // Disable Nagle's algorithm: frames are small, and callers wait for them.
     stream.set_nodelay(true)?;
-    // Limit unsent bytes in the kernel, so that a backlog stays in the link's own send queue, where failure-detection
-    // probes and small calls can overtake it. An error is ignored, because links also work without this option.
+    // An error is ignored, because links also work without this option.
     #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10);
+    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(process_hub_core::host::tcp::MAX_UNSENT_BYTES);
     Ok(Connection { stream, peer, channel: Channel::default() })
 }
 
@@ -160,6 +148,8 @@ fn text(addr: SocketAddr) -> Addr {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
+
+    use std::time::Duration;
 
     use super::*;
 
