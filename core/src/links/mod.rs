@@ -50,6 +50,9 @@ use stream::{Progress, Stage, Stream};
 const MAX_OUTBOUND_BYTES: usize = 8 << 20;
 /// The limit on accepted connections that have not finished their handshake.
 const MAX_HANDSHAKES: usize = 128;
+/// The events, and the bytes of their frames, that a driver may leave for its next turn.
+const MAX_BACKLOG: usize = 1 << 16;
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
 const CANNOT_JOIN: &str = "the node there cannot be joined";
 
 /// The driver's next job on its sockets.
@@ -78,6 +81,9 @@ pub struct Links {
     streams: BTreeMap<LinkId, Stream>,
     table: Table<()>,
     events: VecDeque<Event>,
+    /// The earlier events, among which `next_urgent` has found nothing, each with the size of its frame.
+    backlog: VecDeque<(Event, usize)>,
+    backlog_bytes: usize,
     /// The inputs that one event has become. They precede all events.
     translated: VecDeque<Input>,
     jobs: VecDeque<Socket>,
@@ -106,14 +112,12 @@ enum Event {
 }
 
 /// Whether another process with the peer's name has connected during the peer's handshake.
-fn has_lost_name(peer: &Peer, node: &Node, pending: &VecDeque<Event>) -> bool {
+fn has_lost_name<'a>(peer: &Peer, node: &Node, mut pending: impl Iterator<Item = &'a Event>) -> bool {
     let is_rival = |other: &Peer| {
         other.member.node == peer.member.node && other.member.boot != peer.member.boot && other.addr != peer.addr
     };
     holder(&node.members(), &peer.member, &peer.addr).is_some()
-        || pending
-            .iter()
-            .any(|event| matches!(event, Event::Authenticated(_, other, _) if is_rival(other)))
+        || pending.any(|event| matches!(event, Event::Authenticated(_, other, _) if is_rival(other)))
 }
 
 impl Links {
@@ -129,6 +133,8 @@ impl Links {
             next_link_id: 0,
             streams: BTreeMap::new(),
             events: VecDeque::new(),
+            backlog: VecDeque::new(),
+            backlog_bytes: 0,
             translated: VecDeque::new(),
             jobs: VecDeque::new(),
             failures: Troubles::default(),
@@ -243,7 +249,8 @@ impl Links {
             Stage::Opening(opening) => match opening.receive(bytes, &node.handshake_members(), &mut stream.out) {
                 Ok(None) => return,
                 Ok(Some(Proved { peer, frames })) => {
-                    if has_lost_name(&peer, node, &self.events) {
+                    let pending = self.backlog.iter().map(|(event, _)| event).chain(&self.events);
+                    if has_lost_name(&peer, node, pending) {
                         // The handshake of the peer's next dial gives the reason.
                         return self.end(link, DialFailure::Duplicate);
                     }
@@ -286,6 +293,41 @@ impl Links {
         self.end(link, DialFailure::Refused);
     }
 
+    /// The next input that must not wait for a later turn. A driver that limits its work in each turn passes all of
+    /// these to the node, and then as many of [`next_input`](Self::next_input) as it has time for.
+    ///
+    /// These are the [urgent](Packet::is_urgent) packets, and the oldest inputs of a backlog of more than 65,536 inputs
+    /// or 64 MiB.
+    pub fn next_urgent(&mut self) -> Option<Input> {
+        while let Some(mut event) = self.events.pop_front() {
+            let mut len = 0;
+            if let Event::OnLink(link, member, input) = &mut event
+                && let Input::Frame { bytes, .. } = input
+            {
+                len = bytes.len();
+                // A bad frame stays as it is, so that the node closes the link.
+                if let Ok(message) = Packet::decode(bytes) {
+                    if message.is_urgent() && self.table.is_open(*link, member) {
+                        return Some(Input::Message { from: member.clone(), message });
+                    }
+                    *input = Input::Message { from: member.clone(), message };
+                }
+            }
+
+            self.backlog.push_back((event, len));
+            self.backlog_bytes += len;
+        }
+
+        let is_overlong = self.backlog.len() > MAX_BACKLOG || self.backlog_bytes > MAX_BACKLOG_BYTES;
+        if is_overlong { self.next_input() } else { None }
+    }
+
+    fn next_event(&mut self) -> Option<Event> {
+        let Some((event, len)) = self.backlog.pop_front() else { return self.events.pop_front() };
+        self.backlog_bytes -= len;
+        Some(event)
+    }
+
     /// The next input for the node.
     pub fn next_input(&mut self) -> Option<Input> {
         loop {
@@ -293,7 +335,7 @@ impl Links {
                 return Some(input);
             }
 
-            let event = match self.events.pop_front()? {
+            let event = match self.next_event()? {
                 Event::Input(Input::Link(event)) => Some(event),
                 Event::Input(input) => return Some(input),
                 Event::OnLink(link, member, input) if self.table.is_open(link, &member) => return Some(input),
@@ -325,7 +367,8 @@ impl Links {
             Effect::Hangup { member, .. } => {
                 if let Some(link) = self.table.remove(&member) {
                     self.close_when_written(link.id);
-                    self.events.push_front(Event::Input(Input::Link(LinkEvent::Down { member })));
+                    self.backlog
+                        .push_front((Event::Input(Input::Link(LinkEvent::Down { member })), 0));
                 }
             }
             Effect::Deliver { hub, id, sequence: sequence @ Pid::SERVICES, call: Some(call), .. }
@@ -392,7 +435,8 @@ impl Links {
     /// When the driver must run its loop again even without an event. A time in the past means at once.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
-        let is_idle = self.events.is_empty() && self.translated.is_empty() && self.jobs.is_empty();
+        let is_idle =
+            self.events.is_empty() && self.backlog.is_empty() && self.translated.is_empty() && self.jobs.is_empty();
         let at_once = (!is_idle).then_some(Time::ZERO);
         let deadlines = self
             .streams
@@ -501,7 +545,7 @@ impl Links {
                 Pushed::Queued => return,
                 Pushed::Overflowed => {
                     let congested = Input::Link(LinkEvent::Congested { member: to.clone() });
-                    self.events.push_front(Event::OnLink(link, to, congested));
+                    self.backlog.push_front((Event::OnLink(link, to, congested), 0));
                 }
                 Pushed::Dropped => {}
             }
