@@ -198,6 +198,7 @@ impl Cluster {
         let open = |cluster: &Self| cluster.hosts().map(Host::open_requests).sum::<usize>();
         self.run_while(MAX_REQUEST_TIME, |cluster| open(cluster) > 0);
         assert_eq!(open(self), 0, "each request is answered by its deadline (ANSWERED)");
+        super::reached::count_run(self.reached());
     }
 
     fn inject_fault(&mut self, draw: &mut Draw<'_>, at: usize) {

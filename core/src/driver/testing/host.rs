@@ -126,6 +126,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     pub fn finish(&mut self) {
         self.quiet(MAX_REQUEST_TIME);
         assert_eq!(self.open_requests(), 0, "each request is answered by its deadline (ANSWERED)");
+        super::reached::count_run(self.reached);
     }
 
     /// A node that is in no hub yet.
