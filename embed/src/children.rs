@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::time::Duration;
 
-use process_hub_core::StopReason;
 use process_hub_core::id::{ChildId, HubId, Pid, Token};
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::{StopReason, Time};
 
 use crate::{BoxError, WatchChanges};
 
@@ -43,6 +43,10 @@ impl Instance {
 pub trait Children {
     /// A running child. Use an enum for several kinds.
     type Child;
+
+    /// The time of the callbacks that follow, as given to [`pump`](crate::Embedded::pump), which calls this method first.
+    /// Keep the time in a field. Each process has its own clock, so `save` must write durations and not times.
+    fn set_time(&mut self, _now: Time) {}
 
     /// Creates a child, which handles no message before [`serve`](Self::serve).
     ///

@@ -7,6 +7,7 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::config::limits;
 use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::links::{Links, Socket};
@@ -16,6 +17,7 @@ use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 
+use crate::overload::refusal;
 use crate::resend::Resends;
 use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, SocketEvent, Sockets};
 
@@ -32,14 +34,22 @@ pub struct Embedded<C> {
     instances: Instances<C>,
     disk: Option<(Disk, Box<dyn Files + Send>)>,
     messages_per_pump: usize,
-    /// The inputs of the start-up, and then the user's.
+    inputs_per_pump: usize,
+    /// The inputs that precede those of the links: the start-up, and the facts of the search for the cluster.
+    first_inputs: VecDeque<Input>,
+    /// The user's inputs. A request beyond the limit on open requests goes to `refused` instead.
     inputs: VecDeque<Input>,
+    /// The replies that the next pump returns first.
+    refused: Vec<Effect>,
+    /// How many inputs the node has taken in this pump, apart from the urgent ones.
+    taken: usize,
     effects: Effects,
     requests: u64,
     /// The user's open calls. The core limits their number.
     calls: BTreeMap<RequestId, ChildId>,
     resends: Resends,
     pumped_at: Option<Time>,
+    sockets_due_at: Option<Time>,
     left_at: Option<Time>,
 }
 
@@ -52,7 +62,7 @@ impl<C> Embedded<C> {
     pub fn new(mut setup: Setup, mut files: impl Files + Send + 'static) -> Result<Self, EmbedError> {
         let mut this = Self::unopened(&mut setup)?;
         let mut disk = Disk::open(&mut files, &setup.cluster, &setup.node.name, &this.hub)?;
-        this.inputs = disk.start_up(setup.hub, setup.options, || this.next_id()).into();
+        this.first_inputs = disk.start_up(setup.hub, setup.options, || this.next_id()).into();
         this.disk = Some((disk, Box::new(files)));
         Ok(this)
     }
@@ -63,7 +73,9 @@ impl<C> Embedded<C> {
     /// When a setting is out of its range.
     pub fn without_disk(mut setup: Setup) -> Result<Self, EmbedError> {
         let mut this = Self::unopened(&mut setup)?;
-        this.request(Request::OpenHub(setup.hub.into(), setup.options));
+        let id = this.next_id();
+        this.first_inputs
+            .push_back(Input::Request { id, request: Request::OpenHub(setup.hub.into(), setup.options) });
         Ok(this)
     }
 
@@ -77,18 +89,25 @@ impl<C> Embedded<C> {
             instances: Instances::new(setup.mailbox_capacity),
             disk: None,
             messages_per_pump: setup.messages_per_pump,
+            inputs_per_pump: setup.inputs_per_pump,
+            first_inputs: VecDeque::new(),
             inputs: VecDeque::new(),
+            refused: Vec::new(),
+            taken: 0,
             effects: Effects::new(),
             requests: 0,
             calls: BTreeMap::new(),
             resends: Resends::new(setup.hub.id.clone()),
             pumped_at: None,
+            sockets_due_at: None,
             left_at: None,
         })
     }
 
     /// Runs one turn: reads the sockets, steps the node, lets the children handle messages, and writes. `now` is the
     /// time since the process began, on a monotonic clock.
+    ///
+    /// The work is bounded by [`Setup::inputs_per_pump`] and [`Setup::messages_per_pump`], so a burst takes several pumps.
     ///
     /// Returns the effects that are left for you: each [`Effect::Reply`] to your requests, and notices such as
     /// [`Effect::Hook`], which need no answer.
@@ -106,22 +125,27 @@ impl<C> Embedded<C> {
         }
         let is_long_ago = |time: Time| now.since(time) >= SearchEvent::STALL;
         if self.pumped_at.is_some_and(is_long_ago) && self.node.next_timeout().is_some_and(is_long_ago) {
-            self.inputs.push_front(Input::Search(SearchEvent::Stalled));
+            self.first_inputs.push_front(Input::Search(SearchEvent::Stalled));
         }
         self.pumped_at = Some(now);
-        let Self { node, links, inputs, .. } = self;
+        self.taken = 0;
+        children.set_time(now);
+
+        let Self { node, links, first_inputs, .. } = self;
         sockets.accept(&mut || links.accepted(now, node));
         sockets.poll(&mut |event| match event {
             SocketEvent::Received(link, bytes) => links.received(node, link, bytes),
             SocketEvent::Closed(link) => links.closed(link),
             SocketEvent::Refused(link) => links.refused(link),
-            SocketEvent::Search(event) => inputs.push_back(Input::Search(event)),
+            SocketEvent::Search(event) => first_inputs.push_back(Input::Search(event)),
             SocketEvent::Secured(link, exporter, names) => links.secured(link, exporter, names.map(<[_]>::to_vec)),
             SocketEvent::Untrusted(link, why) => links.untrusted(link, why),
+            SocketEvent::Resolved(link, found) => links.resolved(now, node, link, found),
+            SocketEvent::Failed(link, why) => links.failed(link, why),
         });
 
         // The node goes first. If its lease has run out since the last pump, the children must handle nothing more.
-        let mut rest = Vec::new();
+        let mut rest = core::mem::take(&mut self.refused);
         self.poll_disk(now);
         self.advance(now, children, &mut rest);
         self.instances.report_idle(now, children, self.messages_per_pump);
@@ -133,10 +157,15 @@ impl<C> Embedded<C> {
         self.links.write(now, |link, bytes| sockets.write(link, bytes));
         while let Some(job) = self.links.socket() {
             match job {
-                Socket::Connect(link, addr) => sockets.connect(link, &addr),
+                Socket::Connect(link, addr) => {
+                    if !sockets.look_up(link, &addr) {
+                        sockets.connect(link, &addr);
+                    }
+                }
                 Socket::Close(link) => sockets.close(link),
             }
         }
+        self.sockets_due_at = sockets.max_sleep().map(|sleep| now + sleep);
         Ok(rest)
     }
 
@@ -163,7 +192,7 @@ impl<C> Embedded<C> {
         }
     }
 
-    /// Passes all waiting inputs to the node, and then the ticks that are due.
+    /// Passes this pump's inputs to the node, and then the ticks that are due. No tick waits for the remaining inputs.
     fn advance(&mut self, now: Time, children: &mut impl Children<Child = C>, rest: &mut Vec<Effect>) {
         let mut ticks = (0..MAX_TICKS).map(|_| Input::Tick);
         let is_due = |node: &Node| node.next_timeout().is_some_and(|due| due <= now);
@@ -194,24 +223,52 @@ impl<C> Embedded<C> {
     }
 
     fn next_input(&mut self, now: Time) -> Option<Input> {
+        if let Some(urgent) = self.next_urgent() {
+            return Some(urgent);
+        }
+
+        let input = self.next_of_backlog(now)?;
+        self.taken += 1;
+        Some(input)
+    }
+
+    /// The inputs that never wait for a later pump. Each answer follows from an earlier step, whose work is bounded.
+    fn next_urgent(&mut self) -> Option<Input> {
         let answer = self.instances.next_input().or_else(|| self.disk.as_mut()?.0.next_input());
         answer
-            .or_else(|| self.resends.next_input(now))
-            .or_else(|| self.inputs.pop_front())
-            .or_else(|| self.links.next_input())
+            .or_else(|| self.first_inputs.pop_front())
+            .or_else(|| self.links.next_urgent())
+    }
+
+    /// The user's requests go first for a quarter of the pump, so that no peer can starve them. After that the links go
+    /// first: their messages finish work, and requests add some.
+    fn next_of_backlog(&mut self, now: Time) -> Option<Input> {
+        if self.taken >= self.inputs_per_pump {
+            None
+        } else if self.taken < self.inputs_per_pump.div_ceil(4) {
+            self.next_request(now).or_else(|| self.links.next_input())
+        } else {
+            self.links.next_input().or_else(|| self.next_request(now))
+        }
+    }
+
+    fn next_request(&mut self, now: Time) -> Option<Input> {
+        self.resends.next_input(now).or_else(|| self.inputs.pop_front())
     }
 
     /// When to pump again even if no socket has an event. A time in the past means at once. A loop with short frames
     /// need not ask.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
-        let at_once = (!self.inputs.is_empty() || self.instances.has_work()).then_some(Time::ZERO);
+        let is_idle = self.first_inputs.is_empty() && self.inputs.is_empty() && self.refused.is_empty();
+        let at_once = (!is_idle || self.instances.has_work()).then_some(Time::ZERO);
         let children = at_once.or(self.instances.next_timeout());
         [
             children,
             self.resends.next_timeout(),
             self.node.next_timeout(),
             self.links.next_timeout(),
+            self.sockets_due_at,
             self.disk_timeout(),
         ]
         .into_iter()
@@ -225,6 +282,9 @@ impl<C> Embedded<C> {
 
     /// Makes a request. A later pump returns exactly one [`Effect::Reply`] with this id. Once the node has left,
     /// its open calls fail with [`CallError::Gone`], and other requests may stay unanswered until their deadlines.
+    ///
+    /// A timeout begins when a pump passes the request to the node. While 65,536 requests wait for that, further
+    /// messages, starts and stops fail with `Overloaded`.
     pub fn request(&mut self, request: Request) -> RequestId {
         let id = self.next_id();
         if let Request::Call { to, .. }
@@ -235,7 +295,14 @@ impl<C> Embedded<C> {
             self.calls.insert(id, child.clone());
         }
 
-        self.inputs.push_back(Input::Request { id, request });
+        let waiting = self.inputs.len();
+        if waiting >= limits::OPEN_REQUESTS
+            && let Some(reply) = refusal(&request, waiting)
+        {
+            self.refused.push(Effect::Reply { id, reply });
+        } else {
+            self.inputs.push_back(Input::Request { id, request });
+        }
         id
     }
 
@@ -270,7 +337,10 @@ impl<C> Embedded<C> {
     pub fn call_or_start(&mut self, spec: ChildSpec, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
         let id = self.request(Request::GetOrStart { hub: self.hub.clone(), spec: spec.clone(), timeout });
         self.calls.insert(id, spec.id.clone());
-        self.resends.add(id, spec, message.into());
+        let is_refused = matches!(self.refused.last(), Some(Effect::Reply { id: last, .. }) if *last == id);
+        if !is_refused {
+            self.resends.add(id, spec, message.into());
+        }
         id
     }
 

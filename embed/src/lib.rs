@@ -108,6 +108,7 @@ mod files;
 mod instances;
 #[cfg(feature = "std")]
 mod os;
+mod overload;
 mod resend;
 mod setup;
 mod sockets;

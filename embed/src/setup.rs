@@ -27,6 +27,9 @@ pub struct Setup {
     pub mailbox_capacity: usize,
     /// How many messages the children handle in one pump, at most. Default 1,024; lower it for short frames.
     pub messages_per_pump: usize,
+    /// How many requests and peers' messages the node takes in one pump. Others wait for the next pump, except probes and
+    /// votes for leases. Default 1,024; lower it for short frames.
+    pub inputs_per_pump: usize,
     boot: Boot,
     seed: [u8; 32],
 }
@@ -60,6 +63,7 @@ impl Setup {
             cookie,
             mailbox_capacity: 1_024,
             messages_per_pump: 1_024,
+            inputs_per_pump: 1_024,
             boot,
             seed,
         }
@@ -71,9 +75,11 @@ impl Setup {
     /// Names the first setting that is out of its range.
     pub fn node_and_links(&self) -> Result<(Node, Links), ConfigError> {
         self.hub.check()?;
-        for (field, value) in
-            [("mailbox_capacity", self.mailbox_capacity), ("messages_per_pump", self.messages_per_pump)]
-        {
+        for (field, value) in [
+            ("mailbox_capacity", self.mailbox_capacity),
+            ("messages_per_pump", self.messages_per_pump),
+            ("inputs_per_pump", self.inputs_per_pump),
+        ] {
             if value == 0 {
                 return Err(ConfigError { field, value: "0".into(), problem: "must be at least 1".into() });
             }

@@ -24,6 +24,7 @@ mod observed;
 mod probes;
 mod scenario;
 mod server;
+mod sockets;
 mod world;
 
 use core::fmt::Display;
@@ -43,6 +44,7 @@ use process_hub_core::driver::{Effect, Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::{Node, Time};
 pub use scenario::Scenario;
+pub use sockets::check_sockets;
 
 use self::case::Case;
 use self::observed::Shared;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod belongings;
+mod burst;
 mod conformance;
 mod custom;
 mod duties;
@@ -10,6 +11,7 @@ mod duties;
 mod example;
 #[path = "../../../fuzz/bodies/embedded.rs"]
 mod fuzz;
+mod net;
 mod node;
 mod os;
 mod rooms;

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use process_hub_core::NotReady;
-use process_hub_embed::{Dir, EmbedError, Embedded, Files, Tcp};
+use process_hub_core::links::LinkId;
+use process_hub_embed::conformance::check_sockets;
+use process_hub_embed::{BoxError, Dir, EmbedError, Embedded, Files, SocketEvent, Sockets, Tcp};
 
 use crate::fuzz::setup;
 use crate::node::Counters;
@@ -93,4 +95,90 @@ fn node_founds_no_cluster_while_its_seed_does_not_resolve() {
         alone.pump().unwrap();
     }
     assert_eq!(alone.0.readiness(), Err(NotReady::LookUpFailed));
+}
+
+pub(crate) fn bind() -> Result<(Tcp, String), BoxError> {
+    let tcp = Tcp::bind("127.0.0.1:0")?;
+    let addr = tcp.local_addr()?.to_string();
+    Ok((tcp, addr))
+}
+
+#[test]
+fn tcp_does_the_duties_of_sockets() {
+    check_sockets(|_| bind()).unwrap();
+}
+
+/// Each wait is far longer than the test may take, so a lost wake-up fails the test.
+#[test]
+fn sleeper_wakes_for_a_look_up_a_connection_and_each_byte() {
+    let (mut tcp, addr) = bind().unwrap();
+    let name = addr.replace("127.0.0.1", "localhost");
+    let data = vec![7; 3 << 20];
+    let (mut sent, mut received) = (0, 0);
+    tcp.connect(LinkId(1), &name);
+
+    until(|| {
+        tcp.wait(Some(Duration::from_secs(130))).unwrap();
+        tcp.accept(&mut || Some(LinkId(2)));
+        tcp.poll(&mut |event| {
+            if let SocketEvent::Received(_, bytes) = event {
+                received += bytes.len();
+            }
+        });
+        while let len @ 1.. = tcp.write(LinkId(1), &data[sent..]) {
+            sent += len;
+        }
+        (received == data.len()).then_some(())
+    });
+}
+
+/// The lines that `run` logs on this thread.
+pub(crate) fn log_of(run: impl FnOnce()) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+    tracing::subscriber::with_default(subscriber, run);
+    std::fs::read_to_string(file.path()).unwrap()
+}
+
+/// The limit concerns a whole process, so the test runs again in a process of its own.
+#[cfg(target_os = "linux")]
+#[test]
+fn lack_of_descriptors_is_logged_and_ends() {
+    if std::env::var_os("FEW_DESCRIPTORS").is_none() {
+        let mut again = std::process::Command::new("sh");
+        again.args(["-c", r#"ulimit -n 64 && exec "$0" lack_of_descriptors"#]);
+        let output = again
+            .arg(std::env::current_exe().unwrap())
+            .env("FEW_DESCRIPTORS", "1")
+            .output()
+            .unwrap();
+        return assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    }
+
+    let (_seed, addr) = bind().unwrap();
+    let mut node = Process::new("a", 1, &[&addr]);
+    let _caller = std::net::TcpStream::connect(node.1.local_addr().unwrap()).unwrap();
+    let log = log_of(|| {
+        let _all = Vec::from_iter(std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()));
+        for _ in 0..5 {
+            node.pump().unwrap();
+        }
+    });
+    for problem in ["can be accepted", "can be opened"] {
+        assert_eq!(
+            log.lines()
+                .filter(|it| it.contains(problem) && it.contains("os error 24"))
+                .count(),
+            1,
+            "{log}"
+        );
+    }
+
+    let mut is_accepted = false;
+    node.1.wait(None).unwrap();
+    node.1.accept(&mut || {
+        is_accepted = true;
+        None
+    });
+    assert!(is_accepted);
 }

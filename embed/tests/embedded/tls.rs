@@ -15,7 +15,7 @@ use process_hub_embed::{Embedded, NoChildren, Setup, SocketEvent, Sockets, Tls, 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 
 use crate::node::Counters;
-use crate::os::until;
+use crate::os::{bind, log_of, until};
 
 const LINK: LinkId = LinkId(1);
 
@@ -319,4 +319,43 @@ fn call_that_races_with_an_idle_removal_starts_the_child_again() {
         assert_eq!(replies[1..], [(guarded, Reply::Call(Ok(vec![if is_lost { 1 } else { 3 }].into())))]);
     }
     assert!(races > 0);
+}
+
+#[test]
+fn tls_does_the_duties_of_sockets() {
+    let authority = Authority::new("ours");
+    let secured = process_hub_embed::conformance::check_sockets(|name| {
+        let (tcp, addr) = bind()?;
+        authority.write(name, &authority.files(name));
+        Ok((Tls::new(tcp, authority.files(name), &setup(name))?, addr))
+    });
+    secured.unwrap();
+}
+
+#[test]
+fn only_a_peer_that_keeps_closing_is_suspected_of_lacking_tls() {
+    let authority = Authority::new("ours");
+    authority.write("a", &authority.files("a"));
+    let mut tls = Tls::new(bind().unwrap().0, authority.files("a"), &setup("a")).unwrap();
+    let (mut peer, addr) = bind().unwrap();
+
+    let warns = [1, 2, 3, 4].map(|link| {
+        tls.connect(LinkId(link), &addr);
+        let log = log_of(|| {
+            until(|| {
+                peer.accept(&mut || Some(LinkId(link)));
+                let mut has_hello = false;
+                peer.poll(&mut |event| has_hello |= matches!(event, SocketEvent::Received(..)));
+                if has_hello {
+                    peer.close(LinkId(link));
+                }
+
+                let mut is_closed = false;
+                tls.poll(&mut |event| is_closed |= matches!(event, SocketEvent::Closed(_)));
+                is_closed.then_some(())
+            });
+        });
+        log.contains("all nodes must use TLS")
+    });
+    assert_eq!(warns, [false, false, false, true]);
 }

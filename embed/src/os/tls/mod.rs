@@ -9,15 +9,21 @@ use std::collections::BTreeMap;
 use std::string::{String, ToString};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
+use std::time::Duration;
 use std::{format, mem, thread};
 
 pub use files::{TlsError, TlsFiles};
 pub use identity::{Identity, IdentityError};
+use process_hub_core::config::limits;
+use process_hub_core::id::Addr;
 use process_hub_core::links::LinkId;
 
 use self::credentials::{CHECK_INTERVAL, Credentials};
 use self::session::Session;
 use crate::{Setup, SocketEvent, Sockets, Tcp};
+
+/// A process that is being killed closes a dial or two as well, so only this many in a row are logged.
+const MIN_UNANSWERED_DIALS: u64 = 4;
 
 /// Secures other sockets with mutual TLS 1.3, from the same files as a typed node. A thread watches the files, and new
 /// links use a renewed certificate within ten seconds.
@@ -31,7 +37,8 @@ pub struct Tls<S = Tcp> {
     failed: BTreeMap<LinkId, String>,
     /// Asks the thread to check the files at once. The thread ends when this sender is dropped.
     check_files: SyncSender<()>,
-    unanswered_dials: u64,
+    /// How many dials of each address in a row were closed during the handshake.
+    unanswered_dials: BTreeMap<Addr, u64>,
 }
 
 impl<S: Sockets> Tls<S> {
@@ -58,7 +65,7 @@ impl<S: Sockets> Tls<S> {
             sessions: BTreeMap::new(),
             failed: BTreeMap::new(),
             check_files,
-            unanswered_dials: 0,
+            unanswered_dials: BTreeMap::new(),
         })
     }
 
@@ -77,6 +84,7 @@ impl<S: Sockets> Tls<S> {
     }
 }
 
+#[warn(clippy::missing_trait_methods, reason = "a wrapper must forward each method")]
 impl<S: Sockets> Sockets for Tls<S> {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
         let mut accepted = std::vec::Vec::new();
@@ -95,20 +103,15 @@ impl<S: Sockets> Sockets for Tls<S> {
         sockets.poll(&mut |event| match event {
             SocketEvent::Received(link, bytes) => {
                 if let Some(session) = sessions.get_mut(&link) {
+                    if let Some(addr) = session.unanswered_dial() {
+                        unanswered_dials.remove(addr);
+                    }
                     session.receive(bytes, credentials, report);
                 }
             }
             SocketEvent::Closed(link) => {
                 if let Some(addr) = sessions.remove(&link).as_ref().and_then(Session::unanswered_dial) {
-                    *unanswered_dials += 1;
-                    if unanswered_dials.is_power_of_two() {
-                        let times = *unanswered_dials;
-                        tracing::warn!(
-                            addr,
-                            times,
-                            "the other side closes during TLS: all nodes must use TLS, or none"
-                        );
-                    }
+                    count_unanswered(unanswered_dials, addr);
                 }
                 report(event);
             }
@@ -137,5 +140,29 @@ impl<S: Sockets> Sockets for Tls<S> {
             session.close(&mut self.sockets);
         }
         self.sockets.close(link);
+    }
+
+    fn look_up(&mut self, link: LinkId, addr: &str) -> bool {
+        self.sockets.look_up(link, addr)
+    }
+
+    fn max_sleep(&self) -> Option<Duration> {
+        if self.failed.is_empty() {
+            self.sockets.max_sleep()
+        } else {
+            Some(Duration::ZERO)
+        }
+    }
+}
+
+fn count_unanswered(dials: &mut BTreeMap<Addr, u64>, addr: &str) {
+    if dials.len() >= limits::MEMBERS {
+        dials.pop_last();
+    }
+
+    let times = dials.entry(addr.into()).or_default();
+    *times += 1;
+    if *times >= MIN_UNANSWERED_DIALS && times.is_power_of_two() {
+        tracing::warn!(addr, times, "the other side keeps closing during TLS: all nodes must use TLS, or none");
     }
 }

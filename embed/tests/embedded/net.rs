@@ -1,0 +1,160 @@
+//! Three nodes on connections in memory, with a name server and a virtual clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use process_hub_core::Time;
+use process_hub_core::driver::{Effect, Reply};
+use process_hub_core::id::Addr;
+use process_hub_core::links::LinkId;
+use process_hub_embed::{Embedded, Setup, SocketEvent, Sockets};
+
+use crate::node::Counters;
+
+pub(crate) const NODES: [&str; 3] = ["n1", "n2", "n3"];
+const FRAME: Duration = Duration::from_millis(16);
+
+type End = (usize, LinkId);
+
+enum Arrival {
+    Bytes(Vec<u8>),
+    Addresses,
+    Closed,
+}
+
+#[derive(Default)]
+pub(crate) struct Net {
+    /// The addresses of the name `all`. Each node finds its own first.
+    pub(crate) records: Vec<Addr>,
+    pub(crate) dials: usize,
+    /// The node whose turn it is.
+    node: usize,
+    unaccepted: [Vec<End>; 3],
+    peers: BTreeMap<End, End>,
+    arrivals: [VecDeque<(LinkId, Arrival)>; 3],
+}
+
+impl Sockets for Net {
+    fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
+        for dialler in std::mem::take(&mut self.unaccepted[self.node]) {
+            let accepted = (self.node, name().unwrap());
+            self.peers.extend([(dialler, accepted), (accepted, dialler)]);
+        }
+    }
+
+    fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
+        self.records.sort_by_key(|addr| addr != NODES[self.node]);
+        for (link, arrival) in self.arrivals[self.node].drain(..) {
+            match arrival {
+                Arrival::Bytes(bytes) => report(SocketEvent::Received(link, &bytes)),
+                Arrival::Addresses => report(SocketEvent::Resolved(link, &self.records)),
+                Arrival::Closed => report(SocketEvent::Closed(link)),
+            }
+        }
+    }
+
+    fn look_up(&mut self, link: LinkId, addr: &str) -> bool {
+        if addr == "all" {
+            self.arrivals[self.node].push_back((link, Arrival::Addresses));
+        }
+        addr == "all"
+    }
+
+    fn connect(&mut self, link: LinkId, addr: &str) {
+        self.dials += 1;
+        self.unaccepted[NODES.iter().position(|name| *name == addr).unwrap()].push((self.node, link));
+    }
+
+    fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize {
+        let Some(&(peer, link)) = self.peers.get(&(self.node, link)) else { return 0 };
+        self.arrivals[peer].push_back((link, Arrival::Bytes(bytes.into())));
+        bytes.len()
+    }
+
+    fn close(&mut self, link: LinkId) {
+        if let Some((peer, link)) = self.peers.remove(&(self.node, link)) {
+            self.arrivals[peer].push_back((link, Arrival::Closed));
+        }
+    }
+}
+
+pub(crate) struct Cluster {
+    pub(crate) nodes: [Embedded<u8>; 3],
+    pub(crate) net: Net,
+    /// The replies to the first node, and the most that one pump has returned.
+    pub(crate) replies: Vec<Reply>,
+    pub(crate) most_replies: usize,
+    now: Time,
+}
+
+impl Cluster {
+    /// Nodes with a quorum and handover, which join the name `all`.
+    pub(crate) fn new(records: &[&str], change: impl Fn(&mut Setup)) -> Self {
+        let nodes = NODES.map(|name| {
+            let mut setup = crate::fuzz::setup("hub", name.as_bytes()[1]);
+            setup.node.name = name.parse().unwrap();
+            setup.node.advertise = name.into();
+            setup.node.join = vec!["all".into()];
+            setup.hub.set("partition", "majority:3").unwrap();
+            setup.hub.set("migration", "hot:handover").unwrap();
+            setup.hub.first_start = false;
+            change(&mut setup);
+            Embedded::without_disk(setup).unwrap()
+        });
+        let net = Net { records: records.iter().map(Addr::new).collect(), ..Net::default() };
+        Self { nodes, net, replies: Vec::new(), most_replies: 0, now: Time::ZERO }
+    }
+
+    pub(crate) fn run(&mut self, span: Duration) {
+        let end = self.now + span;
+        while self.now < end {
+            self.now = self.now + FRAME;
+            for (index, node) in self.nodes.iter_mut().enumerate() {
+                self.net.node = index;
+                let before = self.replies.len();
+                for effect in node.pump(self.now, &mut self.net, &mut Counters::default()).unwrap() {
+                    if let Effect::Reply { reply, .. } = effect {
+                        self.replies.push(reply);
+                    }
+                }
+                self.most_replies = self.most_replies.max(self.replies.len() - before);
+                assert_eq!(node.node().breaches(), []);
+            }
+        }
+    }
+
+    pub(crate) fn is_formed(&self) -> bool {
+        self.nodes
+            .iter()
+            .all(|node| node.readiness().is_ok() && node.hub().unwrap().view().len() == 3)
+    }
+}
+
+#[test]
+fn nodes_behind_one_name_form_one_cluster_and_then_dial_no_more() {
+    for partition in ["majority:3", "divergence"] {
+        let mut cluster = Cluster::new(&NODES, |setup| setup.hub.set("partition", partition).unwrap());
+        cluster.run(Duration::from_secs(12));
+        assert!(cluster.is_formed(), "{partition}");
+
+        let dials = cluster.net.dials;
+        cluster.run(Duration::from_secs(40));
+        assert_eq!(cluster.net.dials, dials);
+    }
+}
+
+/// Two nodes have found each other, so neither node's core asks for a further dial of the name.
+#[test]
+fn record_that_appears_late_is_found() {
+    let mut cluster = Cluster::new(&NODES[..2], |setup| {
+        if setup.node.name.as_str() == "n3" {
+            setup.node.join.clear();
+        }
+    });
+    cluster.run(Duration::from_secs(3));
+    assert!(!cluster.is_formed());
+
+    cluster.net.records.push("n3".into());
+    cluster.run(Duration::from_secs(20));
+    assert!(cluster.is_formed());
+}
