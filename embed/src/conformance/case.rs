@@ -11,6 +11,7 @@ use super::{Failure, Rule};
 
 pub(super) const NODES: usize = 3;
 pub(super) const CHILDREN: usize = 4;
+pub(super) const CHILD_NAMES: [&str; CHILDREN] = ["ann", "bob", "cyd", "dot"];
 const ACTS: usize = 10;
 /// The most acts that a fuzzer chooses for a scenario, and the most bytes in one of its messages.
 const MAX_SCENARIO_ACTS: usize = 32;

@@ -8,7 +8,7 @@ use process_hub_checks::Check;
 use process_hub_core::{Awaited, BreachKind};
 
 use super::CASE_ENV_VAR;
-use super::case::{Act, Case};
+use super::case::{Act, CHILD_NAMES, Case};
 
 /// The rule that a driver or a child has broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +63,19 @@ impl Failure {
         Self { broken, seed: case.seed, acts: case.acts.clone(), story, is_erratic: false }
     }
 
+    /// Whether both runs fail in the same way. All of a user's checks and panics share a rule, so their words decide.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let is_users = matches!(self.rule(), Rule::Scenario | Rule::Child | Rule::Error);
+        self.rule() == other.rule() && (!is_users || self.fixed_words().eq(other.fixed_words()))
+    }
+
+    /// The words of the text without those that vary from run to run: quoted messages, children, nodes and numbers.
+    fn fixed_words(&self) -> impl Iterator<Item = &str> {
+        let unquoted = self.broken.1.split('`').step_by(2);
+        let words = unquoted.flat_map(|text| text.split(|c: char| !c.is_alphanumeric()));
+        words.filter(|word| !word.is_empty() && !word.contains(char::is_numeric) && !CHILD_NAMES.contains(word))
+    }
+
     /// The broken rule.
     #[must_use]
     pub fn rule(&self) -> Rule {
@@ -107,3 +120,16 @@ impl fmt::Debug for Failure {
 }
 
 impl core::error::Error for Failure {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_of_different_checks_are_not_alike() {
+        let failure = |text: &str| Failure::new((Rule::Scenario, text.into()), &Case::draw(0), Vec::new());
+        let first = failure("the call `join` to ann on n1: the score is 3");
+        assert!(first.is_like(&failure("the call `goal` to bob on n2: the score is 14")));
+        assert!(!first.is_like(&failure("the call `join` to ann on n1: the room is empty")));
+    }
+}

@@ -276,12 +276,12 @@ impl Conformance {
     }
 }
 
-/// After a failure, leaves out each act without which the same rule still breaks.
+/// After a failure, leaves out each act without which the run still fails in the same way.
 fn run_and_shrink(case: Case, run: Run<'_>, summary: &mut Summary) -> Result<(), Failure> {
     let Err(mut failure) = run(&case, summary) else { return Ok(()) };
     let mut failure_of = |acts: &[_]| run(&Case { seed: case.seed, acts: acts.to_vec() }, summary).err();
     remove_needless(&mut failure.acts.clone(), |acts| {
-        let same = failure_of(acts).filter(|other| other.rule() == failure.rule());
+        let same = failure_of(acts).filter(|other| other.is_like(&failure));
         Some(same.map(|same| failure = same).is_some())
     });
     failure.is_erratic = failure_of(&failure.acts).as_ref() != Some(&failure);

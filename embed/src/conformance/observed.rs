@@ -14,13 +14,15 @@ use std::sync::Arc;
 use std::vec::Vec;
 
 use process_hub_checks::Event;
+use process_hub_core::id::ChildId;
+use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
 
 use super::probes::{number, start_of};
 use super::scenario::ChildOf;
 use super::{Probe, Probes, Rule, Scenario};
-use crate::{BoxError, Children, Instance};
+use crate::{BoxError, Children, Instance, WatchChanges};
 
 /// How many bytes of a message a story shows.
 const MAX_SHOWN_BYTES: usize = 60;
@@ -80,8 +82,29 @@ impl Probes {
     }
 }
 
+#[warn(clippy::missing_trait_methods, reason = "a wrapper must forward each method")]
 impl<S: Scenario> Children for Observed<'_, S> {
     type Child = Pair<S>;
+
+    fn set_time(&mut self, now: Time) {
+        self.children.set_time(now);
+    }
+
+    /// The declared spec is the probe's, so `start` checks the user's spec instead.
+    fn check(&mut self, spec: &ChildSpec) -> Result<(), BoxError> {
+        self.probes.check(spec)
+    }
+
+    fn update_watches(&mut self, pair: &mut Pair<S>, changes: &mut WatchChanges) {
+        self.children.update_watches(&mut pair.child, changes);
+    }
+
+    fn watch_ended(&mut self, pair: &mut Pair<S>, id: ChildId, reason: EndReason) {
+        let Instance { spec, pid, .. } = &pair.instance;
+        self.probes
+            .add_line(format_args!("{} on {} learns of the end of {id} ({reason:?})", spec.id, pid.node));
+        self.children.watch_ended(&mut pair.child, id, reason);
+    }
 
     fn start(&mut self, instance: &Instance) -> Result<Pair<S>, BoxError> {
         let probe = self.probes.start(instance)?;

@@ -17,7 +17,7 @@ use process_hub_core::{Hub, Time};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::case::{CHILDREN, NODES};
+use super::case::{CHILD_NAMES, CHILDREN, NODES};
 use super::failure::BrokenRule;
 use super::files::SimFiles;
 use super::net::{NAMES, Net};
@@ -108,7 +108,7 @@ impl<'a> World<'a> {
             process: None,
         };
         let hosts = NAMES.map(host);
-        let ids = ["ann", "bob", "cyd", "dot"].map(|id| valid(ChildId::new(id)));
+        let ids = CHILD_NAMES.map(|id| valid(ChildId::new(id)));
         let net = Net::new(rng.random());
         Self {
             start,

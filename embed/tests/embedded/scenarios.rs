@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use process_hub_core::Time;
 use process_hub_core::id::{ChildId, NodeId};
+use process_hub_core::monitor::EndReason;
 use process_hub_embed::conformance::{Check, Conformance, Failure, Rule, Scenario};
-use process_hub_embed::{BoxError, Children, Instance};
+use process_hub_embed::{BoxError, Children, Instance, WatchChanges};
 use rand::{RngExt, SeedableRng};
 
 use crate::rooms::{Game, Room, Rooms};
@@ -24,6 +25,8 @@ enum Variant {
     HugeMessage,
     RandomOrder,
     FrameDisconnects,
+    /// Reporting a watched end breaks the room.
+    WatchDisconnects,
     /// No bug.
     IdleWithSmallMailbox,
 }
@@ -58,6 +61,16 @@ impl Children for Variant {
 
     fn load(&mut self, room: &mut Room, state: &[u8]) -> Result<(), BoxError> {
         Rooms.load(room, state)
+    }
+
+    fn update_watches(&mut self, room: &mut Room, changes: &mut WatchChanges) {
+        if *self == Self::WatchDisconnects && room.is_connected && room.score > 0 {
+            changes.watch("unknown".parse().unwrap());
+        }
+    }
+
+    fn watch_ended(&mut self, room: &mut Room, _: ChildId, _: EndReason) {
+        room.is_connected = false;
     }
 
     fn idle_timeout(&mut self, _: &Room) -> Option<Duration> {
@@ -163,6 +176,7 @@ fn other_bugs_are_named() {
     finds([Conformance::new()], Variant::NeverStarts, Rule::Child, "fails in `start`: no map");
     finds([Conformance::new()], Variant::UnknownMessage, Rule::Scenario, "no such message");
     finds([Conformance::new()], Variant::FrameDisconnects, Rule::Scenario, "has no connection");
+    finds([Conformance::new()], Variant::WatchDisconnects, Rule::Scenario, "learns of the end of unknown");
 }
 
 #[test]
