@@ -24,27 +24,31 @@ pub(crate) use as_function as fuzz_target;
 type Target = fn(&[u8]);
 
 macro_rules! targets {
-    ($($core:ident)*; $($full:ident)*) => {
+    ($($core:ident)*; $embed:ident; $($full:ident)*) => {
         #[path = "../fuzz_targets"]
         mod targets {
             $(pub(crate) mod $core;)*
+            #[cfg(feature = "embed")] pub(crate) mod $embed;
             $(#[cfg(feature = "full")] pub(crate) mod $full;)*
         }
 
         const TARGETS: &[(&str, Target)] = &[
             $((stringify!($core), targets::$core::run),)*
+            #[cfg(feature = "embed")] (stringify!($embed), targets::$embed::run),
             $(#[cfg(feature = "full")] (stringify!($full), targets::$full::run),)*
         ];
     };
 }
 
 targets! {
-    config_text core_sequence embedded frame_codec handshake hostile_peer migration_fsm names quorum registry_merge ring
+    config_text core_sequence frame_codec handshake hostile_peer migration_fsm names quorum registry_merge ring
     upgrade wire_decode;
+    embedded;
     cert_identity core_cluster cron_text datagrams decisions_load durable_export durable_operations durable_record hooks
     file_values id_list persist_load saved_load trace_load values
 }
 
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const USAGE: &str = "usage: random TARGET FROM..TO [SECONDS]    runs these random inputs, for at most so long
        random TARGET FILE                  runs one input, such as a fuzzer's artifact";
 
@@ -85,9 +89,15 @@ fn run(args: &[String]) -> Result<String, String> {
 
     let began = Instant::now();
     let mut passed = 0;
+    let mut shown_at = began;
     for number in numbers.take_while(|_| began.elapsed() < limit) {
         check(&number, &random_input::random_input(number))?;
         passed += 1;
+
+        if shown_at.elapsed() >= PROGRESS_INTERVAL {
+            shown_at = Instant::now();
+            eprintln!("{name}: {passed} inputs pass so far");
+        }
     }
 
     Ok(format!("{name}: {passed} inputs of {inputs} pass in {:.1?}", began.elapsed()))
