@@ -5,6 +5,7 @@
 mod broken;
 mod callers;
 mod on_smol;
+mod sockets;
 mod warnings;
 
 use driver::conformance::{self, Violations};
