@@ -51,6 +51,9 @@ pub struct Embedded<C> {
     pumped_at: Option<Time>,
     sockets_due_at: Option<Time>,
     left_at: Option<Time>,
+    /// Set only in a simulation.
+    #[cfg(feature = "conformance")]
+    pub(crate) tap: Option<crate::conformance::Tap>,
 }
 
 impl<C> Embedded<C> {
@@ -101,6 +104,8 @@ impl<C> Embedded<C> {
             pumped_at: None,
             sockets_due_at: None,
             left_at: None,
+            #[cfg(feature = "conformance")]
+            tap: None,
         })
     }
 
@@ -199,9 +204,17 @@ impl<C> Embedded<C> {
         while let Some(input) = self.next_input(now).or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
             let Self { node, links, instances, disk, effects, left_at, resends, .. } = self;
             resends.note(now, &input);
+            #[cfg(feature = "conformance")]
+            if let Some(tap) = &mut self.tap {
+                tap.input(&input, instances);
+            }
             node.step(now, input, effects);
 
             for effect in effects.drain() {
+                #[cfg(feature = "conformance")]
+                if let Some(tap) = &mut self.tap {
+                    tap.begin_effect(&effect, instances);
+                }
                 let mut effect = links
                     .apply(now, node, effect)
                     .and_then(|it| instances.apply(node, children, it));
@@ -213,6 +226,10 @@ impl<C> Embedded<C> {
                     left_at.get_or_insert(now);
                 }
                 effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some()));
+                #[cfg(feature = "conformance")]
+                if let Some(tap) = &mut self.tap {
+                    effect = tap.end_effect(effect, instances);
+                }
 
                 // The first request is the start-up's own.
                 rest.extend(

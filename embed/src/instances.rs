@@ -348,6 +348,12 @@ impl<C> Instances<C> {
         Some(child)
     }
 
+    /// An instance, and the number of its waiting messages.
+    #[cfg(feature = "conformance")]
+    pub(crate) fn mailbox(&self, key: &Key) -> Option<(&Instance, usize)> {
+        self.all.get(key).map(|running| (&running.instance, running.mailbox.len()))
+    }
+
     fn start(&mut self, now: Time, children: &mut impl Children<Child = C>, instance: Instance, standby: bool) {
         let key = (instance.hub.clone(), instance.pid.sequence);
         let mut child = match children.start(&instance) {

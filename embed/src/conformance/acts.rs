@@ -17,10 +17,10 @@ use process_hub_core::steering::Steer;
 use rand::RngExt;
 
 use super::Rule;
-use super::case::{Act, CHILDREN, Kind, NODES};
+use super::case::{Act, CHILDREN, Kind};
 use super::failure::BrokenRule;
 use super::net::NAMES;
-use super::world::{OpenRequest, TIMEOUT, World};
+use super::world::{OpenRequest, Subject, TIMEOUT, World};
 
 const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -38,9 +38,11 @@ fn faults_of(kind: Kind) -> Faults {
 impl World<'_> {
     /// Starts all nodes and all children.
     pub(super) fn form(&mut self) -> Result<(), BrokenRule> {
-        (0..NODES).try_for_each(|node| self.start_process(node))?;
+        (0..self.hosts.len()).try_for_each(|node| self.start_process(node))?;
         self.wait_until_idle()?;
-        (0..CHILDREN).try_for_each(|child| self.start(child % NODES, child))?;
+        if self.subject != Subject::Loop {
+            (0..CHILDREN).try_for_each(|child| self.start(child % self.hosts.len(), child))?;
+        }
         self.wait_until_idle()
     }
 
@@ -75,6 +77,8 @@ impl World<'_> {
                     return self.run(span(30));
                 }
             }
+            // A loop starts and stops its own children.
+            Kind::Start | Kind::Stop if self.subject == Subject::Loop => self.send(node, child, false, &[amount]),
             Kind::Start => self.start(node, child)?,
             Kind::Stop => {
                 self.monitor(node, child);
@@ -98,7 +102,7 @@ impl World<'_> {
                 self.net.connect_stranger(self.probes.now, node, bytes);
             }
             Kind::Crash => {
-                self.monitor((node + 1) % NODES, child);
+                self.monitor((node + 1) % self.hosts.len(), child);
                 self.probes.add_line(format_args!("{name} crashes"));
                 self.kill(node);
                 self.run(span(12_000))?;
@@ -106,6 +110,7 @@ impl World<'_> {
             }
             Kind::Break => {
                 self.probes.add_line(format_args!("The connections of {name} break"));
+                self.probes.checker.link_broke();
                 self.net.break_all(self.probes.now, node);
             }
             Kind::Cut => {
@@ -158,7 +163,13 @@ impl World<'_> {
 
     /// Asks `node` to move a child to the first or second of the nodes that do not own it.
     fn migrate(&mut self, node: usize, child: usize, choice: usize) {
-        let id = self.ids[child].clone();
+        let id = match self.subject {
+            Subject::Loop => self
+                .hub(node)
+                .and_then(|hub| Some(hub.registry().iter().take(child + 1).last()?.0.clone())),
+            _ => Some(self.ids[child].clone()),
+        };
+        let Some(id) = id else { return };
         let hub = self.config.id.clone();
         let owner = self.hub(node).and_then(|hub| hub.owner(&id));
         let mut others = self.hosts.iter().map(|host| &host.name).filter(|name| Some(*name) != owner);
@@ -182,6 +193,15 @@ impl World<'_> {
         self.run_until(is_answered)?;
         self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
         self.hurry_callers();
+        if self.signal(node, |user| user.terminate()) {
+            self.run_until(|world| match world.hosts[node].process {
+                Some(_) => Err((Rule::Stuck, format!("{} does not exit after `terminate`", NAMES[node]))),
+                None => Ok(()),
+            })?;
+            self.run(downtime)?;
+            return self.start_process(node);
+        }
+
         self.ask(
             node,
             Request::TryLeave { hub: None, deadline: TIMEOUT, guards_last_copies: true },
@@ -258,7 +278,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// All nodes lose power, once they have had time to save. Two of them must serve before `last` returns.
+    /// All nodes lose power, once they have had time to save. The others must serve before `last` returns.
     fn outage(&mut self, last: usize) -> Result<(), BrokenRule> {
         self.wait_until_idle()?;
         let healed = self
@@ -270,15 +290,18 @@ impl World<'_> {
 
         self.run(healed.since(self.probes.now) + millis(3_000))?;
         self.probes.add_line("All nodes lose power");
-        for node in 0..NODES {
+        for node in 0..self.hosts.len() {
             self.kill(node);
         }
 
         self.run(millis(1_000))?;
-        (0..NODES)
+        (0..self.hosts.len())
             .filter(|node| *node != last)
             .try_for_each(|node| self.start_process(node))?;
-        self.wait_until_idle()?;
+        // A loop's own settings may need all nodes.
+        if self.subject != Subject::Loop {
+            self.wait_until_idle()?;
+        }
         self.hurry_callers();
         self.start_process(last)
     }

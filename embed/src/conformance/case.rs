@@ -9,7 +9,6 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{Failure, Rule};
 
-pub(super) const NODES: usize = 3;
 pub(super) const CHILDREN: usize = 4;
 pub(super) const CHILD_NAMES: [&str; CHILDREN] = ["ann", "bob", "cyd", "dot"];
 const ACTS: usize = 10;
@@ -76,7 +75,7 @@ impl Act {
     fn new(kind: Kind, [node, child, amount]: [u8; 3]) -> Self {
         Self {
             kind,
-            node: usize::from(node) % NODES,
+            node: usize::from(node),
             child: usize::from(child) % CHILDREN,
             amount,
             message: Vec::new(),
@@ -114,6 +113,12 @@ impl Case {
                 .map(|_| Act::new(KINDS[rng.random_range(0..kinds)].0, rng.random()))
                 .collect(),
         }
+    }
+
+    /// The same case, in which each act names one of this many nodes.
+    pub(super) fn for_nodes(&self, nodes: usize) -> Self {
+        let acts = self.acts.iter().map(|act| Act { node: act.node % nodes, ..act.clone() });
+        Self { seed: self.seed, acts: acts.collect() }
     }
 
     pub(super) fn lost_peer() -> Self {

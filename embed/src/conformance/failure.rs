@@ -38,10 +38,14 @@ pub enum Rule {
     SecondCluster,
     /// A move, or an aborted move, has changed a child's [`Scenario::state`](super::Scenario::state).
     StateChanged,
-    /// A method of your [`Scenario`](super::Scenario) has returned an error.
+    /// A method of your [`Scenario`](super::Scenario), or a check of your [`Loop`](super::Loop), has returned an error.
     Scenario,
     /// One of your children has failed to start, to save, or to load a saved state.
     Child,
+    /// Your [`Loop`](super::Loop) sleeps although its node needs a pump.
+    Overslept,
+    /// Your [`Loop`](super::Loop) exits before its node has left.
+    ExitedEarly,
 }
 
 /// A rule, and a sentence on how it was broken.

@@ -1,4 +1,5 @@
-//! Simulates embedded nodes under faults. To simulate and fuzz your children, implement [`Scenario`].
+//! Simulates embedded nodes under faults. To simulate and fuzz your children, implement [`Scenario`]. To simulate
+//! your loop, implement [`Loop`]. [`check_sockets`] tests your sockets.
 //!
 //! [`Conformance::run`] tests that a driver keeps its contract with the core. [`Embedded`] passes this test.
 //!
@@ -19,37 +20,43 @@ mod acts;
 mod case;
 mod failure;
 mod files;
+mod loops;
 mod net;
 mod observed;
 mod probes;
 mod scenario;
 mod server;
 mod sockets;
+mod summary;
+mod tap;
 mod world;
 
 use core::fmt::Display;
 use core::ops::Range;
 use std::boxed::Box;
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::string::{String, ToString};
 use std::vec::Vec;
 
 pub use failure::{Failure, Rule};
+pub use loops::{Loop, Next};
 pub use probes::{Probe, Probes};
 pub use process_hub_checks::Check;
+pub use process_hub_checks::contract::Faults;
 use process_hub_checks::shrink::remove_needless;
 use process_hub_core::driver::{Effect, Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::{Node, Time};
 pub use scenario::Scenario;
 pub use sockets::check_sockets;
+pub use summary::Summary;
+pub(crate) use tap::Tap;
 
 use self::case::Case;
 use self::observed::Shared;
 use self::server::Server;
-use self::world::World;
+use self::world::{Subject, World};
 use crate::{BoxError, Embedded, Files, Setup, Sockets};
 
 /// The environment variable that replaces the seeds with one case.
@@ -73,6 +80,11 @@ pub trait Driver {
 
     /// The driver's node.
     fn node(&self) -> &Node;
+
+    #[doc(hidden)]
+    fn as_loop(&mut self) -> Option<&mut dyn loops::AnyLoop> {
+        None
+    }
 }
 
 /// The replies of one turn.
@@ -92,7 +104,10 @@ impl Driver for Embedded<Probe> {
             }
         };
 
-        Ok(self.pump(now, sockets, children)?.into_iter().filter_map(reply).collect())
+        self.tap.get_or_insert_default();
+        let effects = self.pump(now, sockets, children)?;
+        self.tap.get_or_insert_default().record(children);
+        Ok(effects.into_iter().filter_map(reply).collect())
     }
 
     fn next_timeout(&self) -> Option<Time> {
@@ -115,6 +130,7 @@ type Run<'a> = &'a dyn Fn(&Case, &mut Summary) -> Result<(), Failure>;
 pub struct Conformance {
     cases: Cases,
     has_disk: bool,
+    nodes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -122,27 +138,6 @@ enum Cases {
     Seeds(Range<u64>),
     Text(String),
     Bytes(Vec<u8>),
-}
-
-/// How much a passed test has tested.
-#[derive(Clone, Debug, Default)]
-pub struct Summary {
-    judged: BTreeMap<Check, u64>,
-    aborted_moves: u64,
-}
-
-impl Summary {
-    /// How often a child has saved its state, and has then served again on the same node.
-    #[must_use]
-    pub fn aborted_moves(&self) -> u64 {
-        self.aborted_moves
-    }
-
-    /// How many events this check has judged: for example, [`Check::Moved`] counts the states that have moved.
-    #[must_use]
-    pub fn judged(&self, check: Check) -> u64 {
-        self.judged.get(&check).copied().unwrap_or(0)
-    }
 }
 
 impl Default for Conformance {
@@ -155,7 +150,7 @@ impl Conformance {
     /// The seeds 0 to 23, for a driver with a disk.
     #[must_use]
     pub fn new() -> Self {
-        Self { cases: Cases::Seeds(0..24), has_disk: true }
+        Self { cases: Cases::Seeds(0..24), has_disk: true, nodes: 3 }
     }
 
     /// Runs these seeds. If the environment variable `DRIVER_CASE` is set, its case runs instead.
@@ -182,6 +177,12 @@ impl Conformance {
         Self { has_disk: false, ..self }
     }
 
+    /// Runs this many nodes, from 3 to 9, under `majority` of that number. The default is 3.
+    #[must_use]
+    pub fn nodes(self, nodes: usize) -> Self {
+        Self { nodes, ..self }
+    }
+
     /// Runs the test. `start` starts one process of your driver, which must open the hub of its `Setup`.
     ///
     /// # Errors
@@ -191,7 +192,7 @@ impl Conformance {
         start: impl Fn(Setup, Box<dyn Files + Send>) -> Result<D, E>,
     ) -> Result<Summary, Failure> {
         let start: Start<'_> = &|setup, files| Ok(Box::new(start(setup, files).map_err(|error| error.to_string())?));
-        let run: Run<'_> = &|case, summary| self.run_case(case, false, start, summary);
+        let run: Run<'_> = &|case, summary| self.run_case(case, Subject::Driver, start, summary);
         self.run_cases(Case::from_bytes, Some(Case::lost_peer()), run)
     }
 
@@ -205,12 +206,38 @@ impl Conformance {
             let shared = Shared::new(scenario());
             let start: Start<'_> =
                 &|setup, files| Ok(Box::new(Server::new(&shared, setup, self.has_disk.then_some(files))?));
-            self.run_case(case, true, start, summary)
+            self.run_case(case, Subject::Children, start, summary)
+        })
+    }
+
+    /// Runs your own loop on each node, with your settings. `start` starts one process from a `Setup`, in which it may
+    /// change all but the node's name and addresses. It also gets a value of the type `M`, which is new in each run and
+    /// survives crashes, for example an `Rc` with a model.
+    ///
+    /// # Errors
+    /// The first failure, with as few acts as still fail in the same way.
+    pub fn simulate_loop<M: Default, L: Loop>(
+        &self,
+        start: impl Fn(&M, Setup, Box<dyn Files + Send>) -> Result<L, BoxError>,
+    ) -> Result<Summary, Failure> {
+        self.run_cases(Case::with_messages, None, &|case, summary| {
+            let shared = M::default();
+            let start: Start<'_> = &|setup, files| {
+                let user = start(&shared, setup, files).map_err(|error| error.to_string())?;
+                Ok(Box::new(loops::Process::new(user)))
+            };
+            self.run_case(case, Subject::Loop, start, summary)
         })
     }
 
     /// `decode` reads a fuzzer's bytes, and `last` follows the seeds.
     fn run_cases(&self, decode: fn(&[u8]) -> Case, last: Option<Case>, run: Run<'_>) -> Result<Summary, Failure> {
+        if !(3..=net::NAMES.len()).contains(&self.nodes) {
+            let text = std::format!("a run cannot have {} nodes: give `nodes` a number from 3 to 9", self.nodes);
+            return Err(Failure::new((Rule::Error, text), &Case { seed: 0, acts: Vec::new() }, Vec::new()));
+        }
+
+        let run: Run<'_> = &|case, summary| run(&case.for_nodes(self.nodes), summary);
         let mut summary = Summary::default();
         match (&self.cases, std::env::var(CASE_ENV_VAR).ok().as_ref()) {
             (Cases::Text(text), _) => run(&Case::parse(text)?, &mut summary)?,
@@ -230,20 +257,19 @@ impl Conformance {
                     .clone()
                     .try_for_each(|seed| run_and_shrink(Case::draw(seed), run, &mut summary))?;
                 last.iter().try_for_each(|case| run(case, &mut summary))?;
+
+                std::eprintln!("{summary}");
+                for warning in summary.warnings() {
+                    let _ = writeln!(std::io::stderr(), "warning: {warning}");
+                }
             }
         }
 
         Ok(summary)
     }
 
-    fn run_case(
-        &self,
-        case: &Case,
-        has_scenario: bool,
-        start: Start<'_>,
-        summary: &mut Summary,
-    ) -> Result<(), Failure> {
-        let mut world = World::new(case.seed, self.has_disk, has_scenario, start);
+    fn run_case(&self, case: &Case, subject: Subject, start: Start<'_>, summary: &mut Summary) -> Result<(), Failure> {
+        let mut world = World::new(case.seed, self.nodes, self.has_disk, subject, start);
         let mut begun = 0;
         let run = || {
             if *case != Case::lost_peer() {
@@ -266,10 +292,7 @@ impl Conformance {
             Err(world.probes.broken.take().unwrap_or(panicked))
         });
 
-        summary.aborted_moves += world.probes.aborted_moves;
-        for check in Check::ALL {
-            *summary.judged.entry(*check).or_default() += world.probes.checker.judged(*check);
-        }
+        summary.add_run(&world.probes, subject != Subject::Loop);
 
         let case = Case { seed: case.seed, acts: case.acts[..begun].to_vec() };
         outcome.map_err(|broken| Failure::new(broken, &case, world.probes.story.drain(..).collect()))

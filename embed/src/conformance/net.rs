@@ -9,11 +9,12 @@ use process_hub_core::links::LinkId;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::case::NODES;
 use crate::{SocketEvent, Sockets};
 
+/// The most nodes of a run.
+const NODES: usize = 9;
 /// The names of the nodes, which are also their addresses.
-pub(super) const NAMES: [&str; NODES] = ["n1", "n2", "n3"];
+pub(super) const NAMES: [&str; NODES] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9"];
 
 pub(super) struct Net {
     rng: ChaCha8Rng,

@@ -13,8 +13,9 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
 
 use super::Rule;
+use super::case::CHILD_NAMES;
 use super::failure::BrokenRule;
-use crate::{BoxError, Children, Instance};
+use crate::{BoxError, Children, Instance, WatchChanges};
 
 /// How many of the last lines a story keeps.
 const MAX_STORY_LINES: usize = 60;
@@ -25,6 +26,7 @@ pub struct Probe {
     id: ChildId,
     pid: Pid,
     operations: Vec<u64>,
+    has_watched: bool,
 }
 
 /// The test's [`Children`]. They are sometimes busy, and sometimes fail.
@@ -32,7 +34,13 @@ pub struct Probe {
 pub struct Probes {
     pub(super) now: Time,
     pub(super) checker: Checker,
-    premises: Premises,
+    pub(super) premises: Premises,
+    /// Whether the driver shows its deliveries, dropped messages and belongings.
+    pub(super) sees_mail: bool,
+    pub(super) deliveries: u64,
+    pub(super) moved_states: u64,
+    /// The messages that were sent while only planned acts had happened.
+    pub(super) planned_messages: u64,
     /// How many instances have served again after they had saved their state.
     pub(super) aborted_moves: u64,
     pub(super) story: VecDeque<String>,
@@ -76,11 +84,18 @@ impl Probes {
         premises.moves_are_cold = is_cold;
         premises.some_hand_over = true;
         premises.all_hand_over = true;
+        premises.moves_are_whole = true;
+        premises.accounts_for_casts = true;
+        premises.reports_room = true;
 
         Self {
             now: Time::ZERO,
             checker: Checker::new(premises.checks()),
             premises,
+            sees_mail: false,
+            deliveries: 0,
+            moved_states: 0,
+            planned_messages: 0,
             aborted_moves: 0,
             story: VecDeque::new(),
             broken: None,
@@ -132,7 +147,12 @@ impl Children for Probes {
     type Child = Probe;
 
     fn start(&mut self, Instance { spec, pid, .. }: &Instance) -> Result<Probe, BoxError> {
-        let probe = Probe { id: spec.id.clone(), pid: pid.clone(), operations: Vec::new() };
+        let probe = Probe {
+            id: spec.id.clone(),
+            pid: pid.clone(),
+            operations: Vec::new(),
+            has_watched: false,
+        };
         self.attempt(&probe, "start")?;
 
         self.log_action(&probe, "starts");
@@ -207,6 +227,15 @@ impl Children for Probes {
         self.log_action(&probe, format_args!("stops ({why:?})"));
         self.stages.remove(&probe.pid);
         self.record(&probe.id, Event::Ended { instance: &probe.pid, by_itself: false });
+    }
+
+    /// Each probe watches the first child, so that its moves have belongings.
+    fn update_watches(&mut self, probe: &mut Probe, changes: &mut WatchChanges) {
+        if !core::mem::replace(&mut probe.has_watched, true)
+            && let Ok(first) = ChildId::new(CHILD_NAMES[0])
+        {
+            changes.watch(first);
+        }
     }
 
     fn is_busy(&mut self, _: &Probe) -> bool {

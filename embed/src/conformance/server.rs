@@ -40,7 +40,8 @@ impl<S: Scenario> Server<S> {
             Some(files) => Embedded::new(setup, files),
             None => Embedded::without_disk(setup),
         };
-        let node = node.map_err(|error| error.to_string())?;
+        let mut node = node.map_err(|error| error.to_string())?;
+        node.tap.get_or_insert_default();
         Ok(Self {
             node,
             children,
@@ -71,7 +72,9 @@ impl<S: Scenario> Server<S> {
 
 impl<S: Scenario> Driver for Server<S> {
     fn request(&mut self, mut request: Request) -> RequestId {
-        let (Request::Call { to, payload, .. } | Request::Cast { to, payload, .. }) = &mut request else {
+        let (Request::Call { to, payload, .. } | Request::Cast { to, payload, .. } | Request::Send { to, payload, .. }) =
+            &mut request
+        else {
             return self.node.request(request);
         };
         let child = to.id().clone();
@@ -91,6 +94,7 @@ impl<S: Scenario> Driver for Server<S> {
         let effects = self
             .node
             .pump(now, sockets, &mut Observed { shared: &mut shared, children, probes })?;
+        self.node.tap.get_or_insert_default().record(probes);
 
         let is_frame = self.next_frame_at <= now;
         if is_frame {

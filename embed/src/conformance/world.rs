@@ -1,4 +1,4 @@
-//! Three drivers on virtual time, and the rules that hold after each of their turns.
+//! Drivers on virtual time, and the rules that hold after each of their turns.
 
 use core::time::Duration;
 use std::boxed::Box;
@@ -9,7 +9,7 @@ use std::vec::Vec;
 
 use process_hub_checks::{Event, Outcome, Part};
 use process_hub_core::config::{HubConfig, Migration, NodeConfig, Partition};
-use process_hub_core::driver::{Reply, Request};
+use process_hub_core::driver::{Reply, Request, SendOptions};
 use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
 use process_hub_core::request::Target;
 use process_hub_core::wire::Cookie;
@@ -17,12 +17,13 @@ use process_hub_core::{Hub, Time};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::case::{CHILD_NAMES, CHILDREN, NODES};
+use super::case::{CHILD_NAMES, CHILDREN};
 use super::failure::BrokenRule;
 use super::files::SimFiles;
+use super::loops::AnyLoop;
 use super::net::{NAMES, Net};
 use super::probes::{Probes, Stage, number, start_of};
-use super::{Driver, Rule, Start};
+use super::{Driver, Faults, Next, Rule, Start};
 use crate::Setup;
 
 /// The time that a turn takes, and how many turns a driver may ask for without a pause.
@@ -35,16 +36,25 @@ const MAX_REACTION_TIME: Duration = Duration::from_secs(1);
 /// The timeout of each request. A cluster has three times as long to come to rest.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
 
+/// The user's code under test.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Subject {
+    Driver,
+    /// A message then has bytes for the scenario after its number.
+    Children,
+    /// The loop makes its own requests, so the test has no history of them.
+    Loop,
+}
+
 pub(super) struct World<'a> {
     start: Start<'a>,
     pub(super) has_disk: bool,
-    /// Whether a message has bytes for a scenario after its number.
-    has_scenario: bool,
+    pub(super) subject: Subject,
     pub(super) config: HubConfig,
     pub(super) ids: [ChildId; CHILDREN],
     pub(super) rng: ChaCha8Rng,
     pub(super) net: Net,
-    pub(super) hosts: [Host; NODES],
+    pub(super) hosts: Vec<Host>,
     /// The children, with the clock and the history.
     pub(super) probes: Probes,
     /// The last number of a start or a message.
@@ -67,6 +77,8 @@ pub(super) struct Process {
     wakes_at: Option<Time>,
     pub(super) runs_from: Time,
     turns: u32,
+    /// False for a loop that sleeps until its next frame.
+    awaits_sockets: bool,
     confirmed: u64,
     listed: [Option<u64>; CHILDREN],
     pub(super) open: BTreeMap<RequestId, OpenRequest>,
@@ -92,28 +104,34 @@ fn valid<T>(name: Result<T, impl core::fmt::Debug>) -> T {
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(seed: u64, has_disk: bool, has_scenario: bool, start: Start<'a>) -> Self {
+    pub(super) fn new(seed: u64, nodes: usize, has_disk: bool, subject: Subject, start: Start<'a>) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let is_cold = seed % 3 == 2;
         let mut config = HubConfig::new(valid(HubId::new("test")));
-        config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
+        config.partition =
+            Partition::MajorityQuorum { initial_cluster_size: valid(nodes.try_into()), track_max_size: true };
         config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
 
         let mut probes = Probes::new(is_cold);
-        probes.add_line(format_args!("The hub has `majority:3`, and {} swap", if is_cold { "cold" } else { "hot" }));
+        if subject == Subject::Loop {
+            probes.checker.keep_only(&[]);
+        } else {
+            let swap = if is_cold { "cold" } else { "hot" };
+            probes.add_line(format_args!("The hub has `majority:{nodes}`, and {swap} swap"));
+        }
 
         let host = |name| Host {
             name: valid(NodeId::new(name)),
             files: SimFiles::new(rng.random()),
             process: None,
         };
-        let hosts = NAMES.map(host);
+        let hosts = NAMES.into_iter().take(nodes).map(host).collect();
         let ids = CHILD_NAMES.map(|id| valid(ChildId::new(id)));
         let net = Net::new(rng.random());
         Self {
             start,
             has_disk,
-            has_scenario,
+            subject,
             config,
             ids,
             rng,
@@ -132,13 +150,14 @@ impl<'a> World<'a> {
 
     /// Starts a node's process, unless it runs.
     pub(super) fn start_process(&mut self, node: usize) -> Result<(), BrokenRule> {
+        let join = NAMES.into_iter().take(self.hosts.len()).map(Into::into).collect();
         let (now, Host { name, files, process: process @ None }) = (self.probes.now, &mut self.hosts[node]) else {
             return Ok(());
         };
 
         self.probes.add_line(format_args!("{name} starts"));
         let mut config = NodeConfig::new(name.clone(), NAMES[node]);
-        config.join = NAMES.map(Into::into).into();
+        config.join = join;
 
         let cookie = valid(Cookie::new("the secret of the conformance test"));
         let boot = Boot(now.0 / 1_000 + 1);
@@ -154,6 +173,7 @@ impl<'a> World<'a> {
             wakes_at: Some(now),
             runs_from: now,
             turns: 0,
+            awaits_sockets: true,
             confirmed: 0,
             listed: [None; CHILDREN],
             open: BTreeMap::new(),
@@ -179,12 +199,16 @@ impl<'a> World<'a> {
 
     pub(super) fn ask(&mut self, node: usize, request: Request, open: OpenRequest) {
         let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return };
+        let is_awaited = matches!(request, Request::Call { .. } | Request::Send { .. });
         let id = process.driver.request(request);
         match open {
             OpenRequest::Start(child, start) => self.probes.record(&self.ids[child], Event::Start { start }),
             OpenRequest::Stop(child) => self.probes.record(&self.ids[child], Event::Stop { node: name, request: id.0 }),
             OpenRequest::Message(child, operation) => {
-                self.probes.record(&self.ids[child], Event::Send { node: name, operation })
+                self.probes.record(&self.ids[child], Event::Send { node: name, operation });
+                if is_awaited {
+                    self.probes.record(&self.ids[child], Event::Awaited { node: name, operation });
+                }
             }
             OpenRequest::Other => {}
         }
@@ -213,19 +237,19 @@ impl<'a> World<'a> {
     pub(super) fn run(&mut self, span: Duration) -> Result<(), BrokenRule> {
         let end = self.probes.now + span;
         loop {
-            let turns = [0, 1, 2].map(|node| self.due(node));
-            let others = [Some(self.next_check_at), self.traffic.map(|(next, _)| next)];
-            let Some(now) = turns.into_iter().chain(others).flatten().min().filter(|next| *next <= end) else {
+            let turn = (0..self.hosts.len()).filter_map(|node| Some((self.due(node)?, node))).min();
+            let times = [turn.map(|(at, _)| at), Some(self.next_check_at), self.traffic.map(|(next, _)| next)];
+            let Some(now) = times.into_iter().flatten().min().filter(|next| *next <= end) else {
                 self.probes.now = end;
                 return Ok(());
             };
             self.probes.now = self.probes.now.max(now);
 
-            match turns.iter().position(|due| *due == Some(now)) {
-                Some(node) => self.turn(node)?,
+            match turn.filter(|(at, _)| *at == now) {
+                Some((_, node)) => self.turn(node)?,
                 None if self.next_check_at == now => {
                     self.next_check_at = now + CHECK_INTERVAL;
-                    (0..NODES).try_for_each(|node| self.check_duties(node))?;
+                    (0..self.hosts.len()).try_for_each(|node| self.check_duties(node))?;
                 }
                 None => self.send_message(),
             }
@@ -248,7 +272,8 @@ impl<'a> World<'a> {
     fn due(&self, node: usize) -> Option<Time> {
         let Host { files, process: Some(process), .. } = &self.hosts[node] else { return None };
         let child = Some(self.probes.busy_until).filter(|until| *until + TURN_TIME > process.runs_from);
-        let events = [process.wakes_at, self.net.due(node), files.storage().due(), child];
+        let sockets = if process.awaits_sockets { self.net.due(node) } else { None };
+        let events = [process.wakes_at, sockets, files.storage().due(), child];
         events.into_iter().flatten().min().map(|at| at.max(process.runs_from))
     }
 
@@ -267,6 +292,11 @@ impl<'a> World<'a> {
         process.runs_from = now + TURN_TIME;
 
         let core = process.driver.node();
+        if self.subject == Subject::Loop
+            && let Some(hub) = core.hubs().next()
+        {
+            self.config.id = hub.config().id.clone();
+        }
         if let Some(breach) = core.breaches().first() {
             return Err((Rule::Breach(breach.kind), format!("on {name}, {breach}")));
         }
@@ -301,7 +331,43 @@ impl<'a> World<'a> {
         for (id, reply) in replies {
             self.answered(node, id, &reply);
         }
-        Ok(())
+        self.end_turn_of_loop(node)
+    }
+
+    fn end_turn_of_loop(&mut self, node: usize) -> Result<(), BrokenRule> {
+        let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return Ok(()) };
+        let Some(user) = process.driver.as_loop() else { return Ok(()) };
+        let (next, took) = user.last_turn();
+        process.runs_from += took;
+        process.awaits_sockets = matches!(next, Next::Wait(_));
+
+        if next == Next::Exit {
+            process.has_left = user.has_left();
+            if !process.has_left {
+                self.probes
+                    .change_premises(|premises| premises.faults = premises.faults.max(Faults::Crashes));
+            }
+            self.probes.add_line(format_args!("{name} exits"));
+            self.kill(node);
+        }
+        self.probes.broken.clone().map_or_else(|| self.check_loops(None), Err)
+    }
+
+    /// Runs the checks of a user's loop, if there is one.
+    fn check_loops(&mut self, at_rest: Option<Faults>) -> Result<(), BrokenRule> {
+        let mut loops = self.hosts.iter_mut().filter_map(|host| host.process.as_mut()?.driver.as_loop());
+        let Some(first) = loops.next() else { return Ok(()) };
+        let checked = first.check(loops.collect(), at_rest);
+        checked.map_err(|error| (Rule::Scenario, format!("the cluster fails your check: {error}")))
+    }
+
+    /// Calls a method of a user's loop, and wakes the loop. Returns whether the node has such a loop.
+    pub(super) fn signal(&mut self, node: usize, call: impl FnOnce(&mut dyn AnyLoop)) -> bool {
+        let Some(process) = &mut self.hosts[node].process else { return false };
+        let Some(user) = process.driver.as_loop() else { return false };
+        call(user);
+        process.wakes_at = Some(self.probes.now);
+        true
     }
 
     fn answered(&mut self, node: usize, id: RequestId, reply: &Reply) {
@@ -321,6 +387,9 @@ impl<'a> World<'a> {
             }
             (Some(OpenRequest::Message(child, operation)), Reply::Call(Ok(reply))) => {
                 (child, Event::Replied { operation, to: number(reply) })
+            }
+            (Some(OpenRequest::Message(child, operation)), Reply::Cast(Ok(()))) if self.probes.sees_mail => {
+                (child, Event::Accepted { operation })
             }
             (Some(OpenRequest::Message(child, operation)), Reply::Call(Err(error))) => {
                 let was_sound = self.probes.broken.is_none();
@@ -344,15 +413,19 @@ impl<'a> World<'a> {
     fn send_message(&mut self) {
         let (now, Some((next, is_dense_until))) = (self.probes.now, &mut self.traffic) else { return };
         *next = now + Duration::from_millis(self.rng.random_range(if now < *is_dense_until { 1..12 } else { 50..500 }));
-        if self.rng.random_ratio(1, 4) {
+        if self.rng.random_ratio(1, 4) && self.subject != Subject::Loop {
             self.probes.busy_until = now + Duration::from_millis(self.rng.random_range(1..60));
         }
 
-        let node = self.rng.random_range(0..NODES);
+        let node = self.rng.random_range(0..self.hosts.len());
         let child = self.rng.random_range(0..CHILDREN);
         if self.takes_messages(node) {
             let is_cast = self.rng.random_ratio(1, 4);
-            let len = if self.has_scenario { self.rng.random_range(1..=17) } else { 0 };
+            let len = if self.subject == Subject::Driver {
+                0
+            } else {
+                self.rng.random_range(1..=17)
+            };
             let bytes = Vec::from_iter((0..len).map(|_| self.rng.random()));
             self.send(node, child, is_cast, &bytes);
         }
@@ -366,17 +439,25 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn send(&mut self, node: usize, child: usize, is_cast: bool, bytes: &[u8]) {
-        if !self.takes_messages(node) {
+        if !self.takes_messages(node) || self.signal(node, |user| user.event(bytes)) {
             return;
         }
 
+        self.probes.planned_messages += u64::from(self.probes.premises.faults == Faults::Planned);
         self.last_number += 1;
         let hub = self.config.id.clone();
         let to = Target::Child(self.ids[child].clone());
-        let payload = [&self.last_number.to_le_bytes()[..], if self.has_scenario { bytes } else { &[] }]
-            .concat()
-            .into();
+        let payload =
+            [&self.last_number.to_le_bytes()[..], if self.subject == Subject::Children { bytes } else { &[] }]
+                .concat()
+                .into();
         let request = match is_cast {
+            true if self.probes.sees_mail && self.last_number.is_multiple_of(2) => {
+                let mut options = SendOptions::cast();
+                options.waits_for_room = true;
+                options.timeout = TIMEOUT;
+                Request::Send { hub, to, payload, options }
+            }
             true => Request::Cast { hub, to, payload },
             false => Request::Call { hub, to, payload, timeout: TIMEOUT },
         };
@@ -392,6 +473,10 @@ impl<'a> World<'a> {
         if self.has_disk && !hub.has_disk() && now.since(process.began_at) > MAX_REACTION_TIME {
             let text = "without `Input::Disk`, so its quorum will not return from a stop of all nodes";
             return Err((Rule::NoDisk, format!("{name} has opened its hub {text}")));
+        }
+
+        if self.subject == Subject::Loop {
+            return Ok(());
         }
 
         for (id, found) in hub.registry().iter() {
@@ -420,6 +505,7 @@ impl<'a> World<'a> {
                 Ok(()) if hub.view().len() != up().count() => return stuck("its view differs from the nodes that run"),
                 Ok(()) if !hub.is_settled() => return stuck("children still start, stop or move"),
                 Ok(()) if !process.open.is_empty() => return stuck("a request has no reply"),
+                Ok(()) if self.subject == Subject::Loop => continue,
                 Ok(()) => {}
             }
 
@@ -433,6 +519,7 @@ impl<'a> World<'a> {
         self.probes
             .checker
             .judge(&part)
-            .map_err(|violation| (Rule::Check(violation.check), violation.to_string()))
+            .map_err(|violation| (Rule::Check(violation.check), violation.to_string()))?;
+        self.check_loops(Some(self.probes.premises.faults))
     }
 }

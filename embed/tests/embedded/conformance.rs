@@ -17,14 +17,7 @@ fn embedded_passes_and_every_check_judges() {
     let summary = Conformance::new().seeds(0..size(6, 300)).run(Embedded::new).unwrap();
     println!("{summary:?}");
 
-    // The conformance test records no events for the checks of mail.
-    let of_mail = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
-    assert_eq!(
-        Check::ALL
-            .iter()
-            .find(|check| summary.judged(**check) == 0 && !of_mail.contains(check)),
-        None
-    );
+    assert_eq!(Check::ALL.iter().find(|check| summary.judged(**check) == 0), None);
 }
 
 #[test]

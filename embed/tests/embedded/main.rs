@@ -11,6 +11,7 @@ mod duties;
 mod example;
 #[path = "../../../fuzz/bodies/embedded.rs"]
 mod fuzz;
+mod loops;
 mod net;
 mod node;
 mod os;

@@ -138,14 +138,8 @@ fn correct_children_pass_and_every_check_judges() {
     let summary = Conformance::new().seeds(0..size(6, 500)).simulate(|| Game).unwrap();
     println!("{summary:?}");
 
-    // The conformance test records no events for the checks of mail.
-    let of_mail = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
-    assert!(
-        summary.aborted_moves() > 0
-            && Check::ALL
-                .iter()
-                .all(|check| summary.judged(*check) > 0 || of_mail.contains(check))
-    );
+    assert!(summary.aborted_moves() > 0 && Check::ALL.iter().all(|check| summary.judged(*check) > 0));
+    assert_eq!(summary.warnings(), [""; 0]);
 
     for test in random_inputs(size(2, 60)) {
         drop(test.simulate(|| Game).unwrap());
@@ -155,7 +149,15 @@ fn correct_children_pass_and_every_check_judges() {
 #[test]
 fn idle_times_and_small_mailboxes_raise_no_false_alarm() {
     let test = Conformance::new().without_disk().seeds(0..size(3, 100));
-    assert!(test.simulate(|| Variant::IdleWithSmallMailbox).unwrap().judged(Check::Calls) > 0);
+    let summary = test.simulate(|| Variant::IdleWithSmallMailbox).unwrap();
+    assert!(summary.judged(Check::Calls) > 0);
+    assert!(
+        summary
+            .warnings()
+            .iter()
+            .any(|warning| warning.starts_with("SERVED has judged only")),
+        "{summary}"
+    );
 }
 
 #[test]

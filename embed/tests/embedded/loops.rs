@@ -1,0 +1,225 @@
+//! A correct loop passes the simulation, and the seeds find each planted bug.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use process_hub_core::Time;
+use process_hub_core::driver::{Effect, Reply};
+use process_hub_core::id::RequestId;
+use process_hub_core::spec::ChildSpec;
+use process_hub_embed::conformance::{Conformance, Failure, Faults, Loop, Next, Rule, Summary};
+use process_hub_embed::{BoxError, Children, Embedded, Instance, Sockets};
+
+use crate::size;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Variant {
+    Correct,
+    Frames,
+    /// The first event makes this many calls.
+    Burst(u32),
+    IgnoresTimeout,
+    AcknowledgesRefusal,
+    ExitsAtOnce,
+    IgnoresSignal,
+    RepeatsEachCall,
+    SavesNothing,
+}
+
+/// The numbers of the readings that were sent, that a meter has handled, and that a gateway has acknowledged.
+#[derive(Default)]
+struct Model {
+    sent: u32,
+    handled: BTreeSet<u32>,
+    acknowledged: u32,
+}
+
+struct Meters {
+    model: Rc<RefCell<Model>>,
+    variant: Variant,
+    now: Time,
+}
+
+impl Children for Meters {
+    type Child = u32;
+
+    fn set_time(&mut self, now: Time) {
+        self.now = now;
+    }
+
+    fn start(&mut self, _: &Instance) -> Result<u32, BoxError> {
+        Ok(0)
+    }
+
+    fn handle(&mut self, count: &mut u32, reading: &[u8]) -> Result<Vec<u8>, BoxError> {
+        self.model.borrow_mut().handled.insert(u32::from_le_bytes(reading.try_into()?));
+        *count += 1;
+        Ok(Vec::new())
+    }
+
+    fn save(&mut self, count: &mut u32) -> Result<Vec<u8>, BoxError> {
+        Ok(if self.variant == Variant::SavesNothing { 0 } else { *count }
+            .to_le_bytes()
+            .into())
+    }
+
+    fn load(&mut self, count: &mut u32, state: &[u8]) -> Result<(), BoxError> {
+        *count = state.try_into().map_or(0, u32::from_le_bytes);
+        Ok(())
+    }
+}
+
+struct Gateway {
+    node: Embedded<u32>,
+    meters: Meters,
+    open: BTreeMap<RequestId, u32>,
+    last_acknowledged: Vec<u32>,
+    should_leave: bool,
+}
+
+impl Gateway {
+    fn send(&mut self, meter: u32) {
+        let mut model = self.meters.model.borrow_mut();
+        model.sent += 1;
+
+        let spec = ChildSpec::new(format!("m{meter}").parse().unwrap(), "meter".parse().unwrap(), []);
+        let reading = model.sent.to_le_bytes().to_vec();
+        if self.meters.variant == Variant::RepeatsEachCall {
+            self.node.call_or_start(spec.clone(), reading.clone(), TIMEOUT);
+        }
+        self.open.insert(self.node.call_or_start(spec, reading, TIMEOUT), model.sent);
+    }
+}
+
+impl Loop for Gateway {
+    type Child = u32;
+
+    fn node(&self) -> &Embedded<u32> {
+        &self.node
+    }
+
+    fn node_mut(&mut self) -> &mut Embedded<u32> {
+        &mut self.node
+    }
+
+    fn turn(&mut self, now: Time, sockets: &mut dyn Sockets) -> Result<Next, BoxError> {
+        let variant = self.meters.variant;
+        self.last_acknowledged.clear();
+        for effect in self.node.pump(now, sockets, &mut self.meters)? {
+            let Effect::Reply { id, reply } = effect else { continue };
+            self.should_leave |= matches!(reply, Reply::Stayed(_));
+            if let Some(reading) = self.open.remove(&id)
+                && (matches!(reply, Reply::Call(Ok(_))) || variant == Variant::AcknowledgesRefusal)
+            {
+                self.last_acknowledged.push(reading);
+                self.meters.model.borrow_mut().acknowledged += 1;
+            }
+        }
+        assert_eq!(self.meters.now, now);
+
+        if self.node.has_left() || self.should_leave && variant == Variant::ExitsAtOnce {
+            return Ok(Next::Exit);
+        }
+        if self.open.is_empty() && std::mem::take(&mut self.should_leave) {
+            self.node.leave(TIMEOUT * 2);
+        }
+
+        Ok(match variant {
+            Variant::Frames => Next::Frame(now + Duration::from_millis(16)),
+            Variant::IgnoresTimeout => Next::Wait(Some(now + Duration::from_secs(1))),
+            _ => Next::Wait(self.node.next_timeout()),
+        })
+    }
+
+    fn event(&mut self, choice: u8, _: &[u8]) {
+        let is_first = self.meters.model.borrow().sent == 0;
+        match self.meters.variant {
+            Variant::Burst(calls) if is_first => (0..calls).for_each(|meter| self.send(meter)),
+            _ => self.send(u32::from(choice % 6)),
+        }
+    }
+
+    fn terminate(&mut self) {
+        self.should_leave = self.meters.variant != Variant::IgnoresSignal;
+    }
+
+    fn check(cluster: &mut [&mut Self]) -> Result<(), BoxError> {
+        let model = cluster[0].meters.model.borrow();
+        match cluster
+            .iter()
+            .flat_map(|it| &it.last_acknowledged)
+            .find(|it| !model.handled.contains(it))
+        {
+            Some(reading) => Err(format!("reading {reading} is acknowledged, and was never handled").into()),
+            None => Ok(()),
+        }
+    }
+
+    fn check_at_rest(cluster: &mut [&mut Self], faults: Faults) -> Result<(), BoxError> {
+        let counted: u32 = cluster
+            .iter_mut()
+            .flat_map(|it| it.node.serving())
+            .map(|(_, count)| *count)
+            .sum();
+        let Model { sent, acknowledged, .. } = *cluster[0].meters.model.borrow();
+        if faults == Faults::Planned && [counted, acknowledged] != [sent; 2] {
+            return Err(format!("of {sent} readings, {acknowledged} are acknowledged and {counted} counted").into());
+        }
+        Ok(())
+    }
+}
+
+fn simulate(test: Conformance, variant: Variant, inputs_per_pump: usize) -> Result<Summary, Failure> {
+    test.simulate_loop(|model: &Rc<RefCell<Model>>, mut setup, files| {
+        setup.hub.id = "meters".parse()?;
+        setup.inputs_per_pump = inputs_per_pump;
+        Ok(Gateway {
+            node: Embedded::new(setup, files)?,
+            meters: Meters { model: model.clone(), variant, now: Time::ZERO },
+            open: BTreeMap::new(),
+            last_acknowledged: Vec::new(),
+            should_leave: false,
+        })
+    })
+}
+
+#[test]
+fn correct_loops_pass() {
+    let summary = simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Correct, 1_024).unwrap();
+    assert_eq!(summary.warnings(), [""; 0]);
+    simulate(Conformance::new().nodes(5).seeds(0..size(2, 40)), Variant::Frames, 1_024).unwrap();
+}
+
+#[test]
+fn bugs_in_a_loop_are_named() {
+    let bugs = [
+        (Variant::IgnoresTimeout, Rule::Overslept, "sleeps past `next_timeout`"),
+        (Variant::AcknowledgesRefusal, Rule::Scenario, "was never handled"),
+        (Variant::ExitsAtOnce, Rule::ExitedEarly, "pump until `has_left`"),
+        (Variant::IgnoresSignal, Rule::Stuck, "does not exit"),
+        (Variant::RepeatsEachCall, Rule::Scenario, "counted"),
+        (Variant::SavesNothing, Rule::Scenario, "counted"),
+    ];
+    for (bug, rule, words) in bugs {
+        let failure = simulate(Conformance::new(), bug, 1_024).unwrap_err();
+        assert!(failure.rule() == rule && failure.to_string().contains(words), "{failure}");
+        assert_eq!(simulate(Conformance::new().case(&failure.case()), bug, 1_024).unwrap_err(), failure);
+    }
+}
+
+/// A step takes time in this simulation, so a pump without a limit would outlast the lease.
+#[test]
+fn burst_fails_no_call_and_loses_no_state() {
+    let test = Conformance::new().case("0:send.0.0.0");
+    simulate(test, Variant::Burst(size(6_000, 60_000)), 1_024).unwrap();
+}
+
+#[test]
+fn number_of_nodes_is_checked() {
+    let failure = simulate(Conformance::new().nodes(10), Variant::Correct, 1).unwrap_err();
+    assert!(failure.to_string().contains("from 3 to 9"), "{failure}");
+}
