@@ -23,6 +23,8 @@ use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, Socke
 
 /// The most ticks in each half of a pump. The node asks for one tick after another while it works off a backlog.
 const MAX_TICKS: usize = 2;
+/// A step counts as one further input for each so many effects, because one message can concern thousands of children.
+const EFFECTS_PER_INPUT: usize = 4;
 /// How long a node that has left waits for its last writes.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -209,6 +211,7 @@ impl<C> Embedded<C> {
                 tap.input(&input, instances);
             }
             node.step(now, input, effects);
+            self.taken += effects.len() / EFFECTS_PER_INPUT;
 
             for effect in effects.drain() {
                 #[cfg(feature = "conformance")]

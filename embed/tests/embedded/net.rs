@@ -108,7 +108,7 @@ impl Cluster {
     pub(crate) fn run(&mut self, span: Duration) {
         let end = self.now + span;
         while self.now < end {
-            self.now = self.now + FRAME;
+            self.now += FRAME;
             for (index, node) in self.nodes.iter_mut().enumerate() {
                 self.net.node = index;
                 let before = self.replies.len();
