@@ -208,6 +208,7 @@ impl Node {
                 self.hub_input(&hub, HubInput::Dropped(id, cause, count), effects)
             }
             Input::CutOff { hub, id, callbacks, tasks } => self.work_cut_off(&hub, id, callbacks, tasks),
+            Input::Account { hub, is_open } => self.prepare_leave(&hub, is_open),
             Input::Abandoned { hub } => self.instances_abandoned(&hub),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {

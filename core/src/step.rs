@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::driver::{Effect, Effects, Lane, Packet, Reply};
+use crate::driver::{DropCause, Effect, Effects, Lane, Packet, Reply};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
 use crate::leave::Loss;
@@ -44,8 +44,9 @@ pub(crate) struct Step<'a> {
     pub(crate) failed_handovers: Vec<(Key, NodeId, SmolStr)>,
     /// Children that were due to start here but got another owner before they were up.
     pub(crate) reassigned_starts: Vec<(NodeId, ChildId)>,
-    /// The states and casts that this step has lost. They count if the node is leaving.
+    /// The states that this step has lost, and the messages that it has dropped. Both count if the node is leaving.
     pub(crate) losses: Vec<(ChildId, Loss)>,
+    pub(crate) dropped: Vec<(ChildId, DropCause, u64)>,
     /// Whether this step has switched to a new view of the hub's members.
     pub(crate) has_new_view: bool,
     /// The last member that has come up in this step, and so has been sent a hello.
@@ -74,6 +75,7 @@ impl<'a> Step<'a> {
             failed_handovers: Vec::new(),
             reassigned_starts: Vec::new(),
             losses: Vec::new(),
+            dropped: Vec::new(),
             has_new_view: false,
             last_member_up: None,
             start_decisions: Vec::new(),

@@ -225,6 +225,17 @@ impl Layer {
         let _ = self.0.commands().send(command).await;
     }
 
+    /// Lets the losses from now on count for this node's next leave from the hub, or takes that back.
+    #[doc(hidden)]
+    pub async fn keep_account(&self, is_open: bool) {
+        // A node that has ended has settled its account.
+        let _ = self
+            .0
+            .commands()
+            .send(Command::Account { hub: self.0.id().clone(), is_open })
+            .await;
+    }
+
     /// The hub's part of [`NodeHandle::checkup`](crate::NodeHandle::checkup). `None` once the hub has ended.
     #[doc(hidden)]
     pub async fn checkup(&self) -> Option<crate::HubCheckup> {

@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 struct Workshop {
     start_time: Duration,
     stop_time: Duration,
+    /// How many of the next snapshots panic.
+    failing_snapshots: u64,
     finished: u64,
 }
 
@@ -59,7 +61,14 @@ impl Child for Worker {
         ctx.sleep(time).await;
     }
 
-    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+    async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        let shared = ctx.resource::<Shared>()?;
+        let mut workshop = shared.lock().unwrap();
+        let fails = workshop.failing_snapshots > 0;
+        workshop.failing_snapshots -= u64::from(fails);
+        drop(workshop);
+
+        assert!(!fails, "asked to");
         Ok(Some(State::of(&self.jobs)?))
     }
 
@@ -279,4 +288,28 @@ async fn a_deadline_below_the_stop_timeout_counts_the_unfinished_stop() {
 
     let (_, account) = cluster.leave(2 * SECOND).await;
     assert_eq!(account.to_string(), "children=1 states=0 casts=0 callbacks=1 tasks=0");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_the_snapshot_counts_as_a_lost_state() {
+    for migration in ["cold:handover", "hot:handover"] {
+        let cluster = Cluster::with_taker(&Network::default(), migration, 3).await;
+        cluster.workshop.lock().unwrap().failing_snapshots = 2;
+
+        let (result, account) = cluster.leave(TIMEOUT).await;
+        assert_eq!((result, account.states()), (Err(SignalLeaveError::ChildrenEnded(2)), 2), "{migration}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_counts_only_for_the_leave_that_it_prepares() {
+    for is_for_leave in [true, false] {
+        let cluster = Cluster::with_taker(&Network::default(), "hot:handover", 3).await;
+        cluster.workshop.lock().unwrap().failing_snapshots = 2;
+
+        Layer::of(&cluster.hub).keep_account(true).await;
+        assert_eq!(cluster.hub.operator().drain(TIMEOUT).await, Ok(0));
+        Layer::of(&cluster.hub).keep_account(is_for_leave).await;
+        assert_eq!(cluster.hub.try_leave(TIMEOUT).await, Ok(if is_for_leave { 2 } else { 0 }));
+    }
 }

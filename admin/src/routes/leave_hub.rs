@@ -20,6 +20,18 @@ use crate::shared::api::steering::LAST_STEP_OF_LEAVE;
 
 /// Leaves the hub if all children move away within `limit`. Otherwise the node stays, and takes children as before.
 pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
+    // The children move in the drain, so its losses belong to the leave.
+    let layer = Layer::of(&hub);
+    layer.keep_account(true).await;
+
+    let left = carry_out(hub, limit).await;
+    if left.is_err() {
+        layer.keep_account(false).await;
+    }
+    left
+}
+
+async fn carry_out(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
     let clock = Layer::of(&hub);
     let policy = Policy::ThenStay { last_step: LAST_STEP_OF_LEAVE };
     let (mut procedure, mut action) = Procedure::begin(clock.now(), limit, policy, false);

@@ -3,7 +3,6 @@
 use super::Calls;
 use crate::driver::{DropCause, Effect};
 use crate::id::ChildId;
-use crate::leave::Loss;
 use crate::step::Step;
 
 const LOG: &str = "process_hub_core::calls::keep";
@@ -28,31 +27,12 @@ impl Calls {
             );
         }
 
-        if is_loss_of_move(cause) {
-            step.losses.push((id.clone(), Loss::Casts(count)));
-        }
-
+        step.dropped.push((id.clone(), cause, count));
         step.fx
             .push(Effect::Dropped { hub: step.hub.clone(), id: id.clone(), cause, count });
     }
 
     pub(crate) fn dropped(&self) -> impl Iterator<Item = (DropCause, u64)> {
         self.dropped.iter().map(|(cause, total)| (*cause, *total))
-    }
-}
-
-/// Whether a move or a leave can drop casts for this cause.
-fn is_loss_of_move(cause: DropCause) -> bool {
-    match cause {
-        DropCause::Link
-        | DropCause::BacklogFull
-        | DropCause::Expired
-        | DropCause::Left
-        | DropCause::Unconfirmed
-        | DropCause::Encoding => true,
-        // A child that stays would lose these casts too.
-        DropCause::Ended | DropCause::MailboxFull => false,
-        // These causes count belongings, and no casts.
-        DropCause::Unsupported | DropCause::Timer | DropCause::Watch => false,
     }
 }

@@ -198,6 +198,7 @@ impl Hub {
         }
 
         if !(is_over || stopped || stood_by || was_frozen) {
+            self.note_losses_of_failure(&key, sequence);
             self.end_failed_instance(step, &key, sequence);
             self.site
                 .supervisor

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::coordinator::Hub;
-use crate::driver::{Effects, StopReason};
+use crate::driver::{DropCause, Effects, StopReason};
 use crate::id::ChildId;
 use crate::leave::{LeaveAccount, Loss, Lost};
 use crate::protocol::{HubMessage, Phase, RowState};
@@ -17,6 +17,14 @@ impl Hub {
     /// Keeps all losses from now on, for [`Hub::take_losses`].
     pub(crate) fn keep_losses(&mut self) {
         self.losses.get_or_insert_default();
+    }
+
+    pub(crate) fn forget_losses(&mut self) {
+        self.losses = None;
+    }
+
+    pub(crate) fn keeps_losses(&self) -> bool {
+        self.losses.is_some()
     }
 
     pub(crate) fn take_losses(&mut self) -> Vec<Lost> {
@@ -32,8 +40,45 @@ impl Hub {
 
     /// Takes the losses that the parts have found in this step.
     pub(super) fn collect_losses(&mut self, step: &mut Step<'_>) {
+        if self.losses.is_none() {
+            return;
+        }
+
         for (id, loss) in mem::take(&mut step.losses) {
             self.note_loss(id, loss);
+        }
+        for (id, cause, count) in mem::take(&mut step.dropped) {
+            if self.is_loss_of_move(&Key::new(&id), cause) {
+                self.note_loss(id, Loss::Casts(count));
+            }
+        }
+    }
+
+    /// Whether the child would have kept these casts, had it stayed.
+    fn is_loss_of_move(&self, key: &Key, cause: DropCause) -> bool {
+        match cause {
+            DropCause::Link
+            | DropCause::BacklogFull
+            | DropCause::Expired
+            | DropCause::Left
+            | DropCause::Unconfirmed => true,
+            // A serving child drops casts for these causes too.
+            DropCause::MailboxFull | DropCause::Encoding => {
+                let running = self.site.registry.own_row(key).filter(|row| row.state == RowState::Running);
+                running.is_none_or(|row| self.migrations.source(row.sequence).is_some())
+            }
+            DropCause::Ended => false,
+            // These causes count belongings, and no casts.
+            DropCause::Unsupported | DropCause::Timer | DropCause::Watch => false,
+        }
+    }
+
+    /// Notes the state of an instance that has failed in its move, as by a panic in the callback for its snapshot. The
+    /// back-off follows a snapshot that has failed.
+    pub(super) fn note_losses_of_failure(&mut self, key: &Key, sequence: u64) {
+        let was_moving = self.migrations.source(sequence).is_some() || self.site.supervisor.is_backing_off(key);
+        if was_moving && self.has_only_state(key, sequence) {
+            self.note_loss(key.id.clone(), Loss::State);
         }
     }
 

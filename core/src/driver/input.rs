@@ -182,6 +182,9 @@ pub enum Input {
     /// The answer to [`Effect::Abandon`](super::Effect::Abandon).
     #[doc(hidden)]
     Abandoned { hub: HubId },
+    /// Opens the account of a leave ahead of a drain that prepares it, or discards that account because the node stays.
+    #[doc(hidden)]
+    Account { hub: HubId, is_open: bool },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

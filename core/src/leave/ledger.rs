@@ -65,6 +65,10 @@ impl Ledger {
         Self { terms, ..Self::default() }
     }
 
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(core::mem::take(&mut self.terms));
+    }
+
     pub(crate) fn account(&self) -> LeaveAccount {
         self.account
     }

@@ -37,6 +37,18 @@ impl Node {
         self.accounts.insert(hub.config().id.clone(), account);
     }
 
+    /// Begins a hub's account ahead of its leave, or takes that back. A leave that has begun keeps its account.
+    pub(super) fn prepare_leave(&mut self, id: &HubId, is_open: bool) {
+        let has_begun = self.leave_deadline(id).is_some();
+        let Some(hub) = self.hubs.get_mut(id) else { return };
+        if is_open {
+            hub.keep_losses();
+        } else if !has_begun && let Some(account) = self.accounts.get_mut(id) {
+            hub.forget_losses();
+            account.ledger.clear();
+        }
+    }
+
     pub(super) fn work_cut_off(&mut self, hub: &HubId, id: ChildId, callbacks: u64, tasks: u64) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
         for (count, loss) in [(callbacks, Loss::Callbacks(callbacks)), (tasks, Loss::Tasks(tasks))] {
@@ -56,7 +68,7 @@ impl Node {
 
     /// Enters the losses of this step. A loss is judged at once, since the other nodes may come and go meanwhile.
     pub(super) fn enter_losses(&mut self) {
-        if self.leaving.is_none() && self.closing_hubs.is_empty() {
+        if !self.hubs.values().any(Hub::keeps_losses) {
             return;
         }
 

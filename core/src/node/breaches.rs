@@ -89,6 +89,7 @@ impl Node {
             | Input::Datagram { hub, .. }
             | Input::Dropped { hub, .. }
             | Input::CutOff { hub, .. }
+            | Input::Account { hub, .. }
             | Input::Abandoned { hub }
             | Input::HandlerLimits { hub, .. }
             | Input::CannotRun { hub, .. } => self.check_hub_input(hub, input),

@@ -505,6 +505,7 @@ impl Driver {
             #[cfg(feature = "streams")]
             Command::Datagram { hub, to, payload } => self.handle(now, Input::Datagram { hub, to, payload }),
             Command::CannotRun { hub, id, reason } => self.handle(now, Input::CannotRun { hub, id, reason }),
+            Command::Account { hub, is_open } => self.handle(now, Input::Account { hub, is_open }),
             Command::Shutdown => self.stopping = true,
         }
     }

@@ -53,6 +53,8 @@ pub(crate) enum Command {
     Datagram { hub: HubId, to: process_hub_core::id::NodeId, payload: bytes::Bytes },
     /// Report that this node cannot run a child.
     CannotRun { hub: HubId, id: ChildId, reason: smol_str::SmolStr },
+    /// Open or discard the account of a leave that a drain prepares.
+    Account { hub: HubId, is_open: bool },
     /// Shut the node down at once.
     Shutdown,
 }
