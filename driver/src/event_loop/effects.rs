@@ -143,7 +143,14 @@ impl Driver {
     }
 
     fn freeze(&mut self, now: Time, hub: HubId, sequence: u64, attempt: u32, timeout: Duration) {
-        let leave_by = self.node.leave_deadline(&hub);
+        // Only some children move at once, so each wave of moves gets its share of a leave's time.
+        let waves =
+            |core: &process_hub_core::Hub| core.local_len().div_ceil(core.config().concurrent_moves.max(1) as usize);
+        let share = |deadline: Time| {
+            let waves = self.node.hub(&hub).map_or(1, waves).max(1);
+            now + deadline.since(now) / u32::try_from(waves).unwrap_or(u32::MAX)
+        };
+        let leave_by = self.node.leave_deadline(&hub).map(share);
         self.children
             .freeze(&hub, sequence, Freeze { attempt, until: now + timeout, timeout, leave_by });
 
