@@ -294,7 +294,7 @@ impl Node {
                     && origin != *self.member()
                     && !(body.is_farewell() && self.detector.route(&origin) == Route::Direct) =>
             {
-                self.detector.record_relayed(&from, &origin);
+                self.relay_worked(&from, &origin, &hub);
                 if !self.detector.is_up(&origin) {
                     self.with_detector(effects, |detector, now, facts| {
                         detector.relayed_from_down(now, &from, &origin, facts);

@@ -81,6 +81,18 @@ impl Node {
         }
     }
 
+    /// Handles a message of `origin` that has come through `via`, and so proves a route of that relay's version.
+    pub(super) fn relay_worked(&mut self, via: &Member, origin: &Member, hub: &HubId) {
+        self.detector.record_relayed(via, origin);
+
+        let Some(hub) = self.hubs.get_mut(hub) else { return };
+        let version = hub.protocol_of(&via.node);
+        let known = hub.peers().of(origin).and_then(|peer| peer.channel.relay_protocol());
+        if known.is_some_and(|known| known < version) {
+            hub.membership_mut().note_relay_protocol(origin, version);
+        }
+    }
+
     /// Handles the report of the relay `via` that it has no link to `to` either.
     pub(super) fn relay_failed(&mut self, via: &Member, to: &Member) {
         self.detector.relay_failed(self.now, via, to);
