@@ -37,7 +37,7 @@ pub struct Embedded<C> {
     disk: Option<(Disk, Box<dyn Files + Send>)>,
     messages_per_pump: usize,
     inputs_per_pump: usize,
-    /// The inputs that precede those of the links: the start-up, and the facts of the search for the cluster.
+    /// The inputs that precede those of the links: the start-up, the facts of the search, and deferrals of moves.
     first_inputs: VecDeque<Input>,
     /// The user's inputs. A request beyond the limit on open requests goes to `refused` instead.
     inputs: VecDeque<Input>,
@@ -396,7 +396,12 @@ impl<C> Embedded<C> {
 
     /// Queues an input that only you can know of, such as [`Input::DeferMove`] or [`Input::Datagram`].
     pub fn input(&mut self, input: Input) {
-        self.inputs.push_back(input);
+        // Behind a burst of requests, a deferral would come after the move that it should delay.
+        if matches!(input, Input::DeferMove { .. }) {
+            self.first_inputs.push_back(input);
+        } else {
+            self.inputs.push_back(input);
+        }
     }
 
     /// See [`Instances::serving`]. Pump first: the node may have lost its right to serve since the last pump.

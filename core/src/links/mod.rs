@@ -265,7 +265,7 @@ impl Links {
                     stream.is_closing = true;
                     let dialled = stream.dialled.take();
                     if matches!(error, OpenError::Handshake(HandshakeError::Myself)) {
-                        self.note_listener(dialled.as_ref(), node.member());
+                        // Later look-ups dial the address again, since a load balancer may lead to another node then.
                         self.dial_answered(node, dialled.as_ref(), &self.config.addr().clone());
                     }
                     return self.rejected(dialled, &error);
