@@ -23,7 +23,8 @@ pin_project_lite::pin_project! {
     #[project = PinnedWait]
     enum Wait {
         Here { #[pin] sleep: Sleep },
-        Elsewhere { task: SleepingTask },
+        Elsewhere { task: SleepingTask, at: Instant },
+        Over,
     }
 }
 
@@ -36,10 +37,10 @@ impl Timer {
     }
 
     /// A timer of another runtime. A task sleeps there, because a `Sleep` panics once its runtime has shut down, and
-    /// the caller may outlive the node. This timer then ends early.
+    /// the caller may outlive the node. The caller's runtime then takes over, and without one the timer ends early.
     pub(crate) fn on(runtime: &Handle, at: Instant) -> Self {
         let task = SleepingTask(runtime.spawn(async move { sleep_until(at).await }));
-        Self { wait: Wait::Elsewhere { task }, was_polled: false }
+        Self { wait: Wait::Elsewhere { task, at }, was_polled: false }
     }
 }
 
@@ -58,13 +59,19 @@ impl Future for Timer {
 impl Future for Wait {
     type Output = ();
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        match self.project() {
-            PinnedWait::Here { sleep } => sleep.poll(cx),
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let next = match self.as_mut().project() {
+            PinnedWait::Here { sleep } => return sleep.poll(cx),
             // Like a `Sleep`, an expired timer may be polled again, which a `JoinHandle` does not allow.
-            PinnedWait::Elsewhere { task } if task.0.is_finished() => Poll::Ready(()),
-            PinnedWait::Elsewhere { task } => Pin::new(&mut task.0).poll(cx).map(drop),
-        }
+            PinnedWait::Over => return Poll::Ready(()),
+            PinnedWait::Elsewhere { task, at } => match std::task::ready!(Pin::new(&mut task.0).poll(cx)) {
+                Err(_) if Handle::try_current().is_ok() => Self::Here { sleep: sleep_until(*at) },
+                _ => Self::Over,
+            },
+        };
+
+        self.set(next);
+        self.poll(cx)
     }
 }
 
@@ -79,6 +86,16 @@ mod tests {
     use std::time::Duration;
 
     use driver::Runtime;
+
+    #[test]
+    fn a_timer_outlasts_the_runtime_of_its_node() {
+        let new_runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let ended = new_runtime().block_on(async { crate::Tokio::current() });
+
+        let until = ended.now() + Duration::from_millis(20);
+        new_runtime().block_on(async { ended.sleep_until(until).await });
+        assert!(ended.now() >= until);
+    }
 
     #[tokio::test]
     async fn timers_end_work_that_uses_up_each_budget() {
