@@ -63,7 +63,8 @@ impl Inheritance {
     /// Runs before [`Child::accept_handover`].
     pub(super) async fn prepare<C: Child>(&mut self, ctx: &mut Context<C>, hubs_until: Time) {
         // A successor must subscribe again as it begins to serve, and has no handle of a publisher in a missing hub.
-        for hub in self.hubs() {
+        // A watch needs no handle, and waits by itself.
+        for hub in self.hubs_of_subscriptions() {
             await_hub(ctx.hub(), hub, hubs_until).await;
         }
 
@@ -74,11 +75,15 @@ impl Inheritance {
         }
     }
 
-    fn hubs(&self) -> BTreeSet<HubId> {
-        let names = open(&self.watches);
-        #[cfg(feature = "streams")]
-        let names = names.chain(open(&self.events.subscriptions));
-        names.map(|(hub, _)| hub.clone()).collect()
+    #[cfg(feature = "streams")]
+    fn hubs_of_subscriptions(&self) -> BTreeSet<HubId> {
+        let open = self.events.subscriptions.iter().filter(|(_, entry)| entry.is_some());
+        open.map(|((hub, _), _)| hub.clone()).collect()
+    }
+
+    #[cfg(not(feature = "streams"))]
+    fn hubs_of_subscriptions(&self) -> BTreeSet<HubId> {
+        BTreeSet::new()
     }
 
     /// Runs after [`Child::accept_handover`], and before the successor serves. An error refuses the move.
