@@ -49,6 +49,8 @@ pub(crate) struct MetadataChanges {
     queued: BTreeSet<RequestNumber>,
     /// The changes that wait for acknowledgements, by operation.
     sent: BTreeMap<u64, RequestNumber>,
+    /// For each child, the latest open change that has probed.
+    last_probed: BTreeMap<Key, u64>,
     deadlines: BTreeSet<(Time, RequestNumber)>,
 }
 
@@ -150,10 +152,15 @@ impl MetadataChanges {
         let number = self.queued.pop_first()?;
         let open = self.open.get_mut(&number)?;
         let decided = open.decide(site);
-        if let (Err(MetadataError::NotFound(_)), Stage::Requested(change)) = (&decided, &open.stage)
+
+        // A change must not overtake an earlier one that waits for its probe.
+        let must_probe = matches!(decided, Err(MetadataError::NotFound(_))) || self.last_probed.contains_key(&open.key);
+        if let Stage::Requested(change) = &open.stage
+            && must_probe
             && site.phase == Phase::Ready
         {
             let op = outbox.probe(Phase::Ready);
+            self.last_probed.insert(open.key.clone(), number);
             open.stage = Stage::Probed { change: change.clone(), op };
             self.sent.insert(op, number);
             return None;
@@ -225,6 +232,9 @@ impl MetadataChanges {
         let Some(open) = self.open.remove(&number) else { return };
         self.queued.remove(&number);
         self.deadlines.remove(&(open.deadline, number));
+        if self.last_probed.get(&open.key) == Some(&number) {
+            self.last_probed.remove(&open.key);
+        }
 
         if let Stage::Applied { op, .. } | Stage::Probed { op, .. } = open.stage {
             self.sent.remove(&op);
