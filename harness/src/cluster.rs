@@ -202,6 +202,15 @@ impl Cluster {
         }
     }
 
+    /// Limits each connection between nodes to this many bytes in a second. Only for this project's tests.
+    #[doc(hidden)]
+    pub fn throttle(&self, bytes_per_second: u64) {
+        self.world.record_fault(ClusterFault::Disturbance);
+        for link in self.world.links() {
+            link.bandwidth.store(bytes_per_second, Ordering::Relaxed);
+        }
+    }
+
     /// How often children and hook handlers have panicked so far, in all incarnations.
     #[must_use]
     pub fn panics(&self) -> u64 {

@@ -24,6 +24,8 @@ use crate::world::{World, lock};
 const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// The share of packets that a lossy link loses.
 const LOSSY_LINK_RATE: f64 = 0.3;
+/// The most bytes that a slow link accepts at once.
+const SEND_BUFFER: usize = 16 * 1_024;
 
 /// The network link from one machine to another, in one direction only.
 #[derive(Debug)]
@@ -35,6 +37,8 @@ pub(crate) struct Link {
     pub(crate) lossy: Gate,
     /// The share of packets that the link loses even without a fault.
     pub(crate) base_loss_rate: Mutex<f64>,
+    /// The bytes that each connection carries in a second, or 0 for no limit.
+    pub(crate) bandwidth: AtomicU64,
     reset_count: AtomicU64,
     rng: Mutex<ChaCha8Rng>,
 }
@@ -46,6 +50,7 @@ impl Link {
             simulator_cut: Gate::default(),
             lossy: Gate::default(),
             base_loss_rate: Mutex::new(0.0),
+            bandwidth: AtomicU64::new(0),
             reset_count: AtomicU64::new(0),
             rng: Mutex::new(rng),
         }
@@ -90,7 +95,15 @@ impl<T: Transport> FaultyTransport<T> {
         let world = self.world.clone();
         let resets = world.link(from, to).reset_count.load(Ordering::Relaxed);
         Connection {
-            stream: Stream { inner: stream, world, from, to, resets_at_open: resets, stall: None },
+            stream: Stream {
+                inner: stream,
+                world,
+                from,
+                to,
+                resets_at_open: resets,
+                stall: None,
+                sending: None,
+            },
             peer,
             channel,
         }
@@ -119,7 +132,7 @@ impl<T: Transport> Transport for FaultyTransport<T> {
     }
 }
 
-/// A stream that applies the faults of its incoming link as it reads.
+/// A stream that applies the faults of its incoming link as it reads, and the bandwidth of the other as it writes.
 pub(crate) struct Stream<S> {
     inner: S,
     world: Arc<World>,
@@ -128,6 +141,8 @@ pub(crate) struct Stream<S> {
     /// How often the link had been reset when the stream was opened. A later reset breaks the stream.
     resets_at_open: u64,
     stall: Option<Task>,
+    /// Completes when a slow link has carried the last write.
+    sending: Option<Task>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
@@ -152,8 +167,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Stream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let bandwidth = this.world.link(this.to, this.from).bandwidth.load(Ordering::Relaxed);
+        if bandwidth == 0 {
+            return Pin::new(&mut this.inner).poll_write(cx, bytes);
+        }
+
+        if let Some(sending) = &mut this.sending {
+            ready!(sending.as_mut().poll(cx));
+            this.sending = None;
+        }
+
+        let written = ready!(Pin::new(&mut this.inner).poll_write(cx, &bytes[..bytes.len().min(SEND_BUFFER)]))?;
+        let millis = written as u64 * 1_000 / bandwidth;
+        this.sending = (millis > 0).then(|| this.world.sleep(Duration::from_millis(millis)));
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
