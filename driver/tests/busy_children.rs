@@ -45,6 +45,7 @@ enum Act {
     Pass(String, u32),
     Call(String),
     Cast(String),
+    Get(String),
     Task(Duration),
     CancelledTask,
     AttachedTask,
@@ -90,6 +91,7 @@ impl Busy {
             }
             Act::Call(to) => note(format!("{:?}", child(&to).call(Act::Count).await)),
             Act::Cast(to) => note(format!("{:?}", ChildRef::with_backpressure(child(&to)).cast(Act::Work(MS)).await)),
+            Act::Get(other) => note(format!("{:?}", hub.get_or_start::<Busy>(other, None).await)),
             Act::Task(span) => ctx.spawn(ctx.sleep(span), |busy, (), _| busy.done += 1),
             Act::CancelledTask => {
                 let key = ctx.spawn_cancellable(ctx.sleep(600 * S), |_, (), _| {});
@@ -352,6 +354,20 @@ async fn calls_in_stop_fail_at_once_on_the_last_node() {
     let notes = notes();
     assert_eq!(notes.iter().filter(|note| note.contains("NoSuccessor")).count(), 6, "{notes:?}");
     assert_eq!(notes.iter().filter(|note| *note == "stopped").count(), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn get_or_start_in_stop_fails_at_once_on_the_last_node() {
+    let (node, hub) = cluster_of::<Busy>(&Network::default(), 1, config()).await.remove(0);
+    for (name, other) in [("c0", "c1"), ("c1", "new")] {
+        let get = Act::InStop(Act::Get(other.into()).into());
+        hub.get_or_start::<Busy>(name, Some(get)).await.unwrap();
+    }
+
+    assert_eq!(node.leave(15 * S).await, Ok(0));
+    let notes = notes();
+    assert_eq!(notes.iter().filter(|note| note.contains("no other takes children")).count(), 2, "{notes:?}");
+    assert_eq!(notes.iter().filter(|note| *note == "stopped").count(), 2);
 }
 
 #[tokio::test(start_paused = true)]

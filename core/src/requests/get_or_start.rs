@@ -29,6 +29,9 @@ const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
 const MAX_BACKOFF: Duration = Duration::from_millis(64);
 
+const NO_TAKER: &str =
+    "this node leaves, and no other takes children: ask before the leave, or start another node first";
+
 type Outcome = Result<GetOrStartOutcome, GetOrStartError>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -240,7 +243,8 @@ impl GetOrStarts {
             return Some(Err(GetOrStartError::Locked(site.config().id.clone())));
         }
 
-        let record = site.registry.record(&Key::new(id));
+        let key = Key::new(id);
+        let record = site.registry.record(&key);
         let kind = record.and_then(Record::winner).map(|start| &start.spec.kind);
         if let Some(kind) = kind.filter(|kind| **kind != getter.spec.kind) {
             return Some(Err(GetOrStartError::OtherKind(id.clone(), kind.clone())));
@@ -251,6 +255,10 @@ impl GetOrStarts {
         match (getter.started, runs) {
             (true, _) if runs || is_over => Some(Ok(GetOrStartOutcome::Started)),
             (false, true) => Some(Ok(GetOrStartOutcome::Found)),
+            // The caller may be a stopping child, for which the leave waits.
+            (false, false) if site.has_ended_for_good(&key) => {
+                Some(Err(GetOrStartError::Failed(id.clone(), NO_TAKER.into())))
+            }
             _ => is_over.then(|| Err(GetOrStartError::Timeout(id.clone()))),
         }
     }
