@@ -23,6 +23,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod busy;
 mod calls;
 mod check;
 mod checker;

@@ -1,0 +1,156 @@
+//! Nothing is reported that did not happen: no end, no gap, no idle child, and no failure of a leave.
+
+use std::time::Duration;
+
+use super::history::*;
+use super::{Promise, Report, Subject, Topic};
+
+/// A node keeps an event for 10 s.
+const EVENTS_KEPT: Duration = Duration::from_secs(9);
+/// A subscriber waits 30 s for the publisher's next instance.
+const SUCCESSOR_AWAITED: Duration = Duration::from_secs(29);
+
+pub(super) fn judge(history: &History, report: &mut Report) {
+    failed_leaves(history, report);
+    idle_children(history, report);
+}
+
+/// A leave that has ended in time, and has lost nothing, succeeds.
+fn failed_leaves(history: &History, report: &mut Report) {
+    for (node, leave) in history.leaves() {
+        if !leave.has_taker || leave.has_timed_out() || history.is_partitioned(leave.span) {
+            continue;
+        }
+
+        let mut here = history
+            .instances
+            .iter()
+            .filter(|it| it.node == node && it.lifetime.overlaps(leave.span));
+        let has_lost_instance = here.any(|it| {
+            let has_lost_state = history.children[it.child].hands_over && history.has_lost_state(it);
+            has_lost_state || !it.has_stopped || matches!(it.end, Some((_, End::Left)))
+        });
+        let has_lost_cast = history.requests.iter().any(|it| it.is_cast() && it.queued().is_open());
+        let holds = leave.has_succeeded || has_lost_instance || has_lost_cast;
+        report.check(Topic(Promise::Truthful, Subject::Leaves), holds, || {
+            format!("a leave fails without a loss: that of {}, {:?}", history.nodes[node].name, leave.account)
+        });
+    }
+}
+
+/// Without a request to stop it, a child is removed only after its idle time.
+fn idle_children(history: &History, report: &mut Report) {
+    for (number, instance) in history.instances.iter().enumerate() {
+        let Some((at, End::Removed)) = instance.end else { continue };
+        let is_requested = history
+            .removals
+            .iter()
+            .any(|(child, span)| *child == instance.child && span.widened(NEWS).overlaps(instance.lifetime));
+        if is_requested || instance.served_at.is_none() || history.is_partitioned(instance.lifetime) {
+            continue;
+        }
+
+        // A message or an event may arrive while the removal is under way.
+        let timeout = history.children[instance.child].idle_timeout;
+        let idle = Span {
+            from: at.saturating_sub(timeout.unwrap_or_default()),
+            to: at.saturating_sub(NEWS),
+        };
+        let has_message = history
+            .callbacks
+            .iter()
+            .any(|it| it.instance == number && it.occasion == Occasion::Message && idle.contains(it.span.from));
+        let has_event = history
+            .notes
+            .iter()
+            .any(|it| it.instance == number && matches!(it.what, What::Receives { .. }) && idle.contains(it.at));
+
+        report.check(
+            Topic(Promise::Truthful, Subject::Idleness),
+            timeout.is_some() && !has_message && !has_event,
+            || format!("an active child is removed as idle: {} at {at:.2?}", history.name_of(number)),
+        );
+    }
+}
+
+/// A watch of a child, as of the latest call that named the child.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Watch {
+    pub(super) child: usize,
+    pub(super) since: Time,
+    pub(super) seen: Option<usize>,
+}
+
+impl Watch {
+    /// The instances whose end is news to the watcher.
+    pub(super) fn instances(self, history: &History) -> impl Iterator<Item = (usize, &Instance)> {
+        let is_news =
+            move |number, instance: &Instance| Some(number) >= self.seen || instance.lifetime.to >= self.since;
+        history
+            .instances_of(self.child)
+            .filter(move |(number, it)| is_news(*number, it))
+    }
+}
+
+/// Whether the end that a watch has reported to `watcher` has happened.
+pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, reason: Reason, at: Time) -> bool {
+    let span = Span { from: watch.since, to: at };
+    let has_ended = |ends: &[End]| {
+        let mut instances = watch.instances(history);
+        instances.any(|(_, it)| it.end.is_some_and(|(then, end)| then <= at && ends.contains(&end)))
+    };
+
+    // Only an instance that has lived through a partition may have noticed it.
+    let since = watch.since.max(watcher.lifetime.from);
+    if history.is_partitioned(Span { from: since, to: at }) {
+        return true;
+    }
+
+    let is_removed = history.may_be_removed(watch.child, span) || has_ended(&[End::Removed]);
+    let mut leaves = history.leaves().map(|(_, leave)| leave);
+    let is_forced = leaves.any(|it| (!it.has_taker || it.has_timed_out()) && it.span.widened(NEWS).overlaps(span));
+    match reason {
+        Reason::Removed | Reason::Unknown => is_removed,
+        Reason::Finished => has_ended(&[End::Finished]),
+        Reason::Failed => has_ended(&[End::Failed, End::FailedToStart]),
+        Reason::Left | Reason::Lost => is_forced || has_ended(&[End::Left]),
+    }
+}
+
+/// Whether the manual allows a gap at `at`, for a subscriber that had all events of `child` until `since`.
+pub(super) fn allows_gap(history: &History, subscriber: &Instance, child: usize, since: Time, at: Time) -> bool {
+    let span = Span { from: since.saturating_sub(NEWS * 2), to: at };
+    if history.is_partitioned(span) || history.is_interrupted(child, span) {
+        return true;
+    }
+
+    let publisher_causes_gap = history.instances_of(child).any(|(number, it)| {
+        let Some((ended_at, _)) = it.end else { return false };
+        let absence = history.absence(child, ended_at, it.lifetime.from);
+        let notes = history.notes.iter().filter(|note| note.instance == number);
+        let mut after_snapshot = notes.rev().take_while(|note| note.what != What::Packs);
+        let has_published_late = after_snapshot.any(|note| note.what == What::Publishes);
+
+        let is_continued = !history.has_lost_state(it) && !has_published_late && absence.length() < SUCCESSOR_AWAITED;
+        !is_continued && absence.widened(NEWS).overlaps(span)
+    });
+
+    // Without handover, the successor in a hot swap serves before its predecessor ends.
+    let begins_afresh = history.instances_of(child).any(|(_, it)| {
+        let just_before = it.lifetime.from.saturating_sub(Duration::from_nanos(1));
+        let starting = history.absence(child, it.lifetime.from, just_before);
+        it.adopted.is_none() && it.lifetime.widened(NEWS).overlaps(span) && starting.overlaps(span)
+    });
+
+    publisher_causes_gap || begins_afresh || has_missed_events(history, subscriber, span)
+}
+
+/// Whether the subscriber's own moves have outlasted the events of `span`.
+fn has_missed_events(history: &History, subscriber: &Instance, span: Span) -> bool {
+    history.notes.iter().any(|note| {
+        let What::Adopts { snapshot } = note.what else { return false };
+        let instance = &history.instances[note.instance];
+        let moving = Span { from: history.notes[snapshot].at, to: instance.served_at.unwrap_or(note.at) };
+        instance.child == subscriber.child && moving.length() >= EVENTS_KEPT && moving.overlaps(span)
+    })
+}

@@ -1,0 +1,217 @@
+//! Nothing waits for itself: a leave or a request takes only the time that the children's own work needs.
+
+use std::time::Duration;
+
+use super::history::*;
+use super::{Promise, Report, Subject, Topic};
+
+const LEAVES: Topic = Topic(Promise::Unblocked, Subject::Leaves);
+const REQUESTS: Topic = Topic(Promise::Unblocked, Subject::Requests);
+
+/// The time that the nodes' own messages need in a move.
+const PROTOCOL: Duration = Duration::from_millis(1_500);
+/// A leaving node waits this long for the answers to the messages that it has sent.
+const ANSWERS: Duration = Duration::from_secs(5);
+/// How long a node may back off after a child has made its move fail.
+const BACK_OFF: Duration = Duration::from_secs(30);
+/// A callback that has waited no longer than this for an answer is at work.
+const ROUND_TRIP: Duration = Duration::from_millis(500);
+/// The interval at which a wait is examined.
+const STEP: Duration = Duration::from_millis(100);
+
+pub(super) fn judge(history: &History, report: &mut Report) {
+    for (node, leave) in history.leaves() {
+        judge_leave(history, node, leave, report);
+    }
+    for number in 0..history.requests.len() {
+        judge_request(history, number, report);
+    }
+}
+
+/// The time that slow or cut links cost during `span`.
+fn transfers(history: &History, span: Span) -> Duration {
+    let under_way = history.requests.iter().filter(|it| it.queued().overlaps(span));
+    let bytes: u64 = under_way.map(|it| it.bytes).sum();
+    // A message may travel to the old node, and then on to the new one.
+    let sending = history.bandwidth.map_or(0, |rate| 2 * bytes * 1_000 / rate);
+    Duration::from_millis(sending) + history.delays.iter().map(|it| it.within(span)).sum::<Duration>()
+}
+
+/// Whether the child has made a move of its own fail, so that its node backs off during `span`.
+fn is_hindered(history: &History, child: usize, span: Span) -> bool {
+    history.callbacks_of(child).any(|(_, it)| {
+        let is_of_move = matches!(it.occasion, Occasion::Start | Occasion::Accept | Occasion::Prepare);
+        let has_failed = it.has_failed && it.occasion != Occasion::Message || it.is_cut && is_of_move;
+        has_failed && Span { from: it.span.to, to: it.span.to.saturating_add(BACK_OFF) }.overlaps(span)
+    })
+}
+
+fn judge_leave(history: &History, node: usize, leave: &Leave, report: &mut Report) {
+    let span = leave.span;
+    let here = history
+        .instances
+        .iter()
+        .filter(|it| it.node == node && it.lifetime.overlaps(span));
+    let mut children = Vec::from_iter(here.map(|it| it.child));
+    if !leave.has_taker
+        || children.is_empty()
+        || history.is_partitioned(span)
+        || children.iter().any(|child| is_hindered(history, *child, span))
+    {
+        return;
+    }
+
+    // A child may have gone already, and have left its state or its mailbox behind.
+    children.extend(history.instances.iter().filter(|it| it.node == node).map(|it| it.child));
+
+    // Each other act may change a child's target, and the move then begins again.
+    let others = history.leaves().filter(|(other, _)| *other != node).map(|(_, it)| &it.span);
+    let rounds = 1 + others.chain(&history.acts).filter(|it| it.overlaps(span)).count();
+    let moving = children.iter().map(|child| time_to_move(history, *child, span, rounds)).max();
+
+    // The node also awaits the answer to a sender that has gone.
+    let awaited = |it: &Request| {
+        if it.answer == Answer::None {
+            it.span.widened(ANSWERS)
+        } else {
+            it.span
+        }
+    };
+    let sent = history.requests.iter().filter(|it| it.node == node);
+    let answers = sent.map(|it| awaited(it).within(span).min(ANSWERS)).max();
+
+    let needed = moving.max(answers).unwrap_or_default() + transfers(history, span) + PROTOCOL;
+    report.check(LEAVES, span.length() <= needed, || {
+        format!("a leave takes too long: that of {} lasts {span}, and needs {needed:.2?}", history.nodes[node].name)
+    });
+}
+
+/// The time that a child's move needs within `span`: one message in each round, the grace, and all other callbacks.
+fn time_to_move(history: &History, child: usize, span: Span, rounds: usize) -> Duration {
+    let mut messages = Vec::new();
+    let mut needed = Duration::ZERO;
+    for (_, callback) in history.callbacks_of(child) {
+        if callback.occasion == Occasion::Message {
+            messages.push(callback.span.within(span));
+        } else {
+            needed += callback.span.within(span);
+        }
+    }
+
+    // In a hot swap, a handler can begin just before each successor is ready.
+    messages.sort();
+    for _ in 0..rounds {
+        needed += messages.pop().unwrap_or_default() + GRACE;
+    }
+    needed
+}
+
+fn judge_request(history: &History, number: usize, report: &mut Report) {
+    let request = &history.requests[number];
+    let span = Span { to: request.span.to.min(history.rested_at + BACK_OFF * 10), ..request.span };
+    if history.is_partitioned(span.widened(NEWS)) {
+        return;
+    }
+
+    if request.answer == Answer::Done {
+        return report.check(REQUESTS, true, String::new);
+    }
+
+    let is_excused = request.verb == Verb::Command && request.targets.iter().any(|it| is_hindered(history, *it, span));
+    if !is_excused {
+        let stall = longest_stall(history, number, span);
+        let needed = GRACE + PROTOCOL + transfers(history, span);
+        report.check(REQUESTS, stall <= needed, || {
+            format!("a request waits for nothing: {}, stalls {stall:?}, {:?}", history.describe(number), request.answer)
+        });
+    }
+
+    report.check(REQUESTS, has_cause(history, request), || {
+        format!("a request fails without a cause: {}, {:?}", history.describe(number), request.answer)
+    });
+}
+
+/// Whether a request that has failed could have failed without any move.
+fn has_cause(history: &History, request: &Request) -> bool {
+    let waiter = request.waiter.map(|it| history.instances[history.callbacks[it].instance].child);
+    let span = request.span;
+    match &request.answer {
+        // The stall judges these.
+        Answer::None | Answer::Done | Answer::TimedOut => true,
+        Answer::Overloaded if request.verb != Verb::Call => true,
+        _ if request.verb == Verb::Command => true,
+        Answer::Overloaded => is_crowded(history, request.targets[0], span),
+        Answer::SelfWait => waiter == Some(request.targets[0]),
+        Answer::Closed => history.nodes[request.node].leave.is_some(),
+        Answer::Failed { .. } => {
+            let is_forced = |leave: &Leave| !leave.has_taker || leave.has_timed_out();
+            let mut leaves = history.leaves().map(|(_, leave)| leave);
+            request
+                .deferred
+                .is_some_and(|it| it.length() >= history.children[request.targets[0]].grace)
+                || history.is_interrupted(request.targets[0], span)
+                || leaves.any(|leave| is_forced(leave) && leave.span.widened(NEWS).overlaps(span))
+        }
+    }
+}
+
+/// Whether the child's mailbox may have been half full during `span`.
+fn is_crowded(history: &History, child: usize, span: Span) -> bool {
+    let messages = history.requests.iter().filter(|it| it.targets.contains(&child));
+
+    // A call stays in the mailbox when its caller gives up.
+    let is_abandoned = |it: &Request| it.answer == Answer::TimedOut && it.handled_at.is_empty();
+    let queued = messages
+        .filter(|it| it.queued().overlaps(span) || is_abandoned(it) && it.span.from <= span.to)
+        .count();
+    queued > history.children[child].mailbox_capacity / 2
+}
+
+/// The longest time in which no child did anything that the request needs.
+fn longest_stall(history: &History, number: usize, span: Span) -> Duration {
+    let request = &history.requests[number];
+    let mut longest = Duration::ZERO;
+    let mut stalled_since = span.from;
+    let mut at = span.from;
+    while at < span.to {
+        let step = Span { from: at, to: at + STEP };
+        let mut callbacks = request.targets.iter().flat_map(|child| history.callbacks_of(*child));
+        if callbacks.any(|(_, it)| step.contains(it.span.from)) || awaits_work(history, at, &mut vec![number]) {
+            stalled_since = step.to;
+        }
+
+        at = step.to;
+        longest = longest.max(at - stalled_since);
+    }
+    longest
+}
+
+/// Whether the last request of `chain` waits for a child that works, or that waits for such a child in turn.
+fn awaits_work(history: &History, at: Time, chain: &mut Vec<usize>) -> bool {
+    let request = &history.requests[chain[chain.len() - 1]];
+    if request.deferred.is_some_and(|it| it.contains(at)) {
+        return true;
+    }
+
+    let callbacks = request.targets.iter().flat_map(|child| history.callbacks_of(*child));
+    callbacks.filter(|(_, it)| it.span.contains(at)).any(|(callback, _)| {
+        let is_awaited = |it: &Request| it.waiter == Some(callback) && it.span.contains(at);
+        let Some(next) = history.requests.iter().position(is_awaited) else { return true };
+        if let Some(first) = chain.iter().position(|it| *it == next) {
+            return is_deadlock_of_children(history, at, &chain[first..]);
+        }
+
+        chain.push(next);
+        let is_needed = at < history.requests[next].span.from + ROUND_TRIP || awaits_work(history, at, chain);
+        chain.pop();
+        is_needed
+    })
+}
+
+/// Whether the children are to blame for a cycle of waits. A cast into a mailbox with room needs no callback, and a node
+/// must refuse the wait of a callback for itself.
+fn is_deadlock_of_children(history: &History, at: Time, cycle: &[usize]) -> bool {
+    let needs_callback =
+        |request: &Request| !request.is_cast() || is_crowded(history, request.targets[0], Span { from: at, to: at });
+    cycle.len() > 1 && cycle.iter().all(|number| needs_callback(&history.requests[*number]))
+}
