@@ -8,6 +8,8 @@ mod harness;
 #[cfg(madsim)]
 mod both;
 #[cfg(madsim)]
+mod busy;
+#[cfg(madsim)]
 mod conformance;
 #[cfg(madsim)]
 mod copies;

@@ -1,0 +1,348 @@
+//! The scenario: clients send jobs, while an operator moves the children and restarts their nodes.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use process_hub::leaving::leave_without_signals;
+use process_hub::{Child as _, NodeHandle, NodeOptions};
+use process_hub_checks::busy::{Child, History, Leave, Losses, Span, Verb};
+use process_hub_madsim::{Cluster, note};
+
+use super::child::{Keeper, Message, with_kind};
+use super::plan::{Act, Dice, Finale, Plan};
+use super::record::Record;
+use super::requests::Sender;
+
+/// The clients that send at other times than those of the acts.
+const CLIENTS: usize = 4;
+/// Longer than any timer or task, and than the delivery of an event or a report.
+const SILENCE: Duration = Duration::from_millis(3_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+struct Operator<'a> {
+    cluster: &'a Cluster,
+    plan: &'a Arc<Plan>,
+    record: Arc<Record>,
+    /// The machines that an act closes to children. One always stays open.
+    closed: RefCell<BTreeSet<usize>>,
+}
+
+pub(super) async fn run(cluster: &Cluster, plan: &Arc<Plan>) -> History {
+    let operator = Operator { cluster, plan, record: cluster.shared(), closed: RefCell::default() };
+    operator.start_children().await;
+
+    operator.record.lock().is_busy = true;
+    if plan.begins_with_partition {
+        operator.during(|it| &mut it.partitions, operator.partition()).await;
+    }
+
+    let episodes = (plan.acts.len() + CLIENTS) as u64;
+    cluster.workload(episodes, async |number| operator.episode(number).await).await;
+
+    operator.record.lock().is_busy = false;
+    operator.await_silence().await;
+    operator.record.lock().history.rested_at = operator.record.now();
+
+    if plan.finale == Finale::None {
+        for machine in 0..plan.nodes {
+            let node = cluster.node(machine);
+            let number = operator.record.node(node.member());
+            let counted = metrics(&node).await;
+            operator.record.lock().history.nodes[number].counted = counted;
+        }
+    } else {
+        operator.stop_all_nodes().await;
+    }
+
+    operator.record.lock().history.clone()
+}
+
+/// The losses that a node has counted.
+async fn metrics(node: &NodeHandle) -> Losses {
+    let stats = node.stats();
+    let hubs = node.checkup().await.map(|checkup| checkup.hubs).unwrap_or_default();
+    let states = hubs.iter().map(|hub| hub.lost_states).sum();
+    Losses {
+        states,
+        casts: stats.casts_dropped,
+        callbacks: stats.callbacks_killed,
+        tasks: stats.tasks_cut_off,
+    }
+}
+
+impl Operator<'_> {
+    fn client(&self, machine: usize) -> Sender {
+        let node = self.cluster.node(machine);
+        Sender {
+            plan: self.plan.clone(),
+            record: self.record.clone(),
+            node,
+            child: None,
+            waiter: None,
+        }
+    }
+
+    /// A client on a node that no act concerns at present.
+    fn any_client(&self, dice: &mut Dice) -> Sender {
+        let open = Vec::from_iter((0..self.plan.nodes).filter(|it| !self.closed.borrow().contains(it)));
+        self.client(dice.pick(&open))
+    }
+
+    async fn start_children(&self) {
+        let usual_capacity = NodeOptions::new("any".parse().unwrap(), "any:1").mailbox_capacity;
+        for (number, child) in self.plan.children.iter().enumerate() {
+            let (capacity, idle_timeout) = with_kind!(child.kind, K => (K::MAILBOX_CAPACITY, K::IDLE_TIMEOUT));
+            let has_grace = self.plan.hubs[child.hub].migration.hands_over();
+            let row = Child {
+                name: child.id.to_string(),
+                hands_over: self.plan.hands_over(number),
+                grace: if has_grace { Keeper::REPLY_GRACE } else { Duration::ZERO },
+                mailbox_capacity: capacity.map_or(usual_capacity, |it| it as usize),
+                idle_timeout,
+            };
+            self.record.add(|it| &mut it.children, row);
+        }
+
+        self.await_whole_cluster().await;
+        let client = self.client(0);
+        join_all((0..self.plan.children.len()).map(|child| client.get_or_start(child))).await;
+
+        if let Some(bandwidth) = self.plan.bandwidth {
+            self.cluster.throttle(bandwidth);
+            self.record.lock().history.bandwidth = Some(bandwidth);
+        }
+    }
+
+    async fn await_whole_cluster(&self) {
+        let is_ready = |machine| {
+            let hubs = self.cluster.node(machine).hubs();
+            let is_whole = |hub: &process_hub::Hub| hub.readiness().is_ok() && hub.members().len() == self.plan.nodes;
+            hubs.len() == self.plan.hubs.len() && hubs.iter().all(is_whole)
+        };
+        self.cluster
+            .until("all nodes are ready", || (0..self.plan.nodes).all(is_ready))
+            .await;
+    }
+
+    async fn await_silence(&self) {
+        let began = self.record.now();
+        let is_silent = || {
+            let history = &self.record.lock().history;
+            let callbacks = history.callbacks.iter().map(|it| it.span.to);
+            let requests = history.requests.iter().map(|it| it.span.to);
+            let last = callbacks.chain(requests).fold(began, Duration::max);
+
+            // A node may back off for a while, between two attempts to move a child or to pass its mailbox on.
+            let is_pending = |child| {
+                let instances = history.instances.iter().filter(|it| it.child == child && it.lifetime.is_open());
+                let is_declared = self
+                    .client(0)
+                    .hub_of(child)
+                    .and_then(|hub| hub.child(&self.plan.children[child].id).lookup()?.spec);
+                let serving = Vec::from_iter(instances.map(|it| it.served_at.is_some()));
+                is_declared.is_some() && serving != [true]
+            };
+            last.saturating_add(SILENCE) <= self.record.now() && !(0..self.plan.children.len()).any(is_pending)
+        };
+
+        let deadline = began + Duration::from_secs(120);
+        while !is_silent() {
+            assert!(self.record.now() < deadline, "the children do not come to rest within two minutes");
+            self.cluster.sleep(POLL_INTERVAL * 3).await;
+        }
+    }
+
+    /// A client sends some jobs. In most episodes, an act begins while the children work on those.
+    async fn episode(&self, number: u64) {
+        let mut dice = Dice(self.plan.dice.0 ^ !number).fork();
+        let act = self.plan.acts.get(self.position_of(number));
+        let Some(&act) = act else { return self.send_jobs(dice).await };
+
+        let machine = dice.below(self.plan.nodes);
+        let machines = match act {
+            Act::Restart | Act::Drain | Act::DrainFromWithin => vec![machine],
+            Act::Migrate | Act::AbortMove | Act::Blip => Vec::new(),
+        };
+        while !self.try_close(&machines) {
+            self.cluster.sleep(POLL_INTERVAL).await;
+        }
+
+        let jobs = self.send_jobs(dice.fork());
+        let act = async {
+            self.cluster.sleep(dice.millis(&[0, 20, 300, 1_500])).await;
+            note(format_args!("The operator begins {act:?}, at n{}.", machine + 1));
+            self.act(act, machine, &mut dice).await;
+            self.closed.borrow_mut().retain(|it| !machines.contains(it));
+        };
+        join(jobs, act).await;
+    }
+
+    /// Shuffles acts and clients, since the episodes begin in the order of their numbers.
+    fn position_of(&self, number: u64) -> usize {
+        let mut order = Vec::from_iter(0..self.plan.acts.len() + CLIENTS);
+        order.sort_by_key(|it| Dice(self.plan.dice.0 ^ *it as u64).roll());
+        order[number as usize]
+    }
+
+    fn try_close(&self, machines: &[usize]) -> bool {
+        let mut closed = self.closed.borrow_mut();
+        let is_free = machines.iter().all(|it| !closed.contains(it));
+        let leaves_taker = closed.len() + machines.len() < self.plan.nodes;
+        if is_free && leaves_taker {
+            closed.extend(machines);
+        }
+        is_free && leaves_taker
+    }
+
+    async fn send_jobs(&self, mut dice: Dice) {
+        let send_to = async |child, mut dice: Dice| {
+            let client = self.any_client(&mut dice);
+            if dice.one_in(2) {
+                client.get_or_start(child).await;
+            }
+
+            // A client that awaits each of many calls would make the run long.
+            let count = 1 + dice.below(self.plan.burst);
+            let cast = dice.pick(&[Verb::ConfirmedCast, Verb::ConfirmedCast, Verb::PlainCast]);
+            let deadline = self.record.now() + Duration::from_secs(8);
+            for left in (0..count).rev().take_while(|_| self.record.now() < deadline) {
+                let verb = if left == 0 && dice.one_in(2) { Verb::Call } else { cast };
+                client
+                    .send(verb, child, if left < 2 { self.plan.hops } else { 0 }, &mut dice)
+                    .await;
+            }
+        };
+
+        let children = self.plan.children.len();
+        join_all((0..2).map(|_| send_to(dice.below(children), dice.fork()))).await;
+    }
+
+    async fn act(&self, act: Act, machine: usize, dice: &mut Dice) {
+        let child = dice.below(self.plan.children.len());
+        match act {
+            Act::Restart => {
+                self.leave(machine, true, dice).await;
+                self.cluster.sleep(dice.millis(&[10, 300, 2_000])).await;
+                self.during(|it| &mut it.acts, self.join(machine)).await;
+            }
+            Act::Drain | Act::DrainFromWithin => {
+                self.during(|it| &mut it.acts, self.drain(act, machine, child)).await;
+            }
+            Act::Migrate => {
+                for _ in 0..=dice.below(3) {
+                    self.any_client(dice).migrate(child, dice).await;
+                }
+            }
+            Act::AbortMove => {
+                self.record.lock().refusing.insert(child);
+                self.any_client(dice).migrate(child, dice).await;
+            }
+            Act::Blip => {
+                self.during(|it| &mut it.delays, self.cut(machine, dice.millis(&[50, 300])))
+                    .await
+            }
+        }
+    }
+
+    async fn during(&self, table: fn(&mut History) -> &mut Vec<Span>, act: impl Future<Output = ()>) {
+        let row = self.record.add(table, self.record.since_now());
+        act.await;
+        table(&mut self.record.lock().history)[row].to = self.record.now();
+    }
+
+    /// Runs the procedure that follows SIGTERM, and ends the process.
+    async fn leave(&self, machine: usize, has_taker: bool, dice: &mut Dice) {
+        let node = self.cluster.node(machine);
+        let number = self.record.node(node.member());
+        let timeout = dice.millis(&self.plan.leave_millis);
+        let counted_before = metrics(&node).await;
+
+        let from = self.record.now();
+        let left = leave_without_signals(&node, timeout).await;
+        let span = Span { from, to: self.record.now() };
+        note(format_args!("n{} has left: {left:?}.", machine + 1));
+
+        let counted = metrics(&node).await;
+        let lost = node.leave_account().expect("the node has left");
+        let account = Losses {
+            states: lost.states(),
+            casts: lost.casts(),
+            callbacks: lost.callbacks(),
+            tasks: lost.tasks(),
+        };
+        let leave = Leave { span, timeout, has_taker, has_succeeded: left.is_ok(), counted_before, account };
+        self.record.lock().history.nodes[number].counted = counted;
+        self.record.lock().history.nodes[number].leave = Some(leave);
+
+        // A real machine still sends the bytes that its process has written, but a killed one does not.
+        self.cluster.sleep(Duration::from_millis(30)).await;
+        self.cluster.kill(machine);
+    }
+
+    async fn join(&self, machine: usize) {
+        self.cluster.restart(machine);
+        let is_ready = || {
+            let hubs = self.cluster.node(machine).hubs();
+            !hubs.is_empty() && hubs.iter().all(|hub| hub.readiness().is_ok() && hub.members().len() > 1)
+        };
+        self.cluster.until("the node has joined", is_ready).await;
+    }
+
+    async fn drain(&self, act: Act, machine: usize, child: usize) {
+        let client = self.client(machine);
+        let hub = client.hub_of(child).unwrap();
+        if act == Act::Drain {
+            client.drain(child).await;
+        } else {
+            let plan = &self.plan.children[child];
+            let node = self.record.node(hub.member());
+            self.record.lock().may_drain.insert(node);
+            _ = with_kind!(plan.kind, K => hub.child(&plan.id).typed::<K>().call(Message::Drain).await);
+            self.record.lock().may_drain.remove(&node);
+        }
+        _ = hub.operator().undrain().await;
+    }
+
+    async fn cut(&self, machine: usize, span: Duration) {
+        self.cluster.isolate(&[machine]);
+        self.cluster.sleep(span).await;
+        self.cluster.rejoin(&[machine]);
+    }
+
+    /// Both sides run the children meanwhile. The partition is over once one instance of each remains.
+    async fn partition(&self) {
+        let mut dice = self.plan.dice;
+        let jobs = self.send_jobs(dice.fork());
+        join(jobs, self.cut(dice.below(self.plan.nodes), dice.millis(&[3_000, 7_000]))).await;
+
+        self.record.lock().is_busy = false;
+        self.await_whole_cluster().await;
+        self.await_silence().await;
+        self.record.lock().is_busy = true;
+    }
+
+    async fn stop_all_nodes(&self) {
+        let mut dice = Dice(!self.plan.dice.0);
+        self.record.lock().is_busy = true;
+
+        let jobs = self.send_jobs(dice.fork());
+        let leaves = async {
+            self.cluster.sleep(dice.millis(&[20, 300])).await;
+            let nodes = self.plan.nodes;
+            if self.plan.finale == Finale::NodesLeaveInTurn {
+                for machine in 0..nodes {
+                    self.leave(machine, machine + 1 < nodes, &mut dice).await;
+                }
+            } else {
+                let leave = async |machine, mut dice| self.leave(machine, false, &mut dice).await;
+                join_all((0..nodes).map(|machine| leave(machine, dice.fork()))).await;
+            }
+        };
+
+        join(jobs, leaves).await;
+        self.cluster.sleep(POLL_INTERVAL).await;
+    }
+}
