@@ -99,7 +99,7 @@ fn is_for_itself(history: &History, cast: &Request) -> bool {
 fn states(history: &History, report: &mut Report) {
     let mut cases = Vec::new();
     for (number, instance) in history.instances.iter().enumerate() {
-        let Some((at, End::Moved | End::Left | End::Killed)) = instance.end else { continue };
+        let Some((at, End::Moved | End::Replaced | End::Left | End::Killed)) = instance.end else { continue };
         // The next `start` makes a state again that nothing has gone into.
         let is_fresh = instance.state.is_none_or(|state| state.messages == 0);
         if !history.children[instance.child].hands_over || instance.served_at.is_none() || is_fresh {

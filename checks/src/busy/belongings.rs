@@ -73,7 +73,8 @@ impl Replay<'_> {
             What::Watches { child, seen } => {
                 // Without a newer instance in sight, an open watch goes on.
                 let open = held.watches.get(&child).filter(|open| seen <= open.seen).copied();
-                held.watches.insert(child, open.unwrap_or(Watch { child, since: at, seen }));
+                let watch = open.unwrap_or(Watch { child, since: at, renewed_at: at, seen });
+                held.watches.insert(child, Watch { renewed_at: at, ..watch });
             }
             What::Unwatches { child } => drop(held.watches.remove(&child)),
             What::WatchEnds { child, reason } => self.watch_ends(instance, child, reason, at),
@@ -122,7 +123,7 @@ impl Replay<'_> {
         let history = self.history;
         let own = self.held[instance].watches.remove(&child);
         let watch = if self.may_inherit(instance) {
-            Some(Watch { child, since: Time::ZERO, seen: None })
+            Some(Watch { child, since: Time::ZERO, renewed_at: at, seen: None })
         } else {
             own
         };
@@ -148,12 +149,19 @@ impl Replay<'_> {
                 let mut others = history.instances_of(watch.child).filter(|(other, _)| *other != ended);
                 !others.any(|(_, it)| it.lifetime.contains(at))
             };
+
+            // Watching again discards the ends before a newer instance, even if a lookup does not show that one yet.
+            let is_superseded = |ended: usize| {
+                let mut newer = history.instances_of(watch.child).filter(|(other, _)| *other > ended);
+                newer.any(|(_, it)| it.lifetime.from <= watch.renewed_at)
+            };
             let missed = watch.instances(history).find(|(number, it)| {
                 let Some((at, End::Removed | End::Finished | End::Failed)) = it.end else { return false };
                 it.served_at.is_some()
                     && span.contains(at)
                     && span.contains(it.lifetime.to)
                     && is_alone(*number, it.lifetime.to)
+                    && !is_superseded(*number)
             });
 
             self.report

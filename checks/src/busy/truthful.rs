@@ -73,11 +73,12 @@ fn idle_children(history: &History, report: &mut Report) {
     }
 }
 
-/// A watch of a child, as of the latest call that named the child.
+/// A watch of a child. It begins again with a call that sees a newer instance, and any other call renews it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watch {
     pub(super) child: usize,
     pub(super) since: Time,
+    pub(super) renewed_at: Time,
     pub(super) seen: Option<usize>,
 }
 
@@ -113,7 +114,9 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
         Reason::Removed | Reason::Unknown => is_removed,
         Reason::Finished => has_ended(&[End::Finished]),
         Reason::Failed => has_ended(&[End::Failed, End::FailedToStart]),
-        Reason::Left | Reason::Lost => is_forced || has_ended(&[End::Left]),
+        Reason::Left => is_forced || has_ended(&[End::Left]),
+        // A node that cannot learn the reason in time reports any end so.
+        Reason::Lost => is_forced || is_removed || has_ended(&[End::Left, End::Finished, End::Failed]),
     }
 }
 
