@@ -171,6 +171,8 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+
     use super::Company::{Alone, NonTakers, Takers};
     use super::Loss::{Callbacks, Casts, Running, State, Tasks, Unplaced};
     use super::*;
