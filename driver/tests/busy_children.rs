@@ -410,6 +410,19 @@ async fn an_awaited_move_of_the_own_child_fails_and_takes_effect() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_start_cannot_await_its_own_move_even_without_handover() {
+    let pair = Pair::new(Migration::hot_swap(), 0).await;
+    pair.taker.operator().cordon().await.unwrap();
+    sleep(S).await;
+
+    let migrate = Act::Await(OwnEnd::Migrate("n2".parse().unwrap()));
+    let child = pair.hub.get_or_start::<Busy>("own", Some(migrate)).await.unwrap();
+    sleep(3 * S).await;
+    assert_eq!(notes()[0], "refused: true");
+    assert_eq!(child.pid().unwrap().node, pair.taker.member().node);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hot_swap_without_handover_can_be_awaited_by_its_child() {
     let pair = Pair::new(Migration::hot_swap(), 1).await;
     pair.children[0]

@@ -49,13 +49,16 @@ impl Children {
 
         match awaited {
             Awaited::Children(hub, ids) => among_children(hub, ids),
-            Awaited::Move(hub, id) if node.hub(hub)?.move_awaits_callback(id) => {
-                among_children(hub, std::slice::from_ref(id))
+            Awaited::Move(hub, id) => {
+                let (hub, sequence) = among_children(hub, std::slice::from_ref(id))?;
+                // No move begins before the instance has started.
+                let is_starting = !self.hubs.get(&hub)?.instances.get(&sequence)?.has_started;
+                (is_starting || node.hub(&hub)?.move_awaits_callback(id)).then_some((hub, sequence))
             }
             Awaited::Instance(hub, pid) if pid.member() == *self.hub(hub)?.member() => {
                 among(hub, &mut std::iter::once(pid.sequence))
             }
-            Awaited::Move(..) | Awaited::Instance(..) => None,
+            Awaited::Instance(..) => None,
             Awaited::Hub(hub) => in_hub(hub),
             Awaited::Node => self.hubs.keys().find_map(in_hub),
         }
