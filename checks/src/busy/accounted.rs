@@ -88,12 +88,14 @@ fn may_be_on_broken_link(history: &History, cast: &Request) -> bool {
     history.bandwidth.is_some() && history.leaves().any(|(_, leave)| breaks_link(leave))
 }
 
-/// Whether an instance that never served has sent the cast to its own name. Such a cast is meant for that instance.
+/// Whether an instance that never finished its start has cast to its own name. Such a cast is meant for that instance.
 fn is_for_itself(history: &History, cast: &Request) -> bool {
-    let sender = cast
-        .waiter
-        .map(|callback| &history.instances[history.callbacks[callback].instance]);
-    sender.is_some_and(|it| it.child == cast.targets[0] && it.served_at.is_none())
+    let sender = cast.waiter.map(|callback| history.callbacks[callback].instance);
+    let never_served = |instance: usize| {
+        let mut callbacks = history.callbacks.iter();
+        !callbacks.any(|it| it.instance == instance && it.occasion == Occasion::Serve && !it.is_cut)
+    };
+    sender.is_some_and(|it| history.instances[it].child == cast.targets[0] && never_served(it))
 }
 
 fn states(history: &History, report: &mut Report) {
