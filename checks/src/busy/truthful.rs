@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::history::*;
 use super::{Promise, Report, Subject, Topic};
 
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 /// A node keeps an event for 10 s.
 const EVENTS_KEPT: Duration = Duration::from_secs(9);
 /// A subscriber waits 30 s for the publisher's next instance.
@@ -52,10 +53,8 @@ fn idle_children(history: &History, report: &mut Report) {
 
         // A message or an event may arrive while the removal is under way.
         let timeout = history.children[instance.child].idle_timeout;
-        let idle = Span {
-            from: at.saturating_sub(timeout.unwrap_or_default()),
-            to: at.saturating_sub(NEWS),
-        };
+        let least = timeout.unwrap_or_default().saturating_sub(TIMER_RESOLUTION);
+        let idle = Span { from: at.saturating_sub(least), to: at.saturating_sub(NEWS) };
         let has_message = history
             .callbacks
             .iter()
