@@ -13,8 +13,7 @@ use crate::layer::Symptom;
 
 const FINDING_TTL: Duration = Duration::from_secs(3_600);
 
-const CALLBACK_REMEDY: &str =
-    "raise `stop_timeout`, or run long work in `ctx.spawn` and return a limit from `defer_move`";
+const CALLBACK_REMEDY: &str = "raise `stop_timeout`, and for a leave its own timeout; or run long work in `ctx.spawn` and return a limit from `defer_move`";
 const TASK_REMEDY: &str = "with handover, raise the kind's `REPLY_GRACE`, and `state_query_timeout` to twice that; \
                            otherwise return a limit from `defer_move`; run an endless task with `attach_task`";
 
@@ -60,7 +59,7 @@ impl Driver {
             Work::Tasks(count) => {
                 self.shared.stats.tasks_cut_off.add(count.into());
                 let message = format!("a move or a leave has cut off unfinished tasks of {id} ({kind}): {count}");
-                // Finding `task_cut_off` (warning): for an hour after a move or a leave ended an instance with
+                // Finding `task_cut_off` (warning): for an hour after a move ended an instance with
                 //   [unfinished tasks](../children/children.md#work-that-is-cut-off); once for each kind
                 ("task_cut_off", message, TASK_REMEDY)
             }

@@ -52,8 +52,13 @@ impl Driver {
         tracing::warn!(target: LOG, %hub, peer = %node, "a node has left with a loss: {account}");
 
         let message = format!("{node} has left with a loss: {account}");
-        let remedy = "its last log lines name the cause; keep a node up that takes its children, and give a leave more \
-                      time than the longest callback, start and transfer need";
+        let remedy = if account.is_failure() {
+            "its last log lines name the cause; keep a node up that takes its children, and give a leave more time \
+             than the longest callback, start and transfer need"
+        } else {
+            "its last log lines name the cause; run an endless task with `attach_task`, and keep a node up that takes \
+             its children"
+        };
         // Finding `leave_lost` (warning): for an hour after another node has [left](../operate/running.md#the-account-of-a-leave)
         //   with a loss; once for each such node
         let symptom = Symptom::new("leave_lost", node.as_str(), &message, remedy);
