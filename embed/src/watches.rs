@@ -1,6 +1,6 @@
 //! The watches of embedded children, as requests to the node.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -35,6 +35,8 @@ struct Watcher {
     list: WatchList<(HubId, RequestId, WatchFrom)>,
     /// The answers that wait until the instance serves.
     answers: VecDeque<(RequestId, EndReason)>,
+    /// The open requests that have replaced an earlier watch of their name.
+    repeats: BTreeSet<RequestId>,
 }
 
 #[derive(Debug, Default)]
@@ -50,21 +52,31 @@ impl Watches {
     pub(crate) fn change(&mut self, key: &Key, changes: WatchChanges, is_starting: bool) {
         for (id, is_wanted) in changes.0 {
             let name = (key.0.clone(), id);
-            let list = &mut self.watchers.entry(key.clone()).or_default().list;
+            let Watcher { list, answers, repeats } = self.watchers.entry(key.clone()).or_default();
             if is_starting {
                 list.from_start.insert(name.clone());
             }
 
-            let from = list.open.get(&name).map_or(WatchFrom::Now, |(_, id, _)| WatchFrom::Again(*id));
+            // An end that the node has judged a second time stands. Otherwise a child that names its watches in every
+            // update would discard each report.
+            let open = list.open.get(&name).map(|(_, id, _)| *id);
+            let is_confirmed = |id| repeats.contains(&id) && answers.iter().any(|(answered, _)| *answered == id);
+            if is_wanted && open.is_some_and(is_confirmed) {
+                continue;
+            }
+
+            let from = open.map_or(WatchFrom::Now, WatchFrom::Again);
             self.replace(key, name, is_wanted.then_some(from));
         }
     }
 
     fn replace(&mut self, key: &Key, name: Name, from: Option<WatchFrom>) {
-        let open = &mut self.watchers.entry(key.clone()).or_default().list.open;
+        let Watcher { list, repeats, .. } = self.watchers.entry(key.clone()).or_default();
+        let open = &mut list.open;
         let mut beginning = from;
         if let Some((hub, id, earlier)) = open.remove(&name) {
             self.requests.remove(&id);
+            repeats.remove(&id);
             match from {
                 // The node ends the earlier request itself. That request's id means nothing to a successor.
                 Some(WatchFrom::Again(_)) => beginning = Some(earlier),
@@ -77,6 +89,9 @@ impl Watches {
         self.issued += 1;
         open.insert(name.clone(), (name.0.clone(), id, beginning));
         self.requests.insert(id, (key.clone(), name.clone()));
+        if matches!(from, WatchFrom::Again(_)) {
+            repeats.insert(id);
+        }
 
         let (hub, child) = name;
         self.inputs
@@ -101,6 +116,7 @@ impl Watches {
             let (id, reason) = watcher.answers.pop_front()?;
             if let Some((_, name)) = self.requests.remove(&id) {
                 watcher.list.open.remove(&name);
+                watcher.repeats.remove(&id);
                 let (_, child) = name;
                 return Some((child, reason));
             }
