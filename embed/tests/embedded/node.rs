@@ -123,7 +123,7 @@ fn full_mailbox_refuses_calls_and_keeps_the_others() {
 }
 
 #[test]
-fn call_that_is_open_when_the_node_has_left_fails_once() {
+fn calls_fail_once_when_the_last_node_leaves() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;
 
@@ -139,7 +139,11 @@ fn call_that_is_open_when_the_node_has_left_fails_once() {
         assert!(!game.0.has_left() || !answers.is_empty());
     }
     assert!(game.0.has_left());
-    assert_eq!(answers, [call, guarded].map(|call| (call, Reply::Call(Err(CallError::Gone(id("a")))))));
+
+    // No successor can come, so neither waits for one.
+    let [plain, (second, Reply::GetOrStart(Err(why)))] = &answers[..] else { panic!("{answers:?}") };
+    assert_eq!((plain, *second), (&(call, Reply::Call(Err(CallError::NotFound(id("a"))))), guarded));
+    assert!(why.to_string().contains("no other takes children"), "{why}");
 }
 
 #[test]

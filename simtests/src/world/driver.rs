@@ -71,6 +71,7 @@ impl World {
             // ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
             Effect::Datagram { .. } => self.count("datagram"),
+            Effect::PeerLoss { .. } => self.count("peer_loss"),
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
             Effect::Persist { number, state } => self.persist(host, number, &state),
             other => panic!("the simulator does not know the effect {other:?}"),
