@@ -83,7 +83,8 @@ impl<A: Args> Child for Counter<A> {
 /// the test's thread, whose name identifies the test.
 pub(crate) fn command(release: u8) -> Command {
     let mut shell = Command::new("sh");
-    let script = format!("SERVICE=\"--release {release} $*\" exec \"$0\" --exact \"$TEST\" --nocapture");
+    let script =
+        format!("SERVICE=\"--release {release} $*\" exec \"$0\" --exact \"$TEST\" --include-ignored --nocapture");
     shell
         .args(["-c", &script])
         .arg(std::env::current_exe().unwrap())
