@@ -120,9 +120,6 @@ pub use embedded::Embedded;
 pub use error::{BoxError, EmbedError};
 pub use files::Files;
 pub use instances::Instances;
-#[cfg(feature = "std")]
-#[doc(hidden)]
-pub use os::private;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use os::tls::credentials;

@@ -1,7 +1,6 @@
 //! The operating system's sockets and files.
 
 mod dir;
-pub mod private;
 mod tcp;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
