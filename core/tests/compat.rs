@@ -105,6 +105,14 @@ fn newer_inputs_keep_their_recorded_bytes() {
     belongings.timers = "t".into();
     belongings.watches = "w".into();
     belongings.events = "e".into();
+
+    let mut accounting = process_hub_core::config::HubOptions::default();
+    accounting.max_protocol = 9;
+    accounting.accounting.stored_kinds.insert(spec("c").kind);
+    accounting.accounting.kinds_without_handover.insert(spec("c").kind);
+    accounting.accounting.saves_children = true;
+    accounting.accounting.answers_abandon = true;
+
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()).into(), options) },
         driver::Input::Request {
@@ -164,6 +172,17 @@ fn newer_inputs_keep_their_recorded_bytes() {
         child(driver::ChildEvent::Room { free: 300 }),
         child(driver::ChildEvent::Belongings { attempt: 1, belongings }),
         driver::Input::Dropped { hub: hub(), id: spec("c").id, cause: driver::DropCause::Encoding, count: 300 },
+        driver::Input::Dropped { hub: hub(), id: spec("c").id, cause: driver::DropCause::Watch, count: 1 },
+        driver::Input::CutOff { hub: hub(), id: spec("c").id, callbacks: 1, tasks: 300 },
+        driver::Input::Abandoned { hub: hub() },
+        driver::Input::Account { hub: hub(), is_open: true },
+        child(driver::ChildEvent::SnapshotPending { attempt: 1, is_busy: true }),
+        request(driver::Request::Watch {
+            hub: hub(),
+            id: spec("c").id,
+            from: process_hub_core::monitor::WatchFrom::Again(id),
+        }),
+        request(driver::Request::OpenHub(HubConfig::new(hub()).into(), accounting)),
     ];
     let mut written = Vec::new();
     for input in &inputs {
