@@ -25,7 +25,7 @@ pub struct State {
     decoding: Option<Arc<Mutex<Decoding>>>,
 }
 
-/// What has happened to a state in a callback. The callback's result cannot tell, since an error is any text.
+/// The outcome of a state in a callback. The callback's result does not show it, since an error is any text.
 #[derive(Default)]
 struct Decoding {
     /// Whether the last decoding has failed.

@@ -1,4 +1,4 @@
-//! Prepares a leave, and decides what happens when the node cannot go.
+//! Prepares a leave, and decides the next step when the node cannot go.
 //!
 //! The caller carries out one [`Action`] at a time, and answers with the [`Event`] that the action names. A signal
 //! may end any action early.
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// By how much a forced leave may exceed the timeout, so that children have time to stop.
 const MAX_OVERRUN: Duration = Duration::from_secs(2);
 
-/// What happens when the node cannot leave in time.
+/// The policy for a node that cannot leave in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
     /// The process must end, so the leave is forced after two thirds of the timeout.

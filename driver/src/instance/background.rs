@@ -140,7 +140,7 @@ impl<C: Child> Background<C> {
 
 type Queued<C> = (Event<C>, Hold);
 
-/// What an event holds while it is queued.
+/// The resource that a queued event holds.
 pub(super) enum Hold {
     /// A closure from a [`SelfSender`] takes room, unless the instance's own callback has sent it.
     Room { _permit: Option<OwnedSemaphorePermit> },
