@@ -23,6 +23,7 @@ fn request(verb: Verb, waiter: Option<usize>, target: usize, span: Span, answer:
         verb,
         node: 1,
         waiter,
+        reader: None,
         targets: vec![target],
         bytes: 0,
         span,

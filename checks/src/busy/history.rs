@@ -235,6 +235,8 @@ pub struct Request {
     pub node: usize,
     /// The callback that awaits the answer. `None` for a task or a client.
     pub waiter: Option<usize>,
+    /// The instance whose attached stream awaits the answer. Such a stream runs only between callbacks.
+    pub reader: Option<usize>,
     /// The children that must do something for the answer. A message has one.
     pub targets: Vec<usize>,
     pub bytes: u64,

@@ -189,7 +189,8 @@ fn longest_stall(history: &History, number: usize, span: Span) -> Duration {
 /// Whether the last request of `chain` waits for a child that works, or that waits for such a child in turn.
 fn awaits_work(history: &History, at: Time, chain: &mut Vec<usize>) -> bool {
     let request = &history.requests[chain[chain.len() - 1]];
-    if request.deferred.is_some_and(|it| it.contains(at)) {
+    let holds_up_reader = |it: &Callback| Some(it.instance) == request.reader && it.span.contains(at);
+    if request.deferred.is_some_and(|it| it.contains(at)) || history.callbacks.iter().any(holds_up_reader) {
         return true;
     }
 

@@ -185,6 +185,7 @@ where
             node: Layer::of(ctx.hub()).node(),
             child: Some(child),
             waiter: None,
+            reader: None,
         };
         let mut busy = Self {
             sender,
@@ -442,11 +443,13 @@ where
 
     fn use_task(&mut self, deed: Deed, other: usize, turn: &mut Turn, ctx: &mut Context<Self>) {
         let record = self.sender.record.clone();
-        let sender = Sender { waiter: None, ..self.sender.clone() };
         let mut dice = turn.dice.fork();
         let next = turn.dice.fork();
         let pause = ctx.sleep(dice.millis(BACKGROUND_MILLIS));
         let calls = turn.hops > 0 && dice.one_in(3);
+        let is_stream = deed == Deed::Attach && !turn.dice.one_in(2);
+        let reader = is_stream.then_some(self.instance);
+        let sender = Sender { waiter: None, reader, ..self.sender.clone() };
         let work = Box::pin(async move {
             if calls {
                 sender.send(Verb::Call, other, 0, &mut dice).await;
@@ -468,7 +471,7 @@ where
                 let key = ctx.spawn_cancellable(work, |_, (), _| {});
                 ctx.cancel_task(key);
             }
-            Deed::Attach if turn.dice.one_in(2) => _ = ctx.attach_task(work, |_, (), _| {}),
+            Deed::Attach if !is_stream => _ = ctx.attach_task(work, |_, (), _| {}),
             Deed::Attach => _ = ctx.attach_messages(stream::once(work).map(move |()| Message::Item(next))),
             _ => {
                 // A second responder for one call would replace the first.

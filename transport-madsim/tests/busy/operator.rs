@@ -82,6 +82,7 @@ impl Operator<'_> {
             node,
             child: None,
             waiter: None,
+            reader: None,
         }
     }
 

@@ -24,6 +24,8 @@ pub(super) struct Sender {
     pub(super) child: Option<usize>,
     /// The callback that awaits the answers.
     pub(super) waiter: Option<usize>,
+    /// The instance whose attached stream awaits the answers.
+    pub(super) reader: Option<usize>,
 }
 
 impl Sender {
@@ -44,6 +46,7 @@ impl Sender {
             verb,
             node: self.record.node(self.node.member()),
             waiter: self.waiter,
+            reader: self.reader,
             targets,
             bytes: bytes as u64,
             span: self.record.since_now(),
