@@ -167,7 +167,7 @@ impl Hub {
             {
                 self.placement.record_move_pinned(dot, pin);
             }
-            self.placement.answer_move(step, &self.site.registry, dot);
+            self.placement.answer_move(step, &self.site, dot);
         }
         self.answer_drains(step);
     }

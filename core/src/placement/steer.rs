@@ -7,7 +7,7 @@ use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::Placement;
 use crate::placement::moves::{PendingMove, Stage};
 use crate::protocol::{Assignment, RowState};
-use crate::registry::{Dot, Key, Registry, Row};
+use crate::registry::{Dot, Key, Row};
 use crate::site::Site;
 use crate::steering::{SteerError, Steered};
 use crate::step::Step;
@@ -52,7 +52,8 @@ impl PendingMove {
     }
 
     /// The answer to a move whose pin is written, once there is one.
-    pub(crate) fn outcome(&self, now: Time, registry: &Registry) -> Option<Result<Steered, SteerError>> {
+    pub(crate) fn outcome(&self, now: Time, site: &Site) -> Option<Result<Steered, SteerError>> {
+        let registry = &site.registry;
         let Stage::Pinned(wrote) = &self.stage else { return None };
         let id = self.key.id.clone();
         if registry.assignment(&self.key, self.dot) != Some(wrote) {
@@ -62,10 +63,16 @@ impl PendingMove {
         let serves = |row: &&Row| {
             row.state == RowState::Running && registry.is_visible(row.host) && *registry.node_of(row) == self.to
         };
-        match registry.record(&self.key)?.rows().iter().find(serves) {
-            Some(row) => Some(Ok(Steered::Migrated(registry.pid(row)))),
-            None => (self.deadline <= now).then_some(Err(SteerError::Timeout(id))),
+        let record = registry.record(&self.key)?;
+        if let Some(row) = record.rows().iter().find(serves) {
+            return Some(Ok(Steered::Migrated(registry.pid(row))));
         }
+
+        // The target has begun to leave or to drain, or is lost.
+        if !site.view.can_own(&self.to, &record.placement_subject(&self.key)?) {
+            return Some(Err(SteerError::NotAMember(self.to.clone())));
+        }
+        (self.deadline <= now).then_some(Err(SteerError::Timeout(id)))
     }
 }
 
@@ -152,9 +159,9 @@ impl Placement {
     }
 
     /// Answers an operator's move if it has ended.
-    pub(crate) fn answer_move(&mut self, step: &mut Step<'_>, registry: &Registry, dot: Dot) {
+    pub(crate) fn answer_move(&mut self, step: &mut Step<'_>, site: &Site, dot: Dot) {
         let moves = &mut self.moves.pending;
-        let Some(end) = moves.get_mut(dot).and_then(|moving| moving.outcome(step.now, registry)) else { return };
+        let Some(end) = moves.get_mut(dot).and_then(|moving| moving.outcome(step.now, site)) else { return };
         if let Some(moving) = moves.remove(dot) {
             step.answer_operator(moving.caller, end);
         }
