@@ -189,7 +189,9 @@ impl Hub {
 
     /// Asks the child's starter for the start that a get-or-start needs, if it needs one.
     pub(super) fn ask_starter(&mut self, step: &mut Step<'_>, number: u64) {
-        let Some((spec, timeout)) = self.get_or_starts.attempt(step, &self.site, number) else { return };
+        let Some((spec, timeout)) = self.get_or_starts.attempt(step, &self.site, &mut self.outbox, number) else {
+            return;
+        };
         match self.starter(&spec.id) {
             Some(starter) if starter.node == self.site.me.node => self.start_if_absent(step, number, spec, timeout),
             Some(starter) if self.site.can_call(&starter) && self.open_requests() < limits::OPEN_REQUESTS => {

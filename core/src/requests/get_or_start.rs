@@ -20,10 +20,11 @@ use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartErro
 use crate::site::Site;
 use crate::spec::ChildSpec;
 use crate::step::Step;
+use crate::sync::outbox::Outbox;
 use crate::time::Time;
 
 /// How long a caller waits for a child that it has started to appear in its node's registry. A short job may end before
-/// it appears there.
+/// it appears there, or a slow link may hold the start back. A probe then tells the two apart.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The back-off between two attempts begins at this value, and doubles up to `MAX_BACKOFF`.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
@@ -39,11 +40,20 @@ struct OpenGetOrStart {
     caller: RequestId,
     spec: Arc<ChildSpec>,
     deadline: Time,
-    /// Whether the child was declared with this request's spec, by the one member that decides on the child's starts.
-    started: bool,
+    /// When the one member that decides on the child's starts has reported a start with this request's spec.
+    started_at: Option<Time>,
+    /// The members acknowledge this operation behind their earlier updates, and so behind that start.
+    probe: Option<u64>,
     backoff: Duration,
     /// When this request next checks the child; `None` while it waits for the decision on its start.
     due: Option<Time>,
+}
+
+impl OpenGetOrStart {
+    /// Whether the child that this request has started should have appeared in the registry by now.
+    fn is_overdue(&self, now: Time) -> bool {
+        self.started_at.is_some_and(|at| at + VISIBILITY_TIMEOUT <= now)
+    }
 }
 
 /// This node's open get-or-starts (`open`), and the starts that other members have forwarded to it (`forwarded`). Both
@@ -144,7 +154,15 @@ impl GetOrStarts {
         let deadline = step.now + timeout;
         self.open.insert(
             self.next_number,
-            OpenGetOrStart { caller: id, spec, deadline, started: false, backoff: MIN_BACKOFF, due: None },
+            OpenGetOrStart {
+                caller: id,
+                spec,
+                deadline,
+                started_at: None,
+                probe: None,
+                backoff: MIN_BACKOFF,
+                due: None,
+            },
         );
         self.by_caller.insert(id, self.next_number);
         Some(self.next_number)
@@ -155,11 +173,16 @@ impl GetOrStarts {
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
+        outbox: &mut Outbox,
         number: u64,
     ) -> Option<(Arc<ChildSpec>, Duration)> {
-        let getter = self.open.get(&number)?;
+        let getter = self.open.get_mut(&number)?;
         let is_declared = site.registry.declared(&getter.spec.id).next().is_some();
-        if getter.started || is_declared || site.quorum().is_locked() {
+        if getter.is_overdue(step.now) && !is_declared {
+            getter.probe.get_or_insert_with(|| outbox.probe(site.phase));
+        }
+
+        if getter.started_at.is_some() || is_declared || site.quorum().is_locked() {
             self.answer_or_back_off(step, site, number);
             return None;
         }
@@ -193,10 +216,7 @@ impl GetOrStarts {
     pub(crate) fn apply_decision(&mut self, step: &mut Step<'_>, site: &Site, number: u64, decision: Decision) {
         let Some(getter) = self.open.get_mut(&number) else { return };
         match decision {
-            Decision::Started => {
-                getter.started = true;
-                getter.deadline = getter.deadline.min(step.now + VISIBILITY_TIMEOUT);
-            }
+            Decision::Started => getter.started_at = Some(step.now),
             Decision::LookAgain => {}
             Decision::Failed(reason) => {
                 let error = GetOrStartError::Failed(getter.spec.id.clone(), reason.into());
@@ -252,8 +272,12 @@ impl GetOrStarts {
 
         let runs = record.is_some_and(|record| site.runs_with_kind(record, &getter.spec.kind));
         let is_over = now >= getter.deadline;
-        match (getter.started, runs) {
-            (true, _) if runs || is_over => Some(Ok(GetOrStartOutcome::Started)),
+
+        // A message would find no child while the start is still on its way to this node.
+        let has_arrived = || kind.is_some() || getter.probe.is_some_and(|probe| site.is_acked_by_all(probe));
+        let has_waited = if getter.is_overdue(now) { has_arrived() } else { is_over };
+        match (getter.started_at.is_some(), runs) {
+            (true, _) if runs || has_waited => Some(Ok(GetOrStartOutcome::Started)),
             (false, true) => Some(Ok(GetOrStartOutcome::Found)),
             // The caller may be a stopping child, for which the leave waits.
             (false, false) if site.has_ended_for_good(&key) => {
