@@ -357,7 +357,7 @@ pub enum JsonError {
         known: String,
     },
     /// The JSON does not fit the kind's type.
-    #[error("kind `{kind}`: the {what} given do not fit: {problem}")]
+    #[error("kind `{kind}`: the JSON of the {what} does not fit: {problem}")]
     Mismatch {
         /// The kind.
         kind: Kind,
