@@ -269,6 +269,17 @@ impl Node {
 
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
         self.detector.frame_received(self.now, &from, &message);
+
+        // All hubs share the link, so one hub's traffic can delay another's mark.
+        for hub in self.hubs.values_mut() {
+            hub.note_link_progress(self.now, &from.node, || match &message {
+                Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => {
+                    crate::view::is_progress(body)
+                }
+                other => matches!(other, Message::Part { .. }),
+            });
+        }
+
         match message {
             Message::Keepalive => {}
             Message::Ping => self.with_detector(effects, |detector, _, facts| detector.answer_ping(&from, facts)),

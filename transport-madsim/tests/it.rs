@@ -16,6 +16,8 @@ mod copies;
 #[cfg(madsim)]
 mod executor;
 #[cfg(madsim)]
+mod floods;
+#[cfg(madsim)]
 mod guarantees;
 #[cfg(madsim)]
 mod inbox;

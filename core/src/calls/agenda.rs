@@ -21,6 +21,8 @@ use crate::step::Step;
 enum Task {
     /// Sends the open call with this number.
     Send(u64),
+    /// Offers the waiting cast with this number to its keeper.
+    Offer(u64),
     /// Acts on the outcome of a local delivery, after the messages that the delivery has released.
     Conclude(LocalOutcome),
     /// Returns an unhandled call to its caller's node.
@@ -39,6 +41,12 @@ impl Agenda {
     /// Puts a task ahead of all others.
     fn push(&mut self, task: Task) {
         self.0.push(task);
+    }
+
+    /// Puts the consequences of a local delivery ahead of all others. The released messages are older, and go first.
+    fn push_local(&mut self, sent: LocalSend) {
+        self.push(Task::Conclude(sent.outcome));
+        self.push_released(&sent.key, sent.released);
     }
 
     /// Puts the released messages ahead of all others: the returned calls from the oldest on, and then the held senders.
@@ -78,10 +86,20 @@ impl Calls {
         self.work_off(step, routes, agenda);
     }
 
+    /// Offers the casts that have waited long enough for an instance, for a slice of their children.
+    pub(crate) fn offer_due_casts(&mut self, step: &mut Step<'_>, routes: &Routes<'_>) {
+        for _ in 0..routes.site.config().rechecks_per_step() {
+            let Some(key) = self.offers.pop_due(step.now) else { break };
+            let casts = self.casts_to_offer(step.now, &key);
+            self.work_off(step, routes, Agenda(casts.into_iter().rev().map(Task::Offer).collect()));
+        }
+    }
+
     fn work_off(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, mut agenda: Agenda) {
         while let Some(task) = agenda.0.pop() {
             match task {
                 Task::Send(number) => self.send_one(step, routes, number, &mut agenda),
+                Task::Offer(number) => self.offer_one(step, routes, number, &mut agenda),
                 Task::Conclude(outcome) => self.conclude(step, outcome, &mut agenda),
                 Task::Return(id, call) => self.return_call(step, routes, id, &call, &mut agenda),
                 Task::BeginRetry(key) => self.begin_retry(step, routes, &key, &mut agenda),
@@ -91,14 +109,16 @@ impl Calls {
     }
 
     fn send_one(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64, agenda: &mut Agenda) {
-        let Some(LocalSend { key, outcome, released }) = self.dispatch(step, routes, number) else { return };
+        match self.dispatch(step, routes, number) {
+            Some(sent) if sent.released.is_empty() => self.conclude(step, sent.outcome, agenda),
+            Some(sent) => agenda.push_local(sent),
+            None => {}
+        }
+    }
 
-        if released.is_empty() {
-            self.conclude(step, outcome, agenda);
-        } else {
-            // The released messages are older than this one, so they go first.
-            agenda.push(Task::Conclude(outcome));
-            agenda.push_released(&key, released);
+    fn offer_one(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64, agenda: &mut Agenda) {
+        if let Some(sent) = self.offer(step, routes, number) {
+            agenda.push_local(sent);
         }
     }
 

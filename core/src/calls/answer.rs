@@ -65,6 +65,7 @@ impl Calls {
     /// Handles a member that is down. It may or may not have handled the calls that it has not answered.
     pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
         self.callers.caller_down(step.now, member);
+        self.receipts.member_down(member);
         self.fail_calls_to(step, member);
     }
 
@@ -78,9 +79,10 @@ impl Calls {
         }
     }
 
-    /// Times out up to `most` calls whose deadline is not after `now`.
+    /// Times out up to `most` calls whose deadline is not after `now`, and sends the receipts that are due.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>, now: Time, most: usize) {
         self.is_in_leave_grace &= Some(now) < self.leave_grace_end;
+        self.receipts.send_due(step);
 
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };

@@ -52,6 +52,8 @@ pub(super) struct Backlog {
     /// Set while the casts make no progress: when they are dropped.
     expires_at: Option<Time>,
     review_at: Option<Time>,
+    /// When the waiters stop waiting for the end of a freeze.
+    admits_at: Option<Time>,
 }
 
 /// The room that this node has asked its driver to report.
@@ -135,7 +137,7 @@ impl Backlog {
 
     /// When the backlog needs a review, even if nothing else changes.
     pub(super) fn deadline(&self) -> Option<Time> {
-        earlier(self.review_at, self.waiters.next_deadline())
+        earlier(earlier(self.review_at, self.admits_at), self.waiters.next_deadline())
     }
 
     /// Whether the table must keep the backlog.
@@ -157,6 +159,23 @@ impl Backlog {
     pub(super) fn waiter_arrived(&mut self, message: QueuedMessage, form: Form, deadline: Time) {
         self.waiters
             .push(Waiter { message, form, deadline, arrivals_before: self.arrivals });
+    }
+
+    /// Lets a keeper end the wait of all senders that wait for room, once they have waited `wait`. Returns the casts to
+    /// confirm. A waiter that is no cast by name must stay, and then all stay, in their order.
+    pub(super) fn admit_waiting_casts(&mut self, now: Time, wait: Option<Duration>) -> Vec<CallKey> {
+        let wait = wait.filter(|_| self.waiters.has_only_casts());
+        self.admits_at = wait.map(|wait| self.admits_at.unwrap_or(now + wait));
+
+        let mut admitted = Vec::new();
+        if self.admits_at.take_if(|at| *at <= now).is_some() {
+            while let Some(mut cast) = self.waiters.pop() {
+                admitted.extend(cast.call.take());
+                let is_delayed = true;
+                self.message_arrived(cast, is_delayed);
+            }
+        }
+        admitted
     }
 
     /// Puts a mailbox's messages in front of all others. `ended_instance` is set unless the instance may yet resume.

@@ -17,6 +17,9 @@ const MAX_NEW_BYTES: usize = limits::BACKLOG_BYTES / 4;
 /// The most bytes of new messages in one backlog.
 const MAX_NEW_BYTES_PER_CHILD: usize = limits::BACKLOG_BYTES / 16;
 
+/// The most bytes of new messages in a short backlog. They may have to follow their child before a leave's deadline.
+const MAX_SHORT_BYTES: usize = 1 << 20;
+
 /// The backlogs that are needed. They change only in [`Calls::with_backlog`], so that the totals cannot go wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Backlogs {
@@ -68,12 +71,10 @@ impl Backlogs {
         lent.new_bytes() == 0 || bytes <= MAX_NEW_BYTES_PER_CHILD && self.new_bytes + bytes <= MAX_NEW_BYTES
     }
 
-    /// Whether a child's backlog takes one of the few messages whose senders could also wait.
-    pub(super) fn has_room_for_few(&self, key: &Key, bytes: usize) -> bool {
-        let is_short = |backlog: &Backlog| {
-            backlog.new_len() < limits::WAITING_MESSAGES && backlog.new_bytes() + bytes <= MAX_NEW_BYTES_PER_CHILD
-        };
-        self.get(key).is_none_or(is_short) && self.new_bytes + bytes <= MAX_NEW_BYTES
+    /// Whether the `lent` backlog is so short, with further `bytes`, that its senders need not wait for an instance.
+    pub(super) fn is_short(&self, lent: &Backlog, bytes: usize) -> bool {
+        let bytes = lent.new_bytes() + bytes;
+        lent.new_len() < limits::WAITING_MESSAGES && bytes <= MAX_SHORT_BYTES && self.new_bytes + bytes <= MAX_NEW_BYTES
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {

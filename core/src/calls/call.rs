@@ -7,12 +7,14 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::copies::{kind_of, serves};
+use super::keeper::NO_INSTANCE;
 use crate::driver::{CallKey, QueuedMessage, Reply, Request, SendOptions, Trace, TraceContext};
 use crate::id::{Kind, Member, NodeId, Pid, RequestId};
 use crate::protocol::{CallRef, CallTerms, Form, Wait, WireTrace};
 use crate::registry::{Key, ME, Record, Registry, Row};
 use crate::request::{CallError, Target};
 use crate::requests::Caller;
+use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 use crate::time::Time;
@@ -36,7 +38,7 @@ pub(super) struct Call {
     /// Whether the message has waited for a copy, or a copy has returned it.
     pub(super) is_delayed: bool,
     pub(super) deadline: Time,
-    /// The copies that the message was sent to, oldest first, with at most one for each member.
+    /// The copies that the message was sent to, oldest first, with at most one copy and one offer for each member.
     sent_to: SmallVec<[Destination; 1]>,
     /// Whether the message has gone to another node under its present number.
     pub(super) is_remote: bool,
@@ -61,6 +63,10 @@ impl Destination {
     /// A receiver that is no child, and so has no token: a member's hub, driver or services.
     pub(super) fn node(member: &Member, sequence: u64) -> Self {
         Self { to: member.clone(), sequence, token: 0 }
+    }
+
+    fn is_offer(&self) -> bool {
+        self.sequence == NO_INSTANCE
     }
 }
 
@@ -114,8 +120,7 @@ impl Call {
 
     /// A request that was sent to a member's hub, and is tracked like a call. The pid keeps it from other members.
     pub(super) fn to_member(caller: Option<Caller>, key: Key, to: &Member, now: Time, timeout: Duration) -> Self {
-        // The request addresses no instance.
-        let sequence = 0;
+        let sequence = NO_INSTANCE;
         let pid = Pid { node: to.node.clone(), boot: to.boot, sequence };
 
         let mut call = Self::new(caller, key, Some(pid), Bytes::new(), SendOptions::call(timeout), now);
@@ -149,6 +154,10 @@ impl Call {
     /// Whether the caller awaits a reply. Any other message is answered as soon as it is on its way.
     pub(super) fn stays_open(&self) -> bool {
         self.options.is_call || self.options.waits_for_room
+    }
+
+    pub(super) fn is_confirmed_cast(&self) -> bool {
+        !self.options.is_call && self.options.waits_for_room
     }
 
     /// Whether the message was admitted before, or waits for room. Only the limit on open requests bounds those.
@@ -210,8 +219,25 @@ impl Call {
     fn record_sent(&mut self, to: Destination, is_remote: bool) {
         invariant!(!self.is_remote, "[sent-once] a message to {} is sent twice under one number", self.key.id);
         self.is_remote = is_remote;
-        self.sent_to.retain(|sent| sent.to != to.to);
+        self.sent_to.retain(|sent| sent.to != to.to || sent.is_offer() != to.is_offer());
         self.sent_to.push(to);
+    }
+
+    /// Puts the message on the link to the destination that was recorded last.
+    pub(super) fn transmit(&self, step: &mut Step<'_>, site: &Site, number: u64, kind: Option<&Kind>) {
+        let Some(Destination { to, sequence, .. }) = self.sent_to.last() else { return };
+
+        let trace = wire_trace(self.options.trace.as_ref());
+        let message = CallRef {
+            number,
+            id: &self.key.id,
+            sequence: *sequence,
+            terms: self.terms(step.now),
+            kind,
+            trace: trace.as_ref(),
+            payload: &self.payload,
+        };
+        step.send(to, message.into_message(site.protocol_with(&to.node)));
     }
 
     /// Records that the message never reached its last copy, so it may go there again.

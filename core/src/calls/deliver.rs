@@ -5,10 +5,12 @@ use bytes::Bytes;
 use super::backlog::Backlog;
 use super::copies::kind_of;
 use super::keep::{Receiver, Released};
+use super::keeper::{NO_INSTANCE, may_keep_casts};
+use super::queue::size_of;
 use super::{Calls, Routes};
 use crate::config::limits;
 use crate::driver::{CallKey, DropCause, QueuedMessage};
-use crate::id::Member;
+use crate::id::{Kind, Member};
 use crate::protocol::{CallRef, CallTerms, Form, RowState, Wait};
 use crate::registry::{Key, Record, Row};
 use crate::request::CallError;
@@ -29,7 +31,7 @@ impl Calls {
         self.callers.record_if_new(&call.caller, call.number, true)
     }
 
-    /// Delivers a member's message, if the instance that it names still runs.
+    /// Delivers a member's message if the instance that it names still runs, or keeps a cast that is offered.
     pub(super) fn deliver_from_member(
         &mut self,
         step: &mut Step<'_>,
@@ -38,6 +40,16 @@ impl Calls {
         from: &Member,
         call: &CallRef<'_>,
     ) -> Delivery {
+        if call.sequence == NO_INSTANCE && call.terms.form == Form::Cast {
+            let cast = call.queued(from);
+            let sender = cast.call.clone();
+            let delivery = self.keep_offered(step, routes, key, call.kind, cast);
+            if let Some(sender) = sender.filter(|_| delivery.admitted.is_ok()) {
+                self.reply(step, routes.site, &sender, Ok(Bytes::new()));
+            }
+            return delivery;
+        }
+
         let Some(record) = routes.site.registry.record(key).filter(|record| runs_receiver(record, call)) else {
             return Delivery {
                 admitted: Err(CallError::NotFound(key.id.clone())),
@@ -113,6 +125,32 @@ impl Calls {
         Delivery { admitted, released }
     }
 
+    /// Keeps a cast that is offered to this node as its child's `keeper`. Its sender expects a child of this `kind`.
+    pub(super) fn keep_offered(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        kind: Option<&Kind>,
+        cast: QueuedMessage,
+    ) -> Delivery {
+        let mut admitted = Err(CallError::NotFound(key.id.clone()));
+        let released = self.change_backlog(step, routes, key, |calls, _, backlog| {
+            let is_declared = backlog.kind().is_some_and(|declared| kind.is_none_or(|kind| kind == declared));
+            if is_declared
+                && Receiver::of(routes, key, backlog) == Receiver::Absent
+                && calls.backlogs.is_short(backlog, size_of(&cast))
+                && may_keep_casts(routes, key, backlog)
+            {
+                let is_delayed = true;
+                backlog.message_arrived(QueuedMessage { call: None, ..cast }, is_delayed);
+                admitted = Ok(());
+            }
+        });
+
+        Delivery { admitted, released }
+    }
+
     /// Handles a member's message that was not delivered. A call gets the error. A plain cast has no caller to send it
     /// again, so this node keeps the cast if only its instance has gone.
     pub(super) fn refuse(
@@ -128,13 +166,6 @@ impl Calls {
         match (&message.call, error) {
             (None, CallError::NotFound(_)) => return self.keep_late_cast(step, routes, key, call.kind, message),
             (None, _) => self.count_dropped(step, &key.id, DropCause::MailboxFull, 1),
-            (Some(caller), CallError::NotFound(_))
-                if call.terms.form == Form::Cast
-                    && self.takes_cast_for_successor(routes.site, key, call.kind, call.payload.len()) =>
-            {
-                self.reply(step, routes.site, caller, Ok(Bytes::new()));
-                return self.keep_for_successor(step, routes, key, QueuedMessage { call: None, ..message });
-            }
             (Some(caller), error) => {
                 self.note_pinned(&message, call.terms);
                 self.reply(step, routes.site, caller, Err(error));

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::call::Call;
 use super::deliver::Delivery;
 use super::parcels::takes_parcels;
+use super::receipts::weight_of;
 use super::{Calls, Routes};
 use crate::driver::{CallKey, QueuedMessage, Request};
 use crate::id::{Member, Pid, RequestId};
@@ -16,6 +17,7 @@ use crate::protocol::{CallRef, CallReport, HubMessage};
 use crate::registry::Key;
 use crate::request::CallError;
 use crate::step::Step;
+use crate::wire::version::INQUIRIES_SINCE;
 
 /// The deliberate defect `Deaf` ignores the calls whose numbers are multiples of this one.
 const DEAF_PERIOD: u64 = 7;
@@ -70,6 +72,10 @@ impl Calls {
     fn call_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, call: &CallRef<'_>) {
         if call.sequence == Pid::SERVICES {
             return self.deliver_to_service(step, routes.site, call.id.clone(), call.queued(from));
+        }
+
+        if !call.terms.is_answered() && routes.site.protocol_to(&from.node) >= INQUIRIES_SINCE {
+            self.receipts.casts_arrived(step.now, from, weight_of(call.payload));
         }
 
         let key = Key::new(call.id);

@@ -3,7 +3,7 @@
 //! | the local instance | casts | calls, and messages that wait for room |
 //! |---|---|---|
 //! | serves, or takes a while to give its snapshot | enter the mailbox as it has room | the same |
-//! | is frozen for a handover | stay | stay |
+//! | is frozen for a handover | stay | stay; a few casts are confirmed, as by a `keeper` |
 //! | has ended, or does not serve yet | follow the child in `parcels` | return to their callers, who keep the deadlines |
 
 use alloc::vec::Vec;
@@ -11,15 +11,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::backlog::{AwaitedRoom, Backlog, Turn};
+use super::keeper::{INSTANCE_WAIT, may_keep_casts};
 use super::queue::{Queue, size_of};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, DropCause, Effect, QueuedMessage, StopReason};
+use crate::driver::{CallKey, DropCause, Effect, QueuedMessage};
 use crate::id::Kind;
 use crate::protocol::{Form, MailRequest, RowState};
 use crate::registry::Key;
 use crate::request::CallError;
-use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 
@@ -116,33 +116,6 @@ impl Calls {
         })
     }
 
-    /// Whether this node takes a cast whose sender waits, although the child's instance here is stopping. The successor
-    /// starts only after that instance's last callback, which may in turn be waiting for the sender.
-    pub(super) fn takes_cast_for_successor(&self, site: &Site, key: &Key, kind: Option<&Kind>, bytes: usize) -> bool {
-        let Some(row) = site.registry.own_row(key).filter(|row| row.state == RowState::Stopping) else { return false };
-        let Some(start) = site.registry.winner(key).filter(|start| start.dot == row.dot()) else { return false };
-        let stop_reason = site.supervisor.get(row.sequence).and_then(|local| local.stop_reason);
-
-        stop_reason == Some(StopReason::Moved)
-            && kind.is_none_or(|kind| *kind == start.spec.kind)
-            && !site.serves_elsewhere(key)
-            && self.backlogs.has_room_for_few(key, bytes)
-    }
-
-    /// Keeps a cast that [`Calls::takes_cast_for_successor`] has admitted.
-    pub(super) fn keep_for_successor(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &Routes<'_>,
-        key: &Key,
-        cast: QueuedMessage,
-    ) -> Released {
-        self.change_backlog(step, routes, key, |_, _, backlog| {
-            let is_delayed = true;
-            backlog.message_arrived(cast, is_delayed);
-        })
-    }
-
     /// Keeps the messages from the mailbox of the instance `sequence`, in front of all others.
     pub(super) fn keep_returned(
         &mut self,
@@ -221,6 +194,12 @@ impl Calls {
 
         while let Some(call) = backlog.pop_expired_waiter(step.now) {
             self.reply(step, site, &call, Err(CallError::Overloaded(key.id.clone())));
+        }
+
+        let is_keeper =
+            receiver == Receiver::Frozen && self.backlogs.is_short(backlog, 0) && may_keep_casts(routes, key, backlog);
+        for cast in backlog.admit_waiting_casts(step.now, is_keeper.then_some(INSTANCE_WAIT)) {
+            self.reply(step, site, &cast, Ok(Bytes::new()));
         }
 
         // The calls leave first, because a parcel carries only casts.

@@ -18,6 +18,8 @@
 //! | `mail` | the parcels and flushes that are under way |
 //! | `open`, `dropped` | the table of open calls, and the count of dropped messages |
 //! | `call`, `copies` | one open call, and the copies that can take it |
+//! | `keeper` | the node that confirms casts while no instance serves |
+//! | `receipts` | shows a member that its plain casts arrive |
 //! | `backlogs`, `backlog`, `queue` | the messages that cannot enter a mailbox yet |
 //! | `callers` | drops duplicates, and keeps recent replies |
 //!
@@ -36,11 +38,13 @@ mod dropped;
 mod inputs;
 mod inquiry;
 mod keep;
+mod keeper;
 mod mail;
 mod mailbox;
 mod open;
 mod parcels;
 mod queue;
+mod receipts;
 mod send;
 mod services;
 pub mod shortcut;
@@ -61,8 +65,10 @@ use backlogs::Backlogs;
 use call::Call;
 use callers::Callers;
 pub(crate) use copies::local_receiver;
+use keeper::PlannedOffers;
 use mail::Mail;
 use open::PlannedInquiry;
+use receipts::Receipts;
 
 /// The state of the hub that decides where a message goes.
 pub(crate) struct Routes<'a> {
@@ -90,9 +96,11 @@ pub(crate) struct Calls {
     /// The calls that this node's services have yet to answer, with the service's name.
     service_calls: BTreeMap<CallKey, ChildId>,
     next_inquiry: Option<PlannedInquiry>,
+    offers: PlannedOffers,
     callers: Callers,
     backlogs: Backlogs,
     mail: Mail,
+    receipts: Receipts,
     /// The delivered or kept calls that are really casts to a pid, so that no caller learns of their loss.
     pinned_casts: BTreeSet<CallKey>,
     /// How many messages this node has dropped, for each cause.

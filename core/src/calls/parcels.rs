@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::backlog::Backlog;
 use super::call::wire_trace;
 use super::copies::serves;
+use super::keeper::leaves_without_copy;
 use super::mail::Parcel;
 use super::queue::{Queue, size_of};
 use super::{Calls, Routes};
@@ -183,11 +184,6 @@ impl Calls {
 
 pub(super) fn takes_parcels(site: &Site, member: &Member) -> bool {
     site.peers.of(member).is_some() && site.protocol_to(&member.node) >= WHOLE_MOVES_SINCE
-}
-
-/// Whether this node is leaving, and has no instance of the child that could still take casts.
-fn leaves_without_copy(site: &Site, key: &Key) -> bool {
-    site.phase == Phase::Leaving && site.registry.own_row(key).is_none()
 }
 
 /// The copy on another member that gets a backlog's casts.

@@ -99,6 +99,8 @@ pub(super) struct Waiters {
     /// Each waiter's deadline and turn.
     deadlines: BTreeSet<(Time, u64)>,
     bytes: usize,
+    /// How many waiters are casts by name.
+    casts: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -119,6 +121,11 @@ impl Waiters {
         self.by_turn.values().next()
     }
 
+    /// Whether there are waiters, and all of them are casts by name.
+    pub(super) fn has_only_casts(&self) -> bool {
+        self.casts > 0 && self.casts == self.by_turn.len()
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(at, _)| *at)
     }
@@ -126,6 +133,7 @@ impl Waiters {
     pub(super) fn push(&mut self, waiter: Waiter) {
         let turn = self.by_turn.last_key_value().map_or(0, |(last, _)| last + 1);
         self.bytes += size_of(&waiter.message);
+        self.casts += usize::from(waiter.form == Form::Cast);
         self.deadlines.insert((waiter.deadline, turn));
         self.by_turn.insert(turn, waiter);
     }
@@ -141,7 +149,8 @@ impl Waiters {
     }
 
     fn remove(&mut self, turn: u64) -> Option<QueuedMessage> {
-        let Waiter { message, deadline, .. } = self.by_turn.remove(&turn)?;
+        let Waiter { message, form, deadline, .. } = self.by_turn.remove(&turn)?;
+        self.casts -= usize::from(form == Form::Cast);
         self.deadlines.remove(&(deadline, turn));
         self.bytes -= size_of(&message);
         Some(message)

@@ -7,15 +7,17 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
-use super::call::{Call, Destination, wire_trace};
+use super::call::{Call, Destination};
 use super::copies::kind_of;
 use super::deliver::Delivery;
 use super::keep::Released;
+use super::keeper::{NO_INSTANCE, keeper};
+use super::parcels::takes_parcels;
 use super::{Calls, Routes};
 use crate::config::limits;
 use crate::driver::{CallKey, QueuedMessage};
 use crate::id::Member;
-use crate::protocol::{CallRef, Form, HubMessage, Phase};
+use crate::protocol::{Form, HubMessage, Phase};
 use crate::registry::{Key, ME, Record, Row};
 use crate::request::CallError;
 use crate::requests::Caller;
@@ -72,9 +74,10 @@ impl Calls {
         let row = record.and_then(|record| call.next_copy(record, &site.registry));
         let Some((record, row)) = record.zip(row) else {
             if is_by_name && expects_copy(site, record, call) {
-                return self.await_copy(step, routes, number, key);
+                self.enqueue(step, key, number);
+            } else {
+                self.fail(step, number, CallError::NotFound);
             }
-            self.fail(step, number, CallError::NotFound);
             return None;
         };
 
@@ -109,19 +112,36 @@ impl Calls {
         None
     }
 
-    /// Lets a message wait for the child's next copy, unless this node can keep it for that copy at once.
-    fn await_copy(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64, key: Key) -> Option<LocalSend> {
-        let Call { payload, options, .. } = &**self.open.get(&number)?;
-        let kind = options.kind.as_ref();
-        if options.is_call || !self.takes_cast_for_successor(routes.site, &key, kind, payload.len()) {
-            self.enqueue(step, key, number);
+    /// Offers a waiting cast to its child's `keeper`, if that can be reached. Returns a result as [`Calls::dispatch`] does.
+    #[must_use]
+    pub(super) fn offer(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) -> Option<LocalSend> {
+        let site = routes.site;
+        let key = self.open.get(&number)?.key.clone();
+        if !self.is_waiting(&key, number) {
             return None;
         }
 
-        let cast = QueuedMessage::new(None, payload.clone(), options.trace.clone());
-        let released = self.keep_for_successor(step, routes, &key, cast);
-        let outcome = LocalOutcome { number, stays_open: false, admitted: Ok(()) };
-        Some(LocalSend { key, outcome, released })
+        // The casts that this node keeps already may be the sender's earlier ones.
+        let owns_casts = self.backlogs.get(&key).is_some_and(Backlog::owns_casts);
+        let keeper = if owns_casts { &site.me } else { keeper(site, &key)? };
+        let is_local = *keeper == site.me;
+        if !is_local && !(site.can_call(keeper) && takes_parcels(site, keeper)) {
+            return None;
+        }
+
+        let number = self.renumber(number)?;
+        let call = self.open.get_mut(&number)?;
+        if !is_local {
+            call.record_sent_remotely(Destination::node(keeper, NO_INSTANCE));
+            call.transmit(step, site, number, call.options.kind.as_ref());
+            self.plan_inquiry(step.now);
+            return None;
+        }
+
+        let kind = call.options.kind.clone();
+        let cast = QueuedMessage::new(None, call.payload.clone(), call.options.trace.clone());
+        let Delivery { admitted, released } = self.keep_offered(step, routes, &key, kind.as_ref(), cast);
+        Some(LocalSend { key, outcome: LocalOutcome { number, stays_open: false, admitted }, released })
     }
 
     fn send_locally(
@@ -157,17 +177,7 @@ impl Calls {
             .kind
             .as_ref()
             .filter(|_| !terms.is_answered() || kind_of(record, row).is_none());
-        let trace = wire_trace(call.options.trace.as_ref());
-        let message = CallRef {
-            number,
-            id: &key.id,
-            sequence: row.sequence,
-            terms,
-            kind,
-            trace: trace.as_ref(),
-            payload: &call.payload,
-        };
-        step.send(to, message.into_message(site.protocol_with(&to.node)));
+        call.transmit(step, site, number, kind);
 
         if call.is_delayed {
             self.mail.note_delayed(&to.node, number, &call.payload);

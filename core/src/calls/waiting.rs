@@ -10,6 +10,10 @@ use crate::registry::{Key, Record, Registry};
 use crate::request::CallError;
 use crate::site::Site;
 use crate::step::Step;
+use crate::time::Time;
+
+/// The most casts to one child that are offered together. A keeper without room refuses each of them again and again.
+const OFFERS_AT_ONCE: usize = 16;
 
 /// A pass over a child's waiting messages, at the message that it has sent last.
 pub(super) struct Retry {
@@ -25,11 +29,27 @@ pub(super) struct Retry {
 impl Calls {
     /// Queues a message for the child's next instance, or rejects it if the queue is full.
     pub(super) fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
+        if self.open.get(&number).is_some_and(|call| call.is_confirmed_cast()) {
+            self.offers.plan(step.now, &key);
+        }
+
         let waiting = self.waiting_for_copy.entry(key).or_default();
         if waiting.len() >= limits::WAITING_MESSAGES && !self.open.get(&number).is_some_and(|call| call.may_wait()) {
             return self.fail(step, number, CallError::Overloaded);
         }
         waiting.insert(number);
+    }
+
+    /// The oldest casts that wait for a child and can be offered to its keeper. Plans another offer for the rest.
+    pub(super) fn casts_to_offer(&mut self, now: Time, key: &Key) -> Vec<u64> {
+        let is_cast = |number: &u64| self.open.get(number).is_some_and(|call| call.is_confirmed_cast());
+        let waiting = self.waiting_for_copy.get(key).into_iter().flatten().copied();
+        let casts: Vec<u64> = waiting.filter(is_cast).take(OFFERS_AT_ONCE).collect();
+
+        if !casts.is_empty() {
+            self.offers.plan(now, key);
+        }
+        casts
     }
 
     /// Takes all messages that wait for a child, oldest first.

@@ -2,12 +2,14 @@
 
 use crate::coordinator::Hub;
 use crate::driver::{CallKey, Effect};
-use crate::id::Member;
+use crate::id::{Member, NodeId};
 use crate::migration::Header;
 use crate::peers::peer::Peer;
 use crate::protocol::HubMessage;
 use crate::step::{Delivery, Step};
 use crate::sync::compare::{Listing, answer_pull, compares_metadata};
+use crate::time::Time;
+use crate::view::is_progress;
 
 impl Hub {
     /// Checks the sender of a message, and routes the message.
@@ -39,14 +41,20 @@ impl Hub {
         }
 
         let is_admitted = self.admits_message(peer, &body);
-        if self.site.view.is_progress(&body)
-            && let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node)
-        {
-            peer.channel.note_barrier_progress(step.now);
-        }
+        self.note_link_progress(step.now, &from.node, || is_progress(&body));
 
         if is_admitted {
             self.route_message(step, from, body, delivery);
+        }
+    }
+
+    /// Keeps waiting for a member's mark, if the link has carried traffic that the mark may be queued behind.
+    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId, is_progress: impl FnOnce() -> bool) {
+        if !self.site.view.is_complete()
+            && is_progress()
+            && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
+        {
+            peer.channel.note_barrier_progress(now);
         }
     }
 

@@ -18,7 +18,8 @@ pub struct SendOptions {
     pub is_call: bool,
     /// The total time to wait, including moves and retries.
     pub timeout: Duration,
-    /// Whether the message waits for its turn at a full mailbox. Such a cast is answered once it is in the mailbox.
+    /// Whether the message waits for its turn at a full mailbox. Such a cast is answered once it is in the mailbox,
+    /// or once a node keeps it for an instance that does not serve yet.
     pub waits_for_room: bool,
     /// If set, a child of another kind counts as not found.
     pub kind: Option<Kind>,

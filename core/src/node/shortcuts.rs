@@ -40,6 +40,12 @@ impl Node {
         if shortcut.sent() > 0 {
             self.detector.frame_sent(now, shortcut.peer());
         }
+
+        let has_received = shortcut.take_has_received();
+        for hub in self.hubs.values_mut() {
+            hub.note_link_progress(now, &shortcut.peer().node, || has_received);
+        }
+
         if let Some(hub) = self.hubs.get_mut(shortcut.hub()) {
             hub.recall_shortcut(now, shortcut, request);
         }

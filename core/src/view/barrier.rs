@@ -43,6 +43,15 @@ pub(super) fn stretched_timeout(config: &HubConfig, lag: Duration) -> Duration {
     config.barrier_timeout.saturating_mul(1 + extra.min(2))
 }
 
+/// Whether a message counts as progress by its sender. Large messages, handovers and the messages of children are not
+/// part of the sender's stream of updates, but share the link with that stream and can delay it.
+pub(crate) fn is_progress(body: &HubMessage) -> bool {
+    // Small ones count too. They may be many, or answer data that is queued ahead of this node's updates.
+    matches!(body, HubMessage::Handover { .. } | HubMessage::CallReply { .. } | HubMessage::CallReport(_))
+        || body.as_call().is_some()
+        || body_weight(body) >= LARGE_MESSAGE_BYTES
+}
+
 /// The state of the wait for all members to mark the installed view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Barrier {
@@ -139,14 +148,6 @@ impl View {
         let send = || (outbox.probe(phase), now + config.barrier_timeout * MAX_TIMEOUTS);
         let (op, until) = probe.map_or_else(send, |probe| (probe.op, probe.until));
         self.barrier = Barrier { deadline, extra_timeouts: 0, probe: Some(Probe { op, awaited, until }) };
-    }
-
-    /// Whether a message counts as progress by its sender. A large message or a handover message is not part of the
-    /// sender's stream of updates, but shares the link with that stream and can delay it.
-    pub(crate) fn is_progress(&self, body: &HubMessage) -> bool {
-        // Even a small handover message counts as progress: it may acknowledge chunks of state that are queued on the
-        // link ahead of this node's updates.
-        !self.complete && (matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= LARGE_MESSAGE_BYTES)
     }
 
     /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.

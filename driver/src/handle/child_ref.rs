@@ -70,7 +70,8 @@ impl<C: Child> ChildRef<C> {
     }
 
     /// Makes messages wait for room in the child's mailbox, within the timeout. Then they fail with `Overloaded`. A cast
-    /// returns once it is in the mailbox. One sender's awaited messages keep their order.
+    /// returns once it is in the mailbox, or kept for an instance that does not serve yet. One sender's awaited messages
+    /// keep their order.
     ///
     /// Write `ChildRef::with_backpressure(child)`. A method would hide a kind's own call of this name.
     #[must_use]

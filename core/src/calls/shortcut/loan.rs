@@ -16,6 +16,7 @@ use crate::registry::{Key, ME, Registry};
 use crate::sabotage::InjectedDefect;
 use crate::spec::Role;
 use crate::time::Time;
+use crate::wire::version::INQUIRIES_SINCE;
 
 /// How many call numbers a shortcut gets at a time. The unused ones are skipped.
 const NUMBERS_PER_LOAN: u64 = 1 << 16;
@@ -81,6 +82,11 @@ impl Calls {
         }
         for (sequence, number) in delivered {
             self.delivered.insert((sequence, CallKey { caller: peer.clone(), number }));
+        }
+
+        let cast_bytes = take(&mut shortcut.cast_bytes);
+        if cast_bytes > 0 && shortcut.version >= INQUIRIES_SINCE && topology.peers.of(peer).is_some() {
+            self.receipts.casts_arrived(now, peer, cast_bytes);
         }
 
         // This node's calls to the peer.

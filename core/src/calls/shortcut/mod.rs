@@ -32,6 +32,7 @@ use bytes::Bytes;
 pub use self::concern::{Concern, Traffic};
 use super::call::{wait_for_room, wire_trace};
 use super::callers::{CallOutcome, CallerHistory};
+use super::receipts::weight_of;
 use crate::config::limits;
 use crate::driver::{Packet, QueuedMessage, Reply, SendOptions};
 use crate::id::{Boot, ChildId, HubId, Kind, Member};
@@ -107,6 +108,10 @@ pub struct Shortcut<T> {
     caller_history: Option<CallerHistory>,
     /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number.
     delivered: BTreeSet<(u64, u64)>,
+    /// Whether the shortcut has taken a packet since the last recall.
+    has_received: bool,
+    /// The bytes of the plain casts among those packets.
+    cast_bytes: usize,
 }
 
 impl<T> Shortcut<T> {
@@ -124,7 +129,14 @@ impl<T> Shortcut<T> {
             sent: BTreeMap::new(),
             caller_history: None,
             delivered: BTreeSet::new(),
+            has_received: false,
+            cast_bytes: 0,
         }
+    }
+
+    /// Whether the shortcut has taken a packet since this was last asked.
+    pub(crate) fn take_has_received(&mut self) -> bool {
+        core::mem::take(&mut self.has_received)
     }
 
     pub(crate) fn hub(&self) -> &HubId {
@@ -241,10 +253,9 @@ impl<T> Shortcut<T> {
                 // The core sends such a call to the child's next copy.
                 HubMessage::CallReply { reply: Err(CallError::NotFound(_)), .. } => return None,
                 HubMessage::CallReply { number, reply } => {
-                    return self
-                        .sent
-                        .remove(number)
-                        .map(|open| Taken::Answered(open.caller, Reply::Call(reply.clone())));
+                    let open = self.sent.remove(number)?;
+                    self.has_received = true;
+                    return Some(Taken::Answered(open.caller, Reply::Call(reply.clone())));
                 }
                 body => body.as_call()?,
             },
@@ -269,6 +280,10 @@ impl<T> Shortcut<T> {
 
         received.record_if_new(number);
         self.delivered.extend(reply.then_some((sequence, number)));
+        self.has_received = true;
+        if !reply {
+            self.cast_bytes = self.cast_bytes.saturating_add(weight_of(call.payload));
+        }
         Some(Taken::Delivered)
     }
 

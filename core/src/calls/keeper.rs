@@ -1,0 +1,103 @@
+//! Which node confirms a cast while no instance of its child takes messages.
+//!
+//! The next instance may be waiting for the cast's sender, in its `start` or `accept_handover`, and so may the last one
+//! in its `stop`. So a cast that waits for room waits only briefly for an instance. Its node then *offers* the cast to
+//! the *keeper*, the node whose backlog the next instance gets first. With handover that is the predecessor's node
+//! until `Commit`, so one sender's casts stay in one queue.
+
+use alloc::collections::{BTreeSet, VecDeque};
+use core::time::Duration;
+
+use super::Routes;
+use super::backlog::Backlog;
+use crate::id::Member;
+use crate::protocol::{Phase, RowState};
+use crate::registry::{Key, Row};
+use crate::site::Site;
+use crate::time::Time;
+
+/// The sequence number in an offer, which addresses no instance.
+pub(super) const NO_INSTANCE: u64 = 0;
+
+/// How long each cast waits for an instance before a keeper takes it. So a quick move needs no keeper, and a slow one
+/// still slows its senders down.
+pub(super) const INSTANCE_WAIT: Duration = Duration::from_millis(100);
+
+/// The children whose waiting casts this node will offer, in the order of their times.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct PlannedOffers {
+    due: VecDeque<(Time, Key)>,
+    keys: BTreeSet<Key>,
+}
+
+impl PlannedOffers {
+    pub(super) fn plan(&mut self, now: Time, key: &Key) {
+        if self.keys.insert(key.clone()) {
+            self.due.push_back((now + INSTANCE_WAIT, key.clone()));
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.due.front().map(|(at, _)| *at)
+    }
+
+    pub(super) fn pop_due(&mut self, now: Time) -> Option<Key> {
+        let (_, key) = self.due.pop_front_if(|(at, _)| *at <= now)?;
+        self.keys.remove(&key);
+        Some(key)
+    }
+}
+
+/// The member that a cast is offered to. A child that has no instance at all starts on its owner.
+pub(super) fn keeper<'a>(site: &'a Site, key: &Key) -> Option<&'a Member> {
+    if site.view.wanted_copy_count() != 1 {
+        return None;
+    }
+    if let Some(row) = eldest_row(site, key) {
+        return Some(&site.registry.host(row.host).member);
+    }
+
+    let subject = site.registry.record(key)?.placement_subject(key)?;
+    let owner = site.view.owner(&subject)?;
+    if *owner == site.me.node {
+        return Some(&site.me);
+    }
+    site.peers.get(owner).map(|peer| &peer.member)
+}
+
+/// Whether a cast that this node keeps now still precedes all that its sender sends later.
+pub(super) fn may_keep_casts(routes: &Routes<'_>, key: &Key, backlog: &Backlog) -> bool {
+    let site = routes.site;
+    let source = site
+        .registry
+        .own_row(key)
+        .and_then(|row| routes.migrations.source(row.sequence));
+
+    !source.is_some_and(|source| source.is_committed())
+        && !site.serves_elsewhere(key)
+        // The next instance's node awaits the casts that this node owns already, and so the later ones too.
+        && (backlog.owns_casts() || keeper(site, key) == Some(&site.me))
+        && !leaves_without_copy(site, key)
+        && !site.has_ended_for_good(key)
+        && !site.quorum().is_locked()
+}
+
+/// Whether this node is leaving, and has no instance of the child that could still take casts.
+pub(super) fn leaves_without_copy(site: &Site, key: &Key) -> bool {
+    site.phase == Phase::Leaving && site.registry.own_row(key).is_none()
+}
+
+/// The row of the declared child that is furthest along in its course.
+fn eldest_row<'a>(site: &'a Site, key: &Key) -> Option<&'a Row> {
+    let record = site.registry.record(key)?;
+    let start = record.winner()?;
+
+    let is_current = |row: &&Row| row.dot() == start.dot && site.registry.is_visible(row.host);
+    record.rows().iter().filter(is_current).min_by_key(|row| match row.state {
+        RowState::Kept => 0,
+        RowState::Running => 1,
+        // This may be a standby that was aborted, beside the copy or the state that it was to succeed.
+        RowState::Stopping => 2,
+        RowState::Starting | RowState::Standby => 3,
+    })
+}
