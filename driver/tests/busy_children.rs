@@ -35,6 +35,7 @@ struct Busy {
     done: u32,
     in_stop: Option<Act>,
     in_snapshot: Option<Act>,
+    in_accept: Option<Act>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,6 +46,10 @@ enum Act {
     Pass(String, u32),
     Call(String),
     Cast(String),
+    PlainCast(String),
+    CallGroup,
+    /// Works for 200 ms first.
+    Later(Box<Act>),
     Get(String),
     Task(Duration),
     CancelledTask,
@@ -52,6 +57,7 @@ enum Act {
     Watch(String),
     InStop(Box<Act>),
     InSnapshot(Box<Act>),
+    InAccept(Box<Act>),
     Await(OwnEnd),
     FloodSelf,
 }
@@ -91,6 +97,15 @@ impl Busy {
             }
             Act::Call(to) => note(format!("{:?}", child(&to).call(Act::Count).await)),
             Act::Cast(to) => note(format!("{:?}", ChildRef::with_backpressure(child(&to)).cast(Act::Work(MS)).await)),
+            Act::PlainCast(to) => note(format!("{:?}", child(&to).cast(Act::Work(MS)).await)),
+            Act::CallGroup => {
+                let replies = hub.children().group::<Busy>().call(Act::Count).await;
+                note(format!("{} errors", replies.errors().count()));
+            }
+            Act::Later(act) => {
+                ctx.sleep(200 * MS).await;
+                Box::pin(self.act(*act, ctx)).await;
+            }
             Act::Get(other) => note(format!("{:?}", hub.get_or_start::<Busy>(other, None).await)),
             Act::Task(span) => ctx.spawn(ctx.sleep(span), |busy, (), _| busy.done += 1),
             Act::CancelledTask => {
@@ -104,6 +119,7 @@ impl Busy {
             }
             Act::InStop(act) => self.in_stop = Some(*act),
             Act::InSnapshot(act) => self.in_snapshot = Some(*act),
+            Act::InAccept(act) => self.in_accept = Some(*act),
             Act::Await(end) => note(format!("refused: {}", is_refused(end, ctx).await)),
             Act::FloodSelf => {
                 let sender = ctx.self_sender();
@@ -165,8 +181,11 @@ impl Child for Busy {
         State::of(&self.done).map(Some)
     }
 
-    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+    async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
         self.done = state.read()?;
+        if let Some(act) = self.in_accept.take() {
+            self.act(act, ctx).await;
+        }
         Ok(())
     }
 
@@ -209,6 +228,24 @@ impl Pair {
         sleep(S).await;
 
         Self { host, hub, taker, children }
+    }
+
+    /// Starts a further child on the first node, with an act for each of its starts.
+    async fn add(&mut self, in_start: Act) {
+        self.taker.operator().cordon().await.unwrap();
+        sleep(S).await;
+        let name = format!("c{}", self.children.len());
+        self.children
+            .push(self.taker.get_or_start::<Busy>(name, Some(in_start)).await.unwrap());
+        self.taker.operator().uncordon().await.unwrap();
+        sleep(S).await;
+        notes();
+    }
+
+    /// Moves a child to the taker within a second.
+    async fn migrate(&self, number: usize) {
+        let child = id(&format!("c{number}"));
+        self.hub.operator().migrate(&child, &self.taker.member().node, S).await.unwrap();
     }
 
     async fn cast(&self, number: usize, act: Act) {
@@ -338,6 +375,105 @@ async fn the_last_callbacks_of_moving_children_may_cast_to_each_other() {
             assert_eq!((pair.count(0).await, pair.count(1).await), (1, 1));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cast_does_not_wait_for_a_successor_that_waits_for_the_sender() {
+    let call = Act::Call("c0".into());
+    let [cold, hot] = handovers();
+    let cases = [
+        (Migration::cold_swap(), call.clone()),
+        (cold.clone(), call.clone()),
+        (cold, Act::InAccept(call.clone().into())),
+        (hot, Act::InAccept(call.into())),
+    ];
+
+    for (migration, in_start) in cases {
+        for cast in [Act::Cast, Act::PlainCast] {
+            let mut pair = Pair::new(migration.clone(), 1).await;
+            pair.add(in_start.clone()).await;
+
+            pair.cast(0, Act::Later(cast("c1".into()).into())).await;
+            pair.migrate(1).await;
+            assert_eq!(notes(), ["Ok(())", "Ok(0)"], "{migration}, {in_start:?}");
+            assert_eq!(pair.count(1).await, 1);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cast_does_not_wait_for_a_first_start_that_waits_for_the_sender() {
+    let pair = Pair::new(Migration::cold_swap(), 1).await;
+
+    // Some of these children start beside the sender, and some on the other node.
+    for number in 0..8 {
+        let name = format!("new{number}");
+        pair.cast(0, Act::Later(Act::PlainCast(name.clone()).into())).await;
+        let child = pair.hub.get_or_start::<Busy>(name, Some(Act::Call("c0".into()))).await.unwrap();
+
+        assert_eq!(notes(), ["Ok(())", "Ok(0)"]);
+        assert_eq!(child.call(Act::Count).await, Ok(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_successor_still_slows_its_senders_down() {
+    for migration in handovers() {
+        let mut pair = Pair::new(migration.clone(), 0).await;
+        pair.add(Act::InAccept(Act::Work(4 * S).into())).await;
+        pair.hub.operator().drain(S).await.unwrap();
+        assert!(!pair.has_moved(0), "{migration}");
+
+        let began = Instant::now();
+        let mut kept = 0;
+        while began.elapsed() < 2 * S {
+            pair.cast(0, Act::Work(MS)).await;
+            kept += 1;
+        }
+
+        assert!((15..=21).contains(&kept), "{kept}");
+        assert_eq!(pair.count(0).await, 1 + kept);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_that_calls_its_predecessor_does_not_wait_for_itself() {
+    let mut pair = Pair::new(Migration::hot_swap().with_handover(), 0).await;
+    pair.add(Act::Call("c0".into())).await;
+
+    // The call waits behind a job that the deadline of the leave kills.
+    pair.cast(0, Act::Work(600 * S)).await;
+    assert_eq!(pair.host.leave(S).await, Ok(1));
+    sleep(S).await;
+    assert!(notes().first().is_some_and(|call| call.contains("NotFound")));
+    assert!(pair.has_moved(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_call_in_accept_handover_does_not_wait_for_the_frozen_predecessor() {
+    let mut pair = Pair::new(Migration::hot_swap().with_handover(), 1).await;
+    pair.add(Act::InAccept(Act::CallGroup.into())).await;
+
+    // Later calls from the taker bypass its driver.
+    pair.count(1).await;
+    pair.migrate(1).await;
+    assert_eq!(notes(), ["1 errors"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn migrate_fails_as_soon_as_its_target_leaves() {
+    let pair = Pair::new(Migration::cold_swap().with_handover(), 1).await;
+    pair.cast(0, Act::Work(20 * S)).await;
+
+    let child = id("c0");
+    let operator = pair.hub.operator();
+    let target = pair.taker.member().node.clone();
+    let leave = async {
+        sleep(S).await;
+        pair.taker.leave(15 * S).await
+    };
+    let (moved, _) = tokio::join!(operator.migrate(&child, &target, 10 * S), leave);
+    assert_eq!(moved, Err(driver::SteerRefusal::NotAMember(target).into()));
 }
 
 #[tokio::test(start_paused = true)]

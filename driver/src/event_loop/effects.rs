@@ -77,6 +77,10 @@ impl Driver {
                 self.children.serve(&hub, sequence, token);
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
+                // The driver must see whether the new instance calls its predecessor.
+                if let Some(hub) = self.children.hub(&hub) {
+                    hub.shared().remote.close_route(&spec.id);
+                }
                 self.start_instance(hub, spec, pid, token, role, standby)
             }
             Effect::Stop { hub, id, sequence, why, deadline } => {

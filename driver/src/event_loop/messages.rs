@@ -20,13 +20,12 @@ impl Driver {
         mailbox_check: Option<MailboxCheck>,
         answer: oneshot::Sender<Reply>,
     ) {
-        if let Some(MailboxCheck { sender, refused }) = mailbox_check
-            && let Some(outcome) = self.children.intercept_self_send(&self.node, &mut request, sender)
-        {
-            return match outcome {
-                Ok(()) => drop(answer.send(Reply::Cast(Ok(())))),
-                Err(refusal) => drop(refused.send(refusal)),
-            };
+        if let Some(MailboxCheck { sender, refused }) = mailbox_check {
+            match self.children.intercept_self_send(&self.node, &mut request, sender) {
+                Some(Ok(())) => return drop(answer.send(Reply::Cast(Ok(())))),
+                Some(Err(refusal)) => return drop(refused.send(refusal)),
+                None => self.children.confirm_cast_without_receiver(&mut request),
+            }
         }
 
         // A caller's timeout began when it sent the command. Timers count whole milliseconds.

@@ -64,6 +64,24 @@ impl Children {
         }
     }
 
+    /// Whether a local instance of this child has yet to serve. Its calls to its own name must then pass the driver.
+    pub(crate) fn has_successor_of(&self, node: &Node, hub: &HubId, id: &ChildId) -> bool {
+        let sequence = node.hub(hub).and_then(|core| core.local_instance(id));
+        let instance = sequence.and_then(|sequence| self.hubs.get(hub)?.instances.get(&sequence));
+        instance.is_some_and(|instance| !instance.has_served())
+    }
+
+    /// Makes a callback's plain cast wait for room while no instance serves. Such a cast does not wait for the next
+    /// instance, whose `start` may be waiting for the sender.
+    pub(crate) fn confirm_cast_without_receiver(&self, request: &mut Request) {
+        if let Request::Send { hub, to: Target::Child(id), options, .. } = request
+            && !options.is_call
+            && self.hub(hub).is_some_and(|hub| hub.shared().view.pid(id).is_none())
+        {
+            options.waits_for_room = true;
+        }
+    }
+
     /// Returns the outcome of a message that must not reach the core. `sender` awaits that outcome in a callback.
     pub(crate) fn intercept_self_send(
         &mut self,
@@ -91,11 +109,24 @@ impl Children {
             // A successor serves only after `accept_handover`, and in a cold move only after its predecessor's `stop`.
             let view = &local.hub.shared().view;
             let is_adopting = instance.is_standby && instance.has_started && instance.stop_deadlines.is_none();
-            let awaits_successor = matches!(to, Target::Child(_))
-                && core.config().redundancy == Redundancy::Singularity
-                && view.declared(to.id()).is_some()
-                && (is_adopting || view.pid(to.id()).is_none());
-            return (is_receiver || awaits_successor).then_some(Err(refusal));
+            let is_single = core.config().redundancy == Redundancy::Singularity && view.declared(to.id()).is_some();
+            let serving = view.pid(to.id());
+            let awaits_successor = match to {
+                Target::Child(_) => is_adopting || serving.is_none(),
+                Target::Pid(_, pid) => is_adopting && serving.as_ref() == Some(pid),
+            };
+            if is_receiver || is_single && awaits_successor {
+                return Some(Err(refusal));
+            }
+
+            // If the predecessor ends first, a call by name would go on to wait for its own sender.
+            if let (Target::Child(id), Some(predecessor)) = (&*to, serving)
+                && is_single
+                && !instance.has_started
+            {
+                *to = Target::Pid(id.clone(), predecessor);
+            }
+            return None;
         }
 
         let capacity = local.hub.shared().node.mailbox_capacity;
