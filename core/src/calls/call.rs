@@ -240,6 +240,10 @@ impl Call {
         step.send(to, message.into_message(site.protocol_with(&to.node)));
     }
 
+    pub(super) fn was_last_offered(&self) -> bool {
+        self.sent_to.last().is_some_and(Destination::is_offer)
+    }
+
     /// Records that the message never reached its last copy, so it may go there again.
     pub(super) fn record_missed(&mut self) {
         self.sent_to.pop();

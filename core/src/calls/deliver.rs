@@ -138,7 +138,7 @@ impl Calls {
         let released = self.change_backlog(step, routes, key, |calls, _, backlog| {
             let is_declared = backlog.kind().is_some_and(|declared| kind.is_none_or(|kind| kind == declared));
             if is_declared
-                && Receiver::of(routes, key, backlog) == Receiver::Absent
+                && matches!(Receiver::of(routes, key, backlog), Receiver::Absent | Receiver::Frozen)
                 && calls.backlogs.is_short(backlog, size_of(&cast))
                 && may_keep_casts(routes, key, backlog)
             {

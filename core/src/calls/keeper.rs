@@ -5,14 +5,14 @@
 //! the *keeper*, the node whose backlog the next instance gets first. With handover that is the predecessor's node
 //! until `Commit`, so one sender's casts stay in one queue.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use super::Routes;
 use super::backlog::Backlog;
 use crate::id::Member;
 use crate::protocol::{Phase, RowState};
-use crate::registry::{Key, Row};
+use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::time::Time;
 
@@ -23,29 +23,52 @@ pub(super) const NO_INSTANCE: u64 = 0;
 /// still slows its senders down.
 pub(super) const INSTANCE_WAIT: Duration = Duration::from_millis(100);
 
-/// The children whose waiting casts this node will offer, in the order of their times.
+/// The pause after a keeper has refused a cast. Each offer carries a whole cast, perhaps over a slow link.
+const REFUSAL_BACK_OFF: Duration = Duration::from_millis(500);
+
+/// When this node next offers the waiting casts of each child.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct PlannedOffers {
-    due: VecDeque<(Time, Key)>,
-    keys: BTreeSet<Key>,
+    by_child: BTreeMap<Key, Time>,
+    due: BTreeSet<(Time, Key)>,
 }
 
 impl PlannedOffers {
-    pub(super) fn plan(&mut self, now: Time, key: &Key) {
-        if self.keys.insert(key.clone()) {
-            self.due.push_back((now + INSTANCE_WAIT, key.clone()));
+    pub(super) fn cast_waits(&mut self, now: Time, key: &Key) {
+        if !self.by_child.contains_key(key) {
+            self.plan(key, now + INSTANCE_WAIT);
         }
     }
 
+    pub(super) fn cast_refused(&mut self, now: Time, key: &Key) {
+        self.plan(key, now + REFUSAL_BACK_OFF);
+    }
+
+    fn plan(&mut self, key: &Key, at: Time) {
+        if let Some(former) = self.by_child.insert(key.clone(), at) {
+            self.due.remove(&(former, key.clone()));
+        }
+        self.due.insert((at, key.clone()));
+    }
+
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.due.front().map(|(at, _)| *at)
+        self.due.first().map(|(at, _)| *at)
     }
 
     pub(super) fn pop_due(&mut self, now: Time) -> Option<Key> {
-        let (_, key) = self.due.pop_front_if(|(at, _)| *at <= now)?;
-        self.keys.remove(&key);
+        self.deadline().filter(|at| *at <= now)?;
+        let (_, key) = self.due.pop_first()?;
+        self.by_child.remove(&key);
         Some(key)
     }
+}
+
+/// Whether a cast may be waiting for a callback, and not only for earlier casts to a copy that serves. Beside a standby,
+/// a copy that is listed as running may be frozen.
+pub(super) fn may_lack_receiver(site: &Site, key: &Key) -> bool {
+    let rows = site.registry.record(key).map_or(&[][..], Record::rows);
+    let has = |state| rows.iter().any(|row| row.state == state && site.registry.is_visible(row.host));
+    !has(RowState::Running) || has(RowState::Standby)
 }
 
 /// The member that a cast is offered to. A child that has no instance at all starts on its owner.

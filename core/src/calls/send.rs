@@ -11,7 +11,7 @@ use super::call::{Call, Destination};
 use super::copies::kind_of;
 use super::deliver::Delivery;
 use super::keep::Released;
-use super::keeper::{NO_INSTANCE, keeper};
+use super::keeper::{NO_INSTANCE, keeper, may_lack_receiver};
 use super::parcels::takes_parcels;
 use super::{Calls, Routes};
 use crate::config::limits;
@@ -117,7 +117,7 @@ impl Calls {
     pub(super) fn offer(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) -> Option<LocalSend> {
         let site = routes.site;
         let key = self.open.get(&number)?.key.clone();
-        if !self.is_waiting(&key, number) {
+        if !self.is_waiting(&key, number) || !may_lack_receiver(site, &key) {
             return None;
         }
 

@@ -29,8 +29,10 @@ pub(super) struct Retry {
 impl Calls {
     /// Queues a message for the child's next instance, or rejects it if the queue is full.
     pub(super) fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
-        if self.open.get(&number).is_some_and(|call| call.is_confirmed_cast()) {
-            self.offers.plan(step.now, &key);
+        match self.open.get(&number).filter(|call| call.is_confirmed_cast()) {
+            Some(cast) if cast.was_last_offered() => self.offers.cast_refused(step.now, &key),
+            Some(_) => self.offers.cast_waits(step.now, &key),
+            None => {}
         }
 
         let waiting = self.waiting_for_copy.entry(key).or_default();
@@ -47,7 +49,7 @@ impl Calls {
         let casts: Vec<u64> = waiting.filter(is_cast).take(OFFERS_AT_ONCE).collect();
 
         if !casts.is_empty() {
-            self.offers.plan(now, key);
+            self.offers.cast_waits(now, key);
         }
         casts
     }
