@@ -108,12 +108,11 @@ mod sabotage;
 mod settings;
 mod site;
 mod small_map;
-#[doc(hidden)]
-pub mod state_trials;
 mod step;
 mod supervision;
 mod swim;
 mod sync;
+mod trials;
 mod view;
 pub mod wire;
 mod work;
@@ -140,6 +139,8 @@ pub use protocol::{Attributes, Phase};
 pub use quorum::margin::{Lock, Margin};
 pub use settings::Difference;
 pub use time::Time;
+#[doc(hidden)]
+pub use trials::RefusedState;
 
 // The deprecated first driver interface (`compat`), exported under the paths that old programs use.
 #[cfg(feature = "testing")]

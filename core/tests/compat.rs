@@ -113,6 +113,11 @@ fn newer_inputs_keep_their_recorded_bytes() {
     accounting.accounting.saves_children = true;
     accounting.accounting.answers_abandon = true;
 
+    let mut trying = process_hub_core::config::HubOptions::default();
+    trying.reports_trials = true;
+    trying.kinds = Some([spec("c").kind].into());
+    let tried = |trial| child(driver::ChildEvent::StateTried { trial });
+
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()).into(), options) },
         driver::Input::Request {
@@ -183,6 +188,12 @@ fn newer_inputs_keep_their_recorded_bytes() {
             from: process_hub_core::monitor::WatchFrom::Again(id),
         }),
         request(driver::Request::OpenHub(HubConfig::new(hub()).into(), accounting)),
+        request(driver::Request::OpenHub(HubConfig::new(hub()).into(), trying)),
+        tried(driver::Trial::Passed),
+        tried(driver::Trial::Inconclusive),
+        tried(driver::Trial::Undecodable { reason: "no field".into() }),
+        tried(driver::Trial::Pending),
+        tried(driver::Trial::CannotServe { reason: "panic".into(), state: "state".into(), belongings: None }),
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -96,6 +96,12 @@ class Files(unittest.TestCase):
             self.assertIn(part, rendered)
         self.assertNotIn("gateway", render({"gateway": None}) + render({"gateway": {"existingSecret": "tokens"}}))
 
+    def test_a_new_pod_stays_ready_for_a_while_before_the_next_is_replaced(self) -> None:
+        # An upgrade that reuses the values of an older chart has no such key.
+        for values, seconds in [({}, 15), ({"minReadySeconds": None}, 15), ({"minReadySeconds": 0}, 0)]:
+            rendered = render(values, "--show-only=templates/statefulset.yaml")
+            self.assertIn(f"\n  minReadySeconds: {seconds}\n", rendered)
+
     def test_versions_are_those_of_the_workspace(self) -> None:
         package = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]
         image = f"process-hub:{package['version']}"

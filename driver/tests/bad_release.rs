@@ -1,6 +1,7 @@
-//! A release that cannot decode its states halts a rollout, and one that fails to begin serving is retried.
+//! A node that cannot take a kind halts a rollout, and its children run on the other nodes.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use driver::core::config::{HubConfig, Migration};
@@ -9,7 +10,7 @@ use driver::{Child, ChildError, ChildSpec, Context, Hub, NodeHandle, NotReady, S
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{Network, config, id, log, node, until};
+use crate::support::{Ask, Counter, Network, config, id, log, node, until};
 use crate::symptoms::checks;
 use crate::timers::Order;
 
@@ -21,6 +22,12 @@ const LOTS: usize = 12;
 enum Release {
     Sound,
     NewField,
+    /// Writes and reads a state of another type.
+    OtherType,
+    /// `begin_serving` panics while the flag is set.
+    Panics(Arc<AtomicBool>),
+    /// Decodes no state while the flag is set.
+    NewFieldWhile(Arc<AtomicBool>),
     /// Cannot decode the first state that it meets, however often that state is offered.
     OneOdd(std::sync::OnceLock<driver::ChildId>),
     DatabaseDown,
@@ -50,6 +57,11 @@ struct NewLot {
     reserve: u32,
 }
 
+#[derive(Serialize, Deserialize)]
+struct OtherLot {
+    offers: Vec<u32>,
+}
+
 impl Child for Lot {
     const KIND: &'static str = "lot";
     type Args = ();
@@ -73,6 +85,7 @@ impl Child for Lot {
     async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
         let release = ctx.resource::<Release>().unwrap();
         assert!(!release.passes_stage(0), "no connection");
+        assert!(!matches!(&*release, Release::Panics(is_set) if is_set.load(Ordering::Relaxed)), "no connection");
 
         if let Release::Failing(left) = &*release
             && left.load(Ordering::Relaxed) > 0
@@ -83,8 +96,11 @@ impl Child for Lot {
         }
     }
 
-    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        State::of(self).map(Some)
+    async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        match *ctx.resource::<Release>()? {
+            Release::OtherType => State::of(&OtherLot { offers: self.bids.clone() }).map(Some),
+            _ => State::of(self).map(Some),
+        }
     }
 
     async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
@@ -92,6 +108,8 @@ impl Child for Lot {
         let as_new = state.read::<NewLot>().map(drop);
         match &*release {
             Release::NewField => as_new,
+            Release::NewFieldWhile(is_set) if is_set.load(Ordering::Relaxed) => as_new,
+            Release::OtherType => state.read().map(|OtherLot { offers }| self.bids = offers),
             Release::OneOdd(odd) if odd.get_or_init(|| ctx.id().clone()) == ctx.id() => as_new,
             Release::DatabaseDown => state.read::<Self>().and(Err(ChildError::new("the database is down"))),
             _ => state.read().map(|state| *self = state),
@@ -158,6 +176,203 @@ async fn halts(hub: &Hub, span: Duration) {
     assert!(timeout(span, hub.ready()).await.is_err(), "the rollout goes on");
     assert_eq!(hub.readiness().map_err(NotReady::code), Err("undecodable_states"));
     assert!(checks(hub).contains(&"undecodable_states".to_owned()));
+}
+
+fn swaps() -> [Migration; 2] {
+    [HOT, Migration::cold_swap()]
+}
+
+fn always_panics() -> Release {
+    Release::Panics(Arc::new(AtomicBool::new(true)))
+}
+
+fn running(hub: &Hub) -> usize {
+    hub.children().local().running().len()
+}
+
+async fn start_lots(hub: &Hub, lots: std::ops::Range<usize>) {
+    for lot in lots {
+        let spec = ChildSpec::of::<Lot>(format!("lot{lot}"), ()).unwrap();
+        hub.start_child(spec).await.unwrap().unwrap();
+        bid(hub, lot, 7).await;
+    }
+}
+
+/// The nodes n1 and n2, whose lots each have the bid 7.
+async fn two_old_nodes(network: &Network, swap: &Migration, lots: usize) -> [(NodeHandle, Hub); 2] {
+    let first = open(network, "n1", swap, Release::Sound).await;
+    let second = open(network, "n2", swap, Release::Sound).await;
+    second.1.ready().await.unwrap();
+    start_lots(&first.1, 0..lots).await;
+    [first, second]
+}
+
+/// How many of the lots have lost the bid 7.
+async fn lost_lots(hub: &Hub, lots: std::ops::Range<usize>) -> usize {
+    let mut lost = 0;
+    for lot in lots {
+        lost += usize::from(bid(hub, lot, 8).await[0] != 7);
+    }
+    lost
+}
+
+/// Runs `work`, and fails if one of the hubs is unready at any time.
+async fn staying_ready<T>(hubs: [&Hub; 2], work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        result = work => result,
+        _ = hubs[0].readiness_when(|now| now.is_err()) => panic!("the first node is not ready"),
+        _ = hubs[1].readiness_when(|now| now.is_err()) => panic!("the second node is not ready"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_children_avoid_a_node_that_cannot_read_the_states() {
+    for swap in swaps() {
+        let network = Network::default();
+        let [(_n1, first), (_n2, second)] = two_old_nodes(&network, &swap, 21).await;
+        let (n3, bad) = open(&network, "n3", &swap, Release::OtherType).await;
+        halts(&bad, Duration::from_secs(5)).await;
+
+        start_lots(&first, 21..61).await;
+        assert_eq!(running(&bad), 0, "{swap:?}");
+        assert_eq!(staying_ready([&first, &second], n3.leave(MINUTE)).await.unwrap(), 0);
+        assert_eq!(lost_lots(&first, 0..61).await, 0, "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_states_of_a_newer_node_make_no_old_node_unready() {
+    for swap in swaps() {
+        let network = Network::default();
+        let [(_n1, first), (_n2, second)] = two_old_nodes(&network, &swap, 0).await;
+        let (n3, bad) = open(&network, "n3", &swap, Release::OtherType).await;
+        bad.ready().await.unwrap();
+        start_lots(&first, 0..40).await;
+        let stranded = running(&bad);
+        assert!(stranded > 2);
+
+        let stop = async {
+            n3.leave(MINUTE).await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+        };
+        staying_ready([&first, &second], stop).await;
+        assert_eq!(lost_lots(&first, 0..40).await, stranded, "{swap:?}");
+        until("the findings clear", || checks(&first).is_empty() && checks(&second).is_empty()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_node_leaves_its_states_to_the_node_that_reads_them() {
+    for swap in swaps() {
+        for release in [Release::OtherType, always_panics()] {
+            let network = Network::default();
+            let [(_n1, first), (n2, _)] = two_old_nodes(&network, &swap, 42).await;
+            let (_n3, bad) = open(&network, "n3", &swap, release).await;
+            halts(&bad, Duration::from_secs(5)).await;
+
+            let left = tokio::select! {
+                left = n2.leave(Duration::from_secs(15)) => left.unwrap(),
+                _ = bad.ready() => panic!("the rollout goes on"),
+            };
+            halts(&bad, MINUTE).await;
+            assert_eq!((left, lost_lots(&first, 0..42).await), (0, 0), "{swap:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_begin_serving_that_always_panics_halts_the_rollout_and_loses_nothing() {
+    for swap in swaps() {
+        let network = Network::default();
+        let (old, n2, bad) = rollout(&network, &swap, always_panics()).await;
+        halts(&bad, Duration::from_secs(5)).await;
+        halts(&bad, 3 * MINUTE).await;
+        assert_eq!(old.readiness(), Ok(()));
+        assert_eq!(lost_lots(&old, 0..LOTS).await, 0, "{swap:?}");
+        assert_eq!(n2.checkup().await.unwrap().hubs[0].lost_states, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_node_that_can_take_a_kind_keeps_its_children_or_counts_them() {
+    for swap in swaps() {
+        for release in [Release::OtherType, always_panics()] {
+            let network = Network::default();
+            let (n1, old) = open(&network, "n1", &swap, Release::Sound).await;
+            start_lots(&old, 0..20).await;
+            let (_n2, bad) = open(&network, "n2", &swap, release).await;
+            halts(&bad, Duration::from_secs(5)).await;
+
+            until("no retry is under way", || running(&old) == 20).await;
+            assert_eq!(old.operator().drain(Duration::from_secs(10)).await, Ok(20), "{swap:?}");
+            let refused = old.start_child(ChildSpec::of::<Lot>("late", ()).unwrap()).await.unwrap();
+            let refused = format!("{:?}", refused.unwrap_err());
+            assert!(refused.contains("node `n2` takes no child of the kind `lot`"), "{refused}");
+            assert_eq!(lost_lots(&old, 0..20).await, 0, "{swap:?}");
+            assert_eq!(n1.leave(Duration::from_secs(1)).await, Ok(20), "{swap:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_ends_by_itself_with_its_cause() {
+    for swap in swaps() {
+        for release in [Release::Panics, Release::NewFieldWhile] {
+            let is_broken = Arc::new(AtomicBool::new(true));
+            let (old, _n2, new) = rollout(&Network::default(), &swap, release(is_broken.clone())).await;
+            halts(&new, Duration::from_secs(20)).await;
+
+            is_broken.store(false, Ordering::Relaxed);
+            timeout(MINUTE, new.ready()).await.unwrap().unwrap();
+            until("the finding clears", || checks(&new).is_empty()).await;
+            assert!(running(&new) > 2, "{swap:?}");
+            assert_eq!(lost_lots(&old, 0..LOTS).await, 0, "{swap:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_release_that_restarts_halts_the_rollout_again() {
+    for swap in swaps() {
+        for release in [|| Release::OtherType, always_panics] {
+            let network = Network::default();
+            let (old, n2, bad) = rollout(&network, &swap, release()).await;
+            halts(&bad, Duration::from_secs(5)).await;
+            n2.leave(MINUTE).await.unwrap();
+
+            let (_n2, bad) = open(&network, "n2", &swap, release()).await;
+            halts(&bad, Duration::from_secs(5)).await;
+            assert_eq!(lost_lots(&old, 0..LOTS).await, 0, "{swap:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_kind_starts_on_the_one_node_that_has_it() {
+    for swap in [HOT, Migration::cold_swap(), Migration::hot_swap().with_handover(), Migration::Autonomous] {
+        let network = Network::default();
+        let config = HubConfig { migration: swap.clone(), ..config() };
+        let mut hubs = Vec::new();
+        for name in ["n1", "n2", "n3"] {
+            let node = node(&network, name, &["n1"]).await;
+            let builder = node.hub(config.clone()).child::<Lot>().resource(Release::Sound);
+            let builder = if name == "n3" { builder.child::<Counter>() } else { builder };
+            let hub = builder.start().await.unwrap();
+            hub.ready().await.unwrap();
+            hubs.push((node, hub));
+        }
+
+        let (n3, new) = &hubs[2];
+        for number in 0..12 {
+            let counter = new.get_or_start::<Counter>(format!("c{number}"), 0).await.unwrap();
+            counter.call(Ask::Get).await.unwrap();
+        }
+        assert_eq!(running(new), 12, "{swap:?}");
+        assert!(hubs.iter().all(|(_, hub)| hub.readiness().is_ok()));
+
+        let stayed = n3.try_leave(Duration::from_secs(3)).await.unwrap_err().to_string();
+        assert!(stayed.contains("node `n1` does not know the kind `counter`"), "{stayed}");
+    }
 }
 
 /// In <https://github.com/dotnet/orleans/issues/1872>, too, an upgrade left the states unreadable.

@@ -14,6 +14,7 @@ mod busy_children;
 mod changed_types;
 mod cluster;
 mod compat;
+mod crossings;
 mod custom_strategies;
 mod defects;
 mod defer_move;

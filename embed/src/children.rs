@@ -70,7 +70,8 @@ pub trait Children {
     /// Gives a new child the state of its predecessor. The state is empty if the predecessor had none to give.
     ///
     /// # Errors
-    /// The state is refused. Under hot swap the predecessor goes on.
+    /// The node refuses this child, which goes on elsewhere with its state. After two such errors with the states of older
+    /// nodes, the node refuses the whole kind and is not ready, until a later try succeeds.
     fn load(&mut self, child: &mut Self::Child, state: &[u8]) -> Result<(), BoxError>;
 
     /// Offers a child the state of a duplicate, which has run on the other side of a partition. By default that state

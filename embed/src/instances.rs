@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{
-    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
+    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace, Trial,
 };
 use process_hub_core::host::idle;
 use process_hub_core::host::room::{RoomWait, Usage};
@@ -181,11 +181,26 @@ impl<C> Instances<C> {
                 let result = match why {
                     StateUse::Handover => children
                         .load(child, &state)
-                        .and_then(|()| belongings.map_or(Ok(()), |it| self.adopt(&key, id, &it, !state.is_empty()))),
-                    StateUse::Merge { .. } => children.merge(child, &state),
+                        .and_then(|()| belongings.map_or(Ok(()), |it| self.adopt(&key, &id, &it, !state.is_empty()))),
+                    StateUse::Merge { .. } => {
+                        let merged = children.merge(child, &state);
+                        if let Some(belongings) = belongings {
+                            self.count_unmerged(&key, &id, &belongings);
+                        }
+                        merged
+                    }
                 };
 
-                self.report(key, ChildEvent::StateTaken { result: result.map_err(text) });
+                let result = result.map_err(text);
+                if why == StateUse::Handover {
+                    let trial = match &result {
+                        Ok(()) if state.is_empty() => Trial::Inconclusive,
+                        Ok(()) => Trial::Passed,
+                        Err(reason) => Trial::Undecodable { reason: reason.clone() },
+                    };
+                    self.report(key.clone(), ChildEvent::StateTried { trial });
+                }
+                self.report(key, ChildEvent::StateTaken { result });
             }
             Effect::Stop { hub, sequence, why, .. } => {
                 children.stop(self.end(&hub, sequence, ExitReason::Shutdown)?, why);
@@ -385,14 +400,32 @@ impl<C> Instances<C> {
         self.report(key, ChildEvent::Started);
     }
 
-    /// Continues a predecessor's watches. An embedded child has no timers, so those count as dropped.
-    fn adopt(&mut self, key: &Key, id: ChildId, belongings: &Belongings, has_state: bool) -> Result<(), BoxError> {
+    /// Continues a predecessor's watches.
+    fn adopt(&mut self, key: &Key, id: &ChildId, belongings: &Belongings, has_state: bool) -> Result<(), BoxError> {
         self.watches.unpack(key, &belongings.watches, has_state)?;
-        if !belongings.timers.is_empty() {
-            self.inputs
-                .push_back(Input::Dropped { hub: key.0.clone(), id, cause: DropCause::Unsupported, count: 1 });
-        }
+        self.count_unsupported(key, id, belongings);
         Ok(())
+    }
+
+    /// Counts the belongings of a merged duplicate that the survivor lacks.
+    fn count_unmerged(&mut self, key: &Key, id: &ChildId, belongings: &Belongings) {
+        let lacking = self.watches.count_lacking(key, &belongings.watches);
+        self.count_dropped(key, id, DropCause::Watch, lacking);
+        self.count_unsupported(key, id, belongings);
+    }
+
+    /// An embedded child has no timers, events or subscriptions, and cannot read them. So each sort counts once.
+    fn count_unsupported(&mut self, key: &Key, id: &ChildId, belongings: &Belongings) {
+        let sorts = [&belongings.timers, &belongings.events];
+        let count = sorts.into_iter().filter(|packed| !packed.is_empty()).count();
+        self.count_dropped(key, id, DropCause::Unsupported, count);
+    }
+
+    fn count_dropped(&mut self, (hub, _): &Key, id: &ChildId, cause: DropCause, count: usize) {
+        if count > 0 {
+            self.inputs
+                .push_back(Input::Dropped { hub: hub.clone(), id: id.clone(), cause, count: count as u64 });
+        }
     }
 
     /// Takes a serving instance's changes to its watches, and tells the instance of their ends.

@@ -136,6 +136,17 @@ impl Watches {
         Ok(())
     }
 
+    /// How many of another copy's open watches an instance lacks. Unreadable watches count once.
+    pub(crate) fn count_lacking(&self, key: &Key, bytes: &[u8]) -> usize {
+        let Ok(others) = WatchList::<()>::unpack(bytes) else { return 1 };
+        let has = |name: &Name| {
+            self.watchers
+                .get(key)
+                .is_some_and(|watcher| watcher.list.open.contains_key(name))
+        };
+        others.iter().filter(|(name, from)| from.is_some() && !has(name)).count()
+    }
+
     pub(crate) fn watcher_ended(&mut self, key: &Key) {
         for (hub, id, _) in self.watchers.remove(key).into_iter().flat_map(|it| it.list.open.into_values()) {
             self.requests.remove(&id);

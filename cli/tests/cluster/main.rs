@@ -13,6 +13,7 @@ mod support;
 mod admin;
 mod backup;
 mod bad_input;
+mod bad_releases;
 mod behind_a_proxy;
 mod blackbox;
 mod busy_rolls;

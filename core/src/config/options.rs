@@ -1,6 +1,6 @@
 //! The settings of a hub that [`HubConfig`](super::HubConfig) has no field for.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use serde::de::Error;
@@ -32,6 +32,12 @@ pub struct HubOptions {
     /// Whether the driver answers [`Effect::AwaitRoom`](crate::driver::Effect::AwaitRoom). Set this if mailboxes are
     /// bounded. Default: false, so an instance gets all waiting messages at once.
     pub reports_room: bool,
+    /// The only kinds that this node can run. The hub places a child of any other kind on a node that has the kind.
+    /// Default: `None`, so the node takes every kind.
+    pub kinds: Option<BTreeSet<Kind>>,
+    /// Whether the driver sends [`ChildEvent::StateTried`](crate::driver::ChildEvent::StateTried) for each state of a
+    /// handover. A new node then tries its first states before it is ready. Default: false.
+    pub reports_trials: bool,
     #[doc(hidden)]
     pub accounting: Accounting,
 }
@@ -43,6 +49,8 @@ impl Default for HubOptions {
             move_after_failures: BTreeMap::new(),
             startup_nodes: 1,
             reports_room: false,
+            kinds: None,
+            reports_trials: false,
             accounting: Accounting::default(),
         }
     }
@@ -66,6 +74,9 @@ impl HubOptions {
         let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
         let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
         let room = self.reports_room.then(|| ("reports_room", true.to_smolstr()));
+        let trials = self.reports_trials.then(|| ("reports_trials", true.to_smolstr()));
+        let has_kinds = self.kinds.is_some().then(|| ("has_kinds", true.to_smolstr()));
+        let kinds = self.kinds.iter().flatten().map(|kind| ("kind", kind.to_smolstr()));
 
         let accounting = &self.accounting;
         let stored = accounting.stored_kinds.iter().map(|kind| ("stored_kind", kind.to_smolstr()));
@@ -81,6 +92,9 @@ impl HubOptions {
             .chain(moves)
             .chain(startup)
             .chain(room)
+            .chain(trials)
+            .chain(has_kinds)
+            .chain(kinds)
             .chain(stored)
             .chain(plain)
             .chain(saves)
@@ -94,6 +108,9 @@ impl HubOptions {
             "max_protocol" => self.max_protocol = value.parse().ok()?,
             "startup_nodes" => self.startup_nodes = value.parse().ok()?,
             "reports_room" => self.reports_room = value.parse().ok()?,
+            "reports_trials" => self.reports_trials = value.parse().ok()?,
+            "has_kinds" => self.kinds = value.parse::<bool>().ok()?.then(BTreeSet::new),
+            "kind" => _ = self.kinds.as_mut()?.insert(Kind::new(value).ok()?),
             "stored_kind" => _ = self.accounting.stored_kinds.insert(Kind::new(value).ok()?),
             "kind_without_handover" => _ = self.accounting.kinds_without_handover.insert(Kind::new(value).ok()?),
             "saves_children" => self.accounting.saves_children = value.parse().ok()?,

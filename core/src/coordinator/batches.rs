@@ -126,6 +126,10 @@ impl Hub {
     }
 
     pub(super) fn apply_batch(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+        if let Some(refusals) = &batch.refusals {
+            self.placement.record_peer_refusals(&self.site, &mut self.work, from, refusals);
+        }
+
         let starts = batch.starts.iter().map(|it| &it.spec.id);
         let rows = batch.rows.iter().map(|it| &it.id);
         self.site

@@ -26,6 +26,9 @@ impl Hub {
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, truncate_error(reason)),
+            ChildEvent::Exited { .. } if self.passes_state_on(sequence) => {
+                self.child_exited(step, sequence, &ExitReason::Shutdown)
+            }
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
             ChildEvent::Replied { call, reply } => {
                 self.calls
@@ -56,6 +59,7 @@ impl Hub {
             ChildEvent::TracedState { attempt, state, queued } => {
                 self.receive_snapshot(step, sequence, attempt, state, queued)
             }
+            ChildEvent::StateTried { trial } => self.state_tried(step, sequence, trial),
             ChildEvent::StateTaken { result } => {
                 let next = self.migrations.child_state_taken(step, &self.site, sequence, result);
                 self.apply_handover_step(step, sequence, next);

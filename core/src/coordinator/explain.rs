@@ -156,12 +156,10 @@ impl Hub {
             .iter()
             .copied()
             .filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
-        let unable = unable.filter_map(|owner| {
-            let report = self.placement.unfit_report_of(&self.site, owner, key)?;
-            Some((owner, report.reason()))
-        });
-        for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
-            obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
+        let unable =
+            unable.filter_map(|owner| Some((owner.clone(), self.placement.unfit_reason_on(&self.site, owner, key)?)));
+        for (node, reason) in failed.cloned().into_iter().chain(unable) {
+            obstacles.push(Obstacle::Failed { node, reason });
         }
 
         if let Some((to, reason)) = self.site.supervisor.failed_handover(key)

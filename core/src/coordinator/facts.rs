@@ -84,6 +84,7 @@ impl Hub {
 
         self.site.sync.forget_member(&member.node);
         self.placement.forget_load(&member.node);
+        self.placement.forget_refusals(&member.node);
         self.calls.member_down(step, member);
         self.requests.wake_unacked();
     }
@@ -98,6 +99,7 @@ impl Hub {
         }
 
         step.has_new_view = true;
+        self.placement.repeat_refusals(&mut self.outbox);
         // Children and requests may have waited for a member that the view lacks.
         self.resume_postponed();
         self.requests.wake_unacked();

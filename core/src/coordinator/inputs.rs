@@ -167,7 +167,10 @@ impl Hub {
             HubInput::Close => self.close(step),
             HubInput::Congested(member) => self.link_congested(&member),
             HubInput::Drained(member) => self.link_drained(step, &member),
-            HubInput::Altering { wanted } => self.site.supervisor.set_altering(wanted),
+            HubInput::Altering { wanted } => {
+                self.site.supervisor.set_altering(wanted);
+                self.placement.hide_kinds(&mut self.outbox, &mut self.work, wanted);
+            }
             HubInput::HandlerLimits { starts, moves } => {
                 self.site.supervisor.extend_alter_timeout(starts);
                 self.placement.set_notice_timeout(moves);

@@ -13,7 +13,7 @@ use crate::protocol::{Act, RowState};
 use crate::registry::{Dot, Key, ME, Row};
 use crate::request::ChildFailure;
 use crate::spec::Role;
-use crate::step::Step;
+use crate::step::{Step, truncate_error};
 use crate::supervision::{LocalInstance, announce_started, announce_superseded, emit_role, note_moving};
 
 impl Hub {
@@ -31,6 +31,11 @@ impl Hub {
         invariant!(!self.site.is_stale(key), "[fresh] a node starts a child whose stop it may have missed");
 
         let reserved = record.own_row().map(|row| row.sequence);
+        let refusal = if *act == Act::Run {
+            self.placement.refused_start(&self.site, key)
+        } else {
+            None
+        };
         let token = self.issue_child_token(step, key)?;
         // A restart that a view change delayed counts from now, not from its planned time.
         self.site.supervisor.restart_began(key, step.now);
@@ -60,6 +65,11 @@ impl Hub {
         if self.site.registry.host_row_count(ME) > limits::ROWS {
             let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
             self.child_start_failed(step, sequence, SmolStr::new_static(reason));
+            return None;
+        }
+
+        if let Some(reason) = refusal {
+            self.child_start_failed(step, sequence, truncate_error(reason));
             return None;
         }
 
@@ -244,6 +254,7 @@ impl Hub {
 
         self.migrations.forget_instance(sequence);
         self.placement.instance_ended(sequence);
+        self.trials.instance_ended(sequence);
         let local = self.site.supervisor.remove(sequence)?;
         self.calls.child_ended(step, &self.site, sequence, &key);
 

@@ -13,6 +13,7 @@
 //! | `presence`, `settings`, `view`, `streams` | this node joins, leaves, switches settings, and sends its changes |
 //! | `facts`, `lock`, `claims` | act on a change of the membership |
 //! | `events`, `requests`, `metadata` | instances' reports and callers' requests |
+//! | `trials` | whether this node can take the states that move here |
 //! | `reconcile` | decides on each child that an input has queued |
 //! | `migration`, `instances`, `ends` | move, start and stop a local instance |
 //! | `rows`, `declarations` | change the registry |
@@ -49,6 +50,7 @@ mod steer;
 mod step;
 mod streams;
 mod timers;
+mod trials;
 mod view;
 
 #[cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "only that feature exports the type"))]
@@ -81,6 +83,7 @@ use crate::sync::Synchronizer;
 use crate::sync::outbox::Outbox;
 use crate::sync::stream::Outbound;
 use crate::time::Time;
+use crate::trials::Trials;
 use crate::wire::version::{OLDEST, PROTOCOL};
 use crate::work::Work;
 
@@ -92,6 +95,7 @@ pub struct Hub {
     // The parts that decide from the site:
     placement: Placement,
     migrations: Migrations,
+    trials: Trials,
     requests: Requests,
     get_or_starts: GetOrStarts,
     metadata: MetadataChanges,
@@ -172,6 +176,7 @@ impl Hub {
         Ok(Hub {
             placement: Placement::new(config, now),
             migrations: Migrations::default(),
+            trials: Trials::default(),
             requests: Requests::default(),
             metadata: MetadataChanges::default(),
             calls: Calls::new(config, me.boot),
@@ -423,6 +428,8 @@ impl Hub {
     pub fn set_options(&mut self, options: HubOptions) {
         self.site.membership.set_options(&options);
         self.calls.reports_room = options.reports_room;
+        self.trials = Trials::new(&options);
+        self.placement.set_kinds(options.kinds);
         self.move_after_failures = options.move_after_failures;
     }
 

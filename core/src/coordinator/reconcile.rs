@@ -33,6 +33,7 @@ impl Hub {
 
     /// Makes the placement decision for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
+        self.trials.child_changed(key);
         let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();
@@ -130,7 +131,8 @@ impl Hub {
         }
 
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
-        let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act));
+        let is_refused = || self.placement.refusing_takers(&self.site, key).is_some();
+        let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act, is_refused));
         if self.migrations.source(sequence).is_some() {
             let next = self
                 .migrations

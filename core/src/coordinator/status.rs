@@ -3,25 +3,23 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use smol_str::SmolStr;
-
 use crate::calls::Calls;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
-use crate::id::{ChildId, NodeId};
+use crate::id::NodeId;
 use crate::peers::departure::NeededForQuorum;
 use crate::peers::forget::Crowded;
 use crate::peers::peer::Peer;
 use crate::peers::readiness::NotReady;
-use crate::peers::takeover::Mismatch;
+use crate::peers::takeover::{LastCopies, Mismatch, NotTaking};
 use crate::peers::{Peers, Presence};
 use crate::protocol::{Phase, RowState, Standing};
 use crate::quorum::margin::{Lock, Margin};
 use crate::registry::Key;
-use crate::state_trials::{StateTrials, Trial};
 use crate::steering::SharedSettings;
 use crate::supervision::Supervisor;
 use crate::time::Time;
+use crate::trials::RefusedState;
 
 impl Hub {
     pub(crate) fn presence(&self) -> &Presence {
@@ -33,7 +31,8 @@ impl Hub {
     }
 
     /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
-    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
+    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum, leaves, or
+    /// [fails on the states](crate::driver::Trial) of a kind.
     ///
     /// # Errors
     /// The reason why the node is not ready.
@@ -45,19 +44,22 @@ impl Hub {
         readiness.map_err(|why| {
             let is_counted = self.site.quorum().standing() == Standing::Counted;
             self.site.disk().explain_not_ready(why, is_counted)
-        })
+        })?;
+
+        if self.placement.steps_back(&self.site) {
+            return Err(NotReady::UndecodableStates);
+        }
+        if self.trials.is_trying() {
+            Err(NotReady::TryingStates)
+        } else {
+            Ok(())
+        }
     }
 
-    /// [`Hub::readiness`], with the verdict on the states that this node has tried to decode.
+    /// One child of each kind on whose states this node has failed.
     #[doc(hidden)]
-    pub fn readiness_after(&self, trials: &mut StateTrials, now: Time) -> Result<(), NotReady> {
-        trials.review(now, &self.site, self.readiness())
-    }
-
-    /// Adds a trial. Returns a reason if the driver must send [`Input::Unreadable`](crate::driver::Input::Unreadable).
-    #[doc(hidden)]
-    pub fn record_trial(&self, trials: &mut StateTrials, id: &ChildId, trial: Trial) -> Option<SmolStr> {
-        trials.record(&self.site, id, trial)
+    pub fn refused_states(&self) -> impl Iterator<Item = RefusedState<'_>> {
+        self.trials.refused_states()
     }
 
     /// The number of the last write that the driver has confirmed with
@@ -121,6 +123,10 @@ impl Hub {
 
     /// How many children run on this node and have no running copy on any node that is not leaving.
     pub(crate) fn last_copy_count(&self) -> u64 {
+        self.last_copies().count() as u64
+    }
+
+    fn last_copies(&self) -> impl Iterator<Item = &Key> {
         let elsewhere = |key: &Key| {
             self.site
                 .registry
@@ -129,12 +135,25 @@ impl Hub {
                 .any(|row| !self.site.view.is_leaving(self.site.registry.node_of(row)))
         };
 
-        let here = self
-            .site
+        self.site
             .supervisor
             .iter()
-            .filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
-        here.count() as u64
+            .filter(move |(_, local)| !local.is_kept_state && !elsewhere(&local.key))
+            .map(|(_, local)| &local.key)
+    }
+
+    /// The last copies that all other nodes refuse, with the reasons for the first of those children.
+    pub(crate) fn refused_last_copies(&self) -> Option<LastCopies> {
+        let mut refused = self
+            .last_copies()
+            .filter_map(|key| self.placement.refusing_takers(&self.site, key));
+        let first = refused.next()?;
+        let others = first.into_iter().map(|(node, reason)| (node, NotTaking::Refuses(reason)));
+        Some(LastCopies {
+            hub: self.site.config().id.clone(),
+            children: 1 + refused.count() as u64,
+            others: others.collect(),
+        })
     }
 
     /// The members that run this hub with other settings, sorted by name. The hub reports each by a

@@ -111,6 +111,9 @@ impl Hub {
 
         // After the mark, which may be the last one that the view lacks.
         self.advance_view(step);
+        // After the view, because a new node's wait for its first states begins when it is otherwise ready.
+        self.review_trials(step);
+        self.reconcile_dirty(step);
         // After the inputs and the backlog, which may have ended moves and so made room for waiting ones.
         self.reconcile_throttled(step);
 

@@ -19,6 +19,7 @@ impl Hub {
         let mut opening = Outbox::of(self.site.config());
         opening.set_phase(announced);
         opening.set_attributes(self.site.attributes.clone());
+        self.placement.list_refusals(&mut opening);
 
         if let Some(pause) = self.site.pause() {
             opening.set_pause(pause.clone());

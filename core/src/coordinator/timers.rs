@@ -29,6 +29,8 @@ enum Timer {
     /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
     /// for a taker or after the hub was locked.
     Handover,
+    /// A new node stops waiting for its first states, or a refused child is tried again.
+    Trials,
     /// The deadline of a start, a stop or a change of metadata.
     Request,
     /// The deadline of a call or of a wait for room, or the review of a backlog.
@@ -66,7 +68,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 24] = [
+    const ALL: [Self; 25] = [
         Self::Quorum,
         Self::MarkHold,
         Self::Barrier,
@@ -76,6 +78,7 @@ impl Timer {
         Self::Retransmit,
         Self::Alter,
         Self::Handover,
+        Self::Trials,
         Self::Request,
         Self::Call,
         Self::CallInquiry,
@@ -132,6 +135,7 @@ impl Hub {
             Timer::Retransmit => self.site.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.site.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
+            Timer::Trials => self.trials.deadline(),
             Timer::Request => earlier(self.requests.deadline(), self.metadata.deadline()),
             Timer::Call => self.calls.deadline(),
             Timer::CallInquiry => self.calls.inquiry_at(),
@@ -213,7 +217,7 @@ impl Hub {
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
             // of every step.
-            Timer::Join | Timer::Steering | Timer::Broadcast => {}
+            Timer::Join | Timer::Trials | Timer::Steering | Timer::Broadcast => {}
         }
     }
 

@@ -463,6 +463,42 @@ pub enum ChildEvent {
         /// with `false` when the snapshot begins: the effect's `deadline` counts from then.
         is_busy: bool,
     },
+    /// Shows whether this node's release can take the state of a handover. Send the first report before
+    /// [`ChildEvent::StateTaken`]. A driver need not send this event.
+    StateTried {
+        /// The result.
+        trial: Trial,
+    },
+}
+
+/// The result of giving a state to a successor. A node refuses a child on whose state it has failed, and after two
+/// such failures the whole kind.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Trial {
+    /// The successor can serve with the state.
+    Passed,
+    /// The state was empty, or the successor has failed for a reason that lies outside its release.
+    Inconclusive,
+    /// The successor cannot decode the state.
+    Undecodable {
+        /// The error, as text for operators.
+        reason: SmolStr,
+    },
+    /// The successor has decoded the state, and may yet fail as it begins to serve. Another report follows. Repeat
+    /// this report with each new try.
+    Pending,
+    /// After [`Trial::Pending`], the successor has failed to begin serving, and has handled no message. Its state goes
+    /// on to another node, or is counted as lost. Send [`ChildEvent::Exited`] next.
+    CannotServe {
+        /// The error, as text for operators.
+        reason: SmolStr,
+        /// The state, as the successor got it.
+        #[serde(deserialize_with = "bounded::any")]
+        state: Bytes,
+        /// The belongings that came with the state.
+        belongings: Option<Box<Belongings>>,
+    },
 }
 
 impl ChildEvent {

@@ -17,6 +17,7 @@ pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
 pub use held::Held;
 pub use input::{
     CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, QueuedMessage, SearchEvent,
+    Trial,
 };
 pub use mail::{Belongings, DropCause, SendOptions};
 pub use packet::{Contents, Packet};

@@ -128,5 +128,15 @@ fn batch_weight(batch: &Batch) -> usize {
         .sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
-    starts + stops + rows + gone + failures + grants + assigns + metadata_weight(&batch.metadata) + attributes
+    let refusals = batch.refusals.as_ref().map_or(0, |refusals| refusals.size());
+    starts
+        + stops
+        + rows
+        + gone
+        + failures
+        + grants
+        + assigns
+        + metadata_weight(&batch.metadata)
+        + attributes
+        + refusals
 }

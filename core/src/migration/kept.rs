@@ -1,9 +1,12 @@
 //! The state of a copy that has ended: this node keeps it for the next owner, or starts a copy with it again.
 
+use core::time::Duration;
+
+use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::driver::StopReason;
+use crate::driver::{Belongings, StopReason};
 use crate::hook::HookEvent;
 use crate::leave::Loss;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
@@ -47,6 +50,36 @@ impl Migrations {
                 source.stage_deadline = None;
             })
             .is_some()
+    }
+
+    /// Makes the snapshot that a successor was handed its own last snapshot, which this node keeps once the instance
+    /// has ended. Returns false if the instance ends already, or takes part in another transfer.
+    pub(crate) fn take_snapshot_back(
+        &mut self,
+        now: Time,
+        site: &Site,
+        key: &Key,
+        sequence: u64,
+        state: Bytes,
+        belongings: &Belongings,
+    ) -> bool {
+        let has_snapshot = self.source(sequence).is_some_and(|source| source.stage != Stage::Freezing);
+        if has_snapshot || self.taker(sequence).is_some() || site.is_ending(sequence) {
+            return false;
+        }
+
+        let mut source = Source::new(key.clone(), self.next_attempt(), now, Duration::ZERO);
+        source.stage = Stage::Ending;
+        source.stage_deadline = None;
+        source.identity.belongings = belongings.lengths();
+        self.end_source(sequence);
+        self.add_source(sequence, source);
+
+        self.store_snapshot(site, sequence, belongings.append_to(state));
+        if let Some(source) = self.source_mut(sequence) {
+            source.identity.clock_offset = belongings.clock_offset;
+        }
+        true
     }
 
     /// Whether a standby takes over a state that this node has kept.

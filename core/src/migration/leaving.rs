@@ -21,12 +21,20 @@ impl Migrations {
 
     /// Whether an order to end a serving copy must wait: the order would drop a state, and a member that stays may yet
     /// take that state. If a member takes other children, labels or a mapping tie this child to this node.
-    pub(crate) fn awaits_taker(&self, site: &Site, key: &Key, mine: &Row, act: &Act) -> bool {
+    /// `is_refused` says whether all such members refuse this child.
+    pub(crate) fn awaits_taker(
+        &self,
+        site: &Site,
+        key: &Key,
+        mine: &Row,
+        act: &Act,
+        is_refused: impl FnOnce() -> bool,
+    ) -> bool {
         let takes = |seat: &ViewMember| seat.can_own() && !seat.attributes.cordoned && seat.attributes.weight > 0;
         self.awaits_takers_until.is_some()
             && (mine.state, act) == (RowState::Running, &Act::End(StopReason::Leaving))
             && site.move_settings(key).hands_over
             && site.peers.accepted().any(|peer| peer.phase() != Some(Phase::Leaving))
-            && !site.view.members().values().any(takes)
+            && (!site.view.members().values().any(takes) || is_refused())
     }
 }

@@ -27,7 +27,7 @@ use smol_str::SmolStr;
 
 use crate::driver::StopReason;
 use crate::hashing::stable_hash;
-use crate::id::{Member, Token};
+use crate::id::{Member, NodeId, Token};
 use crate::protocol::HubMessage;
 use crate::registry::Key;
 
@@ -319,6 +319,11 @@ impl Migrations {
         } else {
             self.takers.remove(&sequence)
         }
+    }
+
+    /// The node whose state a local copy is being given.
+    pub(crate) fn sender_of(&self, sequence: u64) -> Option<&NodeId> {
+        Some(&self.taker(sequence)?.transfer.as_ref()?.source_instance.0.node)
     }
 
     pub(crate) fn is_standby(&self, sequence: u64) -> bool {

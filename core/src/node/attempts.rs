@@ -112,11 +112,15 @@ impl Node {
 
     /// The children that would be lost if this node left a hub now, although other nodes stay. `None` if another node
     /// would take them, no other node stays, or nothing runs here. Children tied to a node by labels or a mapping count
-    /// only if no other node takes any children.
+    /// only if no other node takes any children, or if all nodes that they may go to refuse them.
     #[must_use]
     pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
         let others = self.non_takers(hub);
-        let children = if others.is_empty() { 0 } else { self.hub(hub)?.last_copy_count() };
+        if others.is_empty() {
+            return self.hub(hub)?.refused_last_copies();
+        }
+
+        let children = self.hub(hub)?.last_copy_count();
         (children > 0).then(|| LastCopies { hub: hub.clone(), children, others })
     }
 }

@@ -44,7 +44,8 @@ pub enum NotReady {
     NoDisk,
     /// The node has joined, and waits up to three seconds for the first states that other nodes hand over to it.
     TryingStates,
-    /// The node's release cannot decode the states of a kind. They would be lost if their nodes stopped.
+    /// The node's release cannot decode the states of a kind, or cannot begin to serve with them. They would be lost if
+    /// their nodes stopped.
     UndecodableStates,
 }
 
@@ -105,7 +106,7 @@ impl fmt::Display for NotReady {
             Self::BackingOff => "the node has crashed repeatedly, and waits before it takes children again",
             Self::AwaitsDisk => "the node waits for its disk to confirm a write",
             Self::TryingStates => "the node waits for its first states, to see whether it can decode them",
-            Self::UndecodableStates => "the node cannot decode the states that other nodes hand over",
+            Self::UndecodableStates => "the node cannot take the states that other nodes hand over",
             Self::NoDisk => {
                 "the hub is locked, and the node has no disk for its quorum's state, so it waits for all nodes"
             }

@@ -5,6 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+use smol_str::SmolStr;
+
 use crate::config::{Distribution, HubConfig};
 use crate::id::{HubId, Member, NodeId};
 use crate::peers::Peers;
@@ -46,7 +48,7 @@ pub struct LastCopies {
     pub others: Vec<(NodeId, NotTaking)>,
 }
 
-/// The reason why a node would not take over any children from a leaving node.
+/// The reason why a node would not take over the children of a leaving node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NotTaking {
@@ -60,6 +62,8 @@ pub enum NotTaking {
     Draining,
     /// The node's weight is 0.
     NoShare,
+    /// The node lacks the children's kind, or has failed on their states, for this reason.
+    Refuses(SmolStr),
 }
 
 /// Whether a member would take over the children of a leaving node.
@@ -96,6 +100,7 @@ impl fmt::Display for NotTaking {
             NotTaking::Cordoned => f.write_str("is cordoned"),
             NotTaking::Draining => f.write_str("drains"),
             NotTaking::NoShare => f.write_str("has weight 0"),
+            NotTaking::Refuses(reason) => write!(f, "refuses them ({reason})"),
         }
     }
 }

@@ -381,6 +381,11 @@ impl<'a> Claim<'a> {
         !self.outdated && self.stamp.state == state
     }
 
+    /// Whether the member runs the child, keeps its state, or is starting it.
+    pub(super) fn holds_child(&self) -> bool {
+        self.is_current_in(Running) || self.is_current_in(Kept) || self.is_current_in(Starting) && !self.is_backing_off
+    }
+
     /// The tie-breaker between equally well placed claims: the higher rank stays.
     pub(super) fn rank(&self) -> (bool, Reverse<Option<Boot>>, (u32, u64), &'a NodeId) {
         (self.stamp.role == Role::Active, Reverse(self.started_alone_boot), self.token, self.node)

@@ -10,7 +10,7 @@
 //! | `notice` | lets the user's handlers run before a move |
 //! | `grants` | the pending grants of the installed view |
 //! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
-//! | `unfit` | the members that cannot run a child |
+//! | `unfit`, `refusals` | the members that cannot run a child, or cannot take a kind |
 //! | `steer`, `moves` | operators' requests |
 //!
 //! The rules (V1 to M4) and the argument for their correctness are in `docs/internals/placement.md`.
@@ -24,6 +24,7 @@ mod moves;
 mod notice;
 mod pins;
 mod received_grants;
+mod refusals;
 mod sabotage;
 mod steer;
 mod targets;
@@ -46,6 +47,7 @@ pub(crate) struct Placement {
     grants: grants::Grants,
     moves: moves::Moves,
     unfit: unfit::Unfit,
+    refusals: refusals::AllRefusals,
     deferrals: defer::Deferrals,
     notices: notice::MoveNotices,
     balancer: Balancer,

@@ -94,12 +94,14 @@ impl Placement {
         let mut others = self.substitutes(site, key, &subject, &wanted.owners, &claims);
         others.truncate(wanted.cordoned.len());
 
-        // Write no pin if the owner is skipped only because it cannot read the spec: the child should move to that
-        // owner as soon as the owner can read the spec.
+        // Write no pin if the owner is skipped only because it cannot read the spec, or refuses the child: the child
+        // should move to that owner as soon as its release can take the child. A refused state that is kept for a cold
+        // swap returns to its node without a pin too.
+        let returns = site.move_settings(key).hands_over;
         let serves = |node: &&NodeId| {
-            claims
-                .iter()
-                .any(|claim| claim.node == *node && claim.is_current_in(RowState::Running))
+            claims.iter().any(|claim| {
+                claim.node == *node && (claim.is_current_in(RowState::Running) || returns && claim.holds_child())
+            })
         };
         let lasts = |node: &&NodeId| {
             site.view.is_cordoned_for(node, &subject) || self.failure_report_of(site, node, key).is_some()

@@ -122,7 +122,7 @@ impl Placement {
             return Err(SteerError::NotAMember(to));
         }
         if let Some(reason) = self.unreadable_reason_on(site, &to, &key) {
-            return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
+            return Err(SteerError::Unreadable { id: child.clone(), node: to, reason });
         }
 
         // A cordoned node starts a copy only if the child is pinned to it, even if it is already the owner.

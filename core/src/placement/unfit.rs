@@ -10,6 +10,9 @@
 //! | failures | until a later pin names it | as a last resort, oldest report first | is pinned where it runs |
 //!
 //! So a child that fails everywhere visits its nodes in turn, and no report needs a timer or a withdrawal.
+//!
+//! A member's refusal (`refusals.rs`) counts like an unreadable spec for as long as it lasts, but such a member is not
+//! even tried while the child has a copy elsewhere.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -25,7 +28,7 @@ use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Phase, RowState};
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
-use crate::spec::Labels;
+use crate::spec::{ChildSpec, Labels};
 use crate::steering::SteerError;
 use crate::step::{Step, truncate_error};
 use crate::sync::StreamedState;
@@ -166,7 +169,7 @@ impl Placement {
         reason: SmolStr,
     ) {
         let Some(start) = site.registry.winner(key) else { return };
-        if site.phase != Phase::Leaving && self.unreadable_reason_on(site, &site.me.node, key).is_none() {
+        if site.phase != Phase::Leaving && !self.has_unreadable_spec(site, &site.me.node, key) {
             let cause = Cause::Failing { round: pin_round(start.pin()) };
             self.record_own_unfit(step, site, outbox, key, Report::new(start.dot, cause, reason));
         }
@@ -283,7 +286,7 @@ impl Placement {
     }
 
     /// The report of `node`, a member of the view, that it cannot run the child's current start.
-    pub(crate) fn unfit_report_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
+    fn unfit_report_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
         let report = if *node == site.me.node {
             self.unfit.own_reports.get(key)?
         } else {
@@ -297,11 +300,38 @@ impl Placement {
         (counts && site.winner_of(key) == Some(report.dot)).then_some(report)
     }
 
-    /// The reason why `node` cannot read the child's current spec, if it has announced one.
-    pub(super) fn unreadable_reason_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
+    fn has_unreadable_spec(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
         self.unfit_report_of(site, node, key)
-            .filter(|report| report.cause == Cause::Unreadable)
-            .map(Report::reason)
+            .is_some_and(|report| report.cause == Cause::Unreadable)
+    }
+
+    /// Why the release of `node` cannot take the child: it cannot read the current spec, or it refuses the child.
+    pub(crate) fn unreadable_reason_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
+        match self.unfit_report_of(site, node, key) {
+            Some(report) if report.cause == Cause::Unreadable => Some(report.reason.clone()),
+            _ => self.refusal_of(site, node, key),
+        }
+    }
+
+    /// Why `node` cannot run the child, for any cause.
+    pub(crate) fn unfit_reason_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
+        let reported = self.unfit_report_of(site, node, key).map(|report| report.reason.clone());
+        reported.or_else(|| self.refusal_of(site, node, key))
+    }
+
+    pub(crate) fn is_unfit(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+        self.unfit_reason_on(site, node, key).is_some()
+    }
+
+    /// Whether another member would take the child, if this node could not.
+    pub(crate) fn has_other_taker(&self, site: &Site, key: &Key) -> bool {
+        let Some(record) = site.registry.record(key) else { return false };
+        let Some(subject) = record.placement_subject(key) else { return false };
+        let owners = site.view.owners(&subject);
+
+        let others = self.substitutes_without(site, key, &subject, &owners, &site.claims(record), Some(&site.me.node));
+        let takes = |node: &&NodeId| **node != site.me.node && !self.is_unfit(site, node, key);
+        owners.iter().chain(&others).any(takes)
     }
 
     /// The report of `node` that the child's current start has failed there.
@@ -320,33 +350,33 @@ impl Placement {
         claims: &[Claim<'_>],
     ) -> Owners<'a> {
         let Some(spec) = subject.spec else { return Owners::new() };
-        if self.unfit.is_empty() {
+        if self.unfit.is_empty() && !owners.iter().any(|node| self.refusals.may_refuse(site, node, &spec.kind)) {
             return Owners::new();
         }
 
         let key = Key::new(&spec.id);
+        let refuses = |node: &NodeId| self.refusal_of(site, node, &key).is_some();
         let is_unfit = |node: &&NodeId| {
-            self.unfit_report_of(site, node, &key)
-                .is_some_and(|it| it.applies_to(node, subject.assigned))
+            let report = self.unfit_report_of(site, node, &key);
+            report.is_some_and(|it| it.applies_to(node, subject.assigned)) || refuses(node)
         };
         let mut unfit: Owners<'a> = owners.iter().copied().filter(is_unfit).collect();
         if !unfit.is_empty() && self.substitutes(site, &key, subject, owners, claims).is_empty() {
             let reads = |node: &NodeId| self.unreadable_reason_on(site, node, &key).is_none();
+            let is_elsewhere = |claim: &Claim<'_>| claim.holds_child() && !owners.contains(&claim.node);
             let stays = |claim: &Claim<'_>| {
                 let is_ready = site
                     .view
                     .members()
                     .get(claim.node)
                     .is_some_and(|seat| seat.phase == Phase::Ready);
-                let is_coming = claim.is_current_in(RowState::Starting) && !claim.is_backing_off;
-                let is_other = !owners.contains(&claim.node) && reads(claim.node);
-                (claim.is_current_in(RowState::Running) || claim.is_current_in(RowState::Kept) || is_coming)
-                    && is_ready
-                    && is_other
+                is_elsewhere(claim) && is_ready && reads(claim.node)
             };
 
             // A failure may be over, so it does not keep a copy on a node that drains.
-            unfit.retain(|node| !reads(node) && claims.iter().any(stays));
+            unfit.retain(|node| {
+                refuses(node) && claims.iter().any(is_elsewhere) || !reads(node) && claims.iter().any(stays)
+            });
         }
 
         unfit
@@ -355,6 +385,11 @@ impl Placement {
     /// Whether a member's claim keeps its place although the member is barred. A member on which the child fails must
     /// not hold it with a restart, a start that never ends, or a state that only waits there.
     pub(super) fn keeps_place(&self, site: &Site, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
+        let is_refused = |spec: &ChildSpec| self.unreadable_reason_on(site, claim.node, &Key::new(&spec.id)).is_some();
+        if claim.is_current_in(RowState::Kept) && subject.spec.is_some_and(|spec| is_refused(spec)) {
+            return false;
+        }
+
         let is_idle =
             !self.unfit.is_empty() && (claim.is_current_in(RowState::Starting) || claim.is_current_in(RowState::Kept));
         let report = subject
@@ -375,6 +410,20 @@ impl Placement {
         owners: &Owners<'_>,
         claims: &[Claim<'a>],
     ) -> Owners<'a> {
+        self.substitutes_without(site, key, subject, owners, claims, None)
+    }
+
+    /// The substitutes that the child would have, if the node `unable` could not run it either.
+    fn substitutes_without<'a>(
+        &self,
+        site: &'a Site,
+        key: &Key,
+        subject: &Subject<'_>,
+        owners: &Owners<'_>,
+        claims: &[Claim<'a>],
+        unable: Option<&NodeId>,
+    ) -> Owners<'a> {
+        let is_unfit = |node: &NodeId| Some(node) == unable || self.is_unfit(site, node, key);
         let members = site.view.members();
         let failing: Owners<'a> = members
             .keys()
@@ -384,17 +433,14 @@ impl Placement {
         let mut nodes = match site.config().distribution {
             Distribution::Custom(_) => {
                 let with = |retried: Option<&NodeId>| {
-                    let admits =
-                        |node: &NodeId| Some(node) == retried || self.unfit_report_of(site, node, key).is_none();
+                    let admits = |node: &NodeId| Some(node) == retried || !is_unfit(node);
                     site.view.custom_owners_among(subject, admits)
                 };
                 let retried = failing.iter().copied().filter(|node| with(Some(node)).contains(node));
                 with(None).into_iter().chain(retried).collect()
             }
             Distribution::ConsistentHashing => site.view.eligible_owners(subject),
-            Distribution::CentralizedLoadBalancer(_)
-                if members.keys().any(|node| self.unfit_report_of(site, node, key).is_some()) =>
-            {
+            Distribution::CentralizedLoadBalancer(_) if members.keys().any(is_unfit) => {
                 site.view.eligible_owners(subject)
             }
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
@@ -428,7 +474,7 @@ impl Placement {
     /// Whether this node is an owner that is skipped because it cannot run the child.
     pub(super) fn is_skipped_owner(&self, site: &Site, key: &Key) -> bool {
         let record = self
-            .unfit_report_of(site, &site.me.node, key)
+            .unfit_reason_on(site, &site.me.node, key)
             .and_then(|_| site.registry.record(key));
         let Some((record, subject)) = record.and_then(|record| Some((record, record.placement_subject(key)?))) else {
             return false;

@@ -1,12 +1,13 @@
 //! One message of a member's stream of changes.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireMetadata, WireRow,
-    WireStop,
+    Attributes, Mark, Pause, Phase, Refusals, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireMetadata,
+    WireRow, WireStop,
 };
 use crate::id::{Member, NodeId};
 use crate::wire::bounded;
@@ -128,6 +129,9 @@ pub struct Batch {
     /// Changed metadata, applied with the pins. Since protocol version 7.
     #[serde(skip)]
     pub metadata: Vec<WireMetadata>,
+    /// The children that the sender cannot take, if that has changed. Applied first. Since protocol version 9.
+    #[serde(skip)]
+    pub refusals: Option<Arc<Refusals>>,
 }
 
 impl Batch {
@@ -175,6 +179,16 @@ enum Tail {
         #[serde(with = "bounded::list")] Vec<(WireFailure, u64)>,
         #[serde(with = "bounded::list")] Vec<WireMetadata>,
     ),
+    Version9(
+        Option<Pause>,
+        #[serde(with = "bounded::list")] Vec<WireGrant>,
+        #[serde(with = "bounded::list")] Vec<WireFailure>,
+        Prompt,
+        #[serde(with = "bounded::list")] Vec<WireAck>,
+        #[serde(with = "bounded::list")] Vec<(WireFailure, u64)>,
+        #[serde(with = "bounded::list")] Vec<WireMetadata>,
+        Arc<Refusals>,
+    ),
 }
 
 impl Serialize for Batch {
@@ -185,11 +199,17 @@ impl Serialize for Batch {
         let grants = self.grants.clone();
         let unreadable = self.unreadable.clone();
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
-            (pause, ..) if !self.metadata.is_empty() => {
+            (pause, ..) if !self.metadata.is_empty() || self.refusals.is_some() => {
                 let prompt = self.prompt.clone();
                 let acks = self.acks.clone();
                 let failing = self.failing.clone();
-                Tail::Version7(pause, grants, unreadable, prompt, acks, failing, self.metadata.clone())
+                let metadata = self.metadata.clone();
+                match self.refusals.clone() {
+                    Some(refusals) => {
+                        Tail::Version9(pause, grants, unreadable, prompt, acks, failing, metadata, refusals)
+                    }
+                    None => Tail::Version7(pause, grants, unreadable, prompt, acks, failing, metadata),
+                }
             }
             (pause, ..) if self.needs_version_5() => {
                 Tail::Version5(pause, grants, unreadable, self.prompt.clone(), self.acks.clone(), self.failing.clone())
@@ -219,6 +239,10 @@ impl<'de> Deserialize<'de> for Batch {
             }
             Tail::Version7(pause, grants, unreadable, prompt, acks, failing, metadata) => {
                 return Ok(Batch { pause, grants, unreadable, prompt, acks, failing, metadata, ..batch });
+            }
+            Tail::Version9(pause, grants, unreadable, prompt, acks, failing, metadata, refusals) => {
+                let refusals = Some(refusals);
+                return Ok(Batch { pause, grants, unreadable, prompt, acks, failing, metadata, refusals, ..batch });
             }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })

@@ -87,6 +87,8 @@ branches! {
     CommitUnanswered,
     /// A state that was kept for a handover is dropped because no copy took it over in time.
     KeptStateExpires,
+    /// A successor that cannot begin to serve passes its state on to another node.
+    StatePassedOn,
     /// A copy is offered a state that it has already merged.
     MergeOfferedAgain,
     /// A standby copy needs a new fencing token before it serves, because the view changed while it waited.

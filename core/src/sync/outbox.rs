@@ -11,8 +11,8 @@ use crate::config::{HubConfig, limits};
 use crate::id::{ChildId, Member};
 use crate::ordered::OrderedMap;
 use crate::protocol::{
-    Assignment, Attributes, Batch, Mark, Pause, Phase, VersionedMetadata, WireAssign, WireAttached, WireDot, WireEntry,
-    WireFailure, WireGone, WireGrant, WireMetadata, WireRow, WireStop,
+    Assignment, Attributes, Batch, Mark, Pause, Phase, Refusals, VersionedMetadata, WireAssign, WireAttached, WireDot,
+    WireEntry, WireFailure, WireGone, WireGrant, WireMetadata, WireRow, WireStop,
 };
 use crate::registry::{Dot, MAX_CONCURRENT_STARTS, Registry, Row, Start};
 use crate::spec::ChildSpec;
@@ -221,6 +221,12 @@ impl Outbox {
     pub(crate) fn set_attributes(&mut self, attributes: Attributes) {
         self.bytes += attributes.labels.size() + 16;
         self.open_batch.attributes = Some(attributes);
+    }
+
+    pub(crate) fn set_refusals(&mut self, refusals: Arc<Refusals>) {
+        let replaced = self.open_batch.refusals.take().map_or(0, |older| older.size());
+        self.bytes = self.bytes - replaced + refusals.size();
+        self.open_batch.refusals = Some(refusals);
     }
 
     /// Adds this node's announcement that it has installed a view. Receivers apply it after all instances added so far.

@@ -105,8 +105,12 @@ pub(crate) const VOUCHING_SINCE: u16 = 8;
 /// A child moves with its mailbox and its belongings.
 pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
 
+/// A successor reads the intervals among its predecessor's timers.
+pub const INTERVALS_SINCE: u16 = 9;
 /// A leaving node sends the account of its losses.
 pub(crate) const LEAVE_ACCOUNTS_SINCE: u16 = 9;
+/// A batch names the children that its sender cannot take.
+pub(crate) const REFUSALS_SINCE: u16 = 9;
 
 /// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame can be decoded without
 /// knowing its link's version.
@@ -200,6 +204,9 @@ impl HubMessage {
                 batch.failing = Vec::new();
             }
 
+            if version < REFUSALS_SINCE && batch.refusals.is_some() {
+                batch.to_mut().refusals = None;
+            }
             if version < METADATA_SINCE && !batch.metadata.is_empty() {
                 batch.to_mut().metadata.clear();
             }

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Known,
-    MailRequest, Mark, Message, Pause, Prompt, RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata,
-    Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone,
-    WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireMetadata, WireRow, WireSeen, WireStop, WireTrace,
+    KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Refusal, Refusals, RowState, Snapshot, Stamp, Standing,
+    VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
+    WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireMetadata, WireRow,
+    WireSeen, WireStop, WireTrace,
 };
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
@@ -85,6 +86,7 @@ fn batch() -> Batch {
         acks: Vec::new(),
         failing: Vec::new(),
         metadata: Vec::new(),
+        refusals: None,
     }
 }
 
@@ -137,6 +139,19 @@ fn failing() -> Batch {
         failing: batch().failures.into_iter().map(|failure| (failure, 300)).collect(),
         ..grants(batch().failures)
     }
+}
+
+fn refusals() -> Batch {
+    let kind = Kind::new("counter").unwrap();
+    let refusal = Refusal {
+        kind: kind.clone(),
+        reason: "missing field".into(),
+        children: vec![child("c1"), child("c2")],
+        is_whole: true,
+        retried: Some(child("c2")),
+    };
+    let refusals = Refusals { version: 300, known: Some(KnownKinds(vec![kind])), failed: vec![refusal] };
+    Batch { refusals: Some(Arc::new(refusals)), metadata: metadata(), ..failing() }
 }
 
 fn attributes() -> Attributes {
@@ -257,6 +272,7 @@ fn bodies() -> Vec<HubMessage> {
             number: 78,
             batch: Arc::new(Batch { metadata: metadata(), ..failing() }),
         },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(refusals()) },
         call,
         reply(Ok(Bytes::from_static(b"3"))),
         reply(Err(CallError::NotFound(child("c1")))),
@@ -398,6 +414,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Batch { batch, .. } if batch.refusals.is_some() => "batch.refusals".into(),
         HubMessage::Batch { batch, .. } if !batch.metadata.is_empty() => "batch.metadata".into(),
         HubMessage::Listing { assigns, .. } if !assigns.metadata.is_empty() => "listing.metadata".into(),
         HubMessage::Batch { batch, .. } if !batch.acks.is_empty() => "batch.acks".into(),

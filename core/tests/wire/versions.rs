@@ -34,6 +34,7 @@ fn check_released(version: u16, fixture: &str) {
             || version <= 4 && matches!(name, "hub.batch.failing" | "hub.batch.acks")
             || version <= 6 && name.ends_with(".metadata")
             || version <= 7 && name == "hub.call_with_terms"
+            || version <= 8 && name == "hub.batch.refusals"
             || version == 2 && name == "hub.batch.unreadable"
     };
 
@@ -75,6 +76,7 @@ fn older_versions_omit_new_fields_of_batches() {
         (3, "failing", "unreadable"),
         (4, "failing", "unreadable"),
         (6, "metadata", "failing"),
+        (8, "refusals", "metadata"),
         (2, "acks", "grants"),
         (4, "acks", "unreadable"),
     ];

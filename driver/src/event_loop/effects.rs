@@ -16,6 +16,7 @@ use smol_str::SmolStr;
 
 use crate::error::OpenHubError;
 use crate::event_loop::children::{NewInstance, unfit};
+use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
 use crate::events::HubEvent;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
@@ -354,8 +355,8 @@ impl Driver {
             if let Some(hub) = self.children.hub(&core.config().id) {
                 // Programs wait for `Locked`, also with a store that saves only the children.
                 let as_lock = |why| if why == NotReady::NoDisk { NotReady::Locked } else { why };
-                let readiness = self.trials.readiness(self.maintained_at, core, hub).map_err(as_lock);
-                hub.shared().publish_readiness(readiness);
+                refusals::report(core, hub);
+                hub.shared().publish_readiness(core.readiness().map_err(as_lock));
                 hub.shared().routes.serve_until(serves_until(core));
             }
         }
@@ -366,7 +367,6 @@ impl Driver {
         self.warn_if_last(id);
         self.children.close(id);
         self.unseen_children.close(id);
-        self.trials.close(id);
         self.declared_specs.close(id);
 
         let Some(hub) = self.hubs_mut().remove(id) else { return };

@@ -47,8 +47,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, limits};
-use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request};
+use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effects, Input, QueuedMessage, Reply, Request};
 use process_hub_core::id::{Addr, HubId, RequestId};
+use process_hub_core::wire::INTERVALS_SINCE;
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 
@@ -70,8 +71,8 @@ use crate::event_loop::reporting::mismatches::Mismatches;
 use crate::event_loop::reporting::missing_peers::MissingPeers;
 use crate::event_loop::reporting::quorum::QuorumMonitor;
 use crate::event_loop::reporting::settings::SettingsMonitor;
-use crate::event_loop::reporting::trials::Trials;
 use crate::event_loop::step::CallCaches;
+use crate::instance::timers::moving::interval_count;
 use crate::instance::yield_now;
 use crate::record::Recorder;
 use crate::saved::WriteResult;
@@ -136,7 +137,6 @@ struct Driver {
     hubs_with_unplaced: BTreeSet<HubId>,
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
-    trials: Trials,
     missing_peers: MissingPeers,
     settings_monitor: SettingsMonitor,
     quorum_monitor: QuorumMonitor,
@@ -210,7 +210,6 @@ impl Driver {
             persister: None,
             hubs_with_unplaced: BTreeSet::new(),
             mismatches: Mismatches::default(),
-            trials: Default::default(),
             missing_peers: Default::default(),
             settings_monitor: SettingsMonitor::default(),
             quorum_monitor: QuorumMonitor::default(),
@@ -227,8 +226,7 @@ impl Driver {
             let writes = self.persister.as_ref().and_then(Persister::next_due);
             let ends = self.children.next_deadline();
             let recall = self.shortcuts.recall_at;
-            let review = self.trials.next_review(self.maintained_at);
-            let due = [self.next_timeout(), ends, recall, saves, writes, review].into_iter().flatten();
+            let due = [self.next_timeout(), ends, recall, saves, writes].into_iter().flatten();
 
             // A restore continues in every turn, so the loop does not sleep until all restores have ended.
             let wake = if self.restores.is_empty() {
@@ -385,8 +383,6 @@ impl Driver {
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
                 Report::ServiceReply(event) => self.handle(now, Input::Child { hub, sequence, event }),
-                Report::StateTried(id, trial) => self.state_tried(now, hub, id, trial),
-                Report::StateLost(id, reason) => self.state_lost(&hub, id, reason),
                 Report::Ending(reason, unapplied) => {
                     self.child_event(now, hub, sequence, ChildEvent::Ending { reason });
                     drop(unapplied);
@@ -422,12 +418,27 @@ impl Driver {
         self.report_cut_off(now);
         self.run_follow_ups(now);
         self.return_unhandled(now, &hub, sequence, unhandled);
+        if let ChildEvent::Belongings { belongings, .. } = &event {
+            self.count_unsupported_intervals(now, &hub, sequence, belongings);
+        }
         if Journal::needs_event(&event)
             && let Some(core) = self.node.hub(&hub)
         {
             self.journal.report(now, core, sequence, &event);
         }
         self.handle(now, Input::Child { hub, sequence, event });
+    }
+
+    /// Counts the intervals of a snapshot that goes to an older node, which drops them silently.
+    fn count_unsupported_intervals(&mut self, now: Time, hub: &HubId, sequence: u64, belongings: &Belongings) {
+        let Some(core) = self.node.hub(hub).filter(|core| core.protocol() < INTERVALS_SINCE) else { return };
+        let Some(id) = core.child_of(sequence).cloned() else { return };
+        let protocol = core.owner(&id).and_then(|owner| core.protocols().get(owner).copied());
+
+        let count = interval_count(belongings) as u64;
+        if count > 0 && protocol.is_some_and(|protocol| protocol < INTERVALS_SINCE) {
+            self.handle(now, Input::Dropped { hub: hub.clone(), id, cause: DropCause::Unsupported, count });
+        }
     }
 
     /// Passes an ended instance's unhandled messages back to the core.
@@ -541,6 +552,8 @@ impl Driver {
         let mut options = self.hub_options.clone();
         options.move_after_failures = hub.shared().health.limits();
         options.reports_room = true;
+        options.reports_trials = true;
+        options.kinds = Some(hub.shared().kinds.names().cloned().collect());
         options.startup_nodes = hub.shared().startup_nodes;
         options.accounting = self.accounting(&hub);
         let request = Request::OpenHub(hub.config().clone().into(), options);

@@ -10,7 +10,7 @@ use crate::wait::unless;
 impl Hub {
     /// Whether this node has joined the hub, has its registry, and is known to the other members. It can then accept
     /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum, leaves,
-    /// or [cannot decode the states](NotReady::UndecodableStates) of a kind.
+    /// or [cannot take the states](NotReady::UndecodableStates) of a kind.
     ///
     /// # Errors
     /// The reason why the node is not ready.

@@ -6,8 +6,7 @@ mod tests;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Belongings, ChildEvent};
-use process_hub_core::state_trials::Trial;
+use process_hub_core::driver::{Belongings, ChildEvent, Trial};
 use process_hub_core::{StateUse, Time};
 use smol_str::SmolStr;
 
@@ -17,7 +16,6 @@ use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
 use crate::layer::{Layer, Symptom};
-use crate::shared::Report;
 use crate::state::State;
 
 const IGNORED_FIELDS_LAST: Duration = Duration::from_secs(3_600);
@@ -127,16 +125,13 @@ pub(super) async fn accept_state<C: Child>(
             let adopted = adopt(child, ctx, state.clone(), belongings.as_deref(), hubs_until);
             let (result, interruption) = split_result(guarded_until(mailbox, until, adopted).await);
             let trial = match &result {
-                Ok(Some(())) if !state.bytes().is_empty() || belongings.is_some_and(|it| !it.timers.is_empty()) => {
-                    Trial::Decoded
-                }
-                Err(error) if state.is_undecodable() => Trial::Undecodable(error.clone()),
+                Ok(Some(())) if mailbox.has_snapshot() => Trial::Pending,
+                Ok(Some(())) => passed_trial(state.bytes(), belongings.as_deref()),
+                Err(error) if state.is_undecodable() => Trial::Undecodable { reason: error.clone() },
                 _ => Trial::Inconclusive,
             };
 
-            ctx.hub()
-                .shared()
-                .report(ctx.sequence(), Report::StateTried(ctx.id().clone(), trial));
+            report(ctx, ChildEvent::StateTried { trial });
             (result, interruption)
         }
         StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),
@@ -155,6 +150,16 @@ pub(super) async fn accept_state<C: Child>(
     report(ctx, ChildEvent::StateTaken { result: result.map(drop) });
     yield_now().await;
     outcome(ctx, interruption)
+}
+
+/// A successor shows nothing about its release if it had nothing of the child's own types to decode.
+pub(super) fn passed_trial(state: &[u8], belongings: Option<&Belongings>) -> Trial {
+    let has_timers = belongings.is_some_and(|it| !it.timers.is_empty());
+    if state.is_empty() && !has_timers {
+        Trial::Inconclusive
+    } else {
+        Trial::Passed
+    }
 }
 
 /// Gives a successor its predecessor's state and belongings. Until `hubs_until`, waits for the hubs that those need.

@@ -332,6 +332,13 @@ impl Mailbox {
         });
     }
 
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.state()
+            .commands
+            .as_ref()
+            .is_some_and(|commands| commands.snapshot.is_some())
+    }
+
     pub(crate) fn keep_snapshot(&self, snapshot: Snapshot) {
         self.state().commands.get_or_insert_default().snapshot = Some(snapshot);
     }

@@ -1,12 +1,13 @@
 //! Rebuilds a successor from its snapshot if its first `begin_serving` fails. The predecessor is gone by then, but the
 //! successor has handled nothing, so the snapshot is still current. The core sees one instance, with one mailbox.
+//! After the last try, the snapshot returns to the core, which passes it on to another node.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::ExitReason;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, Trial};
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, truncated};
@@ -16,9 +17,8 @@ use crate::instance::mailbox::{Mailbox, Snapshot};
 use crate::instance::spans::Boxed;
 use crate::instance::{
     Interruption, LiveInstance, Outcome, drop_guarded, end, guarded, guarded_until, handover, idle, note_panic,
-    outcome, report_end, serving,
+    outcome, report, report_end, serving,
 };
-use crate::shared::Report;
 use crate::state::State;
 use crate::wait::unless;
 
@@ -33,9 +33,14 @@ pub(super) async fn begin_serving<C: Child>(child: &mut C, ctx: &mut Context<C>,
     ctx.may_retry = snapshot.is_some();
 
     let interruption = guarded(mailbox, serving::begin(child, ctx)).await.err();
-    match snapshot.filter(|_| interruption.is_some() || ctx.is_ending()) {
-        Some(snapshot) => mailbox.keep_snapshot(snapshot),
-        None => ctx.may_retry = false,
+    match snapshot {
+        Some(snapshot) if interruption.is_some() || ctx.is_ending() => mailbox.keep_snapshot(snapshot),
+        Some(snapshot) => {
+            ctx.may_retry = false;
+            let trial = handover::passed_trial(&snapshot.state, snapshot.belongings.as_deref());
+            report(ctx, ChildEvent::StateTried { trial });
+        }
+        None => {}
     }
 
     outcome(ctx, interruption)
@@ -76,11 +81,13 @@ async fn retry<C: Child>(
     let reason = loop {
         let Some(pause) = PAUSES.get(snapshot.retries).copied() else {
             let reason = truncated(&format!("`begin_serving` of {id} keeps failing after a handover: {error}"));
-            hub.shared().report(sequence, Report::StateLost(id, reason));
+            let trial = Trial::CannotServe { reason, state: snapshot.state, belongings: snapshot.belongings };
+            report(&ctx, ChildEvent::StateTried { trial });
             break ExitReason::Error(error);
         };
 
         snapshot.retries += 1;
+        report(&ctx, ChildEvent::StateTried { trial: Trial::Pending });
         tracing::warn!(
             hub = %hub.id(), %id, error = error.as_str(), retry = snapshot.retries,
             "a successor has failed to begin serving, and starts again from its snapshot"

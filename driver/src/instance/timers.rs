@@ -1,6 +1,6 @@
 //! The timers of one instance: messages to itself, kept in its own task.
 
-pub(super) mod moving;
+pub(crate) mod moving;
 mod named;
 
 use std::collections::BTreeMap;

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
 use process_hub_core::id::{ChildId, HubId, RequestId};
-use process_hub_core::state_trials::Trial;
-use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
 use crate::direct::Ticket;
@@ -26,10 +24,6 @@ pub(crate) enum Report {
     ServiceReply(ChildEvent),
     /// The ticket keeps the instance's next reply behind this report.
     Deferral(PendingLimit, Ticket),
-    /// A standby has accepted or refused its state. Precedes `StateTaken`.
-    StateTried(ChildId, Trial),
-    /// A successor has given up its snapshot, for this reason.
-    StateLost(ChildId, SmolStr),
     /// A shortcut has taken a message. This report is about no instance.
     ShortcutUsed,
     /// A monitor was dropped before its answer. This report is about no instance either.

@@ -123,8 +123,8 @@ impl DriverlessHub {
     pub(crate) async fn event(&mut self) -> ChildEvent {
         loop {
             match self.reports.recv().await.unwrap().report {
+                Report::Event(ChildEvent::StateTried { .. }) => {}
                 Report::Event(event) => return event,
-                Report::StateTried(..) => {}
                 other => panic!("{other:?}"),
             }
         }

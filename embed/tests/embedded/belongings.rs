@@ -69,7 +69,7 @@ fn watches(inputs: &[Input]) -> Vec<RequestId> {
 }
 
 #[test]
-fn open_watches_travel_and_timers_count_as_dropped() {
+fn open_watches_travel_and_other_belongings_count_as_dropped() {
     let mut host = Host(crate::fuzz::setup("n", 1).node_and_links().unwrap().0, Instances::new(8), Watchers(vec![]));
     let hub = || HubId::new("n").unwrap();
     let id = || ChildId::new("w").unwrap();
@@ -86,7 +86,9 @@ fn open_watches_travel_and_timers_count_as_dropped() {
     let saved = host.apply(Effect::TakeState { hub: hub(), id: id(), sequence: 1, attempt: 1, deadline });
     let Input::Child { event: ChildEvent::Belongings { belongings, .. }, .. } = &saved[0] else { panic!("{saved:?}") };
     let mut belongings: Box<Belongings> = belongings.clone();
+    let duplicate = belongings.clone();
     belongings.timers = "from a typed node".into();
+    belongings.events = "from a typed node".into();
     host.answer(first[1]);
 
     for id in watches(&host.apply(start(2, true))) {
@@ -104,7 +106,7 @@ fn open_watches_travel_and_timers_count_as_dropped() {
     assert!(
         loaded
             .iter()
-            .any(|it| matches!(it, Input::Dropped { cause: DropCause::Unsupported, count: 1, .. }))
+            .any(|it| matches!(it, Input::Dropped { cause: DropCause::Unsupported, count: 2, .. }))
     );
     for id in watches(&loaded) {
         host.answer(id);
@@ -112,6 +114,12 @@ fn open_watches_travel_and_timers_count_as_dropped() {
     assert_eq!(host.2.0, ["a"], "neither a frozen instance nor a standby gets a report");
     host.apply(Effect::Serve { hub: hub(), id: id(), sequence: 2, token: token() });
     assert_eq!(host.2.0, ["a", "b"]);
+
+    host.apply(Effect::Belongings(duplicate));
+    let why = StateUse::Merge { token: token() };
+    let merged =
+        host.apply(Effect::GiveState { hub: hub(), id: id(), sequence: 2, state: "other".into(), why, deadline });
+    assert!(matches!(merged[0], Input::Dropped { cause: DropCause::Watch, count: 1, .. }), "{merged:?}");
 }
 
 /// A child that watches again at each report would otherwise keep a pump from ending.

@@ -7,7 +7,7 @@ use process_hub_core::Time;
 use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::Addr;
 use process_hub_core::links::LinkId;
-use process_hub_embed::{Embedded, Setup, SocketEvent, Sockets};
+use process_hub_embed::{Children, Embedded, Setup, SocketEvent, Sockets};
 
 use crate::node::Counters;
 
@@ -106,13 +106,18 @@ impl Cluster {
     }
 
     pub(crate) fn run(&mut self, span: Duration) {
+        self.run_with(span, &mut NODES.map(|_| Counters::default()));
+    }
+
+    /// Runs as many nodes as there are `children`.
+    pub(crate) fn run_with(&mut self, span: Duration, children: &mut [impl Children<Child = u8>]) {
         let end = self.now + span;
         while self.now < end {
             self.now += FRAME;
-            for (index, node) in self.nodes.iter_mut().enumerate() {
+            for (index, (node, children)) in self.nodes.iter_mut().zip(&mut *children).enumerate() {
                 self.net.node = index;
                 let before = self.replies.len();
-                for effect in node.pump(self.now, &mut self.net, &mut Counters::default()).unwrap() {
+                for effect in node.pump(self.now, &mut self.net, children).unwrap() {
                     if let Effect::Reply { reply, .. } = effect {
                         self.replies.push(reply);
                     }

@@ -37,10 +37,12 @@ pub enum Drill {
     /// A child fails on one host, on a host that returns, and everywhere. During the whole run, children move when they
     /// keep failing.
     Broken,
+    /// A release that cannot take the children is rolled out as far as readiness allows, and taken back.
+    BadRelease,
 }
 
 /// Each drill with its counter and its weight. Drills that fit few clusters have higher weights.
-pub(crate) const DRILLS: [(Drill, &str, u64); 12] = [
+pub(crate) const DRILLS: [(Drill, &str, u64); 13] = [
     (Drill::ShortCuts, "drill_short_cuts", 7),
     (Drill::Outage, "drill_outage", 1),
     (Drill::Visitor, "drill_visitor", 3),
@@ -53,6 +55,7 @@ pub(crate) const DRILLS: [(Drill, &str, u64); 12] = [
     (Drill::DrainAndReboot, "drill_drain_and_reboot", 5),
     (Drill::Survivors, "drill_survivors", 10),
     (Drill::Broken, "drill_broken", 3),
+    (Drill::BadRelease, "drill_bad_release", 6),
 ];
 
 impl Drill {
@@ -68,6 +71,7 @@ impl Drill {
             Drill::Outage => has_quorum || bounds.hands_over,
             Drill::Visitor | Drill::Rename | Drill::Shrink | Drill::Cookie | Drill::Setting => may_lose_nodes,
             Drill::Broken => may_lose_nodes && !bounds.guided,
+            Drill::BadRelease => may_lose_nodes && !bounds.guided && bounds.all_hand_over,
             Drill::KillAndRestart => has_quorum && disks,
             Drill::DrainAndReboot => may_lose_nodes && disks,
             Drill::Survivors => has_quorum && matches!(hub.partition, Partition::MajorityQuorum { .. }),

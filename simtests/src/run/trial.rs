@@ -20,7 +20,7 @@ use crate::world::World;
 use crate::world::act::PERMANENT_CUT_COUNTER;
 
 /// A trial numbers its calls from this value on. The random callers' numbers never get this high.
-const FIRST_OPERATION: u64 = u64::MAX / 2;
+pub(super) const FIRST_OPERATION: u64 = u64::MAX / 2;
 /// How often a child refuses to snapshot or adopt a state, in millionths. It applies in a quarter of the trials.
 const STATE_REFUSAL_RATE: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.

@@ -71,6 +71,8 @@ pub(crate) enum ChildStep {
     SnapshotReady { attempt: u32 },
     /// The instance has adopted a handed-over state.
     StateAdopted,
+    /// The successor has failed its last try to serve.
+    CannotServe,
     /// The alter handlers have returned the instance's spec.
     Altered,
     /// The instance's idle time is over.

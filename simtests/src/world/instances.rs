@@ -7,6 +7,7 @@ use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::ChildId;
 
 use super::World;
+use super::bad_release::Release;
 use super::child::Outcome;
 use super::context::context;
 use super::event::ChildStep;
@@ -17,7 +18,8 @@ use crate::oracles::seen::Seen;
 
 impl World {
     pub(super) fn start_child(&mut self, host: HostId, sequence: u64, id: &ChildId, standby: bool) {
-        let fails = self.hosts[host].starts_fail || self.cannot_read(host, id) || self.breakages.fails_start(host, id);
+        let is_unknown = self.cannot_read(host, id) || self.release_of(host) == Release::LacksKinds;
+        let fails = self.hosts[host].starts_fail || is_unknown || self.breakages.fails_start(host, id);
         self.draw_monitors(host, sequence);
         self.hosts[host]
             .children
@@ -25,6 +27,10 @@ impl World {
     }
 
     pub(super) fn serve_child(&mut self, host: HostId, sequence: u64) {
+        if self.begin_to_fail(host, sequence) {
+            return;
+        }
+
         if self.hosts[host].children.serve(sequence) {
             self.notify_oracles(&Seen::Serving { host, sequence });
         }
@@ -69,7 +75,7 @@ impl World {
     }
 
     /// The oracles come first, because the node may act on an event at once.
-    fn pass_on(&mut self, host: HostId, sequence: u64, outcome: Outcome) {
+    pub(super) fn pass_on(&mut self, host: HostId, sequence: u64, outcome: Outcome) {
         match outcome {
             Outcome::Event(event) => self.send_child_event(host, sequence, event),
             Outcome::Up { serves } => {
@@ -113,6 +119,11 @@ impl World {
                 let state = if refuses { Err("told to refuse".into()) } else { Ok(state) };
                 self.send_child_event(host, sequence, ChildEvent::State { attempt, state, queued });
             }
+            Outcome::CannotServe => self.give_up_serving(host, sequence),
+            Outcome::Adopted { state, merge: false, .. } if !self.try_state(host, sequence, state) => {
+                let result = Err("a field is missing".into());
+                self.send_child_event(host, sequence, ChildEvent::StateTaken { result });
+            }
             Outcome::Adopted { state, ref operations, merge } => {
                 self.notify_oracles(&Seen::StateAdopted { host, sequence, state, operations, merge });
                 self.send_child_event(host, sequence, ChildEvent::StateTaken { result: Ok(()) });
@@ -121,7 +132,7 @@ impl World {
     }
 
     /// Delivers a child event to its node, sometimes only after the node has made other decisions.
-    fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
+    pub(super) fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
         let fault = self.dice.roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "");
         if self.is_up(host)

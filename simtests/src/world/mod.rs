@@ -12,6 +12,7 @@
 //! | `operator` | `steering` |
 
 pub(crate) mod act;
+pub(crate) mod bad_release;
 pub(crate) mod breakage;
 pub(crate) mod child;
 mod clock;
@@ -139,6 +140,7 @@ pub(crate) struct World {
     pub(crate) net_faults: NetFaults,
     pub(crate) child_faults: ChildFaults,
     pub(crate) breakages: breakage::Breakages,
+    pub(crate) releases: bad_release::Releases,
     queue: Queue,
     pub(crate) dice: Dice,
     /// Whether the faults are over.
@@ -221,6 +223,7 @@ impl World {
             net_faults: NetFaults::default(),
             child_faults: ChildFaults::default(),
             breakages: breakage::Breakages::default(),
+            releases: bad_release::Releases::default(),
             queue: Queue::default(),
             dice: Dice::drawn(seed),
             healed: false,

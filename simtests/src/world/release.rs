@@ -51,6 +51,7 @@ impl World {
         options.max_protocol = protocol;
         options.reports_room = self.mail.setup.reports_room && !self.mail.has(MailDefect::PourIntoMailbox);
         self.breakages.configure(&mut options);
+        self.install_deployed_release(host, &mut options);
         options
     }
 

@@ -5,7 +5,11 @@ use core::time::Duration;
 
 use super::{Draw, Due, HostOf, Traffic, describe, hub, name};
 use crate::Time;
-use crate::driver::{Belongings, ChildEvent, DialFailure, DropCause, ExitReason, Input, LinkEvent, Reply, Request};
+use smol_str::SmolStr;
+
+use crate::driver::{
+    Belongings, ChildEvent, DialFailure, DropCause, ExitReason, Input, LinkEvent, Reply, Request, Trial,
+};
 use crate::id::{ChildId, Member};
 
 /// The maximum number of events in one run. The bounds that the host checks assume a short run.
@@ -62,12 +66,18 @@ impl Draw<'_> {
         }
     }
 
-    /// Draws a driver's report about a mailbox or about belongings, which the node may not expect.
+    /// Draws a driver's report about a mailbox, belongings or a trial, which the node may not expect.
     fn mail_input(&mut self) -> Input {
-        let event = match self.below(4) {
+        let event = match self.below(5) {
             0 => return Input::Dropped { hub: hub(), id: self.child(), cause: DropCause::Ended, count: self.number() },
             1 => ChildEvent::Room { free: self.short() },
             2 => ChildEvent::SnapshotPending { attempt: self.short(), is_busy: self.below(2) == 0 },
+            4 => {
+                let reason = SmolStr::new_static("no");
+                let undecodable = Trial::Undecodable { reason: reason.clone() };
+                let cannot_serve = Trial::CannotServe { reason, state: self.raw(4).into(), belongings: None };
+                ChildEvent::StateTried { trial: self.one(&[Trial::Passed, Trial::Pending, undecodable, cannot_serve]) }
+            }
             _ => {
                 let belongings = Belongings { timers: self.raw(4).into(), ..Belongings::default() }.into();
                 ChildEvent::Belongings { attempt: self.short(), belongings }

@@ -12,10 +12,10 @@ use crate::leave::LeaveAccount;
 use crate::monitor::EndReason;
 use crate::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage,
-    Known, MailRequest, Mark, Message, Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse,
-    VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
-    WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata, WireRow, WireSeen,
-    WireStop, WireTerms,
+    Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Refusal, Refusals, RowState, Snapshot, Stamp,
+    Standing, StateUse, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast,
+    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata,
+    WireRow, WireSeen, WireStop, WireTerms,
 };
 use crate::request::CallError;
 use crate::spec::MetaValue;
@@ -455,6 +455,23 @@ impl Draw<'_> {
                     .then(|| (WireFailure { id: self.child(), dot: self.dot(), reason: "no".into() }, self.number())),
             ),
             metadata: self.metadata(),
+            refusals: (self.byte() > 223).then(|| Arc::new(self.refusals())),
+        }
+    }
+
+    fn refusals(&mut self) -> Refusals {
+        let kind = |draw: &mut Self| draw.spec(Vec::new()).kind;
+        let refusal = |draw: &mut Self| Refusal {
+            kind: kind(draw),
+            reason: "no".into(),
+            children: draw.some(Self::child),
+            is_whole: draw.coin(),
+            retried: draw.coin().then(|| draw.child()),
+        };
+        Refusals {
+            version: self.number(),
+            known: self.coin().then(|| KnownKinds(self.some(kind))),
+            failed: self.some(refusal),
         }
     }
 }

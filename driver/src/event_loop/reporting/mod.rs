@@ -13,7 +13,7 @@
 //! | `settings` | the shared settings, and pending changes |
 //! | `mismatches` | members whose settings conflict with this node's, and a hub that no other member runs |
 //! | `missing_peers` | a node that serves without the peers that its disk names |
-//! | `trials` | whether this node can decode the states that move here; the core gets a failure too |
+//! | `refusals` | the states on which this node has failed |
 //! | `leave` | the children that end because this node leaves; a request to leave passes through here |
 
 mod checkup;
@@ -25,5 +25,5 @@ pub(super) mod measure;
 pub(super) mod mismatches;
 pub(super) mod missing_peers;
 pub(super) mod quorum;
+pub(super) mod refusals;
 pub(super) mod settings;
-pub(super) mod trials;

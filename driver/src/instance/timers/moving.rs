@@ -104,6 +104,11 @@ pub(crate) fn decode(belongings: &Belongings) -> Result<Vec<(SmolStr, Option<Car
     Ok(ended.chain(pending).chain(intervals).collect())
 }
 
+/// How many intervals a snapshot has.
+pub(crate) fn interval_count(belongings: &Belongings) -> usize {
+    codec::decode_state::<Packed>(&belongings.timers).map_or(0, |packed| packed.intervals.len())
+}
+
 /// Ends this instance's timer of that name, or replaces it with the predecessor's.
 pub(crate) fn inherit<C: Child>(
     ctx: &mut Context<C>,
@@ -163,6 +168,34 @@ mod tests {
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct UsedNames(BTreeSet<SmolStr>);
+
+    /// `UPDATE_GOLDEN=1` rewrites the file, which is right only while protocol 9 is unreleased.
+    #[test]
+    fn packed_timers_match_the_fixture() {
+        let timer = |name: &str| (SmolStr::new(name), 5, Bytes::from_static(b"m"), vec![(2, 3)]);
+        let period = Duration::from_millis(1_500);
+        let packed = Packed {
+            clock: 1,
+            pending: vec![timer("close")],
+            ended: vec!["load".into()],
+            intervals: vec![(timer("tick"), period)],
+        };
+        let written = codec::encode_named(&packed, State::MAX_LEN).unwrap();
+
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/timers-9.bin");
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            std::fs::write(path, &written).unwrap();
+        }
+        let mut belongings = Belongings::default();
+        belongings.timers = std::fs::read(path).unwrap().into();
+        assert_eq!(belongings.timers, written);
+
+        let entries = decode(&belongings).unwrap();
+        let periods = entries
+            .iter()
+            .map(|(name, timer)| (name.as_str(), timer.as_ref().map(|it| it.period)));
+        assert_eq!(Vec::from_iter(periods), [("load", None), ("close", Some(None)), ("tick", Some(Some(period)))]);
+    }
 
     #[test]
     fn timers_travel_to_and_from_protocol_8() {

@@ -100,7 +100,7 @@ impl Run {
         self.await_serving(id, hosts, "a child that fails on all hosts but one", |on| on.contains(&repaired))
     }
 
-    fn serving(&self, id: &ChildId) -> Vec<HostId> {
+    pub(super) fn serving(&self, id: &ChildId) -> Vec<HostId> {
         let truth = &self.world.observer.truth;
         truth
             .live(id)
@@ -146,7 +146,7 @@ impl Run {
         self.report_check(hosts[0], "the return of a broken host", problem)
     }
 
-    fn settle(&mut self, hosts: &[HostId]) -> Option<()> {
+    pub(super) fn settle(&mut self, hosts: &[HostId]) -> Option<()> {
         let mut survivors = hosts.to_vec();
         survivors.sort_unstable();
         self.agree(&survivors);

@@ -1,6 +1,7 @@
 //! Carries out a [`Drill`] on a converged cluster. The oracles (the simulator's invariant checks) run at each step. A
 //! drill adds only the checks that depend on the operator's intent.
 
+mod bad_release;
 mod broken;
 mod names;
 mod outages;
@@ -63,6 +64,7 @@ impl Run {
             Drill::Setting => self.set_and_restart(&hosts, random),
             Drill::DrainAndReboot => self.drain_and_reboot(&hosts, random),
             Drill::Broken => self.break_children(&hosts, random),
+            Drill::BadRelease => self.roll_out_bad_release(&hosts, random),
             Drill::Survivors => self.reset_to_survivors(&mut hosts, random),
         };
 

@@ -35,6 +35,16 @@ impl Children {
         true
     }
 
+    /// Lets a successor try in vain to serve. It stays a standby meanwhile.
+    pub(crate) fn try_to_serve(&mut self, cx: &mut Context<'_>, sequence: u64) {
+        let Some(it) = self.up(sequence) else { return };
+        it.frozen = false;
+        it.snapshot_attempt = None;
+
+        let takes = it.roll(cx, Occasion::Up).span(1_000, 2_500_000);
+        it.schedule(cx, takes, ChildStep::CannotServe);
+    }
+
     /// Hands another instance's state to this instance.
     pub(crate) fn offer_state(&mut self, cx: &mut Context<'_>, sequence: u64, state: Bytes, why: &StateUse) {
         let Some(it) = self.instances.get_mut(&sequence) else { return };

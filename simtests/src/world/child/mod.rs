@@ -136,6 +136,7 @@ pub(super) enum Outcome {
         operations: Vec<u64>,
         merge: bool,
     },
+    CannotServe,
 }
 
 /// The instances of one process, by their sequence numbers.
@@ -312,6 +313,10 @@ impl Children {
             (ChildStep::Handle, Stage::Up | Stage::Stopping) => it.finish_message(cx),
             (ChildStep::SnapshotReady { attempt }, Stage::Up) => it.finish_snapshot(cx, attempt),
             (ChildStep::StateAdopted, Stage::Up) => it.finish_adoption(cx),
+            // Like the real driver, let a successor that is asked for its state hand that state on.
+            (ChildStep::CannotServe, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
+                Some(Outcome::CannotServe)
+            }
             (ChildStep::Idle, Stage::Up) if may_fail && it.mailbox.is_empty() => {
                 cx.count("child_idle");
                 Some(Outcome::Event(ChildEvent::Idle))

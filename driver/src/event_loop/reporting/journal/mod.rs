@@ -199,7 +199,7 @@ impl Journal {
         hub_log.seen_losses += u64::from(hub_log.has_unseen_loss(hub));
     }
 
-    /// Counts a lost state that the core's count lacks: the hub has closed, or a successor has given the state up.
+    /// Counts a lost state that the core's count lacks, because the hub has closed.
     pub(crate) fn record_uncounted_loss(&mut self, hub: &HubId, event: &HookEvent) {
         if let HookEvent::MigrationFailed { reason, .. } = event {
             let hub_log = self.hub_log(hub);

@@ -1,0 +1,195 @@
+//! Rolls bad releases of a user's program out, with the readiness probe as the only signal, and takes them back.
+//!
+//! The program is this test binary, started again to run one test, which calls [`run_if_asked`] first.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use driver::ServeCause;
+use driver::prelude::*;
+use process_hub_tcp::admin::Admin;
+use process_hub_tcp::leave_on_signal;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::support::cluster::{CHILDREN, call};
+use crate::support::process::Node;
+use crate::support::{service, until, when};
+
+const SOUND: u8 = 1;
+const OTHER_TYPE: u8 = 2;
+const CANNOT_SERVE: u8 = 3;
+const LACKS_KIND: u8 = 4;
+
+struct Release(u8);
+
+#[derive(Serialize, Deserialize)]
+struct Tally {
+    count: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct OtherTally {
+    total: u64,
+}
+
+impl Child for Tally {
+    const KIND: &'static str = "tally";
+    type Args = ();
+    type Message = u64;
+    type Reply = u64;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Self { count: 0 })
+    }
+
+    async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
+        assert_ne!(ctx.resource::<Release>().unwrap().0, CANNOT_SERVE, "no connection");
+    }
+
+    async fn handle(&mut self, amount: u64, _: &mut Context<Self>) -> u64 {
+        self.count += amount;
+        self.count
+    }
+
+    async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        match ctx.resource::<Release>()?.0 {
+            OTHER_TYPE => State::of(&OtherTally { total: self.count }).map(Some),
+            _ => State::of(self).map(Some),
+        }
+    }
+
+    async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
+        match ctx.resource::<Release>()?.0 {
+            OTHER_TYPE => state.read().map(|OtherTally { total }| self.count = total),
+            _ => state.read().map(|state| *self = state),
+        }
+    }
+}
+
+/// If this process was started as a node, runs the node and then exits.
+fn run_if_asked() {
+    let Ok(flags) = std::env::var("SERVICE") else { return };
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let has_left_whole = runtime.block_on(run(&flags.split(' ').collect::<Vec<_>>()));
+    std::process::exit(i32::from(!has_left_whole));
+}
+
+async fn run(flags: &[&str]) -> bool {
+    let value = |flag: &str| flags.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1]);
+    let node = process_hub_tcp::Node::builder(value("--name").unwrap()).listen(value("--listen").unwrap());
+    let node = node.join(value("--join")).start().await.unwrap();
+    let timeout = Duration::from_secs(value("--leave-timeout").unwrap().parse().unwrap());
+    let leave = leave_on_signal(&node).timeout(timeout);
+
+    let release = value("--release").unwrap().parse().unwrap();
+    let migration = value("--migration").unwrap().parse().unwrap();
+    let hub = node.hub(HubConfig { migration, ..HubConfig::new("demo".parse().unwrap()) });
+    let hub = if release == LACKS_KIND { hub } else { hub.child::<Tally>() };
+    hub.resource(Release(release)).start().await.unwrap();
+
+    let listener = TcpListener::bind(value("--admin").unwrap()).await.unwrap();
+    let admin = listener.local_addr().unwrap();
+    let _server = Admin::new(node.clone()).serve(listener).unwrap();
+    eprintln!("the node runs listen={} admin=http://{admin}", node.listens_at());
+
+    leave.await.is_ok()
+}
+
+/// Probes a new node until it is ready, or says that it will not be. Returns whether it is ready.
+fn passes_probe(node: &Node) -> bool {
+    until("the probe has a verdict", || {
+        let (status, answer) = node.get("/v1/ready");
+        let is_final = status == 200 || answer.to_string().contains("undecodable_states");
+        when(is_final, answer).map(|_| status == 200)
+    })
+}
+
+/// Starts these tallies, and adds 7 to each.
+fn start_tallies(node: &Node, numbers: Range<usize>) {
+    let children: Vec<Value> = numbers
+        .clone()
+        .map(|n| json!({"id": format!("t{n}"), "kind": "tally"}))
+        .collect();
+    let (status, result) = node.post(CHILDREN, &json!({ "children": children }));
+    assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
+    assert_counts(node, numbers, 7);
+}
+
+/// Adds `amount` to each of these tallies, which must then have 7.
+fn assert_counts(node: &Node, numbers: Range<usize>, amount: u64) {
+    for number in numbers {
+        assert_eq!(call(node, &format!("t{number}"), &json!(amount)), (200, json!(7)), "t{number}");
+    }
+}
+
+/// Ends the watch of the first node, also if the test fails.
+struct Finished<'a>(&'a AtomicBool);
+
+impl Drop for Finished<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Each restart asserts that the node has left without a loss.
+fn roll_out_and_back(migration: &str, bad: u8) {
+    let first = Node::start_by(service::command(SOUND), "n1", &["--migration", migration]);
+    let flags = ["--migration", migration, "--join", &first.listen];
+    let [second, third] = ["n2", "n3"].map(|name| Node::start_by(service::command(SOUND), name, &flags));
+    assert!([&first, &second, &third].into_iter().all(passes_probe));
+    start_tallies(&first, 0..30);
+
+    let is_finished = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _finished = Finished(&is_finished);
+        scope.spawn(|| {
+            while !is_finished.load(Ordering::Relaxed) {
+                let (status, answer) = first.get("/v1/ready");
+                assert_eq!(status, 200, "the old node is not ready: {answer}");
+                thread::sleep(Duration::from_millis(100));
+            }
+        });
+
+        // A node without the kind is ready, so the rollout goes on. Otherwise an old node restarts by chance.
+        let third = third.restart_by(service::command(bad), &flags);
+        let goes_on = passes_probe(&third);
+        assert_eq!(goes_on, bad == LACKS_KIND, "release {bad}");
+        start_tallies(&first, 30..50);
+
+        let second = second.restart_by(service::command(if goes_on { bad } else { SOUND }), &flags);
+        assert!(passes_probe(&second));
+        assert_eq!(passes_probe(&third), goes_on);
+        assert_counts(&first, 0..50, 0);
+
+        let nodes = [third, second].map(|node| {
+            let node = node.restart_by(service::command(SOUND), &flags);
+            assert!(passes_probe(&node));
+            node
+        });
+        assert_counts(&nodes[0], 0..50, 0);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn bad_releases_lose_no_state_under_hot_swap() {
+    run_if_asked();
+    for bad in [OTHER_TYPE, CANNOT_SERVE, LACKS_KIND] {
+        roll_out_and_back("hot:handover", bad);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn bad_releases_lose_no_state_under_cold_swap() {
+    run_if_asked();
+    for bad in [OTHER_TYPE, CANNOT_SERVE, LACKS_KIND] {
+        roll_out_and_back("cold:handover", bad);
+    }
+}

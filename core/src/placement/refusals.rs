@@ -1,0 +1,229 @@
+//! The one fact about a bad release: this member cannot take this kind. Placement, moves, leaves and readiness read it.
+//!
+//! A member announces its kinds, and the verdict of its trials (`trials.rs`). It sends the whole fact with each change,
+//! and at the beginning of each stream. The fact only bars new copies, so a late one costs a try, never a second copy.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use smol_str::{SmolStr, format_smolstr};
+
+use super::Placement;
+use crate::id::{ChildId, Kind, Member, NodeId};
+use crate::protocol::{KnownKinds, Phase, Refusal, Refusals};
+use crate::registry::{Key, Row};
+use crate::site::Site;
+use crate::sync::outbox::Outbox;
+use crate::wire::version::REFUSALS_SINCE;
+use crate::work::{Job, Work};
+
+/// A node with more kinds announces none, so that the fact fits a frame.
+const MAX_KNOWN_KINDS: usize = 1_024;
+
+/// The refusals of this node and of the other members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct AllRefusals {
+    own_kinds: Option<KnownKinds>,
+    own: Arc<Refusals>,
+    /// Whether `own` has changed since the hub was opened.
+    has_changed: bool,
+    peers: BTreeMap<NodeId, (Member, Arc<Refusals>)>,
+}
+
+impl AllRefusals {
+    fn of(&self, site: &Site, node: &NodeId) -> Option<&Refusals> {
+        if *node == site.me.node {
+            return Some(&self.own);
+        }
+
+        let (member, refusals) = self.peers.get(node)?;
+        site.view.has_member(member).then_some(refusals)
+    }
+
+    /// Whether `node` refuses any child of the kind. This is cheaper than the question about one child.
+    pub(super) fn may_refuse(&self, site: &Site, node: &NodeId, kind: &Kind) -> bool {
+        self.of(site, node)
+            .is_some_and(|refusals| refusals.lacks(kind) || refusals.of_kind(kind).is_some())
+    }
+}
+
+/// Queues the children about which two versions of a member's refusals differ.
+fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
+    fn single_children(refusals: &Refusals) -> BTreeSet<&ChildId> {
+        let failed = refusals.failed.iter();
+        failed
+            .flat_map(|refusal| refusal.children.iter().filter(|id| Some(*id) != refusal.retried.as_ref()))
+            .collect()
+    }
+
+    if before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
+        return work.reconcile_all();
+    }
+
+    let before = single_children(before);
+    let after = single_children(after);
+    let hashes = before.symmetric_difference(&after).map(|id| Key::new(id).hash);
+    work.add_ranges(hashes.map(|hash| (hash, hash)), Job::Reconcile);
+}
+
+impl Site {
+    /// Whether `node` is a member that has joined the hub before this node.
+    pub(crate) fn is_older(&self, node: &NodeId) -> bool {
+        let own_rank = (self.attributes.seniority, &self.me.node);
+        let seat = self.view.members().get(node);
+        seat.is_some_and(|seat| (seat.attributes.seniority, node) < own_rank)
+    }
+}
+
+impl Placement {
+    /// Sets the kinds of a new hub.
+    pub(crate) fn set_kinds(&mut self, kinds: Option<BTreeSet<Kind>>) {
+        let Some(kinds) = kinds.filter(|kinds| kinds.len() <= MAX_KNOWN_KINDS) else { return };
+        let known = Some(KnownKinds(kinds.into_iter().collect()));
+        self.refusals.own = Arc::new(Refusals { version: 1, known: known.clone(), failed: Vec::new() });
+        self.refusals.own_kinds = known;
+    }
+
+    /// A node cannot name its kinds while handlers may give a spec another kind.
+    pub(crate) fn hide_kinds(&mut self, outbox: &mut Outbox, work: &mut Work, is_hidden: bool) {
+        let known = if is_hidden { None } else { self.refusals.own_kinds.clone() };
+        self.replace_own_refusals(outbox, work, known, self.refusals.own.failed.clone());
+    }
+
+    /// Takes over the verdict of this node's trials.
+    pub(crate) fn refuse(&mut self, outbox: &mut Outbox, work: &mut Work, failed: Vec<Refusal>) {
+        self.replace_own_refusals(outbox, work, self.refusals.own.known.clone(), failed);
+    }
+
+    fn replace_own_refusals(
+        &mut self,
+        outbox: &mut Outbox,
+        work: &mut Work,
+        known: Option<KnownKinds>,
+        failed: Vec<Refusal>,
+    ) {
+        let before = &self.refusals.own;
+        if known == before.known && failed == before.failed {
+            return;
+        }
+
+        let after = Arc::new(Refusals { version: before.version + 1, known, failed });
+        queue_differences(work, before, &after);
+        outbox.set_refusals(after.clone());
+        self.refusals.own = after;
+        self.refusals.has_changed = true;
+    }
+
+    /// Adds this node's refusals to the opening of a stream.
+    pub(crate) fn list_refusals(&self, opening: &mut Outbox) {
+        if self.refusals.own.version > 0 {
+            opening.set_refusals(self.refusals.own.clone());
+        }
+    }
+
+    /// Repeats a change in a new view: an older member that has passed the change on has dropped it.
+    pub(crate) fn repeat_refusals(&self, outbox: &mut Outbox) {
+        if self.refusals.has_changed {
+            self.list_refusals(outbox);
+        }
+    }
+
+    pub(crate) fn record_peer_refusals(&mut self, site: &Site, work: &mut Work, from: &NodeId, new: &Arc<Refusals>) {
+        let Some(peer) = site.peers.get(from) else { return };
+        let former = self.refusals.peers.get(from).filter(|(member, _)| *member == peer.member);
+        match former {
+            Some((_, before)) if before.version >= new.version => return,
+            Some((_, before)) => queue_differences(work, before, new),
+            // The first refusals precede the member's mark, and the complete view checks the member's children.
+            None if !site.view.is_complete() || !site.view.has_member(&peer.member) => {}
+            None => queue_differences(work, &Refusals::default(), new),
+        }
+
+        self.refusals.peers.insert(from.clone(), (peer.member.clone(), new.clone()));
+    }
+
+    pub(crate) fn forget_refusals(&mut self, node: &NodeId) {
+        self.refusals.peers.remove(node);
+    }
+
+    /// Why `node` takes no copy of the child, if it refuses the child.
+    pub(crate) fn refusal_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
+        let refusals = self.refusals.of(site, node)?;
+        let kind = &site.registry.winner(key)?.spec.kind;
+        if refusals.lacks(kind) {
+            return Some(format_smolstr!("node `{node}` does not know the kind `{kind}`"));
+        }
+
+        self.failure_on_states(site, node, key).cloned()
+    }
+
+    /// The part of [`Self::refusal_of`] that comes from the node's trials.
+    fn failure_on_states(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
+        let record = site.registry.record(key)?;
+        let refusal = self.refusals.of(site, node)?.of_kind(&record.winner()?.spec.kind)?;
+        let may_be_outdated = *node != site.me.node && site.protocol() < REFUSALS_SINCE;
+        if may_be_outdated || refusal.retried.as_ref() == Some(&key.id) {
+            return None;
+        }
+
+        // A failure on one state says nothing about a start without a state.
+        let has_copy = |row: &&Row| site.registry.is_visible(row.host) && !row.awaits_restart();
+        let mut copies = record.rows().iter().filter(has_copy).peekable();
+        let refuses_child = copies.peek().is_some() && refusal.children.binary_search(&key.id).is_ok();
+        let refuses_kind = refusal.is_whole && copies.all(|row| site.registry.node_of(row) != node);
+        (refuses_child || refuses_kind).then_some(&refusal.reason)
+    }
+
+    /// Whether this node steps back for a kind that it refuses as a whole: it is not ready, and starts no such child.
+    /// If all nodes with the kind refuse it, the oldest does not step back, so that one node serves.
+    fn steps_back_for(&self, site: &Site, kind: &Kind) -> bool {
+        let serves_instead = |node: &NodeId| {
+            let refusals = self.refusals.of(site, node);
+            let lacks_kind = refusals.is_some_and(|refusals| refusals.lacks(kind));
+            let refuses_any = refusals.is_some_and(|refusals| refusals.whole_kinds().next().is_some());
+            !lacks_kind && (site.is_older(node) || !refuses_any)
+        };
+
+        let mut members = site.view.members().iter();
+        members.any(|(node, seat)| *node != site.me.node && seat.phase == Phase::Ready && serves_instead(node))
+    }
+
+    /// Whether a refusal keeps this node from being ready.
+    pub(crate) fn steps_back(&self, site: &Site) -> bool {
+        self.refusals.own.whole_kinds().any(|kind| self.steps_back_for(site, kind))
+    }
+
+    /// Why a start on this node must fail: the node refuses the kind, and no other node takes the child. If one does,
+    /// the home has yet to learn of the refusal, and its caller must not get an error for that.
+    pub(crate) fn refused_start(&self, site: &Site, key: &Key) -> Option<SmolStr> {
+        if self.refusals.own.failed.is_empty() {
+            return None;
+        }
+
+        let reason = self.failure_on_states(site, &site.me.node, key)?;
+        let kind = &site.registry.winner(key)?.spec.kind;
+        let fails = self.steps_back_for(site, kind) && !self.is_skipped_owner(site, key);
+        fails.then(|| format_smolstr!("node `{}` takes no child of the kind `{kind}`: {reason}", site.me.node))
+    }
+
+    /// The members that could take a child from this node, each with its reason, if they all refuse the child.
+    pub(crate) fn refusing_takers(&self, site: &Site, key: &Key) -> Option<Vec<(NodeId, SmolStr)>> {
+        let subject = site.registry.record(key)?.placement_subject(key)?;
+        let kind = &subject.spec?.kind;
+        if !self
+            .refusals
+            .peers
+            .keys()
+            .any(|node| self.refusals.may_refuse(site, node, kind))
+        {
+            return None;
+        }
+
+        let mut takers = site.view.eligible_owners(&subject);
+        takers.retain(|node| **node != site.me.node);
+        let with_reason = |node: &NodeId| Some((node.clone(), self.refusal_of(site, node, key)?));
+        let refusing: Option<Vec<_>> = takers.into_iter().map(with_reason).collect();
+        refusing.filter(|refusing| !refusing.is_empty())
+    }
+}
