@@ -44,6 +44,11 @@ impl DeterministicOwners {
                     self.are_all_exempt = true;
                     self.has_pins = true;
                 }
+                // The hub places any child around a node that refuses its kind.
+                Request::OpenHub(_, options) if options.reports_trials => {
+                    self.are_all_exempt = true;
+                    self.has_pins = true;
+                }
                 Request::Steer { act: Steer::Drain { .. } | Steer::Weight(_), .. } => self.are_all_exempt = true,
                 Request::Start { children, options, .. } => {
                     self.are_all_exempt |= options.child_mapping.is_some();
