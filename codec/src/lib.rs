@@ -24,6 +24,8 @@
 #[cfg(test)]
 extern crate self as process_hub_codec;
 
+#[doc(hidden)]
+pub mod files;
 mod guarded;
 mod local_time;
 mod pack;

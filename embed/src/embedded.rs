@@ -19,12 +19,11 @@ use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 
 use crate::overload::refusal;
 use crate::resend::Resends;
+use crate::slice::{Slice, Turn};
 use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, SocketEvent, Sockets};
 
 /// The most ticks in each half of a pump. The node asks for one tick after another while it works off a backlog.
 const MAX_TICKS: usize = 2;
-/// A step counts as one further input for each so many effects, because one message can concern thousands of children.
-const EFFECTS_PER_INPUT: usize = 4;
 /// How long a node that has left waits for its last writes.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,15 +35,13 @@ pub struct Embedded<C> {
     instances: Instances<C>,
     disk: Option<(Disk, Box<dyn Files + Send>)>,
     messages_per_pump: usize,
-    inputs_per_pump: usize,
+    slice: Slice,
     /// The inputs that precede those of the links: the start-up, the facts of the search, and deferrals of moves.
     first_inputs: VecDeque<Input>,
     /// The user's inputs. A request beyond the limit on open requests goes to `refused` instead.
     inputs: VecDeque<Input>,
     /// The replies that the next pump returns first.
     refused: Vec<Effect>,
-    /// How many inputs the node has taken in this pump, apart from the urgent ones.
-    taken: usize,
     effects: Effects,
     requests: u64,
     /// The user's open calls. The core limits their number.
@@ -53,6 +50,8 @@ pub struct Embedded<C> {
     pumped_at: Option<Time>,
     sockets_due_at: Option<Time>,
     left_at: Option<Time>,
+    /// Whether `has_left` was true before the last pump.
+    had_left: bool,
     /// Set only in a simulation.
     #[cfg(feature = "conformance")]
     pub(crate) tap: Option<crate::conformance::Tap>,
@@ -87,6 +86,7 @@ impl<C> Embedded<C> {
     fn unopened(setup: &mut Setup) -> Result<Self, EmbedError> {
         setup.options.reports_room = true;
         setup.options.reports_trials = true;
+        setup.options.accounting.answers_abandon = true;
         let (node, links) = setup.node_and_links()?;
         Ok(Self {
             node,
@@ -95,11 +95,10 @@ impl<C> Embedded<C> {
             instances: Instances::new(setup.mailbox_capacity),
             disk: None,
             messages_per_pump: setup.messages_per_pump,
-            inputs_per_pump: setup.inputs_per_pump,
+            slice: Slice::new(setup.inputs_per_pump),
             first_inputs: VecDeque::new(),
             inputs: VecDeque::new(),
             refused: Vec::new(),
-            taken: 0,
             effects: Effects::new(),
             requests: 0,
             calls: BTreeMap::new(),
@@ -107,6 +106,7 @@ impl<C> Embedded<C> {
             pumped_at: None,
             sockets_due_at: None,
             left_at: None,
+            had_left: false,
             #[cfg(feature = "conformance")]
             tap: None,
         })
@@ -135,8 +135,9 @@ impl<C> Embedded<C> {
         if self.pumped_at.is_some_and(is_long_ago) && self.node.next_timeout().is_some_and(is_long_ago) {
             self.first_inputs.push_front(Input::Search(SearchEvent::Stalled));
         }
+        self.had_left = self.has_left();
+        self.slice.begin(now.since(self.now()));
         self.pumped_at = Some(now);
-        self.taken = 0;
         children.set_time(now);
 
         let Self { node, links, first_inputs, .. } = self;
@@ -158,6 +159,10 @@ impl<C> Embedded<C> {
         self.advance(now, children, &mut rest);
         self.instances.report_idle(now, children, self.messages_per_pump);
         self.instances.run(children, self.messages_per_pump);
+        #[cfg(feature = "conformance")]
+        if let Some(tap) = &mut self.tap {
+            tap.children_ran(&self.instances);
+        }
         self.advance(now, children, &mut rest);
         self.poll_disk(now);
         self.end_calls(&mut rest);
@@ -208,11 +213,12 @@ impl<C> Embedded<C> {
             let Self { node, links, instances, disk, effects, left_at, resends, .. } = self;
             resends.note(now, &input);
             #[cfg(feature = "conformance")]
-            if let Some(tap) = &mut self.tap {
-                tap.input(&input, instances);
-            }
+            let input = match &mut self.tap {
+                Some(tap) => tap.input(input, node, instances),
+                None => input,
+            };
             node.step(now, input, effects);
-            self.taken += effects.len() / EFFECTS_PER_INPUT;
+            self.slice.count_effects(effects.len());
 
             for effect in effects.drain() {
                 #[cfg(feature = "conformance")]
@@ -249,7 +255,7 @@ impl<C> Embedded<C> {
         }
 
         let input = self.next_of_backlog(now)?;
-        self.taken += 1;
+        self.slice.count_input();
         Some(input)
     }
 
@@ -261,15 +267,10 @@ impl<C> Embedded<C> {
             .or_else(|| self.links.next_urgent())
     }
 
-    /// The user's requests go first for a quarter of the pump, so that no peer can starve them. After that the links go
-    /// first: their messages finish work, and requests add some.
     fn next_of_backlog(&mut self, now: Time) -> Option<Input> {
-        if self.taken >= self.inputs_per_pump {
-            None
-        } else if self.taken < self.inputs_per_pump.div_ceil(4) {
-            self.next_request(now).or_else(|| self.links.next_input())
-        } else {
-            self.links.next_input().or_else(|| self.next_request(now))
+        match self.slice.turn()? {
+            Turn::Requests => self.next_request(now).or_else(|| self.links.next_input()),
+            Turn::Links => self.links.next_input().or_else(|| self.next_request(now)),
         }
     }
 
@@ -291,10 +292,17 @@ impl<C> Embedded<C> {
             self.links.next_timeout(),
             self.sockets_due_at,
             self.disk_timeout(),
+            self.exit_timeout(),
         ]
         .into_iter()
         .flatten()
         .min()
+    }
+
+    /// A loop may ask `has_left` only after its sleep, and no socket may ever end that sleep.
+    fn exit_timeout(&self) -> Option<Time> {
+        let left_at = self.left_at.filter(|_| !self.had_left)?;
+        Some(if self.has_left() { Time::ZERO } else { left_at + FLUSH_TIMEOUT })
     }
 
     fn disk_timeout(&self) -> Option<Time> {

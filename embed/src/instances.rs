@@ -205,6 +205,7 @@ impl<C> Instances<C> {
             Effect::Stop { hub, sequence, why, .. } => {
                 children.stop(self.end(&hub, sequence, ExitReason::Shutdown)?, why);
             }
+            Effect::Abandon { hub } => self.return_mailboxes(hub),
             Effect::AwaitRoom { hub, sequence, is_half } => {
                 let key = (hub, sequence);
                 let running = self.all.get(&key)?;
@@ -369,6 +370,11 @@ impl<C> Instances<C> {
         self.all.get(key).map(|running| (&running.instance, running.mailbox.len()))
     }
 
+    #[cfg(feature = "conformance")]
+    pub(crate) fn serves(&self, key: &Key) -> bool {
+        self.all.get(key).is_some_and(|running| running.serves)
+    }
+
     fn start(&mut self, now: Time, children: &mut impl Children<Child = C>, instance: Instance, standby: bool) {
         let key = (instance.hub.clone(), instance.pid.sequence);
         let mut child = match children.start(&instance) {
@@ -496,6 +502,19 @@ impl<C> Instances<C> {
                 .push_back(Input::Unreadable { hub: hub.clone(), id: id.clone(), reason: text(error) });
         }
         self.unreadable.insert(key, spec);
+    }
+
+    /// The deadline of a leave has passed. Only the node can enter the waiting casts in the leave's account.
+    fn return_mailboxes(&mut self, hub: HubId) {
+        for ((_, sequence), running) in self.all.range_mut((hub.clone(), 0)..=(hub.clone(), u64::MAX)) {
+            running.serves = false;
+            if !running.mailbox.is_empty() {
+                let event = ChildEvent::unhandled(mem::take(&mut running.mailbox).into());
+                self.inputs
+                    .push_back(Input::Child { hub: hub.clone(), sequence: *sequence, event });
+            }
+        }
+        self.inputs.push_back(Input::Abandoned { hub });
     }
 
     /// Ends the instances of the hubs that the node has left. The node expects no report of that.

@@ -111,6 +111,7 @@ mod os;
 mod overload;
 mod resend;
 mod setup;
+mod slice;
 mod sockets;
 mod watches;
 

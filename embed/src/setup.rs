@@ -28,7 +28,8 @@ pub struct Setup {
     /// How many messages the children handle in one pump, at most. Default 1,024; lower it for short frames.
     pub messages_per_pump: usize,
     /// How many requests and peers' messages the node takes in one pump. Others wait for the next pump, except probes and
-    /// votes for leases. Default 1,024; lower it for short frames.
+    /// votes for leases. Default 1,024; lower it for short frames. While full pumps are over 200 ms apart, the node takes
+    /// fewer, down to a sixteenth.
     pub inputs_per_pump: usize,
     boot: Boot,
     seed: [u8; 32],

@@ -32,7 +32,9 @@ impl File {
         })
     }
 
-    fn retry_delay(self) -> Duration {
+    /// The pause before a failed write is repeated.
+    #[must_use]
+    pub const fn retry_delay(self) -> Duration {
         match self {
             Self::State => Duration::from_millis(200),
             Self::Children => MIN_SAVE_PAUSE,

@@ -53,6 +53,8 @@ const MAX_HANDSHAKES: usize = 128;
 /// The events, and the bytes of their frames, that a driver may leave for its next turn.
 const MAX_BACKLOG: usize = 1 << 16;
 const MAX_BACKLOG_BYTES: usize = 64 << 20;
+/// A new link waits behind at most this many events.
+const MAX_EVENTS_BEFORE_LINK: usize = 1_024;
 const CANNOT_JOIN: &str = "the node there cannot be joined";
 
 /// The driver's next job on its sockets.
@@ -80,6 +82,8 @@ pub struct Links {
     next_link_id: u64,
     streams: BTreeMap<LinkId, Stream>,
     table: Table<()>,
+    /// The events that precede the backlog: the results of the node's own effects, and new links.
+    first_events: VecDeque<Event>,
     events: VecDeque<Event>,
     /// The earlier events, among which `next_urgent` has found nothing, each with the size of its frame.
     backlog: VecDeque<(Event, usize)>,
@@ -132,6 +136,7 @@ impl Links {
             nonces: ChaCha20Rng::from_seed(seed),
             next_link_id: 0,
             streams: BTreeMap::new(),
+            first_events: VecDeque::new(),
             events: VecDeque::new(),
             backlog: VecDeque::new(),
             backlog_bytes: 0,
@@ -249,7 +254,8 @@ impl Links {
             Stage::Opening(opening) => match opening.receive(bytes, &node.handshake_members(), &mut stream.out) {
                 Ok(None) => return,
                 Ok(Some(Proved { peer, frames })) => {
-                    let pending = self.backlog.iter().map(|(event, _)| event).chain(&self.events);
+                    let backlog = self.backlog.iter().map(|(event, _)| event);
+                    let pending = self.first_events.iter().chain(backlog).chain(&self.events);
                     if has_lost_name(&peer, node, pending) {
                         // The handshake of the peer's next dial gives the reason.
                         return self.end(link, DialFailure::Duplicate);
@@ -296,33 +302,70 @@ impl Links {
     /// The next input that must not wait for a later turn. A driver that limits its work in each turn passes all of
     /// these to the node, and then as many of [`next_input`](Self::next_input) as it has time for.
     ///
-    /// These are the [urgent](Packet::is_urgent) packets, and the oldest inputs of a backlog of more than 65,536 inputs
-    /// or 64 MiB.
+    /// These are the [urgent](Packet::is_urgent) packets, hang-ups and congestions, new links behind more than 1,024
+    /// inputs, and the oldest inputs of a backlog of more than 65,536 inputs or 64 MiB.
     pub fn next_urgent(&mut self) -> Option<Input> {
-        while let Some(mut event) = self.events.pop_front() {
-            let mut len = 0;
-            if let Event::OnLink(link, member, input) = &mut event
-                && let Input::Frame { bytes, .. } = input
-            {
-                len = bytes.len();
-                // A bad frame stays as it is, so that the node closes the link.
-                if let Ok(message) = Packet::decode(bytes) {
-                    if message.is_urgent() && self.table.is_open(*link, member) {
-                        return Some(Input::Message { from: member.clone(), message });
-                    }
-                    *input = Input::Message { from: member.clone(), message };
-                }
+        loop {
+            if let Some(input) = self.next_input_from(|links| links.first_events.pop_front()) {
+                return Some(input);
             }
 
-            self.backlog.push_back((event, len));
-            self.backlog_bytes += len;
+            let Some(event) = self.events.pop_front() else { break };
+            if let Some(urgent) = self.sort(event) {
+                return Some(urgent);
+            }
         }
 
         let is_overlong = self.backlog.len() > MAX_BACKLOG || self.backlog_bytes > MAX_BACKLOG_BYTES;
         if is_overlong { self.next_input() } else { None }
     }
 
+    /// Returns an urgent packet, and queues any other event.
+    fn sort(&mut self, mut event: Event) -> Option<Input> {
+        let mut len = 0;
+        if let Event::OnLink(link, member, input) = &mut event
+            && let Input::Frame { bytes, .. } = input
+        {
+            len = bytes.len();
+            // A bad frame stays as it is, so that the node closes the link.
+            if let Ok(message) = Packet::decode(bytes) {
+                if message.is_urgent() && self.table.is_open(*link, member) {
+                    return Some(Input::Message { from: member.clone(), message });
+                }
+                *input = Input::Message { from: member.clone(), message };
+            }
+        }
+
+        let is_new_link = matches!(event, Event::Authenticated(..));
+        self.backlog.push_back((event, len));
+        self.backlog_bytes += len;
+        if is_new_link && self.backlog.len() > MAX_EVENTS_BEFORE_LINK {
+            self.promote_new_links();
+        }
+        None
+    }
+
+    /// Moves the new links ahead of the backlog, since no probe or vote on a link counts before the link is open. That
+    /// drops the waiting messages of the links that they replace, so a short backlog keeps its order.
+    fn promote_new_links(&mut self) {
+        let Self { backlog, first_events, table, streams, .. } = self;
+        let new_links = |(event, _): &(Event, usize)| matches!(event, Event::Authenticated(..));
+        while let Some((event, _)) = backlog.iter().position(new_links).and_then(|at| backlog.remove(at)) {
+            // A link that has ended could otherwise win against its successor.
+            if let Event::Authenticated(_, peer, _) = &event
+                && let Some(old) = table.named(&peer.member.node).filter(|old| !streams.contains_key(&old.id))
+            {
+                first_events.push_back(Event::Down(old.id, old.member.clone()));
+            }
+            first_events.push_back(event);
+        }
+    }
+
     fn next_event(&mut self) -> Option<Event> {
+        if let Some(event) = self.first_events.pop_front() {
+            return Some(event);
+        }
+
         let Some((event, len)) = self.backlog.pop_front() else { return self.events.pop_front() };
         self.backlog_bytes -= len;
         Some(event)
@@ -330,12 +373,16 @@ impl Links {
 
     /// The next input for the node.
     pub fn next_input(&mut self) -> Option<Input> {
+        self.next_input_from(Self::next_event)
+    }
+
+    fn next_input_from(&mut self, next_event: fn(&mut Self) -> Option<Event>) -> Option<Input> {
         loop {
             if let Some(input) = self.translated.pop_front() {
                 return Some(input);
             }
 
-            let event = match self.next_event()? {
+            let event = match next_event(self)? {
                 Event::Input(Input::Link(event)) => Some(event),
                 Event::Input(input) => return Some(input),
                 Event::OnLink(link, member, input) if self.table.is_open(link, &member) => return Some(input),
@@ -367,8 +414,8 @@ impl Links {
             Effect::Hangup { member, .. } => {
                 if let Some(link) = self.table.remove(&member) {
                     self.close_when_written(link.id);
-                    self.backlog
-                        .push_front((Event::Input(Input::Link(LinkEvent::Down { member })), 0));
+                    self.first_events
+                        .push_front(Event::Input(Input::Link(LinkEvent::Down { member })));
                 }
             }
             Effect::Deliver { hub, id, sequence: sequence @ Pid::SERVICES, call: Some(call), .. }
@@ -435,8 +482,8 @@ impl Links {
     /// When the driver must run its loop again even without an event. A time in the past means at once.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
-        let is_idle =
-            self.events.is_empty() && self.backlog.is_empty() && self.translated.is_empty() && self.jobs.is_empty();
+        let has_events = !(self.first_events.is_empty() && self.backlog.is_empty() && self.events.is_empty());
+        let is_idle = !has_events && self.translated.is_empty() && self.jobs.is_empty();
         let at_once = (!is_idle).then_some(Time::ZERO);
         let deadlines = self
             .streams
@@ -545,7 +592,7 @@ impl Links {
                 Pushed::Queued => return,
                 Pushed::Overflowed => {
                     let congested = Input::Link(LinkEvent::Congested { member: to.clone() });
-                    self.backlog.push_front((Event::OnLink(link, to, congested), 0));
+                    self.first_events.push_front(Event::OnLink(link, to, congested));
                 }
                 Pushed::Dropped => {}
             }

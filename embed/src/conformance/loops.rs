@@ -10,6 +10,7 @@ use process_hub_core::driver::Request;
 use process_hub_core::id::RequestId;
 use process_hub_core::{Node, Time};
 
+use super::recorder::Recorder;
 use super::{Driver, Probes, Replies, Rule};
 use crate::{BoxError, Embedded, Sockets};
 
@@ -85,13 +86,22 @@ pub(super) struct Process<L> {
 
 impl<L: Loop> Process<L> {
     pub(super) fn new(mut user: L) -> Self {
-        user.node_mut().tap.get_or_insert_default();
+        user.node_mut().tap.get_or_insert_default().recorder = Some(Recorder::default());
         Self {
             user,
             next: Next::Wait(Some(Time::ZERO)),
             took: Duration::ZERO,
             is_terminated: false,
         }
+    }
+
+    fn recorder(&mut self) -> &mut Recorder {
+        self.user
+            .node_mut()
+            .tap
+            .get_or_insert_default()
+            .recorder
+            .get_or_insert_default()
     }
 
     /// The rule that the last turn has broken.
@@ -124,7 +134,11 @@ impl<L: Loop> Driver for Process<L> {
     }
 
     fn turn(&mut self, now: Time, sockets: &mut dyn Sockets, probes: &mut Probes) -> Result<Replies, BoxError> {
+        self.recorder().last_operation = probes.history.last_operation;
         self.next = self.user.turn(now, sockets)?;
+        probes.history.last_operation = self.recorder().last_operation;
+        self.user.node_mut().record_pump(probes);
+
         if let Some((rule, text)) = self.mistake(now) {
             probes
                 .broken
@@ -133,7 +147,6 @@ impl<L: Loop> Driver for Process<L> {
 
         let tap = self.user.node_mut().tap.get_or_insert_default();
         self.took = STEP_TIME * core::mem::take(&mut tap.steps);
-        tap.record(probes);
         Ok(core::mem::take(&mut tap.replies))
     }
 

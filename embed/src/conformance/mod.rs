@@ -20,10 +20,12 @@ mod acts;
 mod case;
 mod failure;
 mod files;
+mod history;
 mod loops;
 mod net;
 mod observed;
 mod probes;
+mod recorder;
 mod scenario;
 mod server;
 mod sockets;
@@ -90,6 +92,14 @@ pub trait Driver {
 /// The replies of one turn.
 pub type Replies = Vec<(RequestId, Reply)>;
 
+impl<C> Embedded<C> {
+    /// Adds the facts that the tap has seen to the history.
+    fn record_pump(&mut self, probes: &mut Probes) {
+        let node = self.node().member().node.clone();
+        self.tap.get_or_insert_default().record(&node, probes);
+    }
+}
+
 impl Driver for Embedded<Probe> {
     fn request(&mut self, request: Request) -> RequestId {
         self.request(request)
@@ -106,7 +116,7 @@ impl Driver for Embedded<Probe> {
 
         self.tap.get_or_insert_default();
         let effects = self.pump(now, sockets, children)?;
-        self.tap.get_or_insert_default().record(children);
+        self.record_pump(children);
         Ok(effects.into_iter().filter_map(reply).collect())
     }
 
@@ -292,7 +302,7 @@ impl Conformance {
             Err(world.probes.broken.take().unwrap_or(panicked))
         });
 
-        summary.add_run(&world.probes, subject != Subject::Loop);
+        summary.add_run(&world.probes, subject);
 
         let case = Case { seed: case.seed, acts: case.acts[..begun].to_vec() };
         outcome.map_err(|broken| Failure::new(broken, &case, world.probes.story.drain(..).collect()))

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::vec::Vec;
 
 use process_hub_core::Time;
+use process_hub_core::id::Addr;
 use process_hub_core::links::LinkId;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -15,6 +16,10 @@ use crate::{SocketEvent, Sockets};
 const NODES: usize = 9;
 /// The names of the nodes, which are also their addresses.
 pub(super) const NAMES: [&str; NODES] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9"];
+/// A host name with a record for each node that listens. Each node finds its own record first, as with glibc.
+pub(super) const SHARED_NAME: &str = "all";
+/// A further record of that name, at which no node listens.
+const STALE_RECORD: &str = "gone";
 
 pub(super) struct Net {
     rng: ChaCha8Rng,
@@ -41,6 +46,8 @@ enum Arrival {
     Bytes(Vec<u8>),
     Closed,
     Refused,
+    /// The answer to a look-up, on an end without a peer.
+    Records(Vec<Addr>),
 }
 
 impl End {
@@ -160,6 +167,10 @@ impl Sockets for NodeSockets<'_> {
                         report(SocketEvent::Received(link, &bytes));
                         continue;
                     }
+                    Some((_, Arrival::Records(records))) => {
+                        report(SocketEvent::Resolved(link, &records));
+                        return false;
+                    }
                     Some((_, Arrival::Refused)) => SocketEvent::Refused(link),
                     _ => SocketEvent::Closed(link),
                 };
@@ -173,6 +184,7 @@ impl Sockets for NodeSockets<'_> {
     }
 
     fn connect(&mut self, link: LinkId, addr: &str) {
+        let addr = if addr == SHARED_NAME { NAMES[self.node] } else { addr };
         let peer = NAMES.iter().position(|name| *name == addr).unwrap_or(NODES);
         let dialling = self.net.open(self.now, self.node, peer);
         self.net
@@ -182,6 +194,24 @@ impl Sockets for NodeSockets<'_> {
         if !self.net.ends.contains_key(&(dialling ^ 1)) {
             self.net.send(self.now, dialling, Arrival::Refused);
         }
+    }
+
+    fn look_up(&mut self, link: LinkId, addr: &str) -> bool {
+        if addr != SHARED_NAME {
+            return false;
+        }
+
+        let node = self.node;
+        let others = (0..NODES).filter(|other| *other != node && self.net.listens[*other]);
+        let live = [node].into_iter().chain(others).map(|at| NAMES[at]);
+        let records = live.chain([STALE_RECORD]).map(Into::into).collect();
+
+        let asking = self.net.open(self.now, node, NODES);
+        self.net
+            .ends
+            .insert(asking, End { node, peer: node, link: Some(link), arrivals: VecDeque::new() });
+        self.net.send(self.now, asking, Arrival::Records(records));
+        true
     }
 
     fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize {

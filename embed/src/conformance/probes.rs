@@ -15,6 +15,7 @@ use process_hub_core::{StopReason, Time};
 use super::Rule;
 use super::case::CHILD_NAMES;
 use super::failure::BrokenRule;
+use super::history::History;
 use crate::{BoxError, Children, Instance, WatchChanges};
 
 /// How many of the last lines a story keeps.
@@ -35,6 +36,7 @@ pub struct Probes {
     pub(super) now: Time,
     pub(super) checker: Checker,
     pub(super) premises: Premises,
+    pub(super) history: History,
     /// Whether the driver shows its deliveries, dropped messages and belongings.
     pub(super) sees_mail: bool,
     pub(super) deliveries: u64,
@@ -92,6 +94,7 @@ impl Probes {
             now: Time::ZERO,
             checker: Checker::new(premises.checks()),
             premises,
+            history: History::default(),
             sees_mail: false,
             deliveries: 0,
             moved_states: 0,

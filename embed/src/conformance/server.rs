@@ -94,7 +94,7 @@ impl<S: Scenario> Driver for Server<S> {
         let effects = self
             .node
             .pump(now, sockets, &mut Observed { shared: &mut shared, children, probes })?;
-        self.node.tap.get_or_insert_default().record(probes);
+        self.node.record_pump(probes);
 
         let is_frame = self.next_frame_at <= now;
         if is_frame {

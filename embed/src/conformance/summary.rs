@@ -9,6 +9,7 @@ use std::vec::Vec;
 use process_hub_checks::Check;
 
 use super::Probes;
+use super::world::Subject;
 
 /// The checks whose events only an `Embedded` node shows.
 const OF_MAIL: [Check; 4] = [Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole];
@@ -69,7 +70,7 @@ impl Summary {
         warnings
     }
 
-    pub(super) fn add_run(&mut self, probes: &Probes, has_history: bool) {
+    pub(super) fn add_run(&mut self, probes: &Probes, subject: Subject) {
         self.runs += 1;
         self.aborted_moves += probes.aborted_moves;
         self.planned_messages += probes.planned_messages;
@@ -80,8 +81,15 @@ impl Summary {
         }
 
         for check in Check::ALL {
-            *self.judged.entry(*check).or_default() += probes.checker.judged(*check);
-            if has_history && (probes.sees_mail || !OF_MAIL.contains(check)) {
+            let judged = probes.checker.judged(*check);
+            *self.judged.entry(*check).or_default() += judged;
+
+            let is_expected = match subject {
+                // The other checks depend on the loop's messages and settings.
+                Subject::Loop => judged > 0 || *check == Check::Calls,
+                _ => probes.sees_mail || !OF_MAIL.contains(check),
+            };
+            if is_expected {
                 self.expected.insert(*check);
             }
         }

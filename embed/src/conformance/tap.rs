@@ -2,15 +2,16 @@
 
 use core::mem;
 use std::collections::BTreeSet;
-use std::vec::Vec;
 
-use process_hub_checks::Event;
+use process_hub_core::Node;
 use process_hub_core::driver::{Belongings, ChildEvent, Effect, Input, Reply, StateUse};
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::id::{ChildId, Pid, RequestId};
+use process_hub_core::id::{NodeId, RequestId};
 
+use super::history::{Fact, Facts};
 use super::observed::split;
 use super::probes::number;
+use super::recorder::Recorder;
 use super::{Probes, Replies};
 use crate::Instances;
 use crate::instances::Key;
@@ -18,7 +19,9 @@ use crate::instances::Key;
 #[derive(Default)]
 pub(crate) struct Tap {
     pub(super) steps: u32,
-    mail: Vec<(ChildId, Mail)>,
+    /// Set under a user's loop, whose requests and children the test sees only here.
+    pub(super) recorder: Option<Recorder>,
+    facts: Facts,
     /// The belongings of the next state that leaves, and of the next that arrives.
     leaving: Belongings,
     arriving: Belongings,
@@ -31,47 +34,58 @@ pub(crate) struct Tap {
     pub(super) has_stayed: bool,
 }
 
-enum Mail {
-    Delivered(u64),
-    Overflowed(Pid, u64),
-    Dropped(u64),
-    Packed(u64, Belongings),
-    Unpacked(u64, Belongings),
-}
-
 impl Tap {
-    /// The node is about to take this input.
-    pub(crate) fn input<C>(&mut self, input: &Input, instances: &Instances<C>) {
+    /// Returns the input that the node is about to take.
+    pub(crate) fn input<C>(&mut self, input: Input, node: &Node, instances: &Instances<C>) -> Input {
         self.steps += 1;
-        let Input::Child { hub, sequence, event } = input else { return };
+        let input = match &mut self.recorder {
+            Some(recorder) => recorder.input(input, node, &mut self.facts),
+            None => input,
+        };
+
+        let Input::Child { hub, sequence, event } = &input else { return input };
         match event {
             ChildEvent::Belongings { belongings, .. } => self.leaving = (**belongings).clone(),
-            ChildEvent::State { state, .. } => {
+            ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } => {
                 let belongings = mem::take(&mut self.leaving);
                 if let (Ok(state), Some((instance, _))) = (state, instances.mailbox(&(hub.clone(), *sequence))) {
-                    self.mail
-                        .push((instance.spec.id.clone(), Mail::Packed(stable_hash(state), belongings)));
+                    self.facts
+                        .push((instance.spec.id.clone(), Fact::Packed(stable_hash(state), belongings)));
                 }
             }
             _ => {}
+        }
+        input
+    }
+
+    /// The children have handled this pump's messages.
+    pub(crate) fn children_ran<C>(&mut self, instances: &Instances<C>) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.children_ran(instances, &mut self.facts);
         }
     }
 
     /// The driver is about to carry out this effect.
     pub(crate) fn begin_effect<C>(&mut self, effect: &Effect, instances: &Instances<C>) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.begin_effect(effect, &mut self.facts);
+        }
+
         match effect {
             Effect::Deliver { hub, sequence, payload, .. } => {
                 let key = (hub.clone(), *sequence);
-                self.delivery = instances
-                    .mailbox(&key)
-                    .map(|(_, queued)| (number(split(payload).0), key, queued));
+                let operation = match &mut self.recorder {
+                    Some(recorder) => recorder.take_traced_operation(),
+                    None => number(split(payload).0),
+                };
+                self.delivery = instances.mailbox(&key).map(|(_, queued)| (operation, key, queued));
             }
-            Effect::Dropped { id, count, .. } => self.mail.push((id.clone(), Mail::Dropped(*count))),
+            Effect::Dropped { id, count, .. } => self.facts.push((id.clone(), Fact::Dropped(*count))),
             Effect::Belongings(belongings) => self.arriving = (**belongings).clone(),
             Effect::GiveState { id, state, why, .. } => {
                 let belongings = mem::take(&mut self.arriving);
                 if matches!(why, StateUse::Handover) && !state.is_empty() {
-                    self.mail.push((id.clone(), Mail::Unpacked(stable_hash(state), belongings)));
+                    self.facts.push((id.clone(), Fact::Unpacked(stable_hash(state), belongings)));
                 }
             }
             Effect::Reply { reply: Reply::Stayed(_), .. } => self.has_stayed = true,
@@ -84,12 +98,18 @@ impl Tap {
         if let Some((operation, key, before)) = self.delivery.take()
             && let Some((instance, queued)) = instances.mailbox(&key)
         {
-            let mail = if queued > before {
-                Mail::Delivered(operation)
+            let fact = if queued > before {
+                if let Some(recorder) = &mut self.recorder {
+                    recorder.delivered(key, operation);
+                }
+                Fact::Delivered(operation)
             } else {
-                Mail::Overflowed(instance.pid.clone(), operation)
+                Fact::Overflowed(instance.pid.clone(), operation)
             };
-            self.mail.push((instance.spec.id.clone(), mail));
+            self.facts.push((instance.spec.id.clone(), fact));
+        }
+        if let Some(recorder) = &mut self.recorder {
+            recorder.end_effect(instances, &mut self.facts);
         }
 
         match effect? {
@@ -102,20 +122,10 @@ impl Tap {
     }
 
     /// Adds the events of the last pump to the history.
-    pub(super) fn record(&mut self, probes: &mut Probes) {
+    pub(super) fn record(&mut self, node: &NodeId, probes: &mut Probes) {
         probes.sees_mail = true;
-        for (child, mail) in self.mail.drain(..) {
-            probes.deliveries += u64::from(matches!(mail, Mail::Delivered(_)));
-            probes.moved_states += u64::from(matches!(mail, Mail::Unpacked(..)));
-
-            let event = match &mail {
-                &Mail::Delivered(operation) => Event::Delivered { operation },
-                Mail::Overflowed(instance, operation) => Event::Overflowed { instance, operation: *operation },
-                &Mail::Dropped(count) => Event::Dropped { count },
-                Mail::Packed(snapshot, belongings) => Event::Packed { snapshot: *snapshot, belongings },
-                Mail::Unpacked(snapshot, belongings) => Event::Unpacked { snapshot: *snapshot, belongings },
-            };
-            probes.record(&child, event);
+        for (child, fact) in self.facts.drain(..) {
+            probes.add_fact(node, &child, fact);
         }
     }
 }

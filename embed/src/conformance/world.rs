@@ -20,8 +20,9 @@ use rand_chacha::ChaCha8Rng;
 use super::case::{CHILD_NAMES, CHILDREN};
 use super::failure::BrokenRule;
 use super::files::SimFiles;
+use super::history;
 use super::loops::AnyLoop;
-use super::net::{NAMES, Net};
+use super::net::{NAMES, Net, SHARED_NAME};
 use super::probes::{Probes, Stage, number, start_of};
 use super::{Driver, Faults, Next, Rule, Start};
 use crate::Setup;
@@ -42,13 +43,15 @@ pub(super) enum Subject {
     Driver,
     /// A message then has bytes for the scenario after its number.
     Children,
-    /// The loop makes its own requests, so the test has no history of them.
+    /// The loop makes its own requests, and has its own children and settings.
     Loop,
 }
 
 pub(super) struct World<'a> {
     start: Start<'a>,
     pub(super) has_disk: bool,
+    /// Whether the nodes join one name, which has a record for each running node.
+    shares_name: bool,
     pub(super) subject: Subject,
     pub(super) config: HubConfig,
     pub(super) ids: [ChildId; CHILDREN],
@@ -112,9 +115,11 @@ impl<'a> World<'a> {
             Partition::MajorityQuorum { initial_cluster_size: valid(nodes.try_into()), track_max_size: true };
         config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
 
-        let mut probes = Probes::new(is_cold);
+        // Checks can only be turned off, so a loop begins with all that its settings may allow.
+        let mut probes = Probes::new(is_cold || subject == Subject::Loop);
+        let shares_name = subject == Subject::Loop && seed % 2 == 1;
         if subject == Subject::Loop {
-            probes.checker.keep_only(&[]);
+            probes.checker.keep_only(history::CHECKS);
         } else {
             let swap = if is_cold { "cold" } else { "hot" };
             probes.add_line(format_args!("The hub has `majority:{nodes}`, and {swap} swap"));
@@ -131,6 +136,7 @@ impl<'a> World<'a> {
         Self {
             start,
             has_disk,
+            shares_name,
             subject,
             config,
             ids,
@@ -150,7 +156,12 @@ impl<'a> World<'a> {
 
     /// Starts a node's process, unless it runs.
     pub(super) fn start_process(&mut self, node: usize) -> Result<(), BrokenRule> {
-        let join = NAMES.into_iter().take(self.hosts.len()).map(Into::into).collect();
+        let seeds = if self.shares_name {
+            &[SHARED_NAME]
+        } else {
+            &NAMES[..self.hosts.len()]
+        };
+        let join = seeds.iter().copied().map(Into::into).collect();
         let (now, Host { name, files, process: process @ None }) = (self.probes.now, &mut self.hosts[node]) else {
             return Ok(());
         };
@@ -278,6 +289,7 @@ impl<'a> World<'a> {
     }
 
     fn turn(&mut self, node: usize) -> Result<(), BrokenRule> {
+        let nodes = self.hosts.len();
         let (now, Host { name, files, process: Some(process) }) = (self.probes.now, &mut self.hosts[node]) else {
             return Ok(());
         };
@@ -293,9 +305,11 @@ impl<'a> World<'a> {
 
         let core = process.driver.node();
         if self.subject == Subject::Loop
-            && let Some(hub) = core.hubs().next()
+            && let Some(hub) = core.hubs().next().filter(|_| !process.was_ready)
         {
             self.config.id = hub.config().id.clone();
+            self.probes
+                .change_premises(|premises| history::narrow(premises, hub.config(), nodes));
         }
         if let Some(breach) = core.breaches().first() {
             return Err((Rule::Breach(breach.kind), format!("on {name}, {breach}")));
@@ -317,7 +331,8 @@ impl<'a> World<'a> {
                 return Err((Rule::ConfirmedEarly, text));
             }
 
-            for (id, listed) in self.ids.iter().zip(&mut process.listed) {
+            let ids = if self.subject == Subject::Loop { &[][..] } else { &self.ids };
+            for (id, listed) in ids.iter().zip(&mut process.listed) {
                 let start = hub
                     .registry()
                     .lookup(id)
@@ -339,6 +354,9 @@ impl<'a> World<'a> {
         let Some(user) = process.driver.as_loop() else { return Ok(()) };
         let (next, took) = user.last_turn();
         process.runs_from += took;
+        if took > history::MAX_TURN_TIME {
+            self.probes.change_premises(|premises| premises.has_long_pauses = true);
+        }
         process.awaits_sockets = matches!(next, Next::Wait(_));
 
         if next == Next::Exit {

@@ -2,7 +2,7 @@
 
 use std::borrow::ToOwned;
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::string::String;
@@ -13,6 +13,7 @@ use std::vec::Vec;
 use std::{format, thread};
 
 use bytes::Bytes;
+use process_hub_codec::files;
 
 use crate::{BoxError, Files};
 
@@ -52,13 +53,12 @@ impl Files for Dir {
     }
 
     fn replace(&mut self, name: &str, content: Bytes) {
-        let dir = self.path.clone();
         let path = self.path.join(name);
         let lock = self.lock.clone();
         let (done, outcome): (Sender<io::Result<()>>, _) = mpsc::channel();
         let unstarted = done.clone();
         let write = move || {
-            let outcome = replace(&dir, &path, &content);
+            let outcome = files::replace(&path, |mut file| file.write_all(&content));
             // No other process may use the directory before the write has ended.
             drop(lock);
             drop(done.send(outcome));
@@ -91,63 +91,11 @@ impl Drop for Dir {
 }
 
 fn lock(dir: &Path) -> io::Result<File> {
-    let dir = std::path::absolute(dir)?;
-    let new = dir.ancestors().take_while(|dir| !dir.exists()).count();
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(&dir)?;
-
-    // Sync the entries that lead here, or a synced file could be unreachable after a crash. The process may lack the
-    // permission to open a parent.
-    for parent in dir.ancestors().skip(1).take(new.max(1)) {
-        sync_dir(parent).or_else(|error| {
-            if error.kind() == ErrorKind::PermissionDenied {
-                Ok(())
-            } else {
-                Err(error)
-            }
-        })?;
-    }
-
-    let lock = create(&dir.join("lock"))?;
+    files::create_synced_dir(dir)?;
+    let lock = files::create(&dir.join("lock"))?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(io::Error::new(ErrorKind::ResourceBusy, "another node uses it")),
         Err(TryLockError::Error(error)) => Err(error),
-    }
-}
-
-fn create(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.write(true).create(true).truncate(true).open(path)
-}
-
-/// Writes a new file, syncs it, and renames it over the old one.
-fn replace(dir: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
-    let unfinished = path.with_added_extension("new");
-    let write = || {
-        let mut file = create(&unfinished)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, path)?;
-        sync_dir(dir)
-    };
-
-    // A partial file would keep a full disk full.
-    write().inspect_err(|_| drop(fs::remove_file(&unfinished)))
-}
-
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    if cfg!(not(unix)) {
-        return Ok(());
-    }
-
-    match File::open(dir)?.sync_all() {
-        // Some file systems cannot sync directories.
-        Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
     }
 }

@@ -42,6 +42,31 @@ fn burst_costs_neither_a_lease_nor_a_state() {
     assert!(cluster.most_replies <= inputs_per_pump);
 }
 
+/// The second node needs far longer than a lease for its backlog, and the links that carry its votes break meanwhile.
+#[test]
+fn new_links_overtake_a_backlog() {
+    let mut cluster = Cluster::new(&NODES, |setup| {
+        if setup.node.name.as_str() == "n2" {
+            setup.inputs_per_pump = 4;
+        }
+    });
+    cluster.run(Duration::from_secs(12));
+    call_each(&mut cluster, "old", 30);
+
+    let children = Vec::from_iter(cluster.nodes[1].serving().map(|(instance, _)| instance.spec.id.clone()));
+    for child in children.iter().cycle().take(3_000) {
+        cluster.nodes[0].call(child.clone(), "x", TIMEOUT);
+    }
+    cluster.run(Duration::from_millis(200));
+    cluster.net.break_links(1);
+
+    for _ in 0..60 {
+        cluster.run(Duration::from_millis(100));
+        assert_eq!(cluster.nodes[1].serving().count(), children.len());
+    }
+    assert!(!children.is_empty() && cluster.is_formed());
+}
+
 #[test]
 fn requests_beyond_the_limit_are_refused_by_the_next_pump() {
     let mut cluster = Cluster::new(&NODES, |_| {});

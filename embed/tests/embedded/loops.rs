@@ -6,20 +6,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use process_hub_core::Time;
-use process_hub_core::driver::{Effect, Reply};
+use process_hub_core::driver::{Effect, Reply, Request, SendOptions};
 use process_hub_core::id::RequestId;
+use process_hub_core::request::Target;
 use process_hub_core::spec::ChildSpec;
-use process_hub_embed::conformance::{Conformance, Failure, Faults, Loop, Next, Rule, Summary};
+use process_hub_embed::conformance::{Check, Conformance, Failure, Faults, Loop, Next, Rule, Summary};
 use process_hub_embed::{BoxError, Children, Embedded, Instance, Sockets};
 
 use crate::size;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const IDLE_TIME: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Variant {
     Correct,
     Frames,
+    /// Meters are often busy, have small mailboxes, and also get casts.
+    Casts,
+    /// Meters become idle so soon that messages race with their removal.
+    Idles,
     /// The first event makes this many calls.
     Burst(u32),
     IgnoresTimeout,
@@ -28,6 +34,8 @@ enum Variant {
     IgnoresSignal,
     RepeatsEachCall,
     SavesNothing,
+    LeavesInHaste,
+    LoadsNothing,
 }
 
 /// The numbers of the readings that were sent, that a meter has handled, and that a gateway has acknowledged.
@@ -68,8 +76,23 @@ impl Children for Meters {
     }
 
     fn load(&mut self, count: &mut u32, state: &[u8]) -> Result<(), BoxError> {
+        if self.variant == Variant::LoadsNothing {
+            return Err("an unknown format".into());
+        }
         *count = state.try_into().map_or(0, u32::from_le_bytes);
         Ok(())
+    }
+
+    fn is_busy(&mut self, _: &u32) -> bool {
+        self.variant == Variant::Casts && self.now.0 % 100_000 < 70_000
+    }
+
+    fn mailbox_capacity(&mut self, _: &u32) -> Option<usize> {
+        (self.variant == Variant::Casts).then_some(4)
+    }
+
+    fn idle_timeout(&mut self, _: &u32) -> Option<Duration> {
+        (self.variant == Variant::Idles).then_some(IDLE_TIME)
     }
 }
 
@@ -92,6 +115,16 @@ impl Gateway {
             self.node.call_or_start(spec.clone(), reading.clone(), TIMEOUT);
         }
         self.open.insert(self.node.call_or_start(spec, reading, TIMEOUT), model.sent);
+    }
+
+    fn cast(&mut self, meter: u32, waits_for_room: bool) {
+        let mut options = SendOptions::cast();
+        options.waits_for_room = waits_for_room;
+
+        let hub = "meters".parse().unwrap();
+        let to = Target::Child(format!("m{meter}").parse().unwrap());
+        self.node
+            .request(Request::Send { hub, to, payload: vec![0; 4].into(), options });
     }
 }
 
@@ -125,11 +158,15 @@ impl Loop for Gateway {
             return Ok(Next::Exit);
         }
         if self.open.is_empty() && std::mem::take(&mut self.should_leave) {
-            self.node.leave(TIMEOUT * 2);
+            self.node.leave(if variant == Variant::LeavesInHaste {
+                Duration::from_millis(2)
+            } else {
+                TIMEOUT * 2
+            });
         }
 
         Ok(match variant {
-            Variant::Frames => Next::Frame(now + Duration::from_millis(16)),
+            Variant::Frames | Variant::Casts => Next::Frame(now + Duration::from_millis(16)),
             Variant::IgnoresTimeout => Next::Wait(Some(now + Duration::from_secs(1))),
             _ => Next::Wait(self.node.next_timeout()),
         })
@@ -139,6 +176,7 @@ impl Loop for Gateway {
         let is_first = self.meters.model.borrow().sent == 0;
         match self.meters.variant {
             Variant::Burst(calls) if is_first => (0..calls).for_each(|meter| self.send(meter)),
+            Variant::Casts if choice >= 64 => (0..3).for_each(|_| self.cast(u32::from(choice % 6), choice >= 128)),
             _ => self.send(u32::from(choice % 6)),
         }
     }
@@ -166,7 +204,13 @@ impl Loop for Gateway {
             .map(|(_, count)| *count)
             .sum();
         let Model { sent, acknowledged, .. } = *cluster[0].meters.model.borrow();
-        if faults == Faults::Planned && [counted, acknowledged] != [sent; 2] {
+        let is_complete = match cluster[0].meters.variant {
+            // The checks of the history judge these.
+            Variant::Casts | Variant::LeavesInHaste => true,
+            Variant::Idles => acknowledged == sent,
+            _ => [counted, acknowledged] == [sent; 2],
+        };
+        if faults == Faults::Planned && !is_complete {
             return Err(format!("of {sent} readings, {acknowledged} are acknowledged and {counted} counted").into());
         }
         Ok(())
@@ -195,6 +239,19 @@ fn correct_loops_pass() {
 }
 
 #[test]
+fn checks_of_whole_moves_judge_a_loop() {
+    let summary = simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Casts, 1_024).unwrap();
+    for check in [Check::Single, Check::Moved, Check::Counted, Check::Mailbox, Check::Ordered, Check::Whole] {
+        assert!(summary.judged(check) > 0, "{summary}");
+    }
+}
+
+#[test]
+fn no_call_is_lost_to_an_idle_child() {
+    simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Idles, 1_024).unwrap();
+}
+
+#[test]
 fn bugs_in_a_loop_are_named() {
     let bugs = [
         (Variant::IgnoresTimeout, Rule::Overslept, "sleeps past `next_timeout`"),
@@ -203,6 +260,8 @@ fn bugs_in_a_loop_are_named() {
         (Variant::IgnoresSignal, Rule::Stuck, "does not exit"),
         (Variant::RepeatsEachCall, Rule::Scenario, "counted"),
         (Variant::SavesNothing, Rule::Scenario, "counted"),
+        (Variant::LeavesInHaste, Rule::Check(Check::Moved), "still runs at the deadline"),
+        (Variant::LoadsNothing, Rule::Child, "fails in `load`: an unknown format"),
     ];
     for (bug, rule, words) in bugs {
         let failure = simulate(Conformance::new(), bug, 1_024).unwrap_err();

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use process_hub_core::Time;
-use process_hub_core::driver::{Effect, Reply};
+use process_hub_core::driver::{Effect, Reply, Request};
 use process_hub_core::id::Addr;
 use process_hub_core::links::LinkId;
+use process_hub_core::request::Target;
+use process_hub_core::spec::ChildSpec;
 use process_hub_embed::{Children, Embedded, Setup, SocketEvent, Sockets};
 
 use crate::node::Counters;
@@ -32,6 +34,15 @@ pub(crate) struct Net {
     unaccepted: [Vec<End>; 3],
     peers: BTreeMap<End, End>,
     arrivals: [VecDeque<(LinkId, Arrival)>; 3],
+}
+
+impl Net {
+    /// Breaks all connections of a node.
+    pub(crate) fn break_links(&mut self, node: usize) {
+        for ((end, link), _) in self.peers.extract_if(.., |from, to| from.0 == node || to.0 == node) {
+            self.arrivals[end].push_back((link, Arrival::Closed));
+        }
+    }
 }
 
 impl Sockets for Net {
@@ -81,6 +92,7 @@ impl Sockets for Net {
 pub(crate) struct Cluster {
     pub(crate) nodes: [Embedded<u8>; 3],
     pub(crate) net: Net,
+    pub(crate) children: [Counters; 3],
     /// The replies to the first node, and the most that one pump has returned.
     pub(crate) replies: Vec<Reply>,
     pub(crate) most_replies: usize,
@@ -102,11 +114,20 @@ impl Cluster {
             Embedded::without_disk(setup).unwrap()
         });
         let net = Net { records: records.iter().map(Addr::new).collect(), ..Net::default() };
-        Self { nodes, net, replies: Vec::new(), most_replies: 0, now: Time::ZERO }
+        Self {
+            nodes,
+            net,
+            children: Default::default(),
+            replies: Vec::new(),
+            most_replies: 0,
+            now: Time::ZERO,
+        }
     }
 
     pub(crate) fn run(&mut self, span: Duration) {
-        self.run_with(span, &mut NODES.map(|_| Counters::default()));
+        let mut children = std::mem::take(&mut self.children);
+        self.run_with(span, &mut children);
+        self.children = children;
     }
 
     /// Runs as many nodes as there are `children`.
@@ -162,4 +183,27 @@ fn record_that_appears_late_is_found() {
     cluster.net.records.push("n3".into());
     cluster.run(Duration::from_secs(20));
     assert!(cluster.is_formed());
+}
+
+#[test]
+fn casts_in_mailboxes_at_the_deadline_of_a_leave_are_counted() {
+    let mut cluster = Cluster::new(&NODES, |_| {});
+    cluster.run(Duration::from_secs(12));
+    let spec = |number| ChildSpec::new(format!("c{number}").parse().unwrap(), "counter".parse().unwrap(), []);
+    cluster.nodes[0].start((0..12).map(spec));
+    cluster.run(Duration::from_secs(1));
+
+    cluster.children[0].is_busy = true;
+    let own = Vec::from_iter(cluster.nodes[0].serving().map(|(instance, _)| instance.spec.id.clone()));
+    for id in own.iter().chain(&own) {
+        let to = Target::Child(id.clone());
+        cluster.nodes[0].request(Request::Cast { hub: "hub".parse().unwrap(), to, payload: "x".into() });
+    }
+    cluster.nodes[0].request(Request::Leave { deadline: Duration::ZERO });
+    cluster.run(Duration::from_secs(1));
+
+    let children = own.len() as u64;
+    let account = cluster.nodes[0].node().leave_account().unwrap();
+    assert!(children > 0 && cluster.nodes[0].has_left());
+    assert_eq!([account.children(), account.states(), account.casts()], [children, children, children * 2]);
 }

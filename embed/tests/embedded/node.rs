@@ -18,7 +18,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Children that count their messages. A child fails to handle an empty message.
 #[derive(Default)]
 pub(crate) struct Counters {
-    is_busy: bool,
+    pub(crate) is_busy: bool,
     mailbox_capacity: Option<usize>,
     pub(crate) idle_timeout: Option<Duration>,
 }
@@ -332,4 +332,18 @@ fn node_without_children_names_the_setting_that_keeps_them_away() {
         );
     }
     assert_eq!(answers.matches("set `weight` to 0").count(), 1, "{answers}");
+}
+
+#[test]
+fn sleeping_loop_is_woken_once_when_its_node_has_left() {
+    let mut game = Game::new(setup("hub", 1), Memory::default());
+    game.0.request(Request::Leave { deadline: MINUTE });
+    while !game.0.has_left() {
+        drop(game.pump());
+    }
+
+    let is_due = |game: &Game| game.0.next_timeout().is_some_and(|at| at <= game.0.now());
+    assert!(is_due(&game));
+    drop(game.pump());
+    assert!(!is_due(&game));
 }

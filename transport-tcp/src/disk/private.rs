@@ -1,40 +1,18 @@
-//! Creates files and directories that only their owner can access (on Unix), because the child arguments stored in them
-//! may contain secrets.
+//! Creates and replaces files that only their owner can access, with the same code as an embedded node.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io;
-use std::path::Path;
-
-/// Creates or truncates a file. An existing file keeps its mode.
-pub(crate) fn create(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)
-}
-
-/// Creates a directory and any missing parents.
-pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(dir).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => io::Error::new(io::ErrorKind::NotADirectory, "it is not a directory"),
-        _ => error,
-    })
-}
+pub(crate) use process_hub_codec::files::{
+    TEMP_SUFFIX, commit, create, create_dir, create_synced_dir, replace, temp_path,
+};
 
 #[cfg(all(test, unix))]
 mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
 
     use process_hub_core::config::HubConfig;
     use process_hub_core::id::HubId;
 
-    use super::*;
     use crate::Node;
 
     #[tokio::test]

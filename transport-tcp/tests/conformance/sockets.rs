@@ -1,24 +1,25 @@
-//! The typed transport under the tests of an embedded node's sockets, so that both keep the same duties.
+//! The typed transports under the tests of an embedded node's sockets, so that all keep the same duties.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use driver::{ConnectError, Connection, Listener, Transport};
 use process_hub_core::host::tcp::LINGER;
 use process_hub_core::links::LinkId;
 use process_hub_embed::conformance::check_sockets;
-use process_hub_embed::{SocketEvent, Sockets};
+use process_hub_embed::{BoxError, SocketEvent, Sockets};
 use process_hub_tcp::Tcp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
-use tokio::net::TcpStream;
 
-type Opening = Pin<Box<dyn Future<Output = Result<Connection<TcpStream>, ConnectError>>>>;
+type Opening<S> = Pin<Box<dyn Future<Output = Result<Connection<S>, ConnectError>>>>;
 
-struct Polled {
-    listener: <Tcp as Transport>::Listener,
-    openings: BTreeMap<LinkId, Opening>,
-    streams: BTreeMap<LinkId, TcpStream>,
+struct Polled<T: Transport> {
+    transport: Rc<T>,
+    listener: T::Listener,
+    openings: BTreeMap<LinkId, Opening<T::Stream>>,
+    streams: BTreeMap<LinkId, T::Stream>,
 }
 
 fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
@@ -28,10 +29,11 @@ fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-impl Sockets for Polled {
+impl<T: Transport> Sockets for Polled<T> {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
         while let Some(Ok((incoming, _))) = at_once(self.listener.accept()) {
-            let opening: Opening = Box::pin(async { Ok(Tcp.establish(incoming).await?) });
+            let transport = self.transport.clone();
+            let opening: Opening<_> = Box::pin(async move { Ok(transport.establish(incoming).await?) });
             self.openings.extend(name().map(|link| (link, opening)));
         }
     }
@@ -49,6 +51,8 @@ impl Sockets for Polled {
 
         let mut buffer = vec![0; 64 << 10];
         for (link, stream) in &mut self.streams {
+            // TLS keeps the last records until a flush.
+            drop(at_once(stream.flush()));
             match at_once(stream.read(&mut buffer)) {
                 None => {}
                 Some(Ok(len @ 1..)) => report(SocketEvent::Received(*link, &buffer[..len])),
@@ -59,7 +63,9 @@ impl Sockets for Polled {
 
     fn connect(&mut self, link: LinkId, addr: &str) {
         let addr = addr.into();
-        self.openings.insert(link, Box::pin(async move { Tcp.connect(&addr).await }));
+        let transport = self.transport.clone();
+        self.openings
+            .insert(link, Box::pin(async move { transport.connect(&addr).await }));
     }
 
     fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize {
@@ -73,21 +79,53 @@ impl Sockets for Polled {
     fn close(&mut self, link: LinkId) {
         self.openings.remove(&link);
         let Some(mut stream) = self.streams.remove(&link) else { return };
-        tokio::spawn(tokio::time::timeout(LINGER, async move {
+        tokio::spawn(async move {
             stream.shutdown().await?;
-            copy(&mut stream, &mut sink()).await
-        }));
+            tokio::time::timeout(LINGER, copy(&mut stream, &mut sink())).await?
+        });
     }
+}
+
+/// `transport` gets a node's name.
+fn check<T: Transport>(transport: impl Fn(&str) -> Result<T, BoxError>) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _entered = runtime.enter();
+    let checked = check_sockets(|name| {
+        let transport = Rc::new(transport(name)?);
+        let listener = runtime.block_on(transport.listen(&"127.0.0.1:0".into()))?;
+        let addr = listener.local_addr().to_string();
+        Ok((Polled { transport, listener, openings: BTreeMap::new(), streams: BTreeMap::new() }, addr))
+    });
+    checked.unwrap();
 }
 
 #[test]
 fn tcp_does_the_duties_of_sockets() {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let _entered = runtime.enter();
-    let checked = check_sockets(|_| {
-        let listener = runtime.block_on(Tcp.listen(&"127.0.0.1:0".into()))?;
-        let addr = listener.local_addr().to_string();
-        Ok((Polled { listener, openings: BTreeMap::new(), streams: BTreeMap::new() }, addr))
+    check(|_| Ok(Tcp));
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn tls_does_the_duties_of_sockets() {
+    use process_hub_tcp::{Identity, Tls, TlsFiles};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let root = tempfile::tempdir().unwrap();
+
+    check(|name| {
+        let identity = Identity { cluster: "default".into(), node: name.parse()? };
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::URI(identity.to_string().try_into()?)];
+
+        let files = TlsFiles::in_dir(root.path().join(name));
+        std::fs::create_dir_all(root.path().join(name))?;
+        std::fs::write(&files.certificate, params.signed_by(&key, &authority)?.pem())?;
+        std::fs::write(&files.key, key.serialize_pem())?;
+        std::fs::write(&files.authority, authority.pem())?;
+        Ok(Tls::new(files, identity)?)
     });
-    checked.unwrap();
 }

@@ -101,3 +101,73 @@ fn is_connected(socket: &TcpStream) -> io::Result<bool> {
     socket.set_nodelay(true)?;
     Ok(true)
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use core::time::Duration;
+
+    use process_hub_core::host::tcp::MAX_UNSENT_BYTES;
+    use socket2::{Domain, SockRef, Socket, Type};
+
+    use super::*;
+
+    fn bound_socket() -> (Socket, SocketAddr) {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        let addr = socket.local_addr().unwrap().as_socket().unwrap();
+        (socket, addr)
+    }
+
+    /// A listener whose queue is full, so that the kernel drops each further SYN.
+    fn silent_listener() -> (impl Sized, SocketAddr) {
+        let (listener, addr) = bound_socket();
+        listener.listen(0).unwrap();
+        let queued = std::net::TcpStream::connect(addr).unwrap();
+        ((listener, queued), addr)
+    }
+
+    #[test]
+    fn socket_that_reaches_itself_is_refused() {
+        let (socket, addr) = bound_socket();
+        socket.connect(&addr.into()).unwrap();
+        let stream = TcpStream::from_std(socket.into());
+        assert_eq!(is_connected(&stream).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn lost_syn_is_repeated_within_a_fifth_of_a_second() {
+        let selector = mio::Poll::new().unwrap();
+        let (_listener, addr) = silent_listener();
+        let began = Instant::now();
+        let mut dial = Dial::new(&[addr], began);
+
+        let attempts = [0, 10, 200, 400].map(|millis| {
+            assert!(
+                dial.poll(began + Duration::from_millis(millis), selector.registry())
+                    .unwrap()
+                    .is_none()
+            );
+            (dial.targets[0].attempts, dial.targets[0].sockets.len())
+        });
+        assert_eq!(attempts, [(1, 1), (1, 1), (2, 2), (3, 2)]);
+    }
+
+    #[test]
+    fn three_silent_addresses_delay_a_live_one_by_under_a_second() {
+        let mut selector = mio::Poll::new().unwrap();
+        let (_listener, silent) = silent_listener();
+        let live = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let began = Instant::now();
+        let mut dial = Dial::new(&[silent, silent, silent, live.local_addr().unwrap()], began);
+
+        let now = began + Duration::from_millis(999);
+        assert!(dial.poll(now, selector.registry()).unwrap().is_none());
+        assert_eq!(dial.targets[3].attempts, 1);
+
+        selector.poll(&mut mio::Events::with_capacity(1), None).unwrap();
+        let stream = dial.poll(now, selector.registry()).unwrap().unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), live.local_addr().unwrap());
+        assert_eq!(SockRef::from(&stream).tcp_notsent_lowat().unwrap(), MAX_UNSENT_BYTES);
+    }
+}

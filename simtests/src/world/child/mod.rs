@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent;
+use process_hub_core::host::idle;
 use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::ChildId;
 use process_hub_core::spec::ChildSpec;
@@ -317,7 +318,8 @@ impl Children {
             (ChildStep::CannotServe, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
                 Some(Outcome::CannotServe)
             }
-            (ChildStep::Idle, Stage::Up) if may_fail && it.mailbox.is_empty() => {
+            // The drawn time stands for all ticks of the timer, so that the end can race with any message.
+            (ChildStep::Idle, Stage::Up) if may_fail && idle::is_over(u8::MAX, it.mailbox.len()) => {
                 cx.count("child_idle");
                 Some(Outcome::Event(ChildEvent::Idle))
             }

@@ -1,6 +1,7 @@
 //! Simulates the file that holds a hub's `SavedState`, such as operators' decisions. A write takes time and may fail.
 //! If the host crashes during a write, the write may or may not reach the disk.
 
+use process_hub_core::host::saves::File;
 use process_hub_core::saved::SavedState;
 
 use super::{Context, Disk, Moment, Occasion, Task};
@@ -8,8 +9,8 @@ use super::{Context, Disk, Moment, Occasion, Task};
 /// The range of times for a write, in microseconds, on a normal and on a slow disk.
 const WRITE_TIMES: (u64, u64) = (200, 10_000);
 const SLOW_WRITE_TIMES: (u64, u64) = (1_000, 300_000);
-/// The delay before a failed write is repeated, as in the real driver.
-const RETRY_DELAY: u64 = 200_000;
+/// The delay before a failed write is repeated, in microseconds.
+const RETRY_DELAY: u64 = File::State.retry_delay().as_micros() as u64;
 /// The key of the random draws for writes of the state file. It keeps them independent of the draws for saves of the
 /// declared children.
 const RANDOM_KEY: &str = "state";

@@ -21,7 +21,7 @@ use process_hub_core::id::HubId;
 use process_hub_core::saved::files::{self, name as file_name};
 
 use self::states::States;
-use crate::disk::private;
+use crate::disk::private::{self, TEMP_SUFFIX};
 
 const LOG: &str = "process_hub_tcp::data";
 
@@ -29,7 +29,6 @@ const LOG: &str = "process_hub_tcp::data";
 const MAX_QUEUED_PARTS: usize = 32;
 /// The extension of saved files. `TEMP_SUFFIX` is appended to it while a file is being written.
 const EXTENSION: &str = files::CHILDREN;
-const TEMP_SUFFIX: &str = "new";
 /// How long `drop` waits for queued writes to finish.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The name of the lock file, which keeps other processes out of the directory.
@@ -141,7 +140,7 @@ impl DataDir {
             let path = path.to_owned();
             |source| DataDirError::Io { path, source }
         };
-        create_dir(&dir).map_err(at(&dir))?;
+        private::create_synced_dir(&dir).map_err(at(&dir))?;
 
         let path = dir.join(LOCK_FILE);
         let lock = private::create(&path).map_err(at(&path))?;
@@ -359,64 +358,12 @@ impl Writer {
         let Some(file) = self.files.remove(hub) else { return Ok(()) };
         let mut file = file.into_inner();
         file.flush()?;
-        file.get_ref().sync_all()?;
-        fs::rename(&unfinished, self.dir.join(name(hub)))?;
-        sync_dir(&self.dir)
+        private::commit(file.get_ref(), &self.dir.join(name(hub)))
     }
 
     /// The temporary path of a hub's file while it is being written.
     fn temp_path(&self, hub: &HubId) -> PathBuf {
-        self.dir.join(name(hub)).with_added_extension(TEMP_SUFFIX)
-    }
-}
-
-/// Creates `dir` and any missing parents, and syncs their directory entries. Otherwise a synced file could be
-/// unreachable after a crash.
-fn create_dir(dir: &Path) -> io::Result<()> {
-    let holders = dirs_to_sync(dir);
-    private::create_dir(dir)?;
-    for holder in holders {
-        match sync_dir(&holder) {
-            // Ignore this error: the process may have permission to traverse a parent directory, but not to open it.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            synced => synced?,
-        }
-    }
-
-    Ok(())
-}
-
-/// The directories to sync after creating `dir`, innermost first: its ancestors up to the first that exists. The parent
-/// is included even if `dir` exists, because a previous run may have crashed before syncing it.
-fn dirs_to_sync(dir: &Path) -> Vec<PathBuf> {
-    let mut holders = Vec::new();
-    for dir in dir.ancestors() {
-        let Some(holder) = dir.parent() else { break };
-        // The outermost parent of a relative path is empty, and means the working directory.
-        holders.push(if holder.as_os_str().is_empty() {
-            PathBuf::from(".")
-        } else {
-            holder.to_owned()
-        });
-
-        if holder.exists() {
-            break;
-        }
-    }
-
-    holders
-}
-
-/// Syncs the entries of a directory to disk, on systems that support it.
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    if cfg!(not(unix)) {
-        return Ok(());
-    }
-
-    match File::open(dir)?.sync_all() {
-        // Some file systems, such as shared folders of virtual machines, cannot sync directories.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
+        private::temp_path(&self.dir.join(name(hub)))
     }
 }
 
@@ -477,18 +424,6 @@ mod tests {
             .collect();
         names.sort();
         assert_eq!(names.len(), hubs.len() + 1, "{names:?}");
-    }
-
-    #[test]
-    fn parents_of_new_directories_are_synced() {
-        let dir = tempfile::tempdir().unwrap();
-        let at = |names: &str| dir.path().join(names);
-        assert_eq!(dirs_to_sync(&at("a/b/c")), [at("a/b"), at("a"), dir.path().to_owned()]);
-
-        create_dir(&at("a/b/c")).unwrap();
-        assert_eq!(dirs_to_sync(&at("a/b/c")), [at("a/b")]);
-        assert_eq!(dirs_to_sync(Path::new("not-there/data")), [Path::new("not-there"), Path::new(".")]);
-        assert!(dirs_to_sync(Path::new("/")).is_empty());
     }
 
     #[test]

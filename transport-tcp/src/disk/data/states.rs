@@ -13,7 +13,7 @@ use driver::saved::{SavedState, SavedStateStore, StateFile, StateFileError, Stat
 use litemap::LiteMap;
 use process_hub_core::id::HubId;
 
-use super::{DataDirError, TEMP_SUFFIX, check_file_identity, file_name, join_writer, lock_mutex, sync_dir};
+use super::{DataDirError, check_file_identity, file_name, join_writer, lock_mutex};
 use crate::disk::private;
 
 const LOG: &str = "process_hub_tcp::data::states";
@@ -146,19 +146,8 @@ fn write_last_node_file(dir: &Path, hub: &HubId, seeds: Option<&str>) {
 /// Writes a new file, syncs it, and renames it over the old one.
 fn replace(dir: &Path, cluster: &str, state: &SavedState) -> io::Result<()> {
     let path = dir.join(file_name(state.hub(), EXTENSION));
-    let unfinished = path.with_added_extension(TEMP_SUFFIX);
-    let write = || {
-        let file = private::create(&unfinished)?;
-        StateFile::write(&file, cluster, state)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, &path)?;
-        sync_dir(dir)
-    };
-
-    write().map_err(|error| {
-        let _ = fs::remove_file(&unfinished);
-        io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-    })
+    private::replace(&path, |file| StateFile::write(file, cluster, state))
+        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 
 /// Reads the state file at `path`.
