@@ -161,6 +161,12 @@ pub trait Child: Sized + Send + 'static {
         None
     }
 
+    /// The child as a `Debug` value, if it is one. The macro writes this method, for the stories of simulations.
+    #[doc(hidden)]
+    fn __as_debug(&self) -> Option<&dyn fmt::Debug> {
+        None
+    }
+
     /// How long a handover waits for replies that were deferred with [`Context::reply_later`], and for the tasks of
     /// [`Context::spawn`]. The wait is at most half of the migration's `state_query_timeout`, and of the time that a
     /// leave has left. The results of tasks are handled meanwhile, and while a reply is owed, so are timers and streams.

@@ -40,7 +40,7 @@ pub use crate::view::{RegistryPage, RegistryRow};
 #[doc(hidden)]
 pub use crate::vitals::{Meter, Period, Symptom, Traffic, Vitals};
 #[doc(hidden)]
-pub use crate::witness::{Question, Witness};
+pub use crate::witness::{Outgoing, Question, Topic, Transmission, Witness};
 #[doc(hidden)]
 pub use process_hub_core::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 

@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use driver::core::id::ChildId;
 use driver::core::request;
 use driver::{CallError, Child, ChildRef, ChildSpec, GetOrStartError, Hub, SpecExt};
@@ -18,6 +19,8 @@ use crate::failure::{Promise, Violation};
 use crate::faults::DrawnEvent;
 use crate::log::{Event, format_value};
 use crate::platform::name;
+use crate::story::LineKind;
+use crate::transcript::Content;
 use crate::world::{World, lock, rng_stream};
 
 /// How long the first attempt of a call may take. The timeout doubles with each further attempt, up to the hub's
@@ -69,7 +72,7 @@ impl Cluster {
     /// When `child` is not a valid id, or no reply has arrived two simulated minutes after the last fault.
     pub async fn call<C: Child<Message: Clone>>(&self, child: &str, message: C::Message) -> C::Reply {
         let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
-        self.call_until_answered(id, None, text_of(&message), move |child| send::<C>(child, message.clone()))
+        self.call_until_answered(id, None, Some(text_of(&message)), move |child| send::<C>(child, message.clone()))
             .await
     }
 
@@ -84,9 +87,7 @@ impl Cluster {
         attempt: impl AsyncFn(ChildRef<C>) -> Result<T, CallError>,
     ) -> T {
         let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
-        // The closure hides the message. The time tells calls apart instead, and shrinking hardly changes it.
-        let text = format!("Call@{:.2}", self.world.now().as_secs_f64());
-        self.call_until_answered(id, None, text, |child| attempt(child)).await
+        self.call_until_answered(id, None, None, |child| attempt(child)).await
     }
 
     /// The hub on a machine that lists this child, or else the first that has its kind.
@@ -111,28 +112,37 @@ impl Cluster {
         let spec = ChildSpec::of::<C>(child, args).unwrap_or_else(|error| panic!("cannot start \"{child}\": {error}"));
         let id = spec.id.clone();
         let text = text_of(&message);
-        self.call_until_answered(id, Some(spec), text, move |child| send::<C>(child, message.clone()))
+        self.call_until_answered(id, Some(spec), Some(text), move |child| send::<C>(child, message.clone()))
             .await
     }
 
+    /// `text` is the message, unless a closure hides that.
     async fn call_until_answered<C: Child, T: Serialize, F>(
         &self,
         id: ChildId,
         on_demand: Option<ChildSpec>,
-        text: String,
+        text: Option<String>,
         attempt: impl Fn(ChildRef<C>) -> F,
     ) -> T
     where
         F: Future<Output = Result<T, CallError>>,
     {
         let child = id.as_str();
-        lock(&self.world.log).called_children.insert(id.clone());
-        let mut via = rng_stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
+        // The time tells hidden messages apart, and shrinking hardly changes it.
+        let key = text
+            .clone()
+            .unwrap_or_else(|| format!("Call@{:.2}", self.world.now().as_secs_f64()));
+        let mut via = rng_stream(self.world.seed, &format!("call {child} {key}")).random_range(0..self.size());
         via += (self.plan.timing_seed % self.size() as u64) as usize;
 
         let mut timeout = FIRST_ATTEMPT_TIMEOUT;
         let mut deadline = self.world.now() + WAIT_TIMEOUT;
         let mut tried = Vec::new();
+        let mut payload = None;
+        let describe = |payload: &Option<Bytes>| {
+            let sent = || payload.as_ref().map(|payload| Content::of_bytes(payload).text);
+            text.clone().or_else(sent).unwrap_or_else(|| "a call".to_owned())
+        };
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
             via = order
@@ -141,11 +151,7 @@ impl Cluster {
 
             let hub = self.hub_of_child::<C>(via, &id).unwrap_or_else(|| self.hub(via));
             let first = tried.is_empty();
-            tried.push(name(via));
-
-            // The failure report lists only the first and the last attempt.
-            let note = |text| self.world.log(via, if first { Event::Note(text) } else { Event::Detail(text) });
-            note(format!("A caller sends {text} to {child} through {}.", name(via)));
+            tried.push(via);
 
             let mut expired = self.world.sleep(timeout);
             let target = hub.child(&id).typed::<C>().with_timeout(timeout);
@@ -169,24 +175,53 @@ impl Cluster {
                 })
             });
 
+            // The first poll sends the message, and so reveals it.
+            lock(&self.world.log).last_sent = None;
+            let at_once = poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx))).await;
+            payload = payload.or(lock(&self.world.log).last_sent.take());
+
+            // The failure report lists only the first and the last attempt.
+            let echo = self.machines[via].software.echo();
+            let note = |kind, line: &dyn Fn(String) -> String| {
+                if self.world.keeps_events {
+                    let line = line(describe(&payload));
+                    self.world
+                        .log(via, if first { Event::Custom(kind, line) } else { Event::Detail(line) });
+                }
+            };
+            note(echo, &|text| format!("A caller sends {text} to {child} through {}.", name(via)));
+
             // A paused node cannot enforce the timeout, so the caller has a timer too.
-            let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
-                Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
-                Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
-            })
-            .await;
+            let outcome = match at_once {
+                Poll::Ready(outcome) => Some(outcome),
+                Poll::Pending => {
+                    poll_fn(|cx| match call.as_mut().poll(cx) {
+                        Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
+                        Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
+                    })
+                    .await
+                }
+            };
             let timed_out = outcome.is_none();
 
             let problem = match outcome {
                 Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
-                    let when = if first {
-                        String::new()
-                    } else {
-                        format!(" after attempts through {}", tried.join(", "))
-                    };
-                    let text = format!("{text} is acknowledged{when}: the caller receives {}.", text_of(&reply));
-                    self.world.log(via, Event::Note(text));
+                    if self.world.keeps_events {
+                        let (kind, when) = if first {
+                            (echo, String::new())
+                        } else {
+                            let nodes = Vec::from_iter(tried.into_iter().map(name)).join(", ");
+                            (LineKind::Step, format!(" after attempts through {nodes}"))
+                        };
+                        let text = describe(&payload);
+                        let line = format!(
+                            "{text} is acknowledged by {child}{when}: the caller receives {}.",
+                            text_of(&reply)
+                        );
+                        self.world.log(via, Event::Custom(kind, line));
+                    }
+
                     self.world.count_reply(&reply);
                     return reply;
                 }
@@ -195,13 +230,15 @@ impl Cluster {
                 None => TIMED_OUT.to_owned(),
             };
 
-            note(format!("{text} is not acknowledged: {problem}. The caller retries."));
+            note(LineKind::Step, &|text| {
+                format!("{text} is not acknowledged by {child}: {problem}. The caller retries.")
+            });
             if self.has_faults() {
                 deadline = self.world.now() + WAIT_TIMEOUT;
             } else if self.world.now() > deadline {
                 self.world.fail(
                     Promise::Progress,
-                    format!("{child} has not answered {text} for two simulated minutes: {problem}"),
+                    format!("{child} has not answered {} for two simulated minutes: {problem}", describe(&payload)),
                 );
             }
 

@@ -49,7 +49,7 @@ impl Cluster {
     /// as members.
     pub async fn on(platform: Arc<dyn Platform>, seed: u64, size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         let cluster = Self::boot(
-            World::new(platform, seed, size, size, Vec::new(), Arc::default()),
+            World::new(platform, seed, size, size, Vec::new(), Arc::default(), Arc::default()),
             &Software::of(one_hub(kinds)),
             Plan::default(),
         );
@@ -82,7 +82,9 @@ impl Cluster {
 
     /// Whether drawn faults are under way or still to come.
     pub(crate) fn has_faults(&self) -> bool {
-        self.injecting.load(Ordering::Relaxed) || self.world.store_faults.has_outage(self.world.now())
+        self.injecting.load(Ordering::Relaxed)
+            || lock(&self.world.call_faults).has_victims()
+            || self.world.store_faults.has_outage(self.world.now())
     }
 
     pub(crate) fn uses_store(&self) -> bool {
@@ -225,9 +227,15 @@ impl Cluster {
     /// Waits until `done` returns true.
     ///
     /// # Panics
-    /// When `done` is still false after two simulated minutes. The panic message includes `description`.
-    pub async fn until(&self, description: &str, mut done: impl FnMut() -> bool) {
-        let deadline = self.world.now() + WAIT_TIMEOUT;
+    /// When `done` is still false after two simulated minutes, or the [`wait_limit`](crate::Simulation::wait_limit). The
+    /// panic message includes `description`.
+    pub async fn until(&self, description: &str, done: impl FnMut() -> bool) {
+        self.until_within(self.plan.wait_limit.unwrap_or(WAIT_TIMEOUT), description, done)
+            .await;
+    }
+
+    pub(crate) async fn until_within(&self, limit: Duration, description: &str, mut done: impl FnMut() -> bool) {
+        let deadline = self.world.now().saturating_add(limit);
         while !done() {
             // If the run has already failed, stop now: `done` may never become true, for example if a node could not
             // start.
@@ -237,30 +245,31 @@ impl Cluster {
             }
 
             if self.world.now() > deadline {
-                self.world
-                    .fail(Promise::Progress, format!("still not true after two simulated minutes: {description}"));
+                self.give_up(limit, description);
             }
             self.sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Waits for a saga: until the faults are over, and then until `done` returns true. It may query children.
+    /// Waits until the faults are over, and then until `done` returns true. It may query children.
     ///
     /// Wall clocks that are behind first jump to the latest time that any has shown. Otherwise an alarm that a wrong
     /// clock has set could be hours away.
     ///
     /// # Panics
-    /// When `done` is still false ten simulated minutes after the faults. The panic message includes `description`.
+    /// When `done` is still false ten simulated minutes after the faults, or after the
+    /// [`wait_limit`](crate::Simulation::wait_limit). The panic message includes `description`.
     pub async fn until_async(&self, description: &str, mut done: impl AsyncFnMut() -> bool) {
         self.faults_over().await;
         #[cfg(feature = "durable")]
         self.advance_late_clocks();
 
+        let limit = self.plan.wait_limit.unwrap_or(UNTIL_ASYNC_TIMEOUT);
         let began = self.world.now();
         loop {
             // The story shows only the queries of the round that fails.
             let waited = self.world.now() - began;
-            lock(&self.world.log).is_polling = waited <= UNTIL_ASYNC_TIMEOUT;
+            lock(&self.world.log).is_polling = waited <= limit;
 
             let is_done = done().await;
             lock(&self.world.log).is_polling = false;
@@ -268,12 +277,21 @@ impl Cluster {
                 return;
             }
 
-            if waited > UNTIL_ASYNC_TIMEOUT {
-                self.world
-                    .fail(Promise::Progress, format!("still not true after ten simulated minutes: {description}"));
+            if waited > limit {
+                self.give_up(limit, description);
             }
             self.sleep(Duration::from_millis(500).max(waited / 8)).await;
         }
+    }
+
+    fn give_up(&self, limit: Duration, description: &str) -> ! {
+        let span = match limit {
+            WAIT_TIMEOUT => "two simulated minutes".to_owned(),
+            UNTIL_ASYNC_TIMEOUT => "ten simulated minutes".to_owned(),
+            _ => format!("{} simulated seconds", limit.as_secs_f64()),
+        };
+        self.world
+            .fail(Promise::Progress, format!("still not true after {span}: {description}"))
     }
 
     /// Waits until every machine that is not down runs its hubs and sees exactly `members` members. A hub that only
@@ -296,7 +314,7 @@ impl Cluster {
         };
         // Let the simulator end the tasks of a machine that was just killed.
         self.sleep(Duration::from_millis(1)).await;
-        self.until("all views are complete", || self.machines.iter().all(complete))
+        self.until_within(WAIT_TIMEOUT, "all views are complete", || self.machines.iter().all(complete))
             .await;
     }
 

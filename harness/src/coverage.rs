@@ -25,6 +25,10 @@ pub enum Reached {
     Success,
     /// A child, a host or the scenario reaches this [mark](driver::mark).
     Mark(&'static str),
+    /// A child's call to a child fails, and was certainly not handled.
+    RefusedCall,
+    /// A child's call to a child fails, and may have been handled.
+    UncertainCall,
 }
 
 impl Reached {
@@ -36,6 +40,9 @@ impl Reached {
             Self::Lock => "give the hub a quorum, allow `Fault::Partition`, or run more seeds",
             Self::Mark(_) => {
                 "check the mark's spelling and the scenario's calls, and take deadlines from `cluster.wall_clock()`"
+            }
+            Self::RefusedCall | Self::UncertainCall => {
+                "let children call each other during the faults, allow `Fault::FailedCall`, or run more seeds"
             }
             Self::Success => "check the scenario's calls, and take its deadlines from `cluster.wall_clock()`",
         }
@@ -51,6 +58,8 @@ impl fmt::Display for Reached {
             Self::AbortedMove => "aborted moves",
             Self::Lock => "locks",
             Self::Success => "successful calls",
+            Self::RefusedCall => "refused calls between children",
+            Self::UncertainCall => "uncertain calls between children",
             Self::Mark(mark) => return write!(f, "visits to the mark {mark:?}"),
         })
     }
@@ -78,7 +87,11 @@ impl Coverage {
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = [Reached::Takeover, Reached::Move, Reached::AbortedMove, Reached::Lock, Reached::Success];
-        f.write_str(&all.map(|it| format!("{} {it}", self.count(it))).join(", "))
+        f.write_str(&all.map(|it| format!("{} {it}", self.count(it))).join(", "))?;
+
+        let refused = self.count(Reached::RefusedCall);
+        let uncertain = self.count(Reached::UncertainCall);
+        write!(f, ", and between children {refused} refused and {uncertain} uncertain calls")
     }
 }
 

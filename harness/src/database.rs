@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::log::{Event, format_value};
-use crate::platform::name;
+use crate::story::LineKind;
 use crate::world::{World, lock};
 
 /// The one-way delay to and from the database.
@@ -20,7 +20,7 @@ const ONE_WAY_DELAY: Duration = Duration::from_millis(1);
 ///
 /// The database is linearizable and always reachable. A request takes 1 ms and so does its answer, so a node can crash
 /// before a write, or after a write that it has not seen succeed. Values are stored as JSON. Failure reports list the
-/// writes.
+/// reads and writes.
 #[derive(Clone, Debug)]
 pub struct Database {
     pub(crate) world: Arc<World>,
@@ -38,7 +38,7 @@ impl Database {
         let stored = lock(&self.world.database_rows).get(key).cloned();
         self.log(|who| {
             let value = stored.as_ref().map_or_else(|| "nothing".to_owned(), format_value);
-            Event::Detail(format!("{who} reads \"{key}\" from the database: {value}."))
+            Event::Custom(LineKind::Traffic, format!("{who} reads \"{key}\" from the database: {value}."))
         });
         self.world.sleep(ONE_WAY_DELAY).await;
         stored.map(|value| decode(key, value))
@@ -80,9 +80,11 @@ impl Database {
     }
 
     fn log(&self, event: impl FnOnce(String) -> Event) {
-        if lock(&self.world.log).keeps_events {
-            self.world
-                .log(self.machine.unwrap_or(0), event(self.machine.map_or_else(|| "The test".to_owned(), name)));
+        if self.world.keeps_events {
+            let who = self
+                .machine
+                .map_or_else(|| "The test".to_owned(), |machine| self.world.actor(machine));
+            self.world.log(self.machine.unwrap_or(0), event(who));
         }
     }
 }

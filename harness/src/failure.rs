@@ -1,6 +1,5 @@
 //! The report of a failed run.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -121,8 +120,8 @@ pub struct Failure {
     pub page: Option<Result<PathBuf, String>>,
     /// The checks from outside that have judged the run: see [`Cluster::checks`](crate::Cluster::checks).
     pub checks: Vec<&'static str>,
-    /// The indexes of the lines in `story` that the report leaves out.
-    pub(crate) omitted_lines: BTreeSet<usize>,
+    /// The lines that the report prints.
+    pub(crate) excerpt: Vec<String>,
     /// Whether the time limit has ended the shrinking.
     pub(crate) is_out_of_time: bool,
 }
@@ -140,7 +139,7 @@ impl Failure {
             case: String::new(),
             page: None,
             checks: Vec::new(),
-            omitted_lines: BTreeSet::new(),
+            excerpt: Vec::new(),
             is_out_of_time: false,
         })
     }
@@ -170,26 +169,14 @@ impl fmt::Display for Failure {
         }
 
         if self.is_out_of_time {
-            writeln!(f, "Shrinking ran out of time: raise `shrink_time`, or build with optimisation.")?;
+            writeln!(
+                f,
+                "Shrinking ran out of time: raise `shrink_time`, lower `wait_limit`, or build with optimisation."
+            )?;
         }
 
-        let lines: Vec<_> = self
-            .story
-            .iter()
-            .enumerate()
-            .map(|(at, line)| (self.omitted_lines.contains(&at), line))
-            .collect();
-
-        for run in lines.chunk_by(|one, next| one.0 && next.0) {
-            match run {
-                // Print a single omitted line anyway: the placeholder would take a line too.
-                [(_, line)] => writeln!(f, "  {line}")?,
-                _ => writeln!(f, "  ({} more lines)", run.len())?,
-            }
-        }
-
-        if !self.checks.is_empty() {
-            writeln!(f, "Judged by {}.", self.checks.join(", "))?;
+        for line in &self.excerpt {
+            writeln!(f, "  {line}")?;
         }
 
         match &self.page {

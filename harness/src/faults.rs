@@ -1,9 +1,11 @@
 //! The families (types) of faults, and the plan of faults that is generated from a seed.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
+use driver::core::hashing::stable_hash;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -85,11 +87,17 @@ pub enum Fault {
     Join,
     /// A node crashes and never returns, at most once in a run. Needs three nodes.
     NodeLoss,
+    /// A child's call to another child fails, up to six times in a row. A call that was handled fails with `Timeout` or
+    /// `Gone`. Any other call fails with one of those, with `Overloaded`, under a quorum with `Locked`, or with
+    /// `NotFound` while the caller's node may not know the child. A plain cast is lost.
+    FailedCall,
+    /// One instance fails after its next callback, as with `ctx.fail`.
+    InstanceFailure,
 }
 
 impl Fault {
-    /// The families of [`Faults::any`]: all but [`Fault::Backup`], [`Fault::Move`], [`Fault::Join`] and
-    /// [`Fault::NodeLoss`].
+    /// The families of [`Faults::any`]: all but [`Fault::Backup`], [`Fault::Move`], [`Fault::Join`],
+    /// [`Fault::NodeLoss`] and [`Fault::InstanceFailure`].
     pub const ALL: &[Self] = &[
         Self::Crash,
         Self::Restart,
@@ -119,6 +127,7 @@ impl Fault {
         Self::AbortedMove,
         Self::HostVanish,
         Self::HostFragments,
+        Self::FailedCall,
     ];
 
     fn is_store_fault(self) -> bool {
@@ -157,7 +166,7 @@ impl Fault {
 ///
 /// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
 /// nodes that know a child. Store faults happen only if the hub has durable children, and host faults only with hosts.
-/// Both are additional to the other faults, and their limits are half as high.
+/// Both are additional to the other faults, and their limits are half as high. Failed calls are additional too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -263,8 +272,8 @@ impl Faults {
         self
     }
 
-    /// Begins each fault at its drawn time. By default, many faults begin earlier if a node reaches a
-    /// [mark](driver::mark).
+    /// Begins each fault at its drawn time and node. By default, many faults begin earlier if a node reaches a
+    /// [mark](driver::mark), or aim at a child that has a timer, makes a call, is watched or has subscribers.
     pub fn ignore_marks(mut self) -> Self {
         self.follows_marks = false;
         self
@@ -302,6 +311,10 @@ impl Faults {
         let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_host_fault());
         let most = if hosts.is_empty() { 0 } else { self.max_faults.div_ceil(2) };
         plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut rng_stream(seed, "host faults"));
+
+        let (of_calls, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| *it == Fault::FailedCall);
+        plan.call_faults =
+            self.draw_from(&of_calls, self.max_faults, &plan, size, &mut rng_stream(seed, "call faults"));
 
         let possible = possible.into_iter().filter(|it| *it != Fault::Deadline);
         let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_store_fault());
@@ -395,6 +408,17 @@ pub(crate) struct PlannedFault {
 }
 
 impl PlannedFault {
+    /// The same fault on another machine.
+    pub(crate) fn moved_to(self, machine: usize) -> Self {
+        let peer = if self.peer == machine { self.machine } else { self.peer };
+        Self { machine, peer, ..self }
+    }
+
+    /// A random number for one choice. No other event changes that number, so shrinking keeps the choice.
+    pub(crate) fn choose(&self, choice: impl Display) -> u64 {
+        stable_hash(format!("{} {choice}", self.detail_seed).as_bytes())
+    }
+
     /// Lets the longer half of the faults that isolate a live owner outlast the wait for its lease.
     pub(crate) fn outlasting(mut self, takeover_wait: Duration) -> Self {
         if matches!(self.family, Fault::Partition | Fault::Pause) && self.duration >= millis(1_500) {
@@ -410,6 +434,7 @@ pub(crate) enum DrawnEvent {
     Fault(usize),
     StoreFault(usize),
     HostFault(usize),
+    CallFault(usize),
     Outage,
     Operation(u64),
 }
@@ -419,6 +444,7 @@ pub(crate) struct Plan {
     pub(crate) faults: Vec<PlannedFault>,
     pub(crate) store_faults: Vec<PlannedFault>,
     pub(crate) host_faults: Vec<PlannedFault>,
+    pub(crate) call_faults: Vec<PlannedFault>,
     /// From when a [`Fault::Deadline`] may begin, and which deadline it picks.
     pub(crate) outage: Option<(Duration, u16)>,
     /// The machine that goes down only in a power loss.
@@ -430,6 +456,8 @@ pub(crate) struct Plan {
     pub(crate) window: Range<Duration>,
     pub(crate) max_durable_wait: Option<Duration>,
     pub(crate) leave_timeout: Duration,
+    /// The user's limit on a wait for a condition.
+    pub(crate) wait_limit: Option<Duration>,
     /// The sorted events that take place, or `None` for all. Skipped events stay in the plan, because the times of
     /// other events depend on them.
     pub(crate) kept_events: Option<Vec<DrawnEvent>>,
@@ -441,6 +469,7 @@ impl Default for Plan {
             faults: Vec::new(),
             store_faults: Vec::new(),
             host_faults: Vec::new(),
+            call_faults: Vec::new(),
             outage: None,
             spared_machine: 0,
             keeps_migration_target: false,
@@ -449,6 +478,7 @@ impl Default for Plan {
             window: Faults::none().window,
             max_durable_wait: None,
             leave_timeout: Faults::none().leave_timeout,
+            wait_limit: None,
             kept_events: None,
         }
     }
@@ -468,9 +498,15 @@ impl Plan {
             .iter()
             .enumerate()
             .map(|(number, fault)| (DrawnEvent::HostFault(number), *fault));
+        let of_calls = self
+            .call_faults
+            .iter()
+            .enumerate()
+            .map(|(number, fault)| (DrawnEvent::CallFault(number), *fault));
         of_nodes
             .chain(of_store.map(|(number, fault)| (DrawnEvent::StoreFault(number), *fault)))
             .chain(of_hosts)
+            .chain(of_calls)
     }
 
     /// Whether faults of this family leave the spared machine alone.

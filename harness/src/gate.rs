@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use crate::world::lock;
@@ -14,34 +15,41 @@ pub(crate) enum Cause {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Mutex<(BTreeSet<Cause>, Vec<Waker>)>);
+pub(crate) struct Gate {
+    /// Whether there is a cause. Each poll of a task and each read of a socket asks this, so it needs no lock.
+    is_closed: AtomicBool,
+    causes: Mutex<BTreeSet<Cause>>,
+    waiting: Mutex<Vec<Waker>>,
+}
 
 impl Gate {
     /// Adds or removes a cause. Returns whether that closed or opened the gate.
     pub(crate) fn set(&self, cause: Cause, closed: bool) -> bool {
-        let (causes, waiting) = &mut *lock(&self.0);
+        let mut causes = lock(&self.causes);
         if closed {
-            return causes.insert(cause) && causes.len() == 1;
+            causes.insert(cause);
+        } else {
+            causes.remove(&cause);
         }
 
-        let opened = causes.remove(&cause) && causes.is_empty();
-        if opened {
-            waiting.drain(..).for_each(Waker::wake);
+        let is_closed = !causes.is_empty();
+        if !is_closed {
+            lock(&self.waiting).drain(..).for_each(Waker::wake);
         }
 
-        opened
+        self.is_closed.swap(is_closed, Ordering::Relaxed) != is_closed
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        !lock(&self.0).0.is_empty()
+        self.is_closed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn poll_open(&self, cx: &Context<'_>) -> Poll<()> {
-        let (causes, waiting) = &mut *lock(&self.0);
-        if causes.is_empty() {
+        if !self.is_closed() {
             return Poll::Ready(());
         }
-        waiting.push(cx.waker().clone());
+
+        lock(&self.waiting).push(cx.waker().clone());
         Poll::Pending
     }
 }

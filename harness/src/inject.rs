@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use driver::core::steering::SteerError as Why;
 use driver::leaving::leave_without_signals;
-use driver::{ChildId, Hub, NodeId, Partition, SteerError};
+use driver::{ChildId, Hub, HubId, NodeId, Partition, SteerError};
 
 use crate::client::run_staggered;
 use crate::cluster::Cluster;
-use crate::faults::{Fault, PlannedFault};
+use crate::faults::{DrawnEvent, Fault, PlannedFault};
 use crate::gate::Cause;
 use crate::history::ClusterFault;
 use crate::log::Event;
@@ -31,23 +31,37 @@ pub(crate) async fn inject(cluster: &Cluster) {
     let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
     all.sort_by_key(|(_, (_, fault))| fault.at);
 
-    let faults =
-        all.into_iter()
-            .filter(|(_, (event, _))| cluster.plan.keeps_event(*event))
-            .map(|(number, (_, fault))| {
-                let cause = Cause::Fault(number);
-                (cluster.began_at(), async move {
-                    let fault = cluster.wait_for_trigger(cause, fault).await.outlasting(takeover_wait(cluster));
-                    let has_children = lock(&cluster.world.history).has_children();
-                    #[cfg(feature = "durable")]
-                    let has_children = has_children || cluster.world.store.has_children();
-                    lock(&cluster.world.log).has_tested_children |= has_children;
-                    Injection { cluster, cause, fault }.run().await
-                })
-            });
+    let kept = all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps_event(*event));
+    let faults = kept.map(|(number, (event, fault))| {
+        (cluster.began_at(), async move {
+            match event {
+                DrawnEvent::CallFault(number) => cluster.arm_call_fault(number, fault).await,
+                _ => inject_one(cluster, Cause::Fault(number), fault).await,
+            }
+        })
+    });
 
     run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
+    lock(&cluster.world.call_faults).disarm();
+}
+
+async fn inject_one(cluster: &Cluster, cause: Cause, fault: PlannedFault) {
+    let (machine, child) = match cluster.wait_for_trigger(cause, fault).await {
+        Some(machine) => (machine, None),
+        None => match cluster.aim(fault).await {
+            Some((machine, child)) => (machine, Some(child)),
+            None => (fault.machine, None),
+        },
+    };
+    let fault = fault.moved_to(machine).outlasting(takeover_wait(cluster));
+
+    let has_children = lock(&cluster.world.history).has_children();
+    #[cfg(feature = "durable")]
+    let has_children = has_children || cluster.world.store.has_children();
+    lock(&cluster.world.log).has_tested_children |= has_children;
+
+    Injection { cluster, cause, fault, child }.run().await;
 }
 
 /// How long the slowest hub waits before it takes over the children of a silent node.
@@ -122,6 +136,8 @@ struct Injection<'a> {
     cluster: &'a Cluster,
     cause: Cause,
     fault: PlannedFault,
+    /// The child that the fault aims at.
+    child: Option<(HubId, ChildId)>,
 }
 
 impl Injection<'_> {
@@ -130,6 +146,7 @@ impl Injection<'_> {
             cluster,
             cause,
             fault: PlannedFault { family, machine: index, peer, detail_seed: choice, .. },
+            ..
         } = self;
         let machine = self.machine();
         let node = name(index);
@@ -189,6 +206,8 @@ impl Injection<'_> {
                 self.hold_for_duration(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on))
                     .await
             }
+            Fault::FailedCall => unreachable!("a child's call begins this fault"),
+            Fault::InstanceFailure => self.fail_instance().await,
             Fault::Deadline => unreachable!("the store begins this fault by itself"),
             #[cfg(feature = "durable")]
             Fault::Backup => cluster.back_up(index).await,
@@ -345,15 +364,46 @@ impl Injection<'_> {
 
         let drift = if jump % 2 == 0 { most } else { -most };
         self.log_fault(format!(
-            "The clock of {} jumps by {jump} s and drifts by {drift} ppm.",
-            name(self.fault.machine)
+            "The wall clock of {} jumps {} by {} s, and its clocks drift by {drift} ppm.",
+            name(self.fault.machine),
+            if jump < 0 { "back" } else { "ahead" },
+            jump.abs()
         ));
         lock(&self.machine().clock).skew(self.cluster.world.now(), drift, jump * 1_000);
+    }
+
+    async fn fail_instance(&self) {
+        let Some(hub) = self.target_hub() else { return };
+        let Some(child) = self.target_child(&hub) else { return };
+        self.log_fault(format!("{child} is made to fail after its next callback."));
+
+        let doomed = &self.cluster.world.doomed_children;
+        let key = (hub.id().clone(), child);
+        lock(doomed).insert(key.clone());
+        self.cluster.sleep(self.fault.duration).await;
+
+        let is_spared = lock(doomed).remove(&key);
+        if is_spared {
+            self.log_fault(format!("{} has run no callback, and does not fail.", key.1));
+        }
+    }
+
+    fn target_child(&self, hub: &Hub) -> Option<ChildId> {
+        if let Some((_, child)) = &self.child {
+            return Some(child.clone());
+        }
+
+        let mut children = hub.children().lookups().into_keys();
+        children.nth(usize::from(self.fault.detail_seed) % children.len().max(1))
     }
 
     /// The hub that an operator's command is for.
     fn target_hub(&self) -> Option<Hub> {
         let mut hubs = self.machine().running_node()?.hubs.to_vec();
+        if let Some((id, _)) = &self.child {
+            return hubs.into_iter().find(|hub| hub.id() == id);
+        }
+
         let hands_over = |hub: &Hub| hub.config().migration.hands_over();
         if self.fault.family == Fault::AbortedMove && hubs.iter().any(hands_over) {
             hubs.retain(hands_over);
@@ -411,11 +461,7 @@ impl Injection<'_> {
                 self.undo_steering().await;
             }
             _ => {
-                let mut children = hub.children().lookups().into_keys();
-                let Some(child) = children.nth(usize::from(self.fault.detail_seed) % children.len().max(1)) else {
-                    return;
-                };
-
+                let Some(child) = self.target_child(&hub) else { return };
                 let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
                 let to = if here {
                     self.cluster.hub(self.fault.peer).member().node.clone()

@@ -20,6 +20,8 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "durable"), allow(dead_code, reason = "only durable children use some of the shared parts"))]
 
+mod aims;
+mod child_calls;
 mod client;
 mod cluster;
 mod coverage;
@@ -27,13 +29,13 @@ mod database;
 mod disk;
 #[cfg(feature = "durable")]
 mod durable;
-mod excerpt;
 mod failure;
 mod faults;
 mod gate;
 mod history;
 mod hosts;
 mod inject;
+mod interrupt;
 mod invariants;
 mod log;
 mod machine;
@@ -47,12 +49,12 @@ mod process;
 mod progress;
 mod proxies;
 mod relay;
-mod replay;
 mod run;
 mod seeds;
 mod shrink;
 mod simulation;
 mod store_faults;
+mod story;
 mod strategies;
 mod subscriptions;
 mod sweep;

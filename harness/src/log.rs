@@ -1,9 +1,9 @@
 //! The log of a run, from which a failure is explained.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use driver::ChildSpec;
 use driver::core::CallKey;
 use driver::core::id::{ChildId, HubId};
@@ -13,9 +13,9 @@ use process_hub_viewer::What;
 use serde_json::Value;
 
 use crate::coverage::Coverage;
-use crate::excerpt::LineKind;
 use crate::failure::Violation;
 use crate::paths::PathCoverage;
+use crate::story::LineKind;
 use crate::transcript::Transcript;
 
 #[derive(Debug)]
@@ -30,11 +30,7 @@ pub(crate) enum Event {
     Fault(String),
     /// A sentence about a caller or the database.
     Note(String),
-    /// The state of a child is dropped on this machine, for this cause.
-    Dropped(Arc<ChildSpec>, String),
-    /// An instance on this machine does this.
-    Child(Arc<ChildSpec>, LineKind, String),
-    /// A line that the test has added.
+    /// Any other line of the story.
     Custom(LineKind, String),
     /// A sentence that appears only in the HTML page's full list of steps.
     Detail(String),
@@ -44,6 +40,8 @@ pub(crate) enum Event {
 pub(crate) struct Log {
     /// Whether events are kept. Only the run that explains a failure needs them.
     pub(crate) keeps_events: bool,
+    /// Whether the events include the nodes' flight records, for a page.
+    pub(crate) keeps_records: bool,
     /// Each event with its time and machine, up to the first violation.
     pub(crate) events: Vec<(Duration, usize, Event)>,
     pub(crate) end: Duration,
@@ -71,8 +69,12 @@ pub(crate) struct Log {
     pub(crate) is_polling: bool,
     /// The calls that an instance has answered.
     pub(crate) answered_calls: BTreeSet<(HubId, CallKey)>,
-    /// The children that callers addressed.
-    pub(crate) called_children: BTreeSet<ChildId>,
+    /// The children that the story's lines are about.
+    pub(crate) children: BTreeSet<ChildId>,
+    /// The scenario's latest message, until `Cluster::ask` takes it.
+    pub(crate) last_sent: Option<Bytes>,
+    /// The planned faults of calls that have found a call.
+    pub(crate) struck_call_faults: BTreeSet<usize>,
 }
 
 impl Log {

@@ -20,6 +20,7 @@ use crate::hosts::HostSpec;
 use crate::log::Event;
 use crate::platform::{NodeStart, Task, ip, name};
 use crate::process::{Clock, Process};
+use crate::story::LineKind;
 use crate::witness::Watcher;
 use crate::world::{World, lock};
 
@@ -63,7 +64,7 @@ pub(crate) struct Software {
     pub(crate) next_settings: Option<fn(&mut HubConfig)>,
     pub(crate) resources: Vec<Resources>,
     pub(crate) has_disks: bool,
-    /// Whether all messages pass the core, as flight records need. Only a run that is explained writes those records.
+    /// Whether all messages pass the core, as flight records need. Only a run for a page writes those records.
     pub(crate) is_recorded: bool,
     /// Whether each node's first boot sets `first_start`, which saves a quorum's idle wait before the scenario.
     pub(crate) starts_quickly: bool,
@@ -74,6 +75,11 @@ impl UnwindSafe for Software {}
 impl RefUnwindSafe for Software {}
 
 impl Software {
+    /// The kind of a caller's line about a call. Only a call that passes the core also has a line of its receiver.
+    pub(crate) fn echo(&self) -> LineKind {
+        if self.is_recorded { LineKind::Echo } else { LineKind::Step }
+    }
+
     pub(crate) fn host_names(&self) -> Vec<String> {
         self.hosts.iter().map(|host| host.name.clone()).collect()
     }
@@ -278,7 +284,7 @@ impl Machine {
             .collect();
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
         options.record =
-            (software.is_recorded && lock(&self.world.log).keeps_events).then(|| Sink::new(process.clone()));
+            (software.is_recorded && lock(&self.world.log).keeps_records).then(|| Sink::new(process.clone()));
 
         let watcher = Arc::new(Watcher::new(&self, process.clone(), release));
         options.witness = Some(watcher.clone());

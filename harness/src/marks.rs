@@ -65,14 +65,14 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
 }
 
 impl Cluster {
-    /// Waits for the time of a fault, or for an earlier mark. Returns the fault, moved to the node of that mark.
-    pub(crate) async fn wait_for_trigger(&self, cause: Cause, fault: PlannedFault) -> PlannedFault {
+    /// Waits for the time of a fault, or for an earlier mark. Returns the machine of that mark.
+    pub(crate) async fn wait_for_trigger(&self, cause: Cause, fault: PlannedFault) -> Option<usize> {
         let world = &self.world;
         let plan = &self.plan;
         let mut due = world.platform.sleep_until(self.began_at() + fault.at);
         if !plan.follows_marks || matches!(fault.family, Fault::Clock | Fault::Join | Fault::Backup | Fault::Move) {
             due.await;
-            return fault;
+            return None;
         }
 
         let lead = fault.at.saturating_sub(plan.window.start) * u32::from(fault.detail_seed.min(1 << 15)) / (1 << 15);
@@ -91,17 +91,11 @@ impl Cluster {
         };
         poll_fn(|cx| if is_hit() { Poll::Ready(()) } else { due.as_mut().poll(cx) }).await;
 
-        let Some((mark, process)) = lock(&world.pending_faults).0.remove(&cause).and_then(|pending| pending.hit) else {
-            return fault;
-        };
+        let (mark, process) = lock(&world.pending_faults).0.remove(&cause)?.hit?;
         process.fault_gate.set(cause, false);
 
         let machine = process.machine;
         world.log(machine, Event::Fault(format!("{} reaches the mark \"{mark}\".", name(machine))));
-        PlannedFault {
-            machine,
-            peer: if fault.peer == machine { fault.machine } else { fault.peer },
-            ..fault
-        }
+        Some(machine)
     }
 }

@@ -4,28 +4,34 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
-use crate::excerpt::LineKind;
+use driver::{ChildId, HubId};
+
 use crate::log::Event;
 use crate::process::Process;
-use crate::world::{World, lock};
+use crate::story::LineKind;
+use crate::world::World;
 
 // The current run is kept in a thread-local. Each run has its own thread, so code such as a fake service can add notes
 // without a handle to the run.
 thread_local! {
     static WORLD: RefCell<Weak<World>> = const { RefCell::new(Weak::new()) };
     static PROCESS: RefCell<Option<Process>> = const { RefCell::new(None) };
+    static OWNER: RefCell<Option<Owner>> = const { RefCell::new(None) };
 }
 
+/// The ordinary child for which a task works: the task of an instance, and all tasks that this task spawns.
+pub(crate) type Owner = Arc<(HubId, ChildId)>;
+
 /// Adds a line to the events in this run's failure report: `note(format_args!("stores {id}"))`. The scenario, a child
-/// or a fake service may call this. If the caller is a task of a node or a host, the line begins with that name.
+/// or a fake service may call this. If the caller is a task of a child, a node or a host, the line begins with that name.
 ///
 /// The text is formatted only when a failed run is repeated for its report. Outside a [`Simulation`](crate::Simulation)
 /// this does nothing, so ordinary tests can use the same fake services.
 pub fn note(text: impl Display) {
-    let Some(world) = world().filter(|world| lock(&world.log).keeps_events) else { return };
+    let Some(world) = world().filter(|world| world.keeps_events) else { return };
     match current_process().map(|process| process.machine) {
         Some(machine) => {
-            world.log(machine, Event::Custom(LineKind::NodeNote, format!("{}: {text}", world.name(machine))))
+            world.log(machine, Event::Custom(LineKind::NodeNote, format!("{}: {text}", world.actor(machine))))
         }
         None => world.log(0, Event::Custom(LineKind::Scenario, text.to_string())),
     }
@@ -38,6 +44,16 @@ pub(crate) fn world() -> Option<Arc<World>> {
 /// The process whose task is being polled.
 pub(crate) fn current_process() -> Option<Process> {
     PROCESS.try_with(|process| process.borrow().clone()).ok()?
+}
+
+/// The owner of the task that is being polled.
+pub(crate) fn current_owner() -> Option<Owner> {
+    OWNER.try_with(|owner| owner.borrow().clone()).ok()?
+}
+
+/// Sets the owner of the task that is being polled, and returns the former one.
+pub(crate) fn replace_owner(owner: Option<Owner>) -> Option<Owner> {
+    OWNER.replace(owner)
 }
 
 /// Sends this thread's notes and marks to `world`.

@@ -8,10 +8,10 @@ use std::pin::Pin;
 use std::sync::Once;
 use std::task::{Context, Poll};
 
-use crate::excerpt::LineKind;
 use crate::failure::{Promise, Violation};
 use crate::log::{Event, Log};
 use crate::notes;
+use crate::story::LineKind;
 use crate::world::{World, lock};
 
 pub(crate) type Payload = Box<dyn Any + Send>;
@@ -87,6 +87,10 @@ pub(crate) fn install_hook(silent: bool) {
 
 /// Adds the latest panics to the story. A real socket or thread ends the run at once, even if children may panic.
 pub(crate) fn log(world: &World) {
+    if UNLOGGED.with_borrow(Vec::is_empty) {
+        return;
+    }
+
     for (machine, panic) in UNLOGGED.take() {
         let on = machine
             .map(|machine| format!(" on {}", world.name(machine)))

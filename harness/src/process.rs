@@ -1,7 +1,7 @@
 //! The process of a simulated node, from boot to exit. It provides the node's runtime, which faults can pause and whose
 //! clocks they can skew, and receives the node's flight record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
@@ -12,16 +12,16 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use driver::Runtime;
 use driver::core::Time;
 use driver::record::{Piece, RecordSink};
+use driver::{ChildId, Runtime};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 use crate::failure::Promise;
 use crate::gate::Gate;
 use crate::log::Event;
-use crate::notes;
+use crate::notes::{self, Owner};
 use crate::panics;
 use crate::platform::{Task, WALL_CLOCK_START};
 use crate::world::{World, lock, rng_stream, to_micros};
@@ -85,6 +85,8 @@ pub(crate) struct State {
     pub(crate) fault_gate: Gate,
     /// When an instance last failed, or failed to start.
     pub(crate) last_failure_at: Mutex<Option<Duration>>,
+    /// The children that have answered a child of this process.
+    pub(crate) known_children: Mutex<BTreeSet<ChildId>>,
     killed: AtomicBool,
     tasks: Mutex<Tasks>,
     clock: Arc<Mutex<Clock>>,
@@ -121,6 +123,7 @@ impl Process {
             paused: Gate::default(),
             fault_gate: Gate::default(),
             last_failure_at: Mutex::new(None),
+            known_children: Mutex::default(),
             killed: AtomicBool::new(false),
             tasks: Mutex::default(),
             clock,
@@ -146,8 +149,11 @@ impl Process {
 #[derive(Default)]
 struct Tasks {
     spawn_count: u64,
-    waiting: BTreeMap<u64, Task>,
+    waiting: BTreeMap<u64, Slot>,
 }
+
+/// Holds a task between its polls. Its wrapper shares the slot, and so needs no lookup.
+type Slot = Arc<Mutex<Option<Task>>>;
 
 impl fmt::Debug for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -159,26 +165,31 @@ impl fmt::Debug for Tasks {
 struct Spawned {
     process: Process,
     number: u64,
+    slot: Slot,
+    owner: Option<Owner>,
 }
 
 impl Future for Spawned {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let Self { process, number } = &*self;
+        let Self { process, slot, owner, .. } = self.get_mut();
+        process.world.interrupt.pass_on();
         if process.is_killed() {
             return Poll::Pending;
         }
 
         ready!(process.fault_gate.poll_open(cx));
         ready!(process.paused.poll_open(cx));
-        let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
+        let Some(mut task) = lock(slot).take() else { return Poll::Ready(()) };
+        let outer = notes::replace_owner(owner.take());
         let polled = notes::with_process(process, || panics::poll_catching_panic(Pin::new(&mut task), cx));
+        *owner = notes::replace_owner(outer);
         panics::log(&process.world);
 
         match polled {
             Poll::Pending => {
-                lock(&process.tasks).waiting.insert(*number, task);
+                *lock(slot) = Some(task);
                 Poll::Pending
             }
             Poll::Ready(Ok(())) => Poll::Ready(()),
@@ -206,7 +217,10 @@ impl Drop for Spawned {
         let own = tasks.waiting.remove(&self.number);
         // Release the lock first: a task may spawn another as it is dropped.
         drop(tasks);
-        drop((all, own));
+        for slot in all.into_iter().flat_map(BTreeMap::into_values).chain(own) {
+            let task = lock(&slot).take();
+            drop(task);
+        }
     }
 }
 
@@ -219,9 +233,15 @@ impl Runtime for Process {
         let mut tasks = lock(&self.tasks);
         let number = tasks.spawn_count;
         tasks.spawn_count += 1;
-        tasks.waiting.insert(number, Box::pin(future));
+        let slot: Slot = Arc::new(Mutex::new(Some(Box::pin(future))));
+        tasks.waiting.insert(number, slot.clone());
         drop(tasks);
-        self.world.platform.spawn(Box::pin(Spawned { process: self.clone(), number }));
+        self.world.platform.spawn(Box::pin(Spawned {
+            process: self.clone(),
+            number,
+            slot,
+            owner: notes::current_owner(),
+        }));
     }
 
     fn now(&self) -> Time {

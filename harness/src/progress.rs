@@ -5,10 +5,6 @@ use std::fmt;
 use std::io::{Write, stderr};
 use std::time::{Duration, Instant};
 
-use crate::excerpt::printable;
-use crate::failure::Violation;
-use crate::seeds::Case;
-
 /// The longest time between two lines of progress, unless one run takes longer.
 pub(crate) const PRINT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -22,14 +18,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Prints the failure, and starts the clock for the time limit on shrinking.
-    pub(crate) fn begin(case: &Case, violation: &Violation, limit: Duration) -> Self {
-        print(format_args!(
-            "seed {} fails: {}. To repeat it: SIM_CASE={case}",
-            case.seed,
-            printable(&violation.text)
-        ));
-
+    /// Starts the clock for the time limit on shrinking.
+    pub(crate) fn begin(limit: Duration) -> Self {
         Self {
             began_at: Instant::now(),
             limit,
@@ -58,6 +48,10 @@ impl Progress {
     /// Whether a run was skipped because the time limit had passed.
     pub(crate) fn is_out_of_time(&self) -> bool {
         self.is_out_of_time
+    }
+
+    pub(crate) fn time_left(&self) -> Duration {
+        self.limit.saturating_sub(self.began_at.elapsed())
     }
 }
 

@@ -13,11 +13,11 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
-use crate::excerpt::LineKind;
 use crate::gate::Gate;
 use crate::log::Event;
 use crate::platform::Task;
 use crate::process::Process;
+use crate::story::LineKind;
 use crate::world::lock;
 
 /// The time between two fragments. Writes that arrive meanwhile join the second fragment.

@@ -7,18 +7,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
 use rand::RngExt;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::failure::{Promise, Violation};
 use crate::faults::{DrawnEvent, Fault, Faults, Plan};
 use crate::history::ClusterFault;
 use crate::hosts::HostSpec;
 use crate::inject::inject;
+use crate::interrupt::Interrupt;
 use crate::log::Log;
 use crate::machine::{Running, Software};
 use crate::notes;
@@ -46,6 +48,7 @@ pub(crate) struct Runner {
     pub(crate) latency: Range<Duration>,
     pub(crate) may_panic: bool,
     pub(crate) invariants: bool,
+    pub(crate) wait_limit: Option<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,6 +60,8 @@ pub(crate) enum Purpose {
     Shrink,
     /// Repeats a failure and keeps the log for the report.
     Explain,
+    /// Like `Explain`, and keeps the flight records for a page.
+    Record,
 }
 
 /// A summary of a run. It must be equal for two runs of the same seed, which is how determinism is checked.
@@ -87,11 +92,27 @@ impl Outcome {
 
 impl Runner {
     pub(crate) fn run(&self, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
+        self.run_within(Duration::MAX, scenario, case, purpose)
+    }
+
+    /// After `limit` of real time, the run ends early, and without a violation.
+    pub(crate) fn run_within(&self, limit: Duration, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
         let runner = self.clone();
         let scenario = scenario.clone();
         let case = case.clone();
+        let interrupt = Arc::<Interrupt>::default();
+        let shared = interrupt.clone();
+        let (running, ended) = mpsc::channel::<()>();
         // Use a new thread, because simulators and tests keep state in thread-locals.
-        let thread = std::thread::spawn(move || runner.run_on_this_thread(scenario, case, purpose));
+        let thread = std::thread::spawn(move || {
+            let _running = running;
+            runner.run_on_this_thread(scenario, case, purpose, shared)
+        });
+
+        // This thread keeps the time, because madsim hides the real clock from the other.
+        if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
+            interrupt.raise();
+        }
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
 
@@ -104,13 +125,21 @@ impl Runner {
         self.cluster_size + usize::from(self.faults.has(|it| it == Fault::Join))
     }
 
-    fn run_on_this_thread(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
-        panics::install_hook(matches!(purpose, Purpose::Shrink | Purpose::Explain));
+    fn run_on_this_thread(
+        mut self,
+        scenario: Scenario,
+        case: Case,
+        purpose: Purpose,
+        interrupt: Arc<Interrupt>,
+    ) -> Outcome {
+        let keeps_events = matches!(purpose, Purpose::Explain | Purpose::Record);
+        panics::install_hook(keeps_events || purpose == Purpose::Shrink);
         self.software.is_recorded = case.is_recorded();
 
         let plan = Plan {
             kept_events: case.kept_events.clone(),
             timing_seed: case.timing,
+            wait_limit: self.wait_limit,
             ..self.plan(case.seed)
         };
 
@@ -120,7 +149,8 @@ impl Runner {
         let simulator = self.simulator;
         let setup = self.setup(&case, &plan);
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
-        let log = Arc::new(Mutex::new(Log { keeps_events: purpose == Purpose::Explain, transcript, ..Log::default() }));
+        let keeps_records = purpose == Purpose::Record;
+        let log = Arc::new(Mutex::new(Log { keeps_events, keeps_records, transcript, ..Log::default() }));
         let ended = Rc::new(RefCell::new(None));
         let shared_log = log.clone();
         let result = ended.clone();
@@ -132,6 +162,7 @@ impl Runner {
                 self.machines(),
                 self.software.host_names(),
                 shared_log,
+                interrupt,
             );
 
             Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
@@ -212,6 +243,8 @@ impl Runner {
         let judges = lock(&world.history).exercised_checks();
         lock(&world.log).exercised_checks = judges;
         *lock(&world.pending_faults) = Default::default();
+        *lock(&world.activities) = Default::default();
+        world.interrupt.forget_waker();
 
         // Kill all machines, or their tasks would leak memory.
         for machine in &cluster.machines {
@@ -230,7 +263,9 @@ impl Runner {
         let has_faults = cluster.plan.events(cluster.uses_store()).next().is_some();
         if has_faults {
             cluster
-                .until("all nodes are ready", || cluster.running_nodes().iter().all(Running::is_ready))
+                .until_within(WAIT_TIMEOUT, "all nodes are ready", || {
+                    cluster.running_nodes().iter().all(Running::is_ready)
+                })
                 .await;
             cluster.injecting.store(true, Ordering::Relaxed);
         }
@@ -264,7 +299,7 @@ impl Runner {
             panics::log(&cluster.world);
 
             // The rest of a failed run would only slow shrinking down.
-            if lock(&cluster.world.log).violation.is_some() {
+            if lock(&cluster.world.log).violation.is_some() || cluster.world.interrupt.is_raised(cx) {
                 return Poll::Ready(());
             }
 

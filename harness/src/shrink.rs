@@ -9,17 +9,17 @@ use crate::seeds::Case;
 /// shifts delays, so under a single timing a race may be missed by chance.
 const MAX_TIMINGS: u64 = 3;
 
-/// Returns the smallest case for which `fails` is true, using at most `budget` runs. The run of `seed` with all of
-/// `events` must fail. Before each run, `goes_on` receives the smallest case so far, and can end the search by
+/// Returns the smallest case for which `fails` is true, using at most `budget` runs. The run of `best`, which has all of
+/// `events`, must fail. Before each run, `goes_on` receives the smallest case so far, and can end the search by
 /// returning false.
 pub(crate) fn shrink(
-    seed: u64,
+    mut best: Case,
     mut events: Vec<DrawnEvent>,
     mut budget: usize,
     mut goes_on: impl FnMut(&Case) -> bool,
     mut fails: impl FnMut(&Case) -> bool,
 ) -> Case {
-    let mut best = Case::with_all_events(seed);
+    let seed = best.seed;
     for timings in [1, MAX_TIMINGS] {
         let finished = remove_needless(&mut events, |rest| {
             for timing in best.timing..best.timing + timings {
@@ -61,12 +61,13 @@ mod tests {
     #[test]
     fn events_that_only_shift_timing_are_removed() {
         let fails = |case: &Case| has(case, 3) && has(case, 41) && (has(case, 20) || case.timing == 2);
-        assert_eq!(shrink(7, events(), 500, |_| true, fails).to_string(), "7:v2:2:o3,o41");
+        assert_eq!(shrink(Case::with_all_events(7), events(), 500, |_| true, fails).to_string(), "7:v3:2:o3,o41");
     }
 
     #[test]
     fn a_search_that_is_ended_keeps_its_best_case() {
-        let best = shrink(7, events(), 500, |best| best.kept_events.is_none(), |case| has(case, 3));
+        let best =
+            shrink(Case::with_all_events(7), events(), 500, |best| best.kept_events.is_none(), |case| has(case, 3));
         assert_eq!(best.kept_events.unwrap().len(), 25);
     }
 
@@ -77,7 +78,7 @@ mod tests {
             runs += 1;
             false
         };
-        assert_eq!(shrink(7, events(), 10, |_| true, passes), Case::with_all_events(7));
+        assert_eq!(shrink(Case::with_all_events(7), events(), 10, |_| true, passes), Case::with_all_events(7));
         assert_eq!(runs, 10);
     }
 }

@@ -1,10 +1,11 @@
 //! Runs a test scenario under many seeds. Contains the `Simulation` builder and the search for a failing seed.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -22,10 +23,10 @@ use crate::machine::{Machine, Service, Software, one_hub, service};
 use crate::panics::Payload;
 use crate::platform::Simulator;
 use crate::progress::{Progress, print};
-use crate::replay::add_story_and_page;
 use crate::run::{Outcome, Purpose, Runner, Scenario};
 use crate::seeds::{Case, seeds};
 use crate::shrink::shrink;
+use crate::story::{self, printable};
 use crate::sweep::{Budget, Summary};
 use crate::transcript::Difference;
 
@@ -98,6 +99,7 @@ impl<S: Simulator> Simulation<S> {
             latency: Duration::from_millis(1)..Duration::from_millis(10),
             may_panic: false,
             invariants: true,
+            wait_limit: None,
         };
 
         let case = std::env::var("SIM_CASE").ok();
@@ -294,14 +296,21 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
+    /// How long [`Cluster::until`] and [`Cluster::until_async`] wait, in simulated time. Defaults: two and ten minutes.
+    /// A run in which something is stuck lasts that long, so a lower limit makes its report come sooner.
+    pub fn wait_limit(mut self, limit: Duration) -> Self {
+        self.search.runner.wait_limit = Some(limit);
+        self
+    }
+
     /// The maximum number of runs spent on shrinking a failure. Default 400; 0 switches shrinking off.
     pub fn shrink_runs(mut self, runs: usize) -> Self {
         self.search.shrink_runs = runs;
         self
     }
 
-    /// The real time after which shrinking stops, and the report shows the smallest run so far. Writing the report takes
-    /// up to three more runs. Default 60 s. With `Duration::MAX`, the report does not depend on the machine's speed.
+    /// The real time after which shrinking stops, even in the middle of a run. The report then shows the smallest run so
+    /// far, which takes one more run. Default 60 s. With `Duration::MAX`, the report does not depend on the machine's speed.
     pub fn shrink_time(mut self, limit: Duration) -> Self {
         self.search.shrink_time = limit;
         self
@@ -317,8 +326,8 @@ impl<S: Simulator> Simulation<S> {
     /// runs twice, and both runs must have the same messages and replies at the same times. So the scenario and the
     /// children must get their time and randomness only from the simulation.
     ///
-    /// A failing seed and the progress of shrinking are written directly to standard error, bypassing the test runner's
-    /// output capture.
+    /// A failing seed, its story before shrinking, and the progress of shrinking are written directly to standard error,
+    /// bypassing the test runner's output capture.
     ///
     /// # Panics
     /// At the first seed that breaks a [`Promise`], after printing the report. Also panics in the same cases as
@@ -328,14 +337,14 @@ impl<S: Simulator> Simulation<S> {
         F: Future<Output = ()> + 'static,
     {
         self.search
-            .run(Arc::new(move |cluster| Box::pin(scenario(cluster))))
+            .run(Arc::new(move |cluster| Box::pin(scenario(cluster))), true)
             .unwrap_or_else(|(failure, panic)| {
                 eprintln!("\n{failure}");
                 std::panic::resume_unwind(panic)
             })
     }
 
-    /// Like [`Simulation::run`], but returns the failure.
+    /// Like [`Simulation::run`], but returns the failure, and prints no story.
     ///
     /// # Errors
     /// At the first seed that breaks a [`Promise`]. If many events remain after shrinking, the next seed with the same
@@ -348,7 +357,7 @@ impl<S: Simulator> Simulation<S> {
         F: Future<Output = ()> + 'static,
     {
         self.search
-            .run(Arc::new(move |cluster| Box::pin(scenario(cluster))))
+            .run(Arc::new(move |cluster| Box::pin(scenario(cluster))), false)
             .map_err(|(failure, _)| failure)
     }
 }
@@ -367,9 +376,9 @@ impl<S> fmt::Debug for Simulation<S> {
 const MAX_READABLE_EVENTS: usize = 8;
 /// How many further seeds are searched for a smaller failure.
 const FURTHER_SEEDS: usize = 50;
-/// If a failed run has no flight records, other timings are tried to repeat the failure with them. This many are tried
-/// even when the time for shrinking is over.
-const MIN_TIMINGS: u64 = 2;
+/// A run on the direct paths has a poorer story. So this many other timings are tried to repeat its failure without those
+/// paths, before shrinking and after it.
+const OTHER_TIMINGS: (u64, u64) = (2, 16);
 
 /// A failed run, before shrinking.
 struct FailedRun {
@@ -381,7 +390,7 @@ struct FailedRun {
 }
 
 impl Search {
-    fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
+    fn run(mut self, scenario: Scenario, prints_story: bool) -> Result<Ran, (Box<Failure>, Payload)> {
         self.runner.software.has_disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
         let only = self.case.as_deref().map(Case::read);
         assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
@@ -405,11 +414,22 @@ impl Search {
         let Err(found) = searched else { return self.conclude(summary) };
         let FailedRun { case, log, violation, panic, difference } = *found;
         let is_whole = self.case.is_none() && self.shrink_runs > 0;
-        let mut progress = Progress::begin(&case, &violation, self.shrink_time);
+        print(format_args!(
+            "seed {} fails: {}. To repeat it: SIM_CASE={case}",
+            case.seed,
+            printable(&violation.text)
+        ));
+        if prints_story && self.shrinks(&case, &log, &violation) {
+            let first = self.report(&scenario, &case, &log, violation.clone(), None);
+            print(format_args!("the story before shrinking:\n  {}", first.excerpt.join("\n  ")));
+        }
+
+        let mut progress = Progress::begin(self.shrink_time);
         let mut failure = self.explain(&scenario, case, &log, violation.clone(), &mut progress);
-        failure
-            .story
-            .extend(difference.into_iter().flat_map(|difference| difference.story));
+        if let Some(Difference { story, .. }) = difference {
+            failure.excerpt.clone_from(&story);
+            failure.story = story;
+        }
 
         let hard_to_read =
             is_whole && failure.events > MAX_READABLE_EVENTS && failure.promise != Promise::Deterministic;
@@ -487,7 +507,8 @@ impl Search {
                     format_args!("seed {} is tried for a smaller failure than SIM_CASE={}", case.seed, first.case);
                 progress.allows_run(state).then_some(())?;
 
-                let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
+                let Outcome { mut log, ended } =
+                    self.runner.run_within(progress.time_left(), scenario, &case, Purpose::Search);
                 let violation = log.violation.take().filter(|violation| violation.is_same_failure(found))?;
                 let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
                 Some((self.explain(scenario, case, &log, violation, progress), panic))
@@ -496,7 +517,31 @@ impl Search {
         next.filter(|(failure, _)| failure.events < first.events)
     }
 
-    /// Shrinks a failed case, and runs the result once more with the log on.
+    /// The faults and operations of a failed run.
+    fn events(&self, seed: u64, failed: &Log) -> Vec<DrawnEvent> {
+        let plan = self.runner.plan(seed);
+        let faults = plan
+            .events(failed.uses_store)
+            .map(|(event, _)| event)
+            .filter(|event| match event {
+                DrawnEvent::CallFault(number) => failed.struck_call_faults.contains(number),
+                _ => true,
+            });
+        let operations = (0..failed.operation_count).map(DrawnEvent::Operation);
+        faults
+            .chain(failed.had_outage.then_some(DrawnEvent::Outage))
+            .chain(operations)
+            .collect()
+    }
+
+    fn shrinks(&self, case: &Case, failed: &Log, found: &Violation) -> bool {
+        self.shrink_runs > 0
+            && case.kept_events.is_none()
+            && found.promise != Promise::Deterministic
+            && (!case.is_recorded() || !self.events(case.seed, failed).is_empty())
+    }
+
+    /// Shrinks a failed case, and reports the result.
     fn explain(
         &self,
         scenario: &Scenario,
@@ -505,57 +550,80 @@ impl Search {
         found: Violation,
         progress: &mut Progress,
     ) -> Box<Failure> {
-        let plan = self.runner.plan(case.seed);
-        let faults = plan
-            .events(failed.uses_store)
-            .map(|(event, _)| event)
-            .chain(failed.had_outage.then_some(DrawnEvent::Outage));
-        let events: Vec<_> = faults.chain((0..failed.operation_count).map(DrawnEvent::Operation)).collect();
+        if self.shrinks(&case, failed, &found) {
+            let events = self.events(case.seed, failed);
+            case = self.shrink(scenario, case, events, &found, progress);
+        }
+
+        let mut failure = self.report(scenario, &case, failed, found, self.record.as_deref());
+        failure.is_out_of_time = progress.is_out_of_time();
+        failure
+    }
+
+    fn shrink(
+        &self,
+        scenario: &Scenario,
+        case: Case,
+        events: Vec<DrawnEvent>,
+        found: &Violation,
+        progress: &mut Progress,
+    ) -> Case {
+        let progress = RefCell::new(progress);
         let drawn = events.len();
-        let repeat = |case: &Case, purpose| {
-            let mut log = self.runner.run(scenario, case, purpose).log;
-            log.violation
-                .take()
-                .filter(|violation| violation.is_same_failure(&found))
-                .map(|violation| (violation, log))
+        let goes_on = |best: &Case| {
+            let left = best.kept_events.as_ref().map_or(drawn, Vec::len);
+            let state = format_args!("shrinking has left {left} of {drawn} faults and operations: SIM_CASE={best}");
+            progress.borrow_mut().allows_run(state)
+        };
+        let fails = |case: &Case| {
+            let log = self
+                .runner
+                .run_within(progress.borrow().time_left(), scenario, case, Purpose::Shrink)
+                .log;
+            log.violation.is_some_and(|violation| violation.is_same_failure(found))
         };
 
+        let recorded = |case: Case, timings: u64| {
+            if case.is_recorded() {
+                return case;
+            }
+
+            let kept = case.kept_events.as_ref().unwrap_or(&events);
+            let others = (1..=timings).map(|timing| Case { seed: case.seed, timing, kept_events: Some(kept.clone()) });
+            let other = others.take(self.shrink_runs).take_while(|_| goes_on(&case)).find(fails);
+            other.unwrap_or(case)
+        };
+
+        let (before, after) = OTHER_TIMINGS;
+        let smallest = shrink(recorded(case, before), events.clone(), self.shrink_runs, goes_on, fails);
+        recorded(smallest, after)
+    }
+
+    /// Runs a failed case once more with the log on. Writes its page into `dir`, if that is given.
+    fn report(
+        &self,
+        scenario: &Scenario,
+        case: &Case,
+        failed: &Log,
+        found: Violation,
+        dir: Option<&Path>,
+    ) -> Box<Failure> {
         let (violation, log) = if found.promise == Promise::Deterministic {
             (found, None)
         } else {
-            if case.kept_events.is_none() {
-                let fails = |case: &Case| repeat(case, Purpose::Shrink).is_some();
-                let mut goes_on = |best: &Case| {
-                    let left = best.kept_events.as_ref().map_or(drawn, Vec::len);
-                    progress.allows_run(format_args!(
-                        "shrinking has left {left} of {drawn} faults and operations: SIM_CASE={best}"
-                    ))
-                };
-                case = shrink(case.seed, events.clone(), self.shrink_runs, &mut goes_on, fails);
-
-                if !case.is_recorded() {
-                    // This case runs without flight records. Look for a timing that also fails with them, because they
-                    // give a better report.
-                    let kept = Some(case.kept_events.clone().unwrap_or(events));
-                    let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept_events: kept.clone() });
-                    let others = others.take_while(|other| other.timing <= MIN_TIMINGS || goes_on(&case));
-                    let recorded = others.take(self.shrink_runs).find(fails);
-                    case = recorded.unwrap_or(case);
+            let purpose = if dir.is_some() { Purpose::Record } else { Purpose::Explain };
+            let mut log = self.runner.run(scenario, case, purpose).log;
+            match log.violation.take().filter(|violation| violation.is_same_failure(&found)) {
+                Some(violation) => (violation, Some(log)),
+                None => {
+                    let text = format!("{}; this does not repeat: {NONDETERMINISM_HINT}", found.text);
+                    (Violation { text, ..found }, None)
                 }
-            }
-
-            match repeat(&case, Purpose::Explain) {
-                Some((violation, log)) => (violation, Some(log)),
-                None => (
-                    Violation {
-                        text: format!("{}; this does not repeat: {NONDETERMINISM_HINT}", found.text),
-                        ..found
-                    },
-                    None,
-                ),
             }
         };
 
+        let drawn = self.events(case.seed, failed).len();
+        let checks = &log.as_ref().unwrap_or(failed).exercised_checks;
         let mut failure = Box::new(Failure {
             seed: case.seed,
             promise: violation.promise,
@@ -564,21 +632,15 @@ impl Search {
             drawn,
             events: case.kept_events.as_ref().map_or(drawn, Vec::len),
             story: Vec::new(),
-            checks: log
-                .as_ref()
-                .unwrap_or(failed)
-                .exercised_checks
-                .iter()
-                .map(|check| check.name())
-                .collect(),
-            omitted_lines: BTreeSet::new(),
-            is_out_of_time: progress.is_out_of_time(),
+            checks: checks.iter().map(|check| check.name()).collect(),
+            excerpt: Vec::new(),
+            is_out_of_time: false,
             case: case.to_string(),
-            page: self.record.as_ref().map(|_| Err("the run does not repeat".to_owned())),
+            page: dir.map(|_| Err("the run does not repeat".to_owned())),
         });
 
         if let Some(log) = log {
-            add_story_and_page(&mut failure, &log, &self.runner, self.record.as_deref());
+            story::add_to(&mut failure, &log, case, &self.runner, dir);
         }
 
         failure

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use driver::layer::{Observer, Position, Seen};
 use driver::{ChildId, Hub, HubBuilder, HubId};
 
+use crate::aims::Activity;
 use crate::cluster::Cluster;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
 use crate::log::{Event, format_encoded};
 use crate::platform::name;
 use crate::process::{Process, WeakProcess};
+use crate::story::LineKind;
 use crate::world::lock;
 
 /// An undelivered event counts as overdue only after this time. Without this slack, a cluster with a child that keeps
@@ -271,6 +273,14 @@ impl Observer for Watcher {
     fn published(&self, child: &ChildId, position: Position, event: &Bytes) {
         let world = &self.process.world;
         lock(&world.subscriptions).publish(world.now(), (self.scope.clone(), child.clone()), position, event);
+
+        if let Scope::Hub(hub) = &self.scope {
+            world.note_activity(Activity::Event, hub, child, Duration::ZERO);
+        }
+        if world.keeps_events {
+            let act = format_args!("publishes event {}: {}", position.number, format_encoded(event));
+            world.narrate(self.process.machine, child, LineKind::Traffic, act);
+        }
     }
 
     fn continued(&self, child: &ChildId, from: Position, epoch: u64) {
@@ -305,7 +315,7 @@ impl Observer for Watcher {
         let world = &self.process.world;
         let subscription = subscription as usize;
         let verdict = lock(&world.subscriptions).record_poll(subscription, seen);
-        if lock(&world.log).keeps_events {
+        if world.keeps_events {
             let got = match seen {
                 Seen::Event(position, event) => Some(format!("event {}, {}", position.number, format_encoded(event))),
                 Seen::Gap => Some("a gap".to_owned()),
@@ -313,7 +323,12 @@ impl Observer for Watcher {
             };
             let who = lock(&world.subscriptions).subscribers.get(subscription).map(Subscriber::name);
             if let Some((got, who)) = got.zip(who) {
-                world.log(self.process.machine, Event::Detail(format!("A {who} gets {got}.")));
+                let kind = if matches!(seen, Seen::Gap) {
+                    LineKind::Milestone
+                } else {
+                    LineKind::Traffic
+                };
+                world.log(self.process.machine, Event::Custom(kind, format!("A {who} gets {got}.")));
             }
         }
 

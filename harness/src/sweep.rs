@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use process_hub_checks::Check;
 
 use crate::coverage::{Coverage, Reached};
-use crate::excerpt::printable;
 use crate::log::Log;
 use crate::paths::PathCoverage;
 use crate::progress::{PRINT_INTERVAL, print};
 use crate::seeds::env_number;
 use crate::simulation::Ran;
+use crate::story::printable;
 use crate::world::lock;
 
 /// The processors and the time that a search may use. Environment variables override both.
@@ -116,8 +116,8 @@ impl Summary {
     pub(crate) fn report(self, has_faults: bool) -> Ran {
         let seeds = self.seeds_run.seeds;
         if has_faults && !self.exercised_checks.is_empty() {
-            let names = Vec::from_iter(self.exercised_checks.iter().map(|check| check.name())).join(", ");
-            print(format_args!("{seeds} seeds have passed, judged by {names}"));
+            let count = self.exercised_checks.len();
+            print(format_args!("{seeds} seeds have passed, and have checked {count} of the hub's guarantees"));
         }
 
         if has_faults {

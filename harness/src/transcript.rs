@@ -9,8 +9,8 @@ use driver::core::hashing::stable_hash;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::excerpt::printable;
 use crate::log::format_value;
+use crate::story::printable;
 use crate::world::{World, lock};
 
 /// How many equal lines a report shows before the first difference.

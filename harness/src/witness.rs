@@ -7,15 +7,17 @@ use std::sync::{Arc, Mutex, Weak};
 use bytes::Bytes;
 use driver::core::driver::{ChildEvent, Effects, Input, Trace};
 use driver::core::{CallKey, ExitReason, Node};
-use driver::layer::{Question, Witness};
-use driver::{HubBuilder, HubConfig, HubId};
+use driver::layer::{Outgoing, Question, Topic, Transmission, Witness};
+use driver::{ChildSpec, HubBuilder, HubConfig, HubId};
 
-use crate::excerpt::LineKind;
+use crate::child_calls;
 use crate::failure::Promise;
 use crate::history::HubHistory;
 use crate::machine::{Machine, Release};
+use crate::notes;
 use crate::platform::name;
 use crate::process::Process;
+use crate::story::LineKind;
 use crate::strategies;
 use crate::world::lock;
 
@@ -25,6 +27,7 @@ pub(crate) struct Watcher {
     owner: Weak<Machine>,
     release: Release,
     is_recorded: bool,
+    pub(crate) echo: LineKind,
     /// The service's hubs so far. `None` after its set-up: the harness leaves a scenario's own hubs alone.
     opened_hubs: Mutex<Option<Vec<HubId>>>,
 }
@@ -41,7 +44,14 @@ impl Watcher {
     pub(crate) fn new(machine: &Arc<Machine>, process: Process, release: Release) -> Self {
         let owner = Arc::downgrade(machine);
         let is_recorded = machine.software.is_recorded;
-        Self { process, owner, release, is_recorded, opened_hubs: Mutex::new(Some(Vec::new())) }
+        Self {
+            process,
+            owner,
+            release,
+            is_recorded,
+            echo: machine.software.echo(),
+            opened_hubs: Mutex::new(Some(Vec::new())),
+        }
     }
 
     /// Returns the names of the service's hubs.
@@ -114,6 +124,10 @@ impl Witness for Watcher {
             return;
         }
 
+        if let Some(mut narrator) = self.narrator() {
+            narrator.observe_input(self, input);
+        }
+
         lock(&self.world.history).observe_input(&self.world, self.machine, input);
         let Input::Child { hub, sequence, event } = input else { return };
         match event {
@@ -136,6 +150,10 @@ impl Witness for Watcher {
     }
 
     fn effects(&self, node: &Node, effects: &Effects) {
+        if let Some(mut narrator) = self.narrator() {
+            narrator.observe_effects(self, node, effects);
+        }
+
         if !self.is_killed() {
             lock(&self.world.history).observe_effects(&self.world, self.machine, node, effects);
         }
@@ -145,12 +163,32 @@ impl Witness for Watcher {
         self.record(hub, |history| history.transcribe(&self.world, (self.machine, sequence), "receives", payload));
     }
 
-    fn results_dropped(&self, hub: &HubId, sequence: u64, count: usize) {
-        self.record(hub, |history| history.results_dropped(&self.world, (self.machine, sequence), count));
+    fn instance_begins(&self, hub: &HubId, spec: &ChildSpec) {
+        let is_shard = lock(&self.world.log).is_shard(spec);
+        notes::replace_owner((!is_shard).then(|| Arc::new((hub.clone(), spec.id.clone()))));
     }
 
-    fn child_acts(&self, hub: &HubId, sequence: u64, act: Arguments<'_>) {
-        self.record(hub, |history| history.narrate(&self.world, (self.machine, sequence), LineKind::Traffic, act));
+    fn fails_instance(&self) -> bool {
+        let mut doomed = lock(&self.world.doomed_children);
+        !doomed.is_empty() && notes::current_owner().is_some_and(|owner| doomed.remove(&*owner))
+    }
+
+    fn carry<'a>(&'a self, message: Outgoing<'a>, transmission: Transmission<'a>) -> Transmission<'a> {
+        child_calls::carry(self, message, transmission)
+    }
+
+    fn child_acts(&self, topic: Topic<'_>, act: Arguments<'_>) {
+        let Some(owner) = notes::current_owner() else { return };
+        self.world.note_act(&owner, topic);
+        if let Some(mut narrator) = self.narrator() {
+            narrator.child_acts(self, &owner.1, topic, act);
+        }
+    }
+
+    fn shows_state(&self, state: &dyn Debug, is_successor: bool) {
+        if let Some((mut narrator, owner)) = self.narrator().zip(notes::current_owner()) {
+            narrator.compare_state(self, &owner.1, state, is_successor);
+        }
     }
 
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug) {

@@ -1,23 +1,28 @@
 //! The state of a run that outlives its nodes.
 
 use std::any::{Any, TypeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use driver::core::hashing::stable_hash;
+use driver::{ChildId, HubId};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
+use crate::aims::Activities;
+use crate::child_calls::CallFaults;
 use crate::failure::{Promise, Violation};
 use crate::history::History;
+use crate::interrupt::Interrupt;
 use crate::log::{Event, Log};
 use crate::marks::PendingFaults;
 use crate::network::Link;
 use crate::platform::{Platform, Task, name};
 use crate::store_faults::StoreFaults;
+use crate::story::Narrator;
 use crate::strategies::FirstAnswers;
 
 /// Locks a mutex even if it is poisoned. Poisoning is expected, because a scenario fails by panicking.
@@ -47,7 +52,15 @@ pub(crate) struct World {
     /// The names of the machines outside the cluster.
     pub(crate) host_names: Vec<String>,
     pub(crate) pending_faults: Mutex<PendingFaults>,
+    pub(crate) activities: Mutex<Activities>,
+    pub(crate) call_faults: Mutex<CallFaults>,
+    /// The children that fail after their next callback.
+    pub(crate) doomed_children: Mutex<BTreeSet<(HubId, ChildId)>>,
     pub(crate) log: Arc<Mutex<Log>>,
+    /// A copy of `Log::keeps_events`, which needs no lock.
+    pub(crate) keeps_events: bool,
+    pub(crate) narrator: Mutex<Narrator>,
+    pub(crate) interrupt: Arc<Interrupt>,
     pub(crate) database_rows: Mutex<BTreeMap<String, Value>>,
     #[cfg(feature = "durable")]
     pub(crate) store: crate::durable::Store,
@@ -69,7 +82,9 @@ impl World {
         size: usize,
         hosts: Vec<String>,
         log: Arc<Mutex<Log>>,
+        interrupt: Arc<Interrupt>,
     ) -> Arc<Self> {
+        let keeps_events = lock(&log).keeps_events;
         let links = (0..size * size)
             .map(|link| Link::new(rng_stream(seed, &format!("link {link}"))))
             .collect();
@@ -80,7 +95,13 @@ impl World {
             founders,
             host_names: hosts,
             pending_faults: Mutex::default(),
+            activities: Mutex::default(),
+            call_faults: Mutex::default(),
+            doomed_children: Mutex::default(),
             log,
+            keeps_events,
+            narrator: Mutex::default(),
+            interrupt,
             database_rows: Mutex::default(),
             #[cfg(feature = "durable")]
             store: crate::durable::Store::new(seed),
@@ -118,7 +139,9 @@ impl World {
     }
 
     pub(crate) fn log(&self, machine: usize, event: Event) {
-        lock(&self.log).push(self.now(), machine, event);
+        if self.keeps_events {
+            lock(&self.log).push(self.now(), machine, event);
+        }
     }
 
     /// Marks the run as failed, unless it has failed already.

@@ -1,7 +1,7 @@
 //! The items that the code of the macros uses. They can change in any release.
 
 use std::error::Error;
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::ops::Deref;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -66,6 +66,25 @@ impl<T: Serialize + DeserializeOwned> Moved for T {
         Ok(std::mem::replace(self, state.read()?))
     }
 }
+
+/// `MaybeDebug(value).get()` is the inherent method if the value is `Debug`, and else that of [`NotDebug`].
+#[derive(Debug)]
+pub struct MaybeDebug<'a, T>(pub &'a T);
+
+impl<'a, T: Debug> MaybeDebug<'a, T> {
+    #[must_use]
+    pub fn get(self) -> Option<&'a dyn Debug> {
+        Some(self.0)
+    }
+}
+
+pub trait NotDebug: Sized {
+    fn get(self) -> Option<&'static dyn Debug> {
+        None
+    }
+}
+
+impl<T> NotDebug for MaybeDebug<'_, T> {}
 
 pub trait Same<T> {
     type Type;

@@ -26,7 +26,11 @@ mod proxies;
 #[cfg(madsim)]
 mod rates;
 #[cfg(madsim)]
+mod recipes;
+#[cfg(madsim)]
 mod reindexing;
+#[cfg(madsim)]
+mod ride_bugs;
 #[cfg(madsim)]
 mod rules;
 #[cfg(madsim)]

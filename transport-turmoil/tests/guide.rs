@@ -1,4 +1,4 @@
-//! The code that `docs/core/simulate-your-cluster.md` shows, with `first.rs`. The last test checks that the guide
+//! The code that `docs/core/simulate-your-cluster.md` shows, with `first.rs` and `clients.rs`. The last test checks that the guide
 //! matches these files.
 
 use std::sync::Arc;
@@ -53,13 +53,13 @@ fn a_cluster_starts_with_a_shared_fake() {
 fn guide_snippets_match_this_file() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     let page = include_str!("../../docs/core/simulate-your-cluster.md");
-    let code = bare(include_str!("guide.rs"));
+    let code = bare(include_str!("guide.rs")) + &bare(include_str!("clients.rs"));
     let blocks: Vec<_> = page
         .split("```rust,ignore")
         .skip(1)
         .filter_map(|rest| rest.split("```").next())
         .collect();
-    assert_eq!(blocks.len(), 3);
+    assert_eq!(blocks.len(), 4);
     assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());
 
     for block in &blocks[1..] {

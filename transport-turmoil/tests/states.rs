@@ -3,6 +3,9 @@
 // The guide's first test.
 include!("first.rs");
 
+#[path = "clients.rs"]
+mod clients;
+
 use std::time::Duration;
 
 use process_hub::{LeaveError, NotReady, Partition};

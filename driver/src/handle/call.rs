@@ -24,6 +24,7 @@ use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
 use crate::shared::{Command, Hub, MailboxCheck, await_answer};
 use crate::spans::current_trace;
+use crate::witness::Outgoing;
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -280,7 +281,7 @@ impl Hub {
         Ok(codec::decode(&reply?)?)
     }
 
-    /// Sends an encoded message. A call goes straight to the link to its child's node if a route is open.
+    /// Sends an encoded message.
     pub(crate) async fn send(
         &self,
         to: Target,
@@ -290,19 +291,19 @@ impl Hub {
     ) -> Result<Bytes, CallError> {
         let kind = options.kind.clone();
         let is_by_name = matches!(to, Target::Child(_));
-        let direct = if options.is_call {
-            self.0.call_remote(&to, &payload, &options)
-        } else {
-            None
-        };
-        let reply = match direct {
-            Some(reply) => {
-                // The call is in the link's queue already. Kept until the reply, the ticket would prevent every local
-                // route of its shard from opening.
-                drop(ticket);
-                reply.await.map_err(|_| Closed)?
+        let reply = match self.witness() {
+            Some(witness) => {
+                let message = Outgoing {
+                    hub: self,
+                    to: to.id().clone(),
+                    payload: payload.clone(),
+                    options: options.clone(),
+                };
+                witness
+                    .carry(message, Box::pin(self.transmit(to, payload, options, ticket)))
+                    .await?
             }
-            None => self.ask_driver(to, payload, options, ticket).await?,
+            None => self.transmit(to, payload, options, ticket).await?,
         };
 
         let result = match reply {
@@ -324,6 +325,31 @@ impl Hub {
         }
 
         Ok(result?)
+    }
+
+    /// A call goes straight to the link to its child's node if a route is open.
+    async fn transmit(
+        &self,
+        to: Target,
+        payload: Bytes,
+        options: SendOptions,
+        ticket: Option<Ticket>,
+    ) -> Result<Reply, CallError> {
+        let direct = if options.is_call {
+            self.0.call_remote(&to, &payload, &options)
+        } else {
+            None
+        };
+
+        match direct {
+            Some(reply) => {
+                // The call is in the link's queue already. Kept until the reply, the ticket would prevent every local
+                // route of its shard from opening.
+                drop(ticket);
+                Ok(reply.await.map_err(|_| Closed)?)
+            }
+            None => self.ask_driver(to, payload, options, ticket).await,
+        }
     }
 
     async fn ask_driver(

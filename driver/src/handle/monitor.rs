@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::shared::{Awaited, AwaitedEnd, Command, Hub, await_answer};
 use crate::wait::unless;
-use crate::witness::Narrator;
+use crate::witness::{Narrator, Topic};
 use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
@@ -97,7 +97,7 @@ impl<C: Child> Context<C> {
         let id = other.id().clone();
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
         let narrator = Narrator::of(self);
-        narrator.note(format_args!("watches {id}"));
+        narrator.note_on(Topic::Watch(other.hub.id(), other.id()), format_args!("watches {id}"));
 
         let ended = async move {
             let ended = async {
@@ -109,7 +109,7 @@ impl<C: Child> Context<C> {
             };
 
             let ended = ended.await;
-            narrator.note(format_args!("ends its watch of {id} with {ended:?}"));
+            narrator.note_on(Topic::Loss, format_args!("ends its watch of {id} with {ended:?}"));
             ended
         };
 

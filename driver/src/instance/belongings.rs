@@ -21,7 +21,6 @@ use crate::context::Context;
 use crate::shared::{Hub, Report};
 #[cfg(feature = "streams")]
 use crate::streams::CarriedEvents;
-use crate::witness::Narrator;
 
 /// How long a belonging waits for another hub, since a child may move in while a new node still opens its hubs.
 pub(crate) const HUB_TIMEOUT: Duration = Duration::from_secs(30);
@@ -190,9 +189,10 @@ pub(super) fn report_left_behind<C: Child>(ctx: &Context<C>, mailbox: &Mailbox, 
 }
 
 fn warn_of_unnamed_timer<C: Child>(ctx: &Context<C>) {
-    let has_one = ctx.background.as_ref().is_some_and(|it| it.timers.has_late_one_shot());
-    if has_one && ctx.hub().shared().is_first_warning("unnamed_timer", C::KIND) {
-        Narrator::of(ctx).note(format_args!("loses an unnamed timer in its move: use `set_timer`"));
+    let Some(background) = &ctx.background else { return };
+    background.timers.narrate_unnamed();
+
+    if background.timers.has_late_one_shot() && ctx.hub().shared().is_first_warning("unnamed_timer", C::KIND) {
         tracing::warn!(
             hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
             "a move has dropped a timer of `send_after` or `run_after`: use `set_timer`, in a hub with handover"

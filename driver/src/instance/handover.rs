@@ -17,6 +17,7 @@ use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
 use crate::layer::{Layer, Symptom};
 use crate::state::State;
+use crate::witness::Narrator;
 
 const IGNORED_FIELDS_LAST: Duration = Duration::from_secs(3_600);
 
@@ -70,6 +71,7 @@ pub(super) async fn prepare<C: Child>(
             let snapshot = async {
                 // The last handlers may have attached more, such as the socket that a task has just opened.
                 serving::detach(ctx).await;
+                Narrator::of(ctx).show_state(child, false);
                 let state = child.prepare_handover(ctx).await?;
                 let belongings = belongings::pack(ctx)?;
                 if !belongings.is_empty() {
@@ -181,6 +183,7 @@ pub(super) async fn adopt<C: Child>(
 
     if has_state {
         child.accept_handover(state.clone(), ctx).await?;
+        Narrator::of(ctx).show_state(child, true);
         report_ignored_fields(ctx, &state.ignored_fields());
     }
 

@@ -194,6 +194,10 @@ struct LiveInstance<C: Child> {
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
 async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
     let Job { hub, spec, sequence, token, role, mailbox, standby, cause } = job;
+    if let Some(witness) = hub.witness() {
+        witness.instance_begins(hub.id(), &spec);
+    }
+
     mailbox.progress.callback_begins();
     if let Some(capacity) = C::MAILBOX_CAPACITY {
         mailbox.set_capacity(capacity);
@@ -327,6 +331,10 @@ impl<C: Child> LiveInstance<C> {
             if self.callbacks_since_yield == CALLBACKS_BEFORE_YIELD {
                 self.callbacks_since_yield = 0;
                 yield_now().await;
+            }
+
+            if self.is_serving && self.ctx.hub().witness().is_some_and(|witness| witness.fails_instance()) {
+                self.ctx.fail(ChildError::new("a fault of the simulation"));
             }
 
             let outcome = match self.ctx.take_end() {

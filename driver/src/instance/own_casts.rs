@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16};
 use process_hub_core::ExitReason;
 use process_hub_core::spec::Restart;
 
-use crate::witness::Narrator;
+use crate::witness::{Narrator, Topic};
 use crate::{Child, Context};
 
 /// The casts that an instance's callbacks have sent to their own child.
@@ -54,7 +54,8 @@ impl OwnCasts {
     pub(super) fn warn_if_doubled<C: Child>(&self, ctx: &Context<C>) {
         let is_doubled = self.has_start_sent.load(Relaxed) && self.until_last.load(Relaxed) > 0 && !ctx.is_starting();
         if is_doubled && ctx.hub().shared().is_first_warning("own_casts", C::KIND) {
-            Narrator::of(ctx).note(format_args!("leaves a cast to itself, and `start` sends another: use a timer"));
+            Narrator::of(ctx)
+                .note_on(Topic::Loss, format_args!("leaves a cast to itself, and `start` sends another: use a timer"));
             tracing::warn!(
                 hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
                 "a child's cast to itself goes to a successor whose `start` sends another, so a loop doubles: \

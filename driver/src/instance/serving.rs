@@ -14,6 +14,7 @@ use crate::instance::mailbox::Mailbox;
 use crate::instance::progress::OpenTask;
 use crate::instance::sources::{Source, Sources, Task, TaskKey};
 use crate::instance::{Interruption, Outcome, catch_panic, handle_message, outcome};
+use crate::witness::{Narrator, Topic};
 
 /// How a move treats a task.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -231,14 +232,17 @@ pub(super) async fn drain<C: Child>(
     None
 }
 
-/// Reports the closures and results of tasks that an ending instance has not handled.
+/// Reports the tasks, and the closures and results of tasks, that an ending instance has not handled.
 pub(super) fn report_dropped_results<C: Child>(ctx: &mut Context<C>) {
+    let narrator = Narrator::of(ctx);
     let count = ctx.queued_results() + ctx.used_sources().map_or(0, |sources| sources.finished().count());
     if count > 0 {
-        let hub = ctx.hub();
-        tracing::debug!(hub = %hub.id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
-        if let Some(witness) = &hub.shared().node.witness {
-            witness.results_dropped(hub.id(), ctx.sequence(), count);
-        }
+        tracing::debug!(hub = %ctx.hub().id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
+        narrator.note_on(Topic::Loss, format_args!("ends, and results of its tasks are dropped unhandled: {count}"));
+    }
+
+    let running = (ctx.mailbox.open_tasks.count() as usize).saturating_sub(count);
+    if running > 0 {
+        narrator.note_on(Topic::Loss, format_args!("ends, and its tasks are dropped unfinished: {running}"));
     }
 }

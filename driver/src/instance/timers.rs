@@ -13,7 +13,7 @@ use process_hub_core::Time;
 
 use self::named::NamedTimers;
 use crate::runtime::{AnyRuntime, BoxFuture};
-use crate::witness::Narrator;
+use crate::witness::{Narrator, Topic};
 
 /// Identifies a child's timer, to cancel it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,13 +77,14 @@ impl<M> Default for Timers<M> {
 
 impl<M> Timers<M> {
     pub(crate) fn once(&mut self, now: Time, span: Duration, message: M) -> TimerKey {
-        self.narrator.note(format_args!("sets timer {} for {span:?}", self.next));
+        self.narrator
+            .note_on(Topic::Timer(span), format_args!("sets timer {} for {span:?}", self.next));
         self.insert(now + span, TimerKind::Once(message))
     }
 
     pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
         self.narrator
-            .note(format_args!("sets timer {} for every {period:?}", self.next));
+            .note_on(Topic::Timer(period), format_args!("sets timer {} for every {period:?}", self.next));
         self.insert(now + period, TimerKind::Every(period, make))
     }
 
@@ -100,6 +101,17 @@ impl<M> Timers<M> {
         self.due
             .iter()
             .any(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
+    }
+
+    /// Tells a simulation of the timers that a move drops, and that the successor's `start` does not set again.
+    pub(super) fn narrate_unnamed(&self) {
+        let late = self.first_late..IDLE_TIMER;
+        for ((_, number), kind) in &self.due {
+            if late.contains(number) && !kind.is_named() {
+                let act = format_args!("loses timer {number} in its move: only `set_timer` and `set_interval` follow");
+                self.narrator.note_on(Topic::Loss, act);
+            }
+        }
     }
 
     fn insert(&mut self, at: Time, due: TimerKind<M>) -> TimerKey {
@@ -162,9 +174,9 @@ impl<M> Timers<M> {
     fn fire(&mut self, now: Time) -> M {
         let ((at, number), due) = self.due.pop_first().expect("a timer is due");
         match &due {
-            TimerKind::Named(name) => self.narrator.note(format_args!("handles timer {name:?}")),
+            TimerKind::Named(name) => self.narrator.note_on(Topic::Expiry, format_args!("handles timer {name:?}")),
             _ if number == IDLE_TIMER => {}
-            _ => self.narrator.note(format_args!("handles timer {number}")),
+            _ => self.narrator.note_on(Topic::Expiry, format_args!("handles timer {number}")),
         }
 
         if let Some(index) = &mut self.index {

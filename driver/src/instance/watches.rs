@@ -15,7 +15,7 @@ use crate::instance::mailbox::Mailbox;
 use crate::instance::serving::TaskRole;
 use crate::instance::{Outcome, guarded, outcome};
 use crate::shared::Report;
-use crate::witness::Narrator;
+use crate::witness::{Narrator, Topic};
 use crate::{ChildRef, Context, TaskKey};
 
 pub(super) type Name = (HubId, ChildId);
@@ -71,7 +71,9 @@ impl<C: Child> Context<C> {
 
     /// Ends the watch of `other`, if there is one. No report follows, even if `other` has ended already.
     pub fn unwatch<D: Child>(&mut self, other: &ChildRef<D>) {
-        self.replace_watch((other.hub.id().clone(), other.id().clone()), None);
+        let id = other.id();
+        Narrator::of(self).note_on(Topic::WatchEnd(other.hub.id(), id), format_args!("unwatches {id}"));
+        self.replace_watch((other.hub.id().clone(), id.clone()), None);
     }
 
     fn watches(&mut self) -> &mut Watches {
@@ -84,7 +86,7 @@ impl<C: Child> Context<C> {
         let earlier_task = earlier.as_ref().and_then(|earlier| self.sources().cancel(earlier.task));
         let Some(from) = from else { return };
 
-        Narrator::of(self).note(format_args!("watches {}", name.1));
+        Narrator::of(self).note_on(Topic::Watch(&name.0, &name.1), format_args!("watches {}", name.1));
         let own = self.hub().clone();
         let sequence = self.sequence();
         let loss = Report::Dropped(self.id().clone(), DropCause::Watch, 1);
@@ -136,7 +138,8 @@ pub(super) async fn report<C: Child>(
     report: WatchReport,
 ) -> Outcome {
     let (name, reason) = *report;
-    Narrator::of(ctx).note(format_args!("ends its watch of {} with {reason:?}", name.1));
+    Narrator::of(ctx)
+        .note_on(Topic::WatchEnd(&name.0, &name.1), format_args!("ends its watch of {} with {reason:?}", name.1));
     ctx.replace_watch(name.clone(), None);
 
     let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await })

@@ -19,7 +19,7 @@ use super::{Publisher, Update, feed, lock};
 use crate::instance::background::Event;
 use crate::instance::belongings::{HUB_TIMEOUT, await_hub, count_lost, find_hub};
 use crate::instance::sources::{Source, TaskKey};
-use crate::witness::Narrator;
+use crate::witness::{Narrator, Topic};
 use crate::{Child, ChildRef, Context, Hub, codec};
 
 /// Identifies a publisher.
@@ -183,7 +183,7 @@ impl<C: Child> Context<C> {
 
     /// `hub` is the publisher's hub, unless this node has yet to open it.
     fn open_inbox(&mut self, hub: Option<&Hub>, key: Key, bookmark: Bookmark, handler: Option<Handler<C>>) {
-        Narrator::of(self).note(format_args!("subscribes to {}", key.1));
+        Narrator::of(self).note_on(Topic::Subscription(&key.0, &key.1), format_args!("subscribes to {}", key.1));
         let Bookmark { cursor, unread } = bookmark;
         let follower = InstanceFollower::resume(cursor);
         let bytes = unread.iter().map(size).sum();
@@ -211,6 +211,15 @@ impl<C: Child> Context<C> {
 
     fn handle_update(&mut self, child: &mut C, key: &Key, item: Item) {
         if let Some(handler) = self.subscriptions().open.get(key).and_then(|it| it.handler.clone()) {
+            let (_, from) = key;
+            let narrator = Narrator::of(self);
+            match &item {
+                Some((number, event)) => {
+                    narrator.note_on(Topic::Event(event), format_args!("receives event {number} of {from}"))
+                }
+                None => narrator.note_on(Topic::Loss, format_args!("gets a gap in its subscription to {from}")),
+            }
+
             let mut then = lock(&*handler);
             return (*then)(child, item, self);
         }
@@ -220,7 +229,7 @@ impl<C: Child> Context<C> {
 
     fn lose_subscription(&mut self, key: &Key, remedy: &str) {
         let (_, publisher) = key;
-        Narrator::of(self).note(format_args!("loses its subscription to {publisher}: {remedy}"));
+        Narrator::of(self).note_on(Topic::Loss, format_args!("loses its subscription to {publisher}: {remedy}"));
         tracing::warn!(
             hub = %self.hub().id(), id = %self.id(), publisher = %publisher,
             "a subscription has ended with its child's move: {remedy}"

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use driver::{ChildSpec, Pid, Token};
 use process_hub_checks::Check::{self, *};
 use process_hub_checks::Checker;
+use process_hub_checks::contract::Premises;
 
 /// The checks that one checker makes for a whole hub. It counts an instance only once that has started.
 pub(super) const HUB_CHECKS: [Check; 4] = [Local, Agree, Truth, Rest];
@@ -16,6 +17,8 @@ const UNREMOVED_START_CHECKS: [Check; 5] = [Started, Undone, Listed, Survives, S
 
 pub(super) struct Child {
     pub(super) checker: Checker,
+    /// The premises to which the checker was last limited.
+    premises: Option<Premises>,
     /// The position of a spec, from 1, is the number of its start.
     starts: Vec<Start>,
     /// The machines that list the child.
@@ -45,6 +48,7 @@ impl Default for Child {
         let checker = Checker::new(Check::ALL.iter().copied().filter(|check| !HUB_CHECKS.contains(check)));
         Self {
             checker,
+            premises: None,
             starts: Vec::new(),
             listed_on: BTreeSet::new(),
             begun: BTreeSet::new(),
@@ -55,6 +59,17 @@ impl Default for Child {
 }
 
 impl Child {
+    /// Turns off the checks whose premises do not hold. Every event asks for this, and premises seldom change.
+    pub(super) fn limit_checks(&mut self, is_judged: bool, premises: Option<Premises>) {
+        match premises {
+            _ if !is_judged => self.checker.keep_only(&[]),
+            None => self.checker.keep_only(Check::ALWAYS),
+            Some(premises) if self.premises != Some(premises) => self.checker.keep_only(&premises.checks()),
+            Some(_) => {}
+        }
+        self.premises = premises;
+    }
+
     /// The number of the start with this spec. Metadata can change, and so does not count.
     pub(super) fn start_number(&mut self, spec: &ChildSpec) -> u64 {
         let known = self

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use driver::core::config::Model;
 use driver::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
-use process_hub_checks::Check;
 use process_hub_checks::contract::{Faults, MIN_PLANNED_TIMEOUT, Memory, Premises};
 
 /// A fault that concerns all hubs.
@@ -191,9 +190,9 @@ impl Contract {
         }
     }
 
-    /// The checks whose premises have held until now.
-    pub(super) fn applicable_checks(&self, now: Duration) -> Vec<Check> {
-        let Some(config) = &self.config else { return Check::ALWAYS.to_vec() };
+    /// The premises that have held until now. `None` until a node has opened the hub.
+    pub(super) fn premises(&self, now: Duration) -> Option<Premises> {
+        let config = self.config.as_ref()?;
         let is_alone = config.redundancy == Redundancy::Singularity;
         let has_one_active = is_alone
             || !matches!(config.redundancy, Redundancy::Custom(_)) && config.redundancy.model() == Model::ActivePassive;
@@ -221,14 +220,14 @@ impl Contract {
         premises.moves_may_time_out = config.migration.clone().with_handover() != usual.with_handover();
         premises.may_fail_messages = self.may_fail_messages;
         premises.moves_are_whole = !self.has_old_protocol;
-        premises.checks()
+        Some(premises)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use Check::*;
     use driver::HubId;
+    use process_hub_checks::Check::{self, *};
 
     use super::*;
 
@@ -245,7 +244,7 @@ mod tests {
         }
         acts(&mut contract);
 
-        let kept = contract.applicable_checks(Duration::from_secs(2));
+        let kept = contract.premises(Duration::from_secs(2)).unwrap().checks();
         Check::ALL
             .iter()
             .copied()

@@ -9,6 +9,8 @@ use driver::core::{ExitReason, Node};
 use driver::{ChildId, ChildSpec, HubConfig, HubId, Migration, Redundancy, StopReason};
 
 use crate::log::Event;
+use crate::platform::name;
+use crate::story::LineKind;
 use crate::world::{World, lock};
 
 pub(crate) fn hands_over(config: &HubConfig, child: &ChildSpec) -> bool {
@@ -34,7 +36,7 @@ struct HeldState {
 
 impl StateLossTracker {
     pub(crate) fn record_serving(&mut self, world: &World, machine: usize, spec: &Arc<ChildSpec>) {
-        if lock(&world.log).keeps_events {
+        if world.keeps_events && !lock(&world.log).is_shard(spec) {
             self.held
                 .insert((machine, spec.id.clone()), HeldState { spec: spec.clone(), has_snapshot: false });
         }
@@ -65,7 +67,7 @@ impl StateLossTracker {
     pub(crate) fn node_ended(&mut self, world: &World, machine: usize, cause: &str) {
         self.reported_loss_counts.remove(&machine);
         for (_, held) in self.held.extract_if(.., |(there, _), _| *there == machine) {
-            world.log(machine, Event::Dropped(held.spec, cause.to_owned()));
+            log_loss(world, machine, &held.spec.id, cause);
         }
     }
 
@@ -111,9 +113,14 @@ impl StateLossTracker {
 
     fn log_dropped(&mut self, world: &World, machine: usize, id: &ChildId, cause: &str) {
         if let Some(held) = self.held.remove(&(machine, id.clone())) {
-            world.log(machine, Event::Dropped(held.spec, cause.to_owned()));
+            log_loss(world, machine, &held.spec.id, cause);
         }
     }
+}
+
+fn log_loss(world: &World, machine: usize, id: &ChildId, cause: &str) {
+    let text = format!("The state of {id} on {} is dropped: {cause}.", name(machine));
+    world.log(machine, Event::Custom(LineKind::Milestone, text));
 }
 
 fn describe_no_target(node: &Node, hub: &HubId) -> String {

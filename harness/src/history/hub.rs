@@ -8,6 +8,7 @@ use bytes::Bytes;
 use driver::core::driver::{ChildEvent, Effect, Effects, Input};
 use driver::core::{ExitReason, Node, StateUse};
 use driver::{ChildId, ChildLookup, ChildSpec, Hub, HubId, NodeId, Pid, Restart, Role, Token};
+use process_hub_checks::contract::Premises;
 use process_hub_checks::{Check, Checker, Event, Part, Violation};
 
 use super::child::{Child, HUB_CHECKS, Snapshot};
@@ -16,10 +17,8 @@ use super::dropped::{StateLossTracker, hands_over};
 use super::ownership::{LOST_SNAPSHOT, Ownership};
 use super::requests::{Requests, operation_of};
 use crate::coverage::Reached;
-use crate::excerpt::LineKind;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
-use crate::log;
 use crate::platform::name;
 use crate::transcript::Content;
 use crate::world::{World, lock};
@@ -121,14 +120,14 @@ impl HubHistory {
             self.requests.last_sent_at + SLOW_CALLBACK_THRESHOLD > world.now() || !self.requests.delivered.is_empty();
         self.contract.may_fail_messages |= late && is_busy;
 
-        let checks = self.checks(world);
+        let premises = self.premises(world);
         for (id, child) in &mut self.children {
             let mut part = Part::new(hubs.iter().map(|hub| hub.member().node.clone())).knows_all(true);
             let start = specs.get(id).map(|spec| child.start_number(spec));
             for hub in hubs {
                 part.lists(&hub.member().node, id, start, &[]);
             }
-            child.checker.keep_only(&checks);
+            child.limit_checks(self.judges_children, premises);
             child.checker.judge(&part).map_err(broken_promise)?;
         }
 
@@ -453,19 +452,16 @@ impl HubHistory {
     }
 
     pub(super) fn record(&mut self, world: &World, id: &ChildId, event: Event<'_>) {
-        let checks = self.checks(world);
-        let checker = &mut self.child(id).checker;
-        checker.keep_only(&checks);
-        report_violation(world, checker.record(id, event));
+        let is_judged = self.judges_children;
+        let premises = self.premises(world);
+        let child = self.child(id);
+        child.limit_checks(is_judged, premises);
+        report_violation(world, child.checker.record(id, event));
     }
 
-    fn checks(&mut self, world: &World) -> Vec<Check> {
+    fn premises(&mut self, world: &World) -> Option<Premises> {
         self.detect_slow_callbacks(world);
-        if self.judges_children {
-            self.contract.applicable_checks(world.now())
-        } else {
-            Vec::new()
-        }
+        self.contract.premises(world.now())
     }
 
     /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
@@ -495,20 +491,6 @@ impl HubHistory {
         let is_shard = lock(&world.log).is_shard(spec);
         if !is_shard {
             world.transcribe(format_args!("{} on {} {verb}", spec.id, pid.node), || Content::of_bytes(bytes));
-        }
-    }
-
-    pub(crate) fn results_dropped(&self, world: &World, key: InstanceKey, count: usize) {
-        if let Some(Instance { spec, pid, .. }) = self.instances.get(&key)
-            && self.ordinary_children.contains(&spec.id)
-        {
-            let results = if count == 1 {
-                "1 result of a task is".to_owned()
-            } else {
-                format!("{count} results of tasks are")
-            };
-            let text = format!("{} on {} ends, and {results} dropped unhandled.", spec.id, pid.node);
-            world.log(key.0, log::Event::Custom(LineKind::Failure, text));
         }
     }
 }

@@ -19,6 +19,7 @@ use driver::core::id::RequestId;
 use process_hub_checks::Check;
 
 pub(crate) use self::contract::ClusterFault;
+pub(crate) use self::dropped::hands_over;
 pub(crate) use self::hub::HubHistory;
 use crate::world::{World, lock};
 

@@ -1,7 +1,6 @@
 //! Follows takeovers, moves and locks, for the summary and the story, and aborts chosen moves.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 
 use driver::core::Node;
 use driver::core::driver::{ChildEvent, Effect};
@@ -9,10 +8,10 @@ use driver::{ChildId, Role, StopReason};
 
 use super::hub::{HubHistory, InstanceKey, node};
 use crate::coverage::Reached;
-use crate::excerpt::LineKind;
 use crate::log::Event;
 use crate::platform::name;
-use crate::world::{World, lock};
+use crate::story::LineKind;
+use crate::world::World;
 
 /// The error that replaces a doomed snapshot.
 pub(super) const LOST_SNAPSHOT: &str = "the simulation drops the result of `prepare_handover`";
@@ -51,12 +50,18 @@ impl HubHistory {
         }
     }
 
-    pub(crate) fn narrate(&self, world: &World, key: InstanceKey, kind: LineKind, act: impl Display) {
-        let Some(it) = self.instances.get(&key) else { return };
-        let keeps_events = lock(&world.log).keeps_events;
-        if keeps_events {
-            world.log(key.0, Event::Child(it.spec.clone(), kind, act.to_string()));
-        }
+    /// The machine on which an ordinary child last became active.
+    pub(crate) fn host_of(&self, child: &ChildId) -> Option<usize> {
+        let machine = *self.ownership.owners.get(child)?;
+        let runs = self
+            .instances
+            .iter()
+            .any(|((host, _), it)| *host == machine && it.spec.id == *child);
+        (runs && self.is_ordinary(child)).then_some(machine)
+    }
+
+    pub(crate) fn is_ordinary(&self, child: &ChildId) -> bool {
+        self.ordinary_children.contains(child)
     }
 
     pub(super) fn follow_lock(&mut self, world: &World, machine: usize, is_locked: bool) {
@@ -94,7 +99,9 @@ impl HubHistory {
                 .is_some_and(|hub| hub.view().iter().all(|member| member.node != former))
         {
             world.count(Reached::Takeover);
-            self.narrate(world, key, LineKind::Routine, format_args!("takes over from {former}"));
+            if self.is_ordinary(&it.spec.id) {
+                world.narrate(machine, &it.spec.id, LineKind::Milestone, format_args!("takes over from {former}"));
+            }
         }
     }
 }

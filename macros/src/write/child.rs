@@ -60,6 +60,12 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 match __message { #(#arms)* }
             }
 
+            fn __as_debug(&self) -> ::core::option::Option<&dyn ::core::fmt::Debug> {
+                #[allow(unused_imports)]
+                use ::process_hub::__private::NotDebug as _;
+                ::process_hub::__private::MaybeDebug(self).get()
+            }
+
             #handover
             #(#overrides)*
         }

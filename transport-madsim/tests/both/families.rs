@@ -105,7 +105,7 @@ fn each_family_has_its_symptom() {
     for (symptom, families) in [
         ("reboot", &[Crash, Restart, Settings, Upgrade][..]),
         ("all reboot", &[PowerLoss]),
-        ("move", &[Partition, Pause, Drain, Migration]),
+        ("move", &[Partition, Pause, Drain, Migration, InstanceFailure]),
         ("delay", &[Cut, OneWayCut, Slow, Loss]),
         ("repeat", &[LostReplies]),
         ("steering", &[Cordon]),
@@ -205,6 +205,13 @@ fn a_node_joins_and_another_is_lost_for_good() {
 #[test]
 fn the_invariants_hold_while_nodes_come_and_go() {
     probes(Faults::any().with(Fault::Join).with(Fault::NodeLoss)).run(keeps_its_children);
+}
+
+#[test]
+fn nodes_come_and_go_under_a_quorum() {
+    only([Fault::Join, Fault::NodeLoss, Fault::Restart, Fault::Partition])
+        .hub(|config| config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true })
+        .run(keeps_its_children);
 }
 
 #[test]

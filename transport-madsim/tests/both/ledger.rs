@@ -157,11 +157,21 @@ fn the_correct_ledger_survives_all_faults() {
 
 #[test]
 fn a_reply_before_the_save_loses_a_payment() {
-    assert!(
-        find(Bug::RepliesEarly, Promise::NoCallLost)
-            .to_string()
-            .contains("} is acknowledged")
-    );
+    let report = find(Bug::RepliesEarly, Promise::NoCallLost).to_string();
+    assert!(report.contains("} is acknowledged"));
+
+    // The guide opens with this report. Its numbers and its ledger depend on the seed, and its words do not.
+    let words = |text: &str| {
+        let text = text.replace(|c: char| c.is_ascii_digit() || c == ' ', "");
+        ["food", "fuel", "tax"]
+            .iter()
+            .fold(text, |text, name| text.replace(name, "rent"))
+    };
+    let guide = include_str!("../../../docs/core/simulate-your-cluster.md");
+    let shown = guide.split("```").nth(1).unwrap().lines().skip(1);
+    for line in shown.filter(|line| !line.contains("crashes")) {
+        assert!(words(&report).contains(&words(line)), "{line}\n{report}");
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod aims;
+mod child_calls;
 mod coverage;
 mod direct;
 pub(crate) mod durable;
@@ -12,6 +14,7 @@ pub(crate) mod ledger;
 mod promises;
 #[cfg(tokio_unstable)]
 mod repeats;
+pub(crate) mod rides;
 pub(crate) mod rows;
 mod services;
 mod stories;

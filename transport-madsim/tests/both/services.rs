@@ -158,7 +158,7 @@ fn a_crash_strikes_at_a_mark_and_threads_find_the_same_case() {
         .iter()
         .position(|line| line.ends_with("reaches the mark \"charged, not yet saved\"."));
     assert!(mark.is_some_and(|at| failure.story[at + 1].contains("crashes")), "{failure}");
-    assert!(failure.to_string().contains("Judged by "), "{failure}");
+    assert!(failure.checks.contains(&"LOCAL") && !failure.to_string().contains("LOCAL"), "{failure}");
     assert_eq!(simulation.threads(3).try_run(scenario).unwrap_err().story, failure.story);
 }
 
@@ -184,11 +184,11 @@ fn a_time_budget_ends_an_endless_search() {
 }
 
 #[test]
-fn a_passing_search_names_its_checks_and_its_unreached_marks() {
+fn a_passing_search_counts_its_checks_and_names_its_unreached_marks() {
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
     let report = String::from_utf8(test.arg("a_time_budget_ends_an_endless_search").output().unwrap().stderr).unwrap();
     assert!(
-        report.contains("judged by ") && report.contains("none has reached the mark \"refunded\""),
+        report.contains("of the hub's guarantees") && report.contains("none has reached the mark \"refunded\""),
         "{report}"
     );
     assert!(!report.contains("charged"), "{report}");

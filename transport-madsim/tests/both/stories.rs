@@ -2,14 +2,16 @@
 //! start on demand, and the output while a failure is shrunk.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use process_hub::{Child, ChildError, Context, Restart};
+use process_hub::{Child, ChildError, ChildRef, Context, Restart};
 use process_hub_durable::{Durable, DurableBuilder, Results, Turn};
 use serde::{Deserialize, Serialize};
 
 use super::durable::{Account, Ask, accounts};
+use super::families::{Probe, probes};
 use crate::sim::{Cluster, Fault, Faults, Promise, Simulation, note};
 
 /// A fake store of lines, shared by all simulated machines.
@@ -160,8 +162,70 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
     let name = std::thread::current().name().unwrap().to_owned();
     let printed = in_another_process();
     let lines: Vec<_> = printed.lines().collect();
-    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5:v2"));
+    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5:v3"));
     assert!(lines[1].contains("shrinking has left 5000 of 5000 faults and operations: SIM_CASE=5"), "{printed}");
+}
+
+#[test]
+fn the_first_story_is_printed_before_shrinking() {
+    if std::env::var_os("INNER_TEST").is_some() {
+        let scenario = async |cluster: Arc<Cluster>| assert!(post(&cluster, 2).await.is_empty(), "red is in use");
+        let run = || rooms().nodes(1).seeds(1..2).shrink_time(Duration::ZERO).run(scenario);
+        return assert!(std::panic::catch_unwind(run).is_err());
+    }
+
+    let printed = in_another_process();
+    let (before, _) = printed.split_once("shrinking has left").unwrap();
+    assert!(before.contains("the story before shrinking:") && before.contains("A caller sends \"m"), "{printed}");
+}
+
+/// A run without its operation would last for a simulated day, and then fail in another way.
+#[test]
+fn the_time_for_shrinking_ends_a_run() {
+    let has_waited = Arc::new(AtomicBool::new(false));
+    let shared = has_waited.clone();
+    let scenario = move |cluster: Arc<Cluster>| {
+        let has_waited = shared.clone();
+        async move {
+            assert!(cluster.workload(1, async |_| ()).await.is_empty(), "an operation has run");
+            cluster.sleep(Duration::from_secs(23 * 3_600)).await;
+            has_waited.store(true, Ordering::Relaxed);
+        }
+    };
+
+    let failure = rooms()
+        .seeds(1..2)
+        .shrink_time(Duration::from_millis(300))
+        .try_run(scenario)
+        .unwrap_err();
+    assert!(failure.events == 1 && !has_waited.load(Ordering::Relaxed), "{failure}");
+}
+
+#[test]
+fn a_wait_ends_at_the_users_limit() {
+    let simulation = rooms().nodes(1).seeds(1..2).wait_limit(Duration::from_secs(3));
+    let plain = simulation
+        .clone()
+        .try_run(async |cluster| cluster.until("it rains", || false).await);
+    let asking = simulation.try_run(async |cluster| cluster.until_async("it rains", async || false).await);
+    for failure in [plain, asking] {
+        assert_eq!(failure.unwrap_err().message, "still not true after 3 simulated seconds: it rains");
+    }
+}
+
+#[test]
+fn a_story_names_the_message_of_an_ask_and_a_move_without_handover() {
+    let scenario = async |cluster: Arc<Cluster>| {
+        super::families::start(&cluster).await;
+        cluster.ask("b", async |probe: ChildRef<Probe<1>>| probe.call(77).await).await;
+        let host = cluster.hub(0).child_ref::<Probe<1>>("b").unwrap().pid().unwrap().node;
+        let index = (0..3).find(|index| cluster.node(*index).member().node == host).unwrap();
+        cluster.hub(index).operator().drain(Duration::from_secs(10)).await.unwrap();
+        panic!("b has forgotten 77");
+    };
+
+    let report = probes(Faults::none()).try_run(scenario).unwrap_err().to_string();
+    assert!(report.contains("A caller sends 77 to b") && report.contains("lacks `with_handover()`"), "{report}");
 }
 
 /// On `Greet(id)`, sends `Hello` as an ask to the child `id`.

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::named::{Sends, Trail};
 use crate::child::{Child, ChildError};
 use crate::instance::background::Event;
+use crate::witness::Topic;
 use crate::{Context, State, codec};
 
 const MAX_TRAIL: usize = 8;
@@ -137,7 +138,9 @@ pub(crate) fn inherit<C: Child>(
 
     let left = at.since(ctx.now());
     let timers = ctx.timers();
-    timers.narrator.note(format_args!("inherits timer {name:?}, due in {left:?}"));
+    timers
+        .narrator
+        .note_on(Topic::Timer(left), format_args!("inherits timer {name:?}, due in {left:?}"));
     timers.set_named(name, at, sends, trail);
     Ok(())
 }

@@ -9,6 +9,7 @@ use smol_str::SmolStr;
 
 use super::{MIN_PERIOD, TimerKind, Timers, to_next_tick};
 use crate::instance::background::Event;
+use crate::witness::Topic;
 use crate::{Child, ChildError, Context, codec};
 
 /// The clocks of the nodes that a timer has passed, oldest first: the id of each, and the due time in its microseconds.
@@ -99,7 +100,9 @@ impl<C: Child> Context<C> {
     #[cfg_attr(not(doctest), doc = include_str!("../../examples/set_timer.md"))]
     pub fn set_timer(&mut self, name: impl AsRef<str>, span: Duration, message: C::Message) {
         let name = name.as_ref();
-        self.timers().narrator.note(format_args!("sets timer {name:?} for {span:?}"));
+        self.timers()
+            .narrator
+            .note_on(Topic::Timer(span), format_args!("sets timer {name:?} for {span:?}"));
         self.set_named_timer(name, span, Sends::Once(Event::Message(message)));
     }
 
@@ -117,7 +120,7 @@ impl<C: Child> Context<C> {
 
         self.timers()
             .narrator
-            .note(format_args!("sets timer {name:?} for every {period:?}"));
+            .note_on(Topic::Timer(period), format_args!("sets timer {name:?} for every {period:?}"));
         self.set_named_timer(name, period.max(MIN_PERIOD), Sends::every(period, encoded));
     }
 

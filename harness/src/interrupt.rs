@@ -1,0 +1,40 @@
+//! Ends a run from another thread, when the time for shrinking is over.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Waker};
+
+use crate::world::lock;
+
+/// Another thread must not wake a simulator's task, and a timer that polled the flag would change the run. So the tasks
+/// of the nodes, which never rest for long, pass the interrupt on to the scenario's task.
+#[derive(Debug, Default)]
+pub(crate) struct Interrupt {
+    is_raised: AtomicBool,
+    scenario: Mutex<Option<Waker>>,
+}
+
+impl Interrupt {
+    pub(crate) fn raise(&self) {
+        self.is_raised.store(true, Ordering::Relaxed);
+    }
+
+    /// Call this in the scenario's task.
+    pub(crate) fn is_raised(&self, cx: &Context<'_>) -> bool {
+        lock(&self.scenario).get_or_insert_with(|| cx.waker().clone());
+        self.is_raised.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn pass_on(&self) {
+        if self.is_raised.load(Ordering::Relaxed)
+            && let Some(waker) = lock(&self.scenario).take()
+        {
+            waker.wake();
+        }
+    }
+
+    /// A simulator's waker must be dropped on the simulator's thread.
+    pub(crate) fn forget_waker(&self) {
+        lock(&self.scenario).take();
+    }
+}

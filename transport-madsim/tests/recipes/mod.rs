@@ -1,0 +1,15 @@
+//! The manual's recipes that are simulations.
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+mod calls;
+mod catch_up;
+
+#[test]
+fn the_pages_show_these_programs() {
+    for (page, program) in [
+        (include_str!("../../../docs/children/recipe-calls.md"), include_str!("calls.rs")),
+        (include_str!("../../../docs/children/recipe-catch-up.md"), include_str!("catch_up.rs")),
+    ] {
+        assert!(page.contains(&format!("```rust,ignore\n{program}```")));
+    }
+}
