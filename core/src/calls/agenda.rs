@@ -90,8 +90,12 @@ impl Calls {
     pub(crate) fn offer_due_casts(&mut self, step: &mut Step<'_>, routes: &Routes<'_>) {
         for _ in 0..routes.site.config().rechecks_per_step() {
             let Some(key) = self.offers.pop_due(step.now) else { break };
-            let casts = self.casts_to_offer(step.now, &key);
+            let casts = self.casts_to_offer(&key);
             self.work_off(step, routes, Agenda(casts.into_iter().rev().map(Task::Offer).collect()));
+
+            if !self.casts_to_offer(&key).is_empty() {
+                self.offers.casts_remain(step.now, &key);
+            }
         }
     }
 

@@ -161,15 +161,15 @@ impl Backlog {
             .push(Waiter { message, form, deadline, arrivals_before: self.arrivals });
     }
 
-    /// Lets a keeper end the wait of all senders that wait for room, once they have waited `wait`. Returns the casts to
-    /// confirm. A waiter that is no cast by name must stay, and then all stay, in their order.
+    /// Lets a keeper take the casts by name that wait for room, once they have waited `wait`. Returns the casts to
+    /// confirm. The other waiters stay: their senders have sent nothing since.
     pub(super) fn admit_waiting_casts(&mut self, now: Time, wait: Option<Duration>) -> Vec<CallKey> {
-        let wait = wait.filter(|_| self.waiters.has_only_casts());
+        let wait = wait.filter(|_| self.waiters.has_casts_by_name());
         self.admits_at = wait.map(|wait| self.admits_at.unwrap_or(now + wait));
 
         let mut admitted = Vec::new();
         if self.admits_at.take_if(|at| *at <= now).is_some() {
-            while let Some(mut cast) = self.waiters.pop() {
+            for mut cast in self.waiters.take_casts_by_name() {
                 admitted.extend(cast.call.take());
                 let is_delayed = true;
                 self.message_arrived(cast, is_delayed);

@@ -156,13 +156,14 @@ impl Call {
         self.options.is_call || self.options.waits_for_room
     }
 
-    pub(super) fn is_confirmed_cast(&self) -> bool {
-        !self.options.is_call && self.options.waits_for_room
+    /// Whether the message goes to a `keeper` when it has waited long enough for an instance.
+    pub(super) fn may_be_offered(&self) -> bool {
+        !self.options.is_call && (self.options.waits_for_room || self.options.is_from_callback)
     }
 
-    /// Whether the message was admitted before, or waits for room. Only the limit on open requests bounds those.
+    /// Whether the message was admitted before, or its sender is slowed down. Only the limit on open requests bounds those.
     pub(super) fn may_wait(&self) -> bool {
-        self.is_delayed || self.options.waits_for_room
+        self.is_delayed || self.options.waits_for_room || self.options.is_from_callback
     }
 
     pub(super) fn accepts(&self, kind: &Kind) -> bool {
@@ -227,12 +228,18 @@ impl Call {
     pub(super) fn transmit(&self, step: &mut Step<'_>, site: &Site, number: u64, kind: Option<&Kind>) {
         let Some(Destination { to, sequence, .. }) = self.sent_to.last() else { return };
 
+        // A keeper answers every offer, also that of a plain cast.
+        let mut terms = self.terms(step.now);
+        if self.was_last_offered() {
+            terms.wait = wait_for_room(self.deadline.since(step.now));
+        }
+
         let trace = wire_trace(self.options.trace.as_ref());
         let message = CallRef {
             number,
             id: &self.key.id,
             sequence: *sequence,
-            terms: self.terms(step.now),
+            terms,
             kind,
             trace: trace.as_ref(),
             payload: &self.payload,
@@ -241,7 +248,7 @@ impl Call {
     }
 
     pub(super) fn was_last_offered(&self) -> bool {
-        self.sent_to.last().is_some_and(Destination::is_offer)
+        self.may_be_offered() && self.sent_to.last().is_some_and(Destination::is_offer)
     }
 
     /// Records that the message never reached its last copy, so it may go there again.

@@ -1,15 +1,16 @@
 //! Which node confirms a cast while no instance of its child takes messages.
 //!
 //! The next instance may be waiting for the cast's sender, in its `start` or `accept_handover`, and so may the last one
-//! in its `stop`. So a cast that waits for room waits only briefly for an instance. Its node then *offers* the cast to
-//! the *keeper*, the node whose backlog the next instance gets first. With handover that is the predecessor's node
-//! until `Commit`, so one sender's casts stay in one queue.
+//! in its `stop`. So a callback's cast, and one that waits for room, waits only briefly for an instance. Its node then
+//! *offers* the cast to the *keeper*, the node whose backlog the next instance gets first. With handover that is the
+//! predecessor's node until `Commit`, so one sender's casts stay in one queue.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use super::Routes;
 use super::backlog::Backlog;
+use super::call::Call;
 use crate::id::Member;
 use crate::protocol::{Phase, RowState};
 use crate::registry::{Key, Record, Row};
@@ -34,14 +35,24 @@ pub(super) struct PlannedOffers {
 }
 
 impl PlannedOffers {
-    pub(super) fn cast_waits(&mut self, now: Time, key: &Key) {
-        if !self.by_child.contains_key(key) {
-            self.plan(key, now + INSTANCE_WAIT);
+    /// Plans the offer of a cast that has just entered the queue.
+    pub(super) fn cast_waits(&mut self, now: Time, site: &Site, key: &Key, cast: &Call) {
+        // A `stop` may send many casts to a child that stops too, and has a timeout for all of them together.
+        let is_stopping = || eldest_row(site, key).is_some_and(|row| row.state == RowState::Stopping);
+
+        if cast.was_last_offered() {
+            self.plan(key, now + REFUSAL_BACK_OFF);
+        } else if !cast.is_delayed && !self.by_child.contains_key(key) && is_stopping() {
+            self.plan(key, now);
+        } else {
+            self.casts_remain(now, key);
         }
     }
 
-    pub(super) fn cast_refused(&mut self, now: Time, key: &Key) {
-        self.plan(key, now + REFUSAL_BACK_OFF);
+    pub(super) fn casts_remain(&mut self, now: Time, key: &Key) {
+        if !self.by_child.contains_key(key) {
+            self.plan(key, now + INSTANCE_WAIT);
+        }
     }
 
     fn plan(&mut self, key: &Key, at: Time) {

@@ -121,9 +121,8 @@ impl Waiters {
         self.by_turn.values().next()
     }
 
-    /// Whether there are waiters, and all of them are casts by name.
-    pub(super) fn has_only_casts(&self) -> bool {
-        self.casts > 0 && self.casts == self.by_turn.len()
+    pub(super) fn has_casts_by_name(&self) -> bool {
+        self.casts > 0
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -141,6 +140,13 @@ impl Waiters {
     pub(super) fn pop(&mut self) -> Option<QueuedMessage> {
         let turn = *self.by_turn.keys().next()?;
         self.remove(turn)
+    }
+
+    /// Removes the casts by name, oldest first.
+    pub(super) fn take_casts_by_name(&mut self) -> Vec<QueuedMessage> {
+        let casts = self.by_turn.iter().filter(|(_, waiter)| waiter.form == Form::Cast);
+        let turns: Vec<u64> = casts.map(|(turn, _)| *turn).collect();
+        turns.into_iter().filter_map(|turn| self.remove(turn)).collect()
     }
 
     pub(super) fn pop_expired(&mut self, now: Time) -> Option<QueuedMessage> {

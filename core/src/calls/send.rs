@@ -12,7 +12,6 @@ use super::copies::kind_of;
 use super::deliver::Delivery;
 use super::keep::Released;
 use super::keeper::{NO_INSTANCE, keeper, may_lack_receiver};
-use super::parcels::takes_parcels;
 use super::{Calls, Routes};
 use crate::config::limits;
 use crate::driver::{CallKey, QueuedMessage};
@@ -24,6 +23,7 @@ use crate::requests::Caller;
 use crate::site::Site;
 use crate::spec::ChildSpec;
 use crate::step::Step;
+use crate::wire::version::KEEPERS_SINCE;
 
 /// The result of sending a message to an instance on this node.
 pub(super) struct LocalSend {
@@ -74,7 +74,7 @@ impl Calls {
         let row = record.and_then(|record| call.next_copy(record, &site.registry));
         let Some((record, row)) = record.zip(row) else {
             if is_by_name && expects_copy(site, record, call) {
-                self.enqueue(step, key, number);
+                self.enqueue(step, site, key, number);
             } else {
                 self.fail(step, number, CallError::NotFound);
             }
@@ -102,7 +102,7 @@ impl Calls {
 
         if is_by_name && self.backlogs.get(&key).is_some_and(Backlog::holds_back_senders) {
             self.with_backlog(&key, |_, backlog| backlog.sender_held());
-            self.enqueue(step, key, number);
+            self.enqueue(step, site, key, number);
         } else if is_congested {
             // Fail at once, since the congested link would drop the message.
             self.fail(step, number, CallError::Overloaded);
@@ -125,7 +125,7 @@ impl Calls {
         let owns_casts = self.backlogs.get(&key).is_some_and(Backlog::owns_casts);
         let keeper = if owns_casts { &site.me } else { keeper(site, &key)? };
         let is_local = *keeper == site.me;
-        if !is_local && !(site.can_call(keeper) && takes_parcels(site, keeper)) {
+        if !is_local && !(site.can_call(keeper) && site.protocol_to(&keeper.node) >= KEEPERS_SINCE) {
             return None;
         }
 

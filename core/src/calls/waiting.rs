@@ -10,10 +10,12 @@ use crate::registry::{Key, Record, Registry};
 use crate::request::CallError;
 use crate::site::Site;
 use crate::step::Step;
-use crate::time::Time;
 
 /// The most casts to one child that are offered together. A keeper without room refuses each of them again and again.
 const OFFERS_AT_ONCE: usize = 16;
+
+/// No further cast is offered together with this many bytes.
+const OFFERED_BYTES_AT_ONCE: usize = 64 << 10;
 
 /// A pass over a child's waiting messages, at the message that it has sent last.
 pub(super) struct Retry {
@@ -28,11 +30,9 @@ pub(super) struct Retry {
 
 impl Calls {
     /// Queues a message for the child's next instance, or rejects it if the queue is full.
-    pub(super) fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
-        match self.open.get(&number).filter(|call| call.is_confirmed_cast()) {
-            Some(cast) if cast.was_last_offered() => self.offers.cast_refused(step.now, &key),
-            Some(_) => self.offers.cast_waits(step.now, &key),
-            None => {}
+    pub(super) fn enqueue(&mut self, step: &mut Step<'_>, site: &Site, key: Key, number: u64) {
+        if let Some(cast) = self.open.get(&number).filter(|call| call.may_be_offered()) {
+            self.offers.cast_waits(step.now, site, &key, cast);
         }
 
         let waiting = self.waiting_for_copy.entry(key).or_default();
@@ -42,14 +42,17 @@ impl Calls {
         waiting.insert(number);
     }
 
-    /// The oldest casts that wait for a child and can be offered to its keeper. Plans another offer for the rest.
-    pub(super) fn casts_to_offer(&mut self, now: Time, key: &Key) -> Vec<u64> {
-        let is_cast = |number: &u64| self.open.get(number).is_some_and(|call| call.is_confirmed_cast());
-        let waiting = self.waiting_for_copy.get(key).into_iter().flatten().copied();
-        let casts: Vec<u64> = waiting.filter(is_cast).take(OFFERS_AT_ONCE).collect();
-
-        if !casts.is_empty() {
-            self.offers.cast_waits(now, key);
+    /// The oldest casts that wait for a child and can be offered to its keeper together.
+    pub(super) fn casts_to_offer(&self, key: &Key) -> Vec<u64> {
+        let mut casts = Vec::new();
+        let mut bytes = 0;
+        for number in self.waiting_for_copy.get(key).into_iter().flatten() {
+            let Some(cast) = self.open.get(number).filter(|call| call.may_be_offered()) else { continue };
+            casts.push(*number);
+            bytes += cast.payload.len();
+            if casts.len() == OFFERS_AT_ONCE || bytes >= OFFERED_BYTES_AT_ONCE {
+                break;
+            }
         }
         casts
     }

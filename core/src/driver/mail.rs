@@ -12,6 +12,7 @@ use crate::wire::bounded;
 
 /// How a [`Request::Send`](super::Request::Send) travels. Start from [`call`](Self::call) or [`cast`](Self::cast).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "RecordedOptions", into = "RecordedOptions")]
 #[non_exhaustive]
 pub struct SendOptions {
     /// Whether the sender waits for the child's reply.
@@ -25,19 +26,65 @@ pub struct SendOptions {
     pub kind: Option<Kind>,
     /// The sender's span.
     pub trace: Option<Trace>,
+    pub(crate) is_from_callback: bool,
 }
 
 impl SendOptions {
     /// The options of a plain call.
     #[must_use]
     pub fn call(timeout: Duration) -> Self {
-        Self { is_call: true, timeout, waits_for_room: false, kind: None, trace: None }
+        Self { is_call: true, timeout, waits_for_room: false, kind: None, trace: None, is_from_callback: false }
     }
 
     /// The options of a plain cast, whose sender waits up to 5 s for the child to come up.
     #[must_use]
     pub fn cast() -> Self {
         Self { is_call: false, ..Self::call(Duration::from_secs(5)) }
+    }
+
+    /// Marks a message that a child's callback awaits. The receiver's `start` may be waiting for that callback, so a
+    /// node keeps such a cast for an instance that does not serve yet.
+    pub fn mark_from_callback(&mut self) {
+        self.is_from_callback = !self.is_call && !self.waits_for_room;
+    }
+}
+
+/// [`SendOptions`] in a flight record.
+#[derive(Serialize, Deserialize)]
+struct RecordedOptions {
+    is_call: bool,
+    timeout: Duration,
+    manner: Manner,
+    kind: Option<Kind>,
+    trace: Option<Trace>,
+}
+
+/// The first two variants encode like `waits_for_room`, which older records have in this place.
+#[derive(PartialEq, Serialize, Deserialize)]
+enum Manner {
+    Plain,
+    WaitsForRoom,
+    FromCallback,
+}
+
+impl From<SendOptions> for RecordedOptions {
+    fn from(options: SendOptions) -> Self {
+        let SendOptions { is_call, timeout, waits_for_room, kind, trace, is_from_callback } = options;
+        let manner = match (waits_for_room, is_from_callback) {
+            (true, _) => Manner::WaitsForRoom,
+            (false, true) => Manner::FromCallback,
+            (false, false) => Manner::Plain,
+        };
+        Self { is_call, timeout, manner, kind, trace }
+    }
+}
+
+impl From<RecordedOptions> for SendOptions {
+    fn from(recorded: RecordedOptions) -> Self {
+        let RecordedOptions { is_call, timeout, manner, kind, trace } = recorded;
+        let waits_for_room = manner == Manner::WaitsForRoom;
+        let is_from_callback = manner == Manner::FromCallback;
+        Self { is_call, timeout, waits_for_room, kind, trace, is_from_callback }
     }
 }
 

@@ -275,7 +275,7 @@ impl GetOrStarts {
 
         // A message would find no child while the start is still on its way to this node.
         let has_arrived = || kind.is_some() || getter.probe.is_some_and(|probe| site.is_acked_by_all(probe));
-        let has_waited = if getter.is_overdue(now) { has_arrived() } else { is_over };
+        let has_waited = is_over || getter.is_overdue(now) && has_arrived();
         match (getter.started_at.is_some(), runs) {
             (true, _) if runs || has_waited => Some(Ok(GetOrStartOutcome::Started)),
             (false, true) => Some(Ok(GetOrStartOutcome::Found)),

@@ -107,6 +107,8 @@ pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
 
 /// A successor reads the intervals among its predecessor's timers.
 pub const INTERVALS_SINCE: u16 = 9;
+/// A node keeps the casts that are offered to it for a child without an instance.
+pub(crate) const KEEPERS_SINCE: u16 = 9;
 /// A leaving node sends the account of its losses.
 pub(crate) const LEAVE_ACCOUNTS_SINCE: u16 = 9;
 /// A batch names the children that its sender cannot take.

@@ -24,7 +24,10 @@ impl Driver {
             match self.children.intercept_self_send(&self.node, &mut request, sender) {
                 Some(Ok(())) => return drop(answer.send(Reply::Cast(Ok(())))),
                 Some(Err(refusal)) => return drop(refused.send(refusal)),
-                None => self.children.confirm_cast_without_receiver(&mut request),
+                None => {}
+            }
+            if let Request::Send { options, .. } = &mut request {
+                options.mark_from_callback();
             }
         }
 

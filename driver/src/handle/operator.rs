@@ -47,7 +47,8 @@ impl Operator<'_> {
     /// [`NotAMember`](process_hub_core::steering::SteerError::NotAMember),
     /// [`SameNode`](process_hub_core::steering::SteerError::SameNode), `Joining`, `Leaving`, `Locked`, `Overloaded`:
     /// nothing changed. `Unanswered`: the child stays where it is. `Timeout`: the move continues. `Superseded`: another
-    /// decision about the child won meanwhile.
+    /// decision about the child won meanwhile. `NotAMember` also ends a move whose target drains, leaves or is lost
+    /// meanwhile; the distribution strategy then places the child.
     pub async fn migrate(self, id: &ChildId, to: &NodeId, timeout: Duration) -> Result<Pid, SteerError> {
         let moved = self.steer(Steer::Migrate { id: id.clone(), to: to.clone(), timeout });
         let awaited = Awaited::Move(self.hub.id().clone(), id.clone());

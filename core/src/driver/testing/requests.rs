@@ -59,7 +59,7 @@ impl Draw<'_> {
                 let is_call = self.coin();
                 let waits_for_room = self.coin();
                 let kind = self.coin().then(|| self.spec(Vec::new()).kind);
-                let options = SendOptions { is_call, timeout, waits_for_room, kind, trace: None };
+                let options = SendOptions { is_call, waits_for_room, kind, ..SendOptions::call(timeout) };
                 Request::Send { hub, to: Target::Child(id), payload, options }
             }
             3 => Request::Cast { hub, to: Target::Child(id), payload },

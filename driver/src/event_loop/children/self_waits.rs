@@ -71,17 +71,6 @@ impl Children {
         instance.is_some_and(|instance| !instance.has_served())
     }
 
-    /// Makes a callback's plain cast wait for room while no instance serves. Such a cast does not wait for the next
-    /// instance, whose `start` may be waiting for the sender.
-    pub(crate) fn confirm_cast_without_receiver(&self, request: &mut Request) {
-        if let Request::Send { hub, to: Target::Child(id), options, .. } = request
-            && !options.is_call
-            && self.hub(hub).is_some_and(|hub| hub.shared().view.pid(id).is_none())
-        {
-            options.waits_for_room = true;
-        }
-    }
-
     /// Returns the outcome of a message that must not reach the core. `sender` awaits that outcome in a callback.
     pub(crate) fn intercept_self_send(
         &mut self,
