@@ -113,6 +113,9 @@ fn newer_inputs_keep_their_recorded_bytes() {
     accounting.accounting.saves_children = true;
     accounting.accounting.answers_abandon = true;
 
+    let mut from_callback = driver::SendOptions::cast();
+    from_callback.mark_from_callback();
+
     let mut trying = process_hub_core::config::HubOptions::default();
     trying.reports_trials = true;
     trying.kinds = Some([spec("c").kind].into());
@@ -194,6 +197,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
         tried(driver::Trial::Undecodable { reason: "no field".into() }),
         tried(driver::Trial::Pending),
         tried(driver::Trial::CannotServe { reason: "panic".into(), state: "state".into(), belongings: None }),
+        request(driver::Request::Send { hub: hub(), to: to(), payload: "hi".into(), options: from_callback }),
     ];
     let mut written = Vec::new();
     for input in &inputs {

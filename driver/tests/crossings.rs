@@ -79,7 +79,10 @@ impl Diary {
 
     fn with_prefix(&self, prefix: &str) -> Vec<String> {
         let notes = self.notes.lock().unwrap();
-        notes.iter().filter_map(|(note, ..)| Some(note.strip_prefix(prefix)?.to_owned())).collect()
+        notes
+            .iter()
+            .filter_map(|(note, ..)| Some(note.strip_prefix(prefix)?.to_owned()))
+            .collect()
     }
 }
 
@@ -106,7 +109,11 @@ impl<const IS_SUBJECT: bool> Publisher for Party<IS_SUBJECT> {
 
 impl<const IS_SUBJECT: bool> Party<IS_SUBJECT> {
     fn release(ctx: &Context<Self>) -> Release {
-        if IS_SUBJECT { *ctx.resource::<Release>().unwrap() } else { Release::Old }
+        if IS_SUBJECT {
+            *ctx.resource::<Release>().unwrap()
+        } else {
+            Release::Old
+        }
     }
 
     fn note(ctx: &Context<Self>, text: impl Into<String>) {
@@ -255,7 +262,11 @@ impl Scene {
         let node = node(&self.network, name, &["n1"]).await;
         let builder = node.hub(HubConfig { migration: self.swap.clone().with_handover(), ..config() });
         let builder = builder.child::<Bystander>().resource(release).resource(self.diary.clone());
-        let builder = if release == Release::LacksKind { builder } else { builder.child::<Subject>() };
+        let builder = if release == Release::LacksKind {
+            builder
+        } else {
+            builder.child::<Subject>()
+        };
 
         let hub = builder.start().await.unwrap();
         hub.joined().await.unwrap();
@@ -295,7 +306,7 @@ fn leave(node: &NodeHandle, seconds: u64) -> tokio::task::JoinHandle<Result<(), 
 }
 
 #[tokio::test(start_paused = true)]
-async fn s01_a_deadline_and_casts_outlast_a_successor_that_cannot_serve() {
+async fn a_deadline_and_casts_outlast_a_successor_that_cannot_serve() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let plan = Plan { closes_after: Some(4_000), greets_in_serving: true, ..Plan::default() };
@@ -325,12 +336,15 @@ async fn s01_a_deadline_and_casts_outlast_a_successor_that_cannot_serve() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s02_a_watcher_and_subscriber_misses_nothing_of_a_child_that_is_refused() {
+async fn a_watcher_and_subscriber_misses_nothing_of_a_child_that_is_refused() {
     let scene = Scene::new(COLD);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
-    let subject = scene.start(&hub, &["n2", "n1"], Plan { ticks_every: Some(200), ..Plan::default() }).await;
+    let subject = scene
+        .start(&hub, &["n2", "n1"], Plan { ticks_every: Some(200), ..Plan::default() })
+        .await;
     let name = Some(subject.id().to_string());
-    let watcher = bystander(&hub, &["n1", "n2"], Plan { watches: name.clone(), subscribes: name, ..Plan::default() }).await;
+    let watcher =
+        bystander(&hub, &["n1", "n2"], Plan { watches: name.clone(), subscribes: name, ..Plan::default() }).await;
 
     scene.at(2_000).await;
     let (n2, _) = scene.join("n2", Release::Panics).await;
@@ -349,7 +363,7 @@ async fn s02_a_watcher_and_subscriber_misses_nothing_of_a_child_that_is_refused(
 }
 
 #[tokio::test(start_paused = true)]
-async fn s03_two_nodes_that_cannot_serve() {
+async fn a_state_that_fails_on_two_nodes_in_a_row_is_counted_as_lost() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let _n2 = scene.join("n2", Release::Old).await;
@@ -370,7 +384,7 @@ async fn s03_two_nodes_that_cannot_serve() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s04_cold_swap_keeps_everything_of_a_refused_child_beyond_its_state_ttl() {
+async fn cold_swap_keeps_everything_of_a_refused_child_beyond_its_state_ttl() {
     let scene = Scene::new(COLD);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let subject = scene.start(&hub, &["n2", "n1"], Plan::default()).await;
@@ -404,7 +418,7 @@ async fn s04_cold_swap_keeps_everything_of_a_refused_child_beyond_its_state_ttl(
 }
 
 #[tokio::test(start_paused = true)]
-async fn s05_the_last_node_with_a_kind_waits_for_a_taker() {
+async fn the_last_node_with_a_kind_waits_for_a_taker() {
     let scene = Scene::new(HOT);
     let (n1, hub) = scene.join("n1", Release::Old).await;
     let plan = Plan { closes_after: Some(6_000), ticks_every: Some(1_000), ..Plan::default() };
@@ -429,7 +443,7 @@ async fn s05_the_last_node_with_a_kind_waits_for_a_taker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s06_a_state_of_the_new_type_waits_for_a_node_that_reads_both() {
+async fn a_state_of_the_new_type_waits_for_a_node_that_reads_both() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let (n2, new) = scene.join("n2", Release::OtherType).await;
@@ -453,17 +467,22 @@ async fn s06_a_state_of_the_new_type_waits_for_a_node_that_reads_both() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s07_an_accepted_loss() {
+async fn an_accepted_loss_starts_the_child_afresh() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
-    let subject = scene.start(&hub, &["n2", "n1"], Plan { closes_after: Some(20_000), ..Plan::default() }).await;
+    let subject = scene
+        .start(&hub, &["n2", "n1"], Plan { closes_after: Some(20_000), ..Plan::default() })
+        .await;
     subject.call(Order::Add(7)).await.unwrap();
     subject.call(Order::SetTimer("extra".into(), 15_000)).await.unwrap();
 
     scene.at(2_000).await;
     let (_n2, new) = scene.join("n2", Release::OtherType).await;
     scene.at(5_000).await;
-    new.operator().set_labels(["accept-loss:subject"].into_iter().collect()).await.unwrap();
+    new.operator()
+        .set_labels(["accept-loss:subject"].into_iter().collect())
+        .await
+        .unwrap();
     scene.at(7_000).await;
     assert_eq!(new.readiness(), Ok(()));
 
@@ -472,7 +491,7 @@ async fn s07_an_accepted_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s08_a_timer_with_a_new_message_costs_the_state_in_a_rollback() {
+async fn a_timer_with_a_new_message_costs_the_state_in_a_rollback() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let subject = scene.start(&hub, &["n2", "n1"], Plan::default()).await;
@@ -490,7 +509,7 @@ async fn s08_a_timer_with_a_new_message_costs_the_state_in_a_rollback() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s09_a_panic_and_a_drain_each_run_start_again() {
+async fn a_panic_and_a_drain_each_run_start_again() {
     let scene = Scene::new(COLD);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let (_n2, second) = scene.join("n2", Release::Old).await;
@@ -522,14 +541,19 @@ async fn s09_a_panic_and_a_drain_each_run_start_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s10_a_publisher_ends_during_its_subscribers_aborted_moves() {
+async fn a_publisher_ends_during_its_subscribers_aborted_moves() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let (_n2, second) = scene.join("n2", Release::Old).await;
     second.ready().await.unwrap();
     let publisher = bystander(&hub, &["n2", "n1"], Plan { ticks_every: Some(100), ..Plan::default() }).await;
     let name = Some(publisher.id().to_string());
-    let plan = Plan { watches: name.clone(), subscribes: name, has_database_from: 6_000, ..Plan::default() };
+    let plan = Plan {
+        watches: name.clone(),
+        subscribes: name,
+        has_database_from: 6_000,
+        ..Plan::default()
+    };
     let subject = scene.start(&hub, &["n1", "n2"], plan).await;
 
     let stop = async {

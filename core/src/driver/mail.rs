@@ -33,7 +33,14 @@ impl SendOptions {
     /// The options of a plain call.
     #[must_use]
     pub fn call(timeout: Duration) -> Self {
-        Self { is_call: true, timeout, waits_for_room: false, kind: None, trace: None, is_from_callback: false }
+        Self {
+            is_call: true,
+            timeout,
+            waits_for_room: false,
+            kind: None,
+            trace: None,
+            is_from_callback: false,
+        }
     }
 
     /// The options of a plain cast, whose sender waits up to 5 s for the child to come up.
